@@ -4,7 +4,7 @@ use twofold_proto::collation::Collation;
 
 use super::{
     Binder,
-    expr::{AGGREGATES, Names},
+    names::{AGGREGATES, Names},
     subquery::Given,
 };
 use crate::sql::{

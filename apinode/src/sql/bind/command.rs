@@ -2,7 +2,7 @@
 
 use sqlparser::ast::{self, ShowStatementFilter};
 
-use super::{Binder, Statement, TableName, expr::Names, identifier, refuse};
+use super::{Binder, Statement, TableName, identifier, names::Names, refuse};
 use crate::sql::{
     error::{SqlError, codes},
     expression::Expr,

@@ -12,9 +12,9 @@ use twofold_proto::{
 use super::{
     Binder, NAME_MAX, TableName,
     describe::FULLY_REPLICATED,
-    expr::Names,
     identifier,
     index::{TableChange, check_options, index_name, key_of, names_of, unique_key},
+    names::Names,
     refuse,
 };
 use crate::sql::{

@@ -5,7 +5,7 @@ use std::ops::Range;
 use sqlparser::ast;
 use twofold_proto::collation::Collation;
 
-use super::{Binder, BoundTable, TableName, expr::Names, identifiers, refuse, select::Select};
+use super::{Binder, BoundTable, TableName, identifiers, names::Names, refuse, select::Select};
 use crate::sql::{
     collation::Coercibility,
     error::{SqlError, codes},

@@ -10,6 +10,7 @@ mod describe;
 mod expr;
 mod from;
 pub mod index;
+mod names;
 mod select;
 mod subquery;
 #[cfg(test)]

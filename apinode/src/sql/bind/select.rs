@@ -7,8 +7,8 @@ use twofold_proto::{collation::Collation, operation::LockMode};
 
 use super::{
     Aggregate, Binder,
-    expr::{AGGREGATES, Names},
     from::{From, Made, Rows, Source, What},
+    names::{AGGREGATES, Names},
     refuse,
     subquery::{Apply, Frame, Given},
 };

@@ -9,7 +9,7 @@ use std::cell::{Cell, RefCell};
 use sqlparser::ast;
 use twofold_proto::collation::Collation;
 
-use super::{Binder, expr::Names, select::Select};
+use super::{Binder, names::Names, select::Select};
 use crate::sql::{
     error::{SqlError, codes},
     expression::{Binary, Expr},

@@ -4,8 +4,8 @@ use sqlparser::ast;
 
 use super::{
     Binder, BoundTable, Given, Output,
-    expr::Names,
     from::{From, Made, Part, Rows, Source, What},
+    names::Names,
     select::Select,
 };
 use crate::sql::{

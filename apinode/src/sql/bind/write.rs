@@ -3,7 +3,7 @@
 use sqlparser::ast;
 
 use super::{
-    Apply, Binder, BoundTable, From, Given, Order, Select, Statement, TableName, expr::Names, refuse,
+    Apply, Binder, BoundTable, From, Given, Order, Select, Statement, TableName, names::Names, refuse,
     subquery::Frame,
 };
 use crate::sql::{
