@@ -1,19 +1,25 @@
-//! Text → syntax tree. The grammar is the crate `sqlparser`'s, of MySQL's dialect.
+//! Text → syntax tree. Statements are parsed by the crate `sqlparser`; tokens and expressions follow MySQL's own rules.
 
 mod account;
+mod dialect;
+mod grammar;
+mod lexer;
+mod operand;
 pub mod rows;
 mod show;
 pub mod text;
 
 use sqlparser::{
     ast,
-    dialect::MySqlDialect,
     keywords::Keyword,
     parser::{Parser, ParserError},
-    tokenizer::{Location, Token, TokenWithSpan, Tokenizer},
+    tokenizer::{Location, Token, TokenWithSpan},
 };
 
-use self::rows::PlainRows;
+use self::{
+    grammar::{CHAIN_MAX, HEIGHT_MAX},
+    rows::PlainRows,
+};
 use super::{
     account::AccountStatement,
     error::{SqlError, codes},
@@ -111,25 +117,23 @@ pub fn parse(text: &str) -> Result<Parsed, SqlError> {
         Some((text, rows)) => (text.as_str(), rows.clone()),
         None => (text, PlainRows::default()),
     };
-    text::check_tokens(text)?;
-    let dialect = MySqlDialect {};
+    let dialect = dialect::MySql::default();
     let syntax = |error: ParserError| match error {
-        ParserError::TokenizerError(text) | ParserError::ParserError(text) => {
-            SqlError::new(codes::SYNTAX, format!("You have an error in your SQL syntax: {text}"))
-        }
+        ParserError::TokenizerError(text) | ParserError::ParserError(text) => syntax_error(text),
         ParserError::RecursionLimitExceeded => SqlError::new(
             codes::STACK_OVERRUN,
-            format!("Thread stack overrun: nested deeper than {DEPTH_MAX}"),
+            format!(
+                "Thread stack overrun: an expression is nested deeper than {DEPTH_MAX}, \
+                 or chains more than {HEIGHT_MAX} operators or {CHAIN_MAX} AND and OR"
+            ),
         ),
     };
-    let tokens =
-        Tokenizer::new(&dialect, text).tokenize_with_location().map_err(|error| syntax(error.into()))?;
+    let mut tokens = lexer::tokenize(text)?;
     if about_users {
         let statement = Syntax::Account(account::parse(&tokens)?);
         let (placeholders, items) = (Vec::new(), Vec::new());
         return Ok(Parsed { statement, placeholders, items, partition_by: None, rows });
     }
-    let mut tokens = known_operators(tokens)?;
     match &*first {
         "alter" => {
             check_comments(&tokens)?;
@@ -167,6 +171,10 @@ pub fn parse(text: &str) -> Result<Parsed, SqlError> {
         return Err(syntax(ParserError::ParserError(text)));
     }
     Ok(Parsed { statement: Syntax::Tree(Box::new(statement)), placeholders, items, partition_by, rows })
+}
+
+fn syntax_error(detail: impl std::fmt::Display) -> SqlError {
+    SqlError::new(codes::SYNTAX, format!("You have an error in your SQL syntax: {detail}"))
 }
 
 /// The parser does not know that a table's comment can be changed: that is where an alteration begins, or another one behind a comma.
@@ -338,29 +346,6 @@ fn take_partitioning(tokens: &mut Vec<TokenWithSpan>) -> Result<Option<Vec<Strin
     let (from, to) = (visible[begin], visible[visible.len() - 1]);
     tokens.drain(from..=to);
     Ok(Some(columns))
-}
-
-/// `a MOD b` is `a % b`, which the parser knows.
-fn known_operators(mut tokens: Vec<TokenWithSpan>) -> Result<Vec<TokenWithSpan>, SqlError> {
-    let mut after_operand = false;
-    for token in &mut tokens {
-        let is_operand = match &token.token {
-            Token::Whitespace(_) => continue,
-            Token::ExclamationMark => return Err(SqlError::not_supported("operator !")),
-            Token::Word(word)
-                if word.quote_style.is_none() && word.value.eq_ignore_ascii_case("mod") && after_operand =>
-            {
-                token.token = Token::Mod;
-                false
-            }
-            Token::Word(word) => word.keyword == Keyword::NoKeyword || word.keyword == Keyword::NULL,
-            Token::Number(..) | Token::SingleQuotedString(_) | Token::DoubleQuotedString(_) => true,
-            Token::HexStringLiteral(_) | Token::Placeholder(_) | Token::RParen => true,
-            _ => false,
-        };
-        after_operand = is_operand;
-    }
-    Ok(tokens)
 }
 
 /// Refuses queries that are too many, or stand too deep in each other.
