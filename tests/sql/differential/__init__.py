@@ -1,0 +1,1 @@
+"""Compares Twofold with MySQL 8.4; see tests/sql/README.md."""

@@ -1,0 +1,29 @@
+"""The families of statements. Each is an endless generator of Setup and Case items."""
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from . import collations, columns, expressions, functions, names, plans, precedence, queries, writes
+
+
+class Family(NamedTuple):
+    generate: Callable
+    # Its share of a run, in percent.
+    weight: int
+
+
+FAMILIES = {
+    "precedence": Family(precedence.generate, 12),
+    "compare": Family(expressions.comparisons, 18),
+    "arithmetic": Family(expressions.arithmetic, 10),
+    "cast": Family(expressions.casts, 5),
+    "functions": Family(functions.generate, 17),
+    "aggregates": Family(expressions.aggregates, 3),
+    "store": Family(columns.store, 7),
+    "metadata": Family(columns.metadata, 1),
+    "collations": Family(collations.generate, 3),
+    "names": Family(names.generate, 6),
+    "queries": Family(queries.generate, 7),
+    "plans": Family(plans.generate, 5),
+    "writes": Family(writes.generate, 6),
+}

@@ -1,0 +1,100 @@
+"""Runs the statements of one family on both servers."""
+
+from dataclasses import replace
+
+from . import compare
+from .case import Setup
+from .report import Difference
+from .server import PARAMETER
+
+
+def execute(server, case, prepared):
+    """Returns the result of a case and the table contents after it."""
+    if case.rollback:
+        server.require("BEGIN")
+    result, contents = server.run(case.sql, prepared), []
+    if case.row_by_id and result.insert_id:
+        result.insert_id = f"id of {server.run(case.row_by_id.format(result.insert_id)).rows}"
+    if case.contents:
+        read = server.run(case.contents)
+        contents = [(f"port {server.port}: {read.message}",)] if read.error else read.rows
+    if case.rollback:
+        server.require("ROLLBACK")
+    return result, contents
+
+
+class Runner:
+    def __init__(self, twofold, mysql, report, family, seed):
+        self.twofold, self.mysql, self.report = twofold, mysql, report
+        self.family, self.seed = family, seed
+
+    def run(self, items, count, selected, prepared):
+        """Compares `count` cases for which `selected(case)` holds; `prepared()` chooses the protocol."""
+        skipped, setups = 0, []
+        # The limit on skipped cases ends a family in which nothing is selected.
+        while count and skipped < 20_000:
+            item = next(items)
+            if isinstance(item, Setup):
+                setups.append(item)
+            elif selected(item):
+                for setup in setups:
+                    self.set_up(setup)
+                self.report.statements[self.family] += 1
+                self.check(item, prepared() or bool(PARAMETER.search(item.sql)))
+                count, skipped, setups = count - 1, 0, []
+            else:
+                skipped += 1
+
+    def set_up(self, setup):
+        self.twofold.require(*setup.statements)
+        if not setup.twofold_only:
+            self.mysql.require(*setup.statements)
+
+    def check(self, case, prepared):
+        """Reports the differences of a case; returns whether any is not accepted."""
+        actual, contents = execute(self.twofold, case, prepared)
+        if actual.refused_feature:
+            # MySQL does not run the statement, so a refused write must have changed nothing.
+            self.report.refuse(actual.refused_feature, case.sql)
+            expected, found = actual, []
+            expected_contents = self.mysql.run(case.contents).rows if case.contents else []
+        else:
+            expected, expected_contents = execute(self.mysql, case, prepared)
+            if actual.error != expected.error and case.row_ids:
+                return self.check_rows(case, prepared, actual, expected)
+            found = [*compare.outcomes(case, actual, expected), *compare.metadata(case, actual, expected)]
+            self.report.both_failed[self.family] += bool(actual.error and expected.error)
+            self.check_plans(case, prepared, actual, contents)
+        if actual.error == expected.error:
+            found += compare.rows("contents", contents, expected_contents)
+        failed = self.record(case, prepared, found, expected.warnings)
+        if sorted(contents) != sorted(expected_contents):
+            self.set_up(Setup(case.reset))
+        return failed
+
+    def check_rows(self, case, prepared, actual, expected):
+        """Finds the row that causes a different error."""
+        before = self.report.differences_seen
+        for row in case.row_ids:
+            if self.check(replace(case, sql=f"{case.sql} WHERE id = {row}", row_ids=range(0)), prepared):
+                return True
+        # If rows fail with different errors, the order of the scan decides which one is reported.
+        explained = self.report.differences_seen > before or (actual.error and expected.error)
+        return not explained and self.record(case, prepared, compare.outcomes(case, actual, expected))
+
+    def check_plans(self, case, prepared, expected, expected_contents):
+        for name, variant in case.plans.items():
+            self.report.plans += 1
+            actual, contents = execute(self.twofold, variant, prepared)
+            if actual.refused_feature:
+                self.report.refuse(actual.refused_feature, variant.sql)
+                continue
+            found = [*compare.outcomes(case, actual, expected), *compare.rows("contents", contents, expected_contents)]
+            self.record(variant, prepared, [(f"plan {name}: {kind}", *rest) for kind, *rest in found[:1]])
+
+    def record(self, case, prepared, found, warnings=0):
+        failed = False
+        for difference in found:
+            source = self.family, self.seed, case.feature, ",".join(case.operands), case.sql, prepared, warnings > 0
+            failed |= self.report.add(Difference(*source, *map(str, difference)))
+        return failed
