@@ -1,6 +1,7 @@
 """A connection to Twofold or MySQL on this machine."""
 
 import re
+import socket
 import uuid
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -65,6 +66,8 @@ class Server:
             collation="utf8mb4_0900_ai_ci",
             read_timeout=120,
         )
+        # COM_STMT_CLOSE has no reply, so the next command would wait for a delayed acknowledgement.
+        self.connection._socket.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.connection._protocol = Protocol()
         self.connection._protocol.attributes = self.connection.isset_client_flag(ClientFlag.CLIENT_QUERY_ATTRIBUTES)
 
