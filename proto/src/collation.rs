@@ -11,7 +11,7 @@ use std::{cmp::Ordering, str::Chars, sync::LazyLock};
 
 use serde::{Deserialize, Serialize};
 
-/// By what text compares.
+/// By what text compares. The catalog stores a variant by its position, so new ones go at the end.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize)]
 pub enum Collation {
     /// By code points. The sort key of a text is its UTF-8.
@@ -23,6 +23,13 @@ pub enum Collation {
     /// By each character's own weight, as MySQL's `utf8mb4_general_ci`: neither case nor accents count, nor spaces at the end;
     /// characters beyond the first 65,536 are all equal.
     GeneralCi,
+    /// By code points, as if the shorter text were padded with spaces: MySQL's `utf8mb4_bin`.
+    PaddedBinary,
+    /// [`Collation::PaddedBinary`] for columns limited to the Basic Multilingual Plane: MySQL's `utf8mb3_bin`.
+    Mb3Binary,
+    /// The weights of [`Collation::GeneralCi`], padded with spaces, for columns limited to the Basic Multilingual Plane:
+    /// MySQL's `utf8mb3_general_ci`.
+    Mb3GeneralCi,
 }
 
 impl Collation {
@@ -31,8 +38,24 @@ impl Collation {
         self == Collation::Binary
     }
 
-    /// Appends the sort key of a text. It has no zeros but for those of texts that compare by code points, or by `GeneralCi`; of
-    /// ASCII it is no longer than the text.
+    /// Whether characters compare by their code points, so that case and accents count.
+    pub fn is_by_code_point(self) -> bool {
+        matches!(self, Collation::Binary | Collation::PaddedBinary | Collation::Mb3Binary)
+    }
+
+    /// Whether columns hold only characters of at most three bytes.
+    pub fn is_mb3(self) -> bool {
+        matches!(self, Collation::Mb3Binary | Collation::Mb3GeneralCi)
+    }
+
+    /// The byte offset of the first character of a UTF-8 text that columns of this collation cannot hold.
+    #[inline]
+    pub fn first_unsupported(self, text: &[u8]) -> Option<usize> {
+        if self.is_mb3() { text.iter().position(|&byte| byte >= 0xf0) } else { None }
+    }
+
+    /// Appends the sort key of a text. Keys of `AiCi` contain no zero bytes. The key of an ASCII text is at most one byte
+    /// longer than the text.
     pub fn put_sort_key(self, text: &str, out: &mut Vec<u8>) {
         match self {
             Collation::Binary => out.extend_from_slice(text.as_bytes()),
@@ -42,21 +65,36 @@ impl Collation {
                     out.extend_from_slice(general_weight(char).encode_utf8(&mut [0; 4]).as_bytes());
                 }
             }
+            Collation::PaddedBinary | Collation::Mb3Binary => {
+                let start = out.len();
+                out.extend_from_slice(text.trim_end_matches(' ').as_bytes());
+                pad(out, start);
+            }
+            Collation::Mb3GeneralCi => {
+                let start = out.len();
+                Collation::GeneralCi.put_sort_key(text, out);
+                pad(out, start);
+            }
         }
     }
 
     /// The sort key of a text.
     pub fn sort_key(self, text: &str) -> Vec<u8> {
-        let mut key = Vec::with_capacity(text.len());
+        let mut key = Vec::with_capacity(text.len() + 1);
         self.put_sort_key(text, &mut key);
         key
     }
 
     /// A text that has this sort key, for people; where there is none, one that is like it. Of a long one the beginning.
+    /// For collations by code point it is the whole text, without padding.
     pub fn text_of_key(self, key: &[u8]) -> String {
         const CHARS_MAX: usize = 64;
-        if self != Collation::AiCi {
-            return String::from_utf8_lossy(key).into_owned();
+        match self {
+            Collation::AiCi => {}
+            Collation::Binary | Collation::GeneralCi => return String::from_utf8_lossy(key).into_owned(),
+            Collation::PaddedBinary | Collation::Mb3Binary | Collation::Mb3GeneralCi => {
+                return String::from_utf8_lossy(&unpad(key)).into_owned();
+            }
         }
         let mut rest = key.iter().copied();
         let mut text = String::new();
@@ -93,6 +131,34 @@ impl Collation {
             _ => self.sort_key(a).cmp(&self.sort_key(b)),
         }
     }
+}
+
+/// Ends a padded sort key, and stands for an endless run of spaces.
+const PADDING: u8 = b' ' + 1;
+/// Added to the bytes of a padded sort key that sort after [`PADDING`]. UTF-8 has no byte above 0xF4.
+const PADDING_SHIFT: u8 = 2;
+
+/// Turns `key[start..]`, UTF-8 without trailing spaces, into bytes that compare as the text padded with spaces does.
+///
+/// Trimming alone would not do, because `"a\t"` and `"a \t"` sort before `"a"`. So a space sorts before the padding if its
+/// run of spaces ends in a control character, and after the padding otherwise.
+fn pad(key: &mut Vec<u8>, start: usize) {
+    let mut shift = 0;
+    for byte in key[start..].iter_mut().rev() {
+        match (*byte).cmp(&b' ') {
+            Ordering::Less => shift = 0,
+            Ordering::Greater => shift = PADDING_SHIFT,
+            Ordering::Equal => {}
+        }
+        *byte += shift;
+    }
+    key.push(PADDING);
+}
+
+/// Reverses [`pad`].
+fn unpad(key: &[u8]) -> Vec<u8> {
+    let text = key.iter().take_while(|&&byte| byte != PADDING);
+    text.map(|&byte| if byte > PADDING { byte - PADDING_SHIFT } else { byte }).collect()
 }
 
 const PAGES: &[u8] = section(0);

@@ -2,7 +2,14 @@ use proptest::prelude::*;
 
 use super::*;
 
-const ALL: [Collation; 3] = [Collation::Binary, Collation::AiCi, Collation::GeneralCi];
+const ALL: [Collation; 6] = [
+    Collation::Binary,
+    Collation::AiCi,
+    Collation::GeneralCi,
+    Collation::PaddedBinary,
+    Collation::Mb3Binary,
+    Collation::Mb3GeneralCi,
+];
 
 /// Texts that are often equal: letters with and without case and accents, of several scripts, and what stands between them.
 fn near_text() -> impl Strategy<Value = String> {
@@ -11,6 +18,16 @@ fn near_text() -> impl Strategy<Value = String> {
 }
 
 proptest! {
+    #[test]
+    fn padded_collations_compare_as_texts_of_equal_length(
+        a in "[\\x00\\x1f !A\u{4e00}]{0,4}",
+        b in "[\\x00\\x1f !A\u{4e00}]{0,4}",
+    ) {
+        for collation in [Collation::PaddedBinary, Collation::Mb3Binary, Collation::Mb3GeneralCi] {
+            prop_assert_eq!(collation.compare(&a, &b), format!("{a:4}").cmp(&format!("{b:4}")));
+        }
+    }
+
     #[test]
     fn sort_keys_compare_as_their_texts(a in near_text(), b in near_text(), any: String) {
         for collation in ALL {
@@ -120,4 +137,8 @@ fn golden_sort_keys() {
     ];
     assert_eq!(keys, expected);
     assert_eq!(Collation::GeneralCi.sort_key("Pêche "), b"PECHE");
+    assert_eq!(Collation::Mb3GeneralCi.sort_key("Pêche "), b"RGEJG!");
+    for collation in [Collation::PaddedBinary, Collation::Mb3Binary] {
+        assert_eq!(collation.sort_key("a \t é  "), b"c \t\"\xc5\xab!");
+    }
 }

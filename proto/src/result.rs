@@ -132,7 +132,7 @@ impl Refusal {
         text += &format!(": {}", self.code);
         let by_type = [ResultCode::OutOfRange, ResultCode::ValueTooLong, ResultCode::WrongType];
         if let Some(column) = column.filter(|_| by_type.contains(&self.code)) {
-            text += &format!(", which takes {}", column.column_type.domain());
+            text += &format!(", which takes {}", column.domain());
         }
         Error::new(code, text)
     }

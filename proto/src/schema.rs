@@ -308,12 +308,23 @@ impl Column {
     /// The value for this column, if it takes it.
     ///
     /// # Errors
-    /// [`ResultCode::NullValue`], and those of [`ColumnType::fit`].
+    /// [`ResultCode::NullValue`], [`ResultCode::WrongType`] for a character outside the column's character set, and those of [`ColumnType::fit`].
     pub fn fit<'a>(&self, value: ValueRef<'a>) -> Result<ValueRef<'a>, ResultCode> {
         if value.is_null() && !self.nullable {
             return Err(ResultCode::NullValue);
         }
+        if let ValueRef::Text(text) = &value
+            && self.collation.first_unsupported(text.as_bytes()).is_some()
+        {
+            return Err(ResultCode::WrongType);
+        }
         self.column_type.fit(value)
+    }
+
+    /// The values that the column takes, for error messages.
+    pub fn domain(&self) -> String {
+        let repertoire = if self.collation.is_mb3() { " up to U+FFFF (utf8mb3)" } else { "" };
+        self.column_type.domain() + repertoire
     }
 
     /// What the column holds where nothing is said.

@@ -5,6 +5,7 @@ mod common;
 use common::conversation::Conversation;
 use twofold_apinode::request::{Answer, Request};
 use twofold_proto::{
+    collation::Collation,
     config::MemcachedPrefix,
     message::CatalogChange,
     schema::{Column, ColumnType, Table},
@@ -203,4 +204,23 @@ fn a_table_may_come_later() {
         &mut conversation,
         &[("set none:1 0 0 2\r\n|x\r\nget none:1\r\n", "STORED\r\nVALUE none:1 0 2\r\n|x\r\nEND\r\n")],
     );
+}
+
+#[test]
+fn a_key_column_may_be_utf8mb4_bin() {
+    let mut conversation = Conversation::new(vec![prefix("p:", "padded", "key", "value", None)]);
+    let column = |name| Column::new(name, ColumnType::Text { max_chars: 3 });
+    let columns = vec![
+        column("key").with_collation(Collation::PaddedBinary),
+        column("value").with_collation(Collation::Mb3Binary),
+    ];
+    create(&mut conversation, "padded", columns);
+    check(
+        &mut conversation,
+        &[("set p:Aé 0 0 1\r\nx\r\nget p:aé p:Aé\r\n", "STORED\r\nVALUE p:Aé 0 1\r\nx\r\nEND\r\n")],
+    );
+    for refused in ["set p:long 0 0 1\r\nx\r\n", "set p:a 0 0 4\r\n😀\r\n"] {
+        assert!(conversation.say(refused.as_bytes()).starts_with(b"CLIENT_ERROR"), "{refused}");
+    }
+    assert_eq!(conversation.fake.rows("padded"), [vec![ValueRef::from("Aé"), ValueRef::from("x")]]);
 }

@@ -121,7 +121,7 @@ impl Items {
         if schema.primary_key != [key] {
             return Err(wrong(format!("needs `{}` to be its primary key, alone", config.key)));
         }
-        if !schema.columns[usize::from(key)].collation.is_binary() {
+        if !schema.columns[usize::from(key)].collation.is_by_code_point() {
             return Err(wrong(format!(
                 "needs `{}` to compare by code points: declare it COLLATE utf8mb4_bin",
                 config.key
@@ -217,7 +217,8 @@ impl Items {
 
     fn encode_key<'k>(&self, text: &[u8], encoded: &'k mut Vec<u8>) -> Result<&'k [u8], Box<str>> {
         let index = self.schema.primary_key[0];
-        let value = self.parse(index, text)?;
+        let column = &self.schema.columns[usize::from(index)];
+        let value = column.fit(self.parse(index, text)?).map_err(|code| self.unfit(index, text, code))?;
         encoded.clear();
         encode_key(&self.schema, &[value], encoded)
             .map_err(|refusal| self.unfit(index, text, refusal.code))?;
@@ -306,7 +307,7 @@ impl Items {
     fn unfit(&self, index: u16, text: &[u8], code: ResultCode) -> Box<str> {
         let (table, column) = (&self.schema.name, &self.schema.columns[usize::from(index)]);
         let text = String::from_utf8_lossy(&text[..text.len().min(40)]).replace(['\r', '\n'], " ");
-        let (name, domain) = (&column.name, column.column_type.domain());
+        let (name, domain) = (&column.name, column.domain());
         format!("CLIENT_ERROR table `{table}`, column `{name}`, «{text}»: {code}, which takes {domain}")
             .into()
     }

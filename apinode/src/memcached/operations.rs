@@ -170,7 +170,7 @@ impl Builder {
         let mut body = BodyRef { conditions: conditions.filter(), expiry: item.expiry, ..BodyRef::default() };
         let kind = match verb {
             Verb::Set | Verb::Add => {
-                item.encode_row(row.items, &mut new);
+                item.encode_row(row, &mut new);
                 body.row = Some(&new);
                 if verb == Verb::Set && row.items.has_other_columns() {
                     item.encode_assignments(row.items, verb, &mut assignments);
@@ -236,7 +236,7 @@ impl Conditions {
 }
 
 impl Item<'_> {
-    fn encode_row(&self, items: &Items, out: &mut Vec<u8>) {
+    fn encode_row(&self, Row { items, key, .. }: Row<'_>, out: &mut Vec<u8>) {
         let mut buffer = [0; MARK_MAX];
         let mark = self.mark.value(&mut buffer);
         let value_of = |column: u16| {
@@ -245,6 +245,10 @@ impl Item<'_> {
                 _ if Some(column) == items.mark => mark.borrowed(),
                 other => match items.column_value(other, self.value) {
                     Some(value) => value,
+                    // A padded key column is stored in the body as well.
+                    None if items.schema().primary_key == [other] => {
+                        ValueRef::from(items.schema().columns[usize::from(other)].collation.text_of_key(key))
+                    }
                     None => {
                         items.schema().columns[usize::from(other)].unsaid_value().unwrap_or(ValueRef::Null)
                     }

@@ -190,6 +190,14 @@ codes! {
     ILLEGAL_MIX_OF_COLLATIONS = 1267, "HY000";
     /// A collation that there is not.
     UNKNOWN_COLLATION = 1273, "HY000";
+    /// A collation belongs to another character set.
+    COLLATION_CHARSET_MISMATCH = 1253, "42000";
+    /// A column attribute does not suit the column's type.
+    WRONG_COLUMN_SPECIFIER = 1063, "42000";
+    /// ON UPDATE is not the current time at the column's precision.
+    INVALID_ON_UPDATE = 1294, "HY000";
+    /// An AUTO_INCREMENT column has no values left.
+    AUTO_INCREMENT_EXHAUSTED = 1467, "HY000";
     /// A value that makes no sense as that type, as a warning or an error.
     WRONG_VALUE = 1292, "22007";
     /// Something went wrong for a moment.

@@ -244,10 +244,15 @@ impl View {
                 let row = |name: &str, collation: &str, what: &str, most: u64| {
                     vec![name.into(), collation.into(), what.into(), Datum::UInt(most)]
                 };
-                vec![
-                    row("binary", "binary", "Bytes", 1),
-                    row("utf8mb4", collation::name(collation::DEFAULT), "UTF-8 Unicode", 4),
-                ]
+                let text = |charset: collation::ColumnCharset| {
+                    row(
+                        charset.name,
+                        collation::name(charset.default),
+                        "UTF-8 Unicode",
+                        charset.char_bytes.into(),
+                    )
+                };
+                vec![row("binary", "binary", "Bytes", 1), text(collation::UTF8MB3), text(collation::UTF8MB4)]
             }
             View::Collations => {
                 let row = |known: &collation::Named| {
@@ -282,7 +287,7 @@ fn number(value: Option<u64>) -> Datum {
 }
 
 fn schemata_row((name, collation): &(String, Collation)) -> Vec<Datum> {
-    ["def", name, "utf8mb4", collation::name(*collation)]
+    ["def", name, collation::charset(*collation).name, collation::name(*collation)]
         .map(Datum::from)
         .into_iter()
         .chain([Datum::Null, "NO".into()])
@@ -315,16 +320,17 @@ pub fn column_rows(name: &TableName, schema: &Schema) -> Vec<Vec<Datum>> {
         let sql_type = Declared::of_column(column).sql_type;
         let words = sql_type.to_string();
         let data_type = words.split(['(', ' ']).next().unwrap_or_default();
-        let chars = (sql_type.is_text() || sql_type.is_binary()).then(|| match sql_type {
+        let text = sql_type.is_text() && sql_type != SqlType::Json;
+        let charset = collation::charset(column.collation);
+        let chars = (text || sql_type.is_binary()).then(|| match sql_type {
             SqlType::Text(bytes) | SqlType::Blob(bytes) => u64::from(bytes),
             SqlType::Char(many) | SqlType::Varchar(many) | SqlType::Enum(many) => many.into(),
-            SqlType::Json => u32::MAX.into(),
             SqlType::Binary(many) | SqlType::Varbinary(many) => many.into(),
             _ => 0,
         });
         let octets = match sql_type {
             SqlType::Char(chars) | SqlType::Varchar(chars) | SqlType::Enum(chars) => {
-                Some(u64::from(chars) * 4)
+                Some(u64::from(chars) * u64::from(charset.char_bytes))
             }
             _ => chars,
         };
@@ -336,7 +342,6 @@ pub fn column_rows(name: &TableName, schema: &Schema) -> Vec<Vec<Datum>> {
             other => (other.integer_range().map(|(_, most)| u64::from(most.ilog10()) + 1), Some(0)),
         };
         let time = matches!(sql_type, SqlType::DateTime(_) | SqlType::Timestamp(_) | SqlType::Time(_));
-        let text = sql_type.is_text();
         let [_, column_type, nullable, key, default, extra] = &described[..] else { return Vec::new() };
         vec![
             "def".into(),
@@ -352,7 +357,7 @@ pub fn column_rows(name: &TableName, schema: &Schema) -> Vec<Vec<Datum>> {
             number(precision),
             number(scale.filter(|_| precision.is_some())),
             number(time.then(|| sql_type.decimals().into())),
-            if text { "utf8mb4".into() } else { Datum::Null },
+            if text { charset.name.into() } else { Datum::Null },
             if text { collation::name(column.collation).into() } else { Datum::Null },
             column_type.clone(),
             key.clone(),

@@ -499,7 +499,7 @@ mod tests {
         assert_eq!(session.set_names("latin1", None, &context).unwrap_err().number(), 1235);
         assert_eq!(session.set_names("utf8mb4", Some("utf8mb4_bin"), &context), Ok(()));
         assert_eq!(session.variable("collation_connection"), Ok("utf8mb4_bin".into()));
-        assert_eq!(session.collation(), Collation::Binary);
+        assert_eq!(session.collation(), Collation::PaddedBinary);
         let unknown = session.set_names("utf8mb4", Some("utf8mb4_tolkien_ci"), &context);
         assert_eq!(unknown.unwrap_err().number(), 1235);
         assert_eq!(session.set_names("utf8mb4", None, &context), Ok(()));

@@ -19,7 +19,14 @@ use twofold_proto::{
 use super::{convert, status::error_message};
 
 /// By what text may compare.
-const COLLATIONS: [Collation; 3] = [Collation::AiCi, Collation::GeneralCi, Collation::Binary];
+const COLLATIONS: [Collation; 6] = [
+    Collation::AiCi,
+    Collation::GeneralCi,
+    Collation::Binary,
+    Collation::PaddedBinary,
+    Collation::Mb3GeneralCi,
+    Collation::Mb3Binary,
+];
 
 /// The value.
 pub fn value(value: &ValueRef<'_>) -> pb::Value {

@@ -14,6 +14,7 @@ use twofold_apinode::{
         bind::{
             BoundTable, Define, TableName, check_members,
             index::{TableChange, cannot_drop, duplicate_name},
+            settle_default_collation,
         },
         collation,
         error::{SqlError, codes},
@@ -273,7 +274,8 @@ impl Runner {
                     return Err(SqlError::new(codes::UNKNOWN_DATABASE, text).into());
                 }
                 let mut new = table.clone();
-                self.inherit(&name.database, &mut new.columns, inherits).await?;
+                let of_database = self.inherit(&name.database, &mut new.columns, inherits).await?;
+                settle_default_collation(&mut new, of_database);
                 let known = || handle.tables().newest().table(&table.name).ok().map(|schema| schema.id);
                 let before = known().filter(|_| *if_not_exists);
                 let mut creating = pin!(create(&handle, new));
@@ -357,18 +359,17 @@ impl Runner {
         }
     }
 
-    /// Has these of a table's new columns compare as the texts of its database do.
+    /// Has these of a table's new columns compare as the texts of its database do, and returns the database's collation.
     async fn inherit(
         &self,
         database: &str,
         columns: &mut [Column],
         inherits: &[u16],
-    ) -> Result<(), SqlError> {
-        if !inherits.is_empty() {
-            let collation = database_collation(self.handle(), database).await?;
-            inherits.iter().for_each(|&column| columns[usize::from(column)].collation = collation);
-        }
-        check_members(columns)
+    ) -> Result<Collation, SqlError> {
+        let collation = database_collation(self.handle(), database).await?;
+        inherits.iter().for_each(|&column| columns[usize::from(column)].collation = collation);
+        check_members(columns)?;
+        Ok(collation)
     }
 
     /// Gives a table columns, and waits until they can be used; the place of the first.

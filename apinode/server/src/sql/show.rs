@@ -140,10 +140,12 @@ impl Runner {
                     let text = format!("Unknown database '{name}'");
                     return Err(SqlError::new(codes::UNKNOWN_DATABASE, text).into());
                 }
-                let collation = collation::name(database_collation(self.handle(), name).await?);
+                let collation = database_collation(self.handle(), name).await?;
+                let (charset, collation) = (collation::charset(collation).name, collation::name(collation));
                 let name_there = quoted(name);
-                let text =
-                    format!("CREATE DATABASE {name_there} DEFAULT CHARACTER SET utf8mb4 COLLATE {collation}");
+                let text = format!(
+                    "CREATE DATABASE {name_there} DEFAULT CHARACTER SET {charset} COLLATE {collation}"
+                );
                 let row = vec![Datum::from(name.as_str()), Datum::Text(text)];
                 output.rows(&text_columns(["Database", "Create Database"]), [row]).await
             }

@@ -11,6 +11,7 @@ use twofold_proto::{
 
 use super::{
     Binder, NAME_MAX, TableName,
+    charset::{CharsetClauses, record_default},
     describe::FULLY_REPLICATED,
     identifier,
     index::{TableChange, check_options, index_name, key_of, names_of, unique_key},
@@ -99,16 +100,21 @@ impl Binder<'_> {
                 default_collation,
                 ..
             } => {
-                check_charset(default_charset.as_deref())?;
-                let collation = default_collation.as_deref().map(collation::by_name).transpose()?;
-                self.create_database(identifier(db_name)?, *if_not_exists, collation)
+                let clauses =
+                    CharsetClauses { charset: default_charset.clone(), collation: default_collation.clone() };
+                self.create_database(identifier(db_name)?, *if_not_exists, clauses.resolve()?)
             }
             Ast::CreateSchema {
                 schema_name: ast::SchemaName::Simple(name),
                 if_not_exists,
                 or_replace: false,
+                default_collate_spec,
                 ..
-            } => self.create_database(identifier(name)?, *if_not_exists, None),
+            } => {
+                let collation = default_collate_spec.as_ref().map(ToString::to_string);
+                let clauses = CharsetClauses { charset: None, collation };
+                self.create_database(identifier(name)?, *if_not_exists, clauses.resolve()?)
+            }
             Ast::Drop { object_type, if_exists, names, temporary: false, table: None, .. } => {
                 match object_type {
                     ast::ObjectType::Table => {
@@ -214,10 +220,13 @@ impl Binder<'_> {
         let table =
             Table { distribution_key, indexes, ..Table::new(name.catalog(), columns.list, primary_key) };
         table.check().map_err(|invalid| SqlError::new(codes::UNKNOWN_ERROR, invalid.0))?;
-        let table = match is_fully_replicated(&comment)? {
+        let mut table = match is_fully_replicated(&comment)? {
             true => table.fully_replicated(),
             false => Table { comment, ..table },
         };
+        if let Some(collation) = collation {
+            record_default(&mut table, collation);
+        }
         let (if_not_exists, inherits) = (create.if_not_exists, columns.inherits);
         Ok(Define::CreateTable { table, if_not_exists, inherits, counts_from })
     }
@@ -262,7 +271,7 @@ impl Binder<'_> {
             ast::CreateTableOptions::Plain(options) => options,
             _ => return Err(SqlError::not_supported("such options of a table")),
         };
-        let (mut said, mut counts_from, mut text) = (Vec::new(), None, String::new());
+        let (mut clauses, mut counts_from, mut text) = (CharsetClauses::default(), None, String::new());
         for option in options {
             match option {
                 ast::SqlOption::KeyValue { key, value }
@@ -272,7 +281,7 @@ impl Binder<'_> {
                     counts_from = Some(value.to_string().parse().map_err(|_| wrong())?);
                 }
                 ast::SqlOption::Comment(comment) => text = comment.to_string(),
-                other => said.push(check_option(other)?),
+                other => check_option(other, &mut clauses)?,
             }
         }
         if text.chars().count() > TABLE_COMMENT_MAX {
@@ -280,7 +289,7 @@ impl Binder<'_> {
                 format!("Comment for table '{}' is too long (max = {TABLE_COMMENT_MAX})", create.name);
             return Err(SqlError::new(codes::LONG_TABLE_COMMENT, error));
         }
-        Ok((Said::collation(said), counts_from, text))
+        Ok((clauses.resolve()?, counts_from, text))
     }
 
     pub(super) fn define_column(
@@ -293,7 +302,7 @@ impl Binder<'_> {
         if columns.find(name).is_some() {
             return Err(SqlError::new(codes::DUPLICATE_COLUMN, format!("Duplicate column name '{name}'")));
         }
-        let sql_type = column_type(name, &definition.data_type)?;
+        let (sql_type, collation) = with_charset(column_type(name, &definition.data_type)?, definition)?;
         let mut declared = Declared::new(sql_type);
         let mut column = Column::new(name.clone(), sql_type.column_type()).nullable();
         column.declared = match &definition.data_type {
@@ -301,26 +310,29 @@ impl Binder<'_> {
             _ => declared.to_string(),
         };
         let mut default = None;
-        let mut said = Vec::new();
         for option in &definition.options {
             match &option.option {
                 ColumnOption::Null => column.nullable = true,
                 ColumnOption::NotNull => column.nullable = false,
                 ColumnOption::Default(expr) => default = Some(expr),
                 ColumnOption::PrimaryKey(_) => columns.add_key_column(name)?,
-                ColumnOption::Collation(collation) => {
-                    said.push(Said::Collation(collation::by_name(&collation.to_string())?));
-                }
-                ColumnOption::CharacterSet(charset) => {
-                    check_charset(Some(&charset.to_string()))?;
-                    said.push(Said::Charset);
-                }
+                ColumnOption::Collation(_) | ColumnOption::CharacterSet(_) => {}
                 ColumnOption::OnUpdate(expr) if is_now(expr, sql_type) => declared.update_now = true,
+                ColumnOption::OnUpdate(_) => {
+                    let text = format!("Invalid ON UPDATE clause for '{name}' column");
+                    return Err(SqlError::new(codes::INVALID_ON_UPDATE, text));
+                }
                 ColumnOption::DialectSpecific(tokens) => {
                     let text: Vec<String> =
                         tokens.iter().map(|token| token.to_string().to_lowercase()).collect();
                     match text.join(" ").as_str() {
-                        "auto_increment" if sql_type.is_integer() => declared.auto_increment = true,
+                        "auto_increment" if matches!(sql_type, SqlType::Integer { .. } | SqlType::Bool) => {
+                            declared.auto_increment = true
+                        }
+                        "auto_increment" => {
+                            let text = format!("Incorrect column specifier for column '{name}'");
+                            return Err(SqlError::new(codes::WRONG_COLUMN_SPECIFIER, text));
+                        }
                         other => return Err(SqlError::not_supported(other.to_uppercase())),
                     }
                 }
@@ -337,8 +349,9 @@ impl Binder<'_> {
                 other => return Err(SqlError::not_supported(other)),
             }
         }
-        if sql_type.is_text() {
-            let collation = Said::collation(said).or(columns.collation);
+        // JSON takes all of Unicode and is case-sensitive, whatever the table's default.
+        if sql_type.is_text() && sql_type != SqlType::Json {
+            let collation = collation.or(columns.collation);
             if collation.is_none() {
                 columns.inherits.push(columns.list.len() as u16);
             }
@@ -350,6 +363,9 @@ impl Binder<'_> {
             None => {}
         }
         if declared.auto_increment {
+            if column.default.is_some() {
+                return Err(invalid_default(&column));
+            }
             column.nullable = false;
             if columns.counts {
                 return Err(auto_increment_error());
@@ -370,11 +386,15 @@ impl Binder<'_> {
         column: &Column,
         sql_type: SqlType,
     ) -> Result<Option<Value>, SqlError> {
-        let invalid =
-            || SqlError::new(codes::INVALID_DEFAULT, format!("Invalid default value for '{}'", column.name));
+        let invalid = || invalid_default(column);
+        // The time and the session's variables are bound as constants, but a default must not freeze them.
+        let was_volatile = self.volatile.replace(false);
         let bound = self.expr(expr, &Names::none("field list"))?;
-        let Expr::Constant(datum, _) = bound else {
-            return Err(SqlError::not_supported("defaults that are computed"));
+        let varies = self.volatile.replace(was_volatile);
+        let datum = match bound {
+            Expr::Constant(datum, _) if !varies => datum,
+            _ if varies && matches!(expr, ast::Expr::Function(_)) => return Err(invalid()),
+            _ => return Err(SqlError::not_supported("defaults that are computed")),
         };
         if datum.is_null() {
             return if column.nullable { Ok(None) } else { Err(invalid()) };
@@ -385,11 +405,41 @@ impl Binder<'_> {
                 column.name
             )));
         }
+        // The column may yet inherit a collation that distinguishes members which are equal now.
+        if datum.is_string() && members(&column.declared).contains(&datum.text()) {
+            return Ok(Some(Value::from(datum.text())));
+        }
         match store(&datum, column, sql_type, 1, &Context::default()) {
             Ok(value) => Ok(Some(value)),
             Err(_) => Err(invalid()),
         }
     }
+}
+
+fn invalid_default(column: &Column) -> SqlError {
+    SqlError::new(codes::INVALID_DEFAULT, format!("Invalid default value for '{}'", column.name))
+}
+
+/// Applies a column's CHARACTER SET and COLLATE clauses. The character set `binary` turns text into a byte string.
+fn with_charset(
+    sql_type: SqlType,
+    definition: &ast::ColumnDef,
+) -> Result<(SqlType, Option<Collation>), SqlError> {
+    let mut clauses = CharsetClauses::default();
+    for option in &definition.options {
+        match &option.option {
+            ColumnOption::Collation(name) => clauses.collation = Some(name.to_string()),
+            ColumnOption::CharacterSet(name) => clauses.charset = Some(name.to_string()),
+            _ => {}
+        }
+    }
+    Ok(match (sql_type, clauses.is_binary()) {
+        (_, false) | (SqlType::Enum(_), _) => (sql_type, clauses.resolve()?),
+        (SqlType::Char(length), true) => (SqlType::Binary(length), None),
+        (SqlType::Varchar(length), true) => (SqlType::Varbinary(length), None),
+        (SqlType::Text(length), true) => (SqlType::Blob(length), None),
+        (_, true) => (sql_type, None),
+    })
 }
 
 /// The place of the column of this name.
@@ -408,25 +458,6 @@ pub(super) struct Columns {
     pub collation: Option<Collation>,
     /// The columns for which neither does.
     pub inherits: Vec<u16>,
-}
-
-/// What is said of how text compares.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Said {
-    Nothing,
-    /// The character set: it has a collation of its own.
-    Charset,
-    Collation(Collation),
-}
-
-impl Said {
-    fn collation(all: Vec<Said>) -> Option<Collation> {
-        let collation = all.iter().find_map(|said| match said {
-            Said::Collation(collation) => Some(*collation),
-            _ => None,
-        });
-        collation.or_else(|| all.contains(&Said::Charset).then_some(collation::DEFAULT))
-    }
 }
 
 /// A key beside the primary one.
@@ -495,8 +526,18 @@ pub(super) fn auto_increment_error() -> SqlError {
     SqlError::new(codes::BAD_AUTO_INCREMENT, text)
 }
 
+/// Whether an expression is the current time, at the column's precision if it specifies one.
 fn is_now(expr: &ast::Expr, sql_type: SqlType) -> bool {
-    let ast::Expr::Function(function) = expr else { return false };
+    let function = match expr {
+        ast::Expr::Nested(inner) => return is_now(inner, sql_type),
+        ast::Expr::Function(function) => function,
+        _ => return false,
+    };
+    let arguments = function.args.to_string();
+    let digits = arguments.trim_matches(['(', ')']);
+    if !digits.is_empty() && digits.parse() != Ok(sql_type.decimals()) {
+        return false;
+    }
     let name = function.name.to_string().to_lowercase();
     let now = ["current_timestamp", "now", "localtime", "localtimestamp"].contains(&name.as_str());
     now && matches!(sql_type, SqlType::DateTime(_) | SqlType::Timestamp(_))
@@ -511,36 +552,21 @@ pub(super) fn check_name(name: &str) -> Result<(), SqlError> {
     }
 }
 
-fn check_charset(charset: Option<&str>) -> Result<(), SqlError> {
-    let known =
-        charset.is_none_or(|name| ["utf8mb4", "utf8", "utf8mb3"].contains(&name.to_lowercase().as_str()));
-    if known {
-        Ok(())
-    } else {
-        Err(SqlError::not_supported(format_args!("character set {}", charset.unwrap_or(""))))
-    }
-}
-
-/// Options that say how text compares, what is so anyway, or what other engines do.
-fn check_option(option: &ast::SqlOption) -> Result<Said, SqlError> {
+/// Collects a table's character set and collation, and accepts the options that select another server's storage layout.
+fn check_option(option: &ast::SqlOption, clauses: &mut CharsetClauses) -> Result<(), SqlError> {
     match option {
-        ast::SqlOption::KeyValue { key, value } => {
-            let value = value.to_string();
-            let value = value.trim_matches(['\'', '"']);
-            match key.value.to_uppercase().as_str() {
-                "CHARSET" | "CHARACTER SET" | "DEFAULT CHARSET" | "DEFAULT CHARACTER SET" => {
-                    check_charset(Some(value)).map(|()| Said::Charset)
-                }
-                "COLLATE" | "DEFAULT COLLATE" => collation::by_name(value).map(Said::Collation),
-                "ROW_FORMAT" | "ENGINE" => Ok(Said::Nothing),
-                other => Err(SqlError::not_supported(format_args!("{other} of a table"))),
+        ast::SqlOption::KeyValue { key, value } => match key.value.to_uppercase().as_str() {
+            "CHARSET" | "CHARACTER SET" | "DEFAULT CHARSET" | "DEFAULT CHARACTER SET" => {
+                clauses.charset = Some(value.to_string());
             }
-        }
-        ast::SqlOption::NamedParenthesizedList(list) if list.key.value.eq_ignore_ascii_case("engine") => {
-            Ok(Said::Nothing)
-        }
-        other => Err(SqlError::not_supported(format_args!("{other} of a table"))),
+            "COLLATE" | "DEFAULT COLLATE" => clauses.collation = Some(value.to_string()),
+            "ROW_FORMAT" | "ENGINE" => {}
+            other => return Err(SqlError::not_supported(format_args!("{other} of a table"))),
+        },
+        ast::SqlOption::NamedParenthesizedList(list) if list.key.value.eq_ignore_ascii_case("engine") => {}
+        other => return Err(SqlError::not_supported(format_args!("{other} of a table"))),
     }
+    Ok(())
 }
 
 /// What a table's comment says of where its rows are, here or in NDB (MySQL Reference Manual, «Setting NDB Comment Options»).
@@ -611,14 +637,18 @@ fn declared_enum(members: &[ast::EnumMember]) -> Result<String, SqlError> {
     Ok(enum_of(&members.iter().map(text).collect::<Result<Vec<String>, SqlError>>()?))
 }
 
-/// Refuses columns of which two values of an ENUM are the same by its collation.
+/// Checks ENUM values and defaults against the final collations of their columns.
 ///
 /// # Errors
-/// 1291, which names them.
+/// 1291 for two equal ENUM values; 1366 for an ENUM value and 1067 for a default outside the character set.
 pub fn check_members(columns: &[Column]) -> Result<(), SqlError> {
     for column in columns {
+        if column.default.as_ref().is_some_and(|default| column.fit(default.borrowed()).is_err()) {
+            return Err(invalid_default(column));
+        }
         let mut known = BTreeMap::new();
         for member in members(&column.declared) {
+            collation::check_repertoire(&member, column, 1)?;
             if let Some(first) = known.insert(column.collation.sort_key(&member), member) {
                 let text = format!("Column '{}' has duplicated value '{first}' in ENUM", column.name);
                 return Err(SqlError::new(codes::DUPLICATE_MEMBER, text));
@@ -644,7 +674,9 @@ fn own_type(data_type: &DataType) -> Result<Option<SqlType>, SqlError> {
         let (precision, scale) = match *info {
             ExactNumberInfo::None => (10, 0),
             ExactNumberInfo::Precision(precision) => (precision, 0),
-            ExactNumberInfo::PrecisionAndScale(precision, scale) => (precision, scale.max(0) as u64),
+            ExactNumberInfo::PrecisionAndScale(precision, scale) => {
+                (precision, u64::try_from(scale).unwrap_or(u64::MAX))
+            }
         };
         if precision > 65 || scale > decimal::SCALE_MAX.into() {
             let text = format!(
@@ -671,7 +703,10 @@ fn own_type(data_type: &DataType) -> Result<Option<SqlType>, SqlError> {
         Ast::BigInt(_) | Ast::Int8(_) => integer(8),
         Ast::BigIntUnsigned(_) | Ast::Int8Unsigned(_) => unsigned(8),
         Ast::Decimal(info) | Ast::Numeric(info) | Ast::Dec(info) => decimal(info)?,
-        Ast::Float(ExactNumberInfo::None) | Ast::Float4 => SqlType::Float,
+        Ast::Float(ExactNumberInfo::None | ExactNumberInfo::Precision(0..=24)) | Ast::Float4 => {
+            SqlType::Float
+        }
+        Ast::Float(ExactNumberInfo::Precision(25..=53)) => SqlType::Double,
         Ast::Double(ExactNumberInfo::None) | Ast::DoublePrecision | Ast::Real | Ast::Float8 => {
             SqlType::Double
         }
@@ -699,7 +734,11 @@ fn own_type(data_type: &DataType) -> Result<Option<SqlType>, SqlError> {
             SqlType::Enum(chars.max().unwrap_or(0) as u32)
         }
         Ast::JSON => SqlType::Json,
-        Ast::Custom(name, _) if name.to_string().eq_ignore_ascii_case("year") => SqlType::Year,
+        Ast::Custom(name, width)
+            if name.to_string().eq_ignore_ascii_case("year") && width.iter().all(|width| width == "4") =>
+        {
+            SqlType::Year
+        }
         Ast::Time(digits, ast::TimezoneInfo::None) => SqlType::Time(fraction(digits)),
         Ast::Date => SqlType::Date,
         Ast::Datetime(digits) => SqlType::DateTime(fraction(digits)),

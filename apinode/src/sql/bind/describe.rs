@@ -2,13 +2,14 @@
 
 use twofold_proto::{
     collation::Collation,
-    schema::{Column, ColumnType, Index, Table},
+    schema::{Column, Index, Table},
 };
 
+use super::charset::{default_collation, split_comment};
 use crate::sql::{
     collation,
     parse::text::quoted,
-    types::{Declared, declared_type},
+    types::{Declared, SqlType, declared_type},
     value::Datum,
 };
 
@@ -17,36 +18,54 @@ pub(super) const FULLY_REPLICATED: &str = "twofold=FULLY_REPLICATED";
 
 /// A table's comment; empty if it has none.
 pub fn table_comment(table: &Table) -> &str {
-    if table.copies.is_some() { FULLY_REPLICATED } else { &table.comment }
+    if table.copies.is_some() { FULLY_REPLICATED } else { split_comment(table).0 }
 }
 
-/// The collation that a table is told to have: that of its first text.
+/// A table's default collation.
 pub fn table_collation(table: &Table) -> Collation {
-    text_collation(table).unwrap_or(collation::DEFAULT)
+    default_collation(table).unwrap_or(collation::DEFAULT)
 }
 
-/// The collation of a table's first text, if it has one.
-pub(super) fn text_collation(table: &Table) -> Option<Collation> {
-    let is_text = |column: &&Column| matches!(column.column_type, ColumnType::Text { .. });
-    table.columns.iter().find(is_text).map(|column| column.collation)
+/// CURRENT_TIMESTAMP at a column's precision.
+fn current_timestamp(sql_type: SqlType) -> String {
+    match sql_type.decimals() {
+        0 => "CURRENT_TIMESTAMP".to_owned(),
+        digits => format!("CURRENT_TIMESTAMP({digits})"),
+    }
 }
 
-/// As SHOW CREATE TABLE has it.
+/// Escapes text for a string literal, except for its quotes.
+fn escaped(text: &str) -> String {
+    text.replace('\\', "\\\\").replace('\n', "\\n").replace('\r', "\\r").replace('\0', "\\0")
+}
+
+/// As SHOW CREATE TABLE has it, without the AUTO_INCREMENT counter.
 pub fn show_create(name: &str, table: &Table) -> String {
-    let literal = |text: &str| text.replace('\\', "\\\\").replace('\'', "''");
+    show_create_with_counter(name, table, None)
+}
+
+/// As SHOW CREATE TABLE has it, for a table whose next AUTO_INCREMENT value is `counter`.
+pub fn show_create_with_counter(name: &str, table: &Table, counter: Option<u64>) -> String {
+    let literal = |text: &str| escaped(text).replace('\'', "''");
+    let default = table_collation(table);
     let mut lines: Vec<String> = Vec::new();
     for column in &table.columns {
         let declared = Declared::of_column(column);
-        let mut line = format!("  {} {}", quoted(&column.name), declared_type(column));
-        if declared.sql_type.is_text() && column.collation != table_collation(table) {
-            line += &format!(" COLLATE {}", collation::name(column.collation));
+        let mut line = format!("  {} {}", quoted(&column.name), escaped(&declared_type(column)));
+        if declared.sql_type.is_text() && declared.sql_type != SqlType::Json {
+            let charset = collation::charset(column.collation);
+            if column.collation != default {
+                line += &format!(" CHARACTER SET {}", charset.name);
+            }
+            if column.collation != default || column.collation != charset.default {
+                line += &format!(" COLLATE {}", collation::name(column.collation));
+            }
         }
-        let now = match declared.sql_type.decimals() {
-            0 => "CURRENT_TIMESTAMP".to_owned(),
-            digits => format!("CURRENT_TIMESTAMP({digits})"),
-        };
+        let now = current_timestamp(declared.sql_type);
         if !column.nullable {
             line += " NOT NULL";
+        } else if matches!(declared.sql_type, SqlType::Timestamp(_)) {
+            line += " NULL";
         }
         match &column.default {
             _ if declared.default_now => line += &format!(" DEFAULT {now}"),
@@ -60,7 +79,9 @@ pub fn show_create(name: &str, table: &Table) -> String {
                     datum => format!(" DEFAULT '{}'", literal(&datum.render(declared.sql_type))),
                 };
             }
-            None if column.nullable && !declared.sql_type.is_long() => line += " DEFAULT NULL",
+            None if column.nullable && !matches!(declared.sql_type, SqlType::Text(_) | SqlType::Blob(_)) => {
+                line += " DEFAULT NULL"
+            }
             None => {}
         }
         if declared.update_now {
@@ -81,8 +102,14 @@ pub fn show_create(name: &str, table: &Table) -> String {
         let unique = if index.is_unique() { "UNIQUE " } else { "" };
         lines.push(format!("  {unique}KEY {} ({})", quoted(&index.name), key.collect::<Vec<_>>().join(",")));
     }
-    let collation = collation::name(table_collation(table));
-    let mut options = format!("ENGINE=twofold DEFAULT CHARSET=utf8mb4 COLLATE={collation}");
+    let mut options = "ENGINE=twofold".to_owned();
+    if let Some(next @ 2..) = counter {
+        options += &format!(" AUTO_INCREMENT={next}");
+    }
+    options += &format!(" DEFAULT CHARSET={}", collation::charset(default).name);
+    if default != collation::UTF8MB3.default {
+        options += &format!(" COLLATE={}", collation::name(default));
+    }
     let comment = table_comment(table);
     if !comment.is_empty() {
         options += &format!(" COMMENT='{}'", literal(comment));
@@ -105,8 +132,9 @@ pub fn shown_indexes(table: &Table) -> impl Iterator<Item = &Index> {
 pub fn describe(table: &Table) -> Vec<Vec<Datum>> {
     let row = |(index, column): (usize, &Column)| {
         let declared = Declared::of_column(column);
+        let now = current_timestamp(declared.sql_type);
         let default = match &column.default {
-            _ if declared.default_now => "CURRENT_TIMESTAMP".into(),
+            _ if declared.default_now => now.as_str().into(),
             Some(value) => {
                 let datum = Datum::from_column(value.borrowed(), column.column_type, declared.sql_type);
                 Datum::Text(datum.render(declared.sql_type))
@@ -116,10 +144,10 @@ pub fn describe(table: &Table) -> Vec<Vec<Datum>> {
         let extra = match declared {
             Declared { auto_increment: true, .. } => "auto_increment",
             Declared { default_now: true, update_now: true, .. } => {
-                "DEFAULT_GENERATED on update CURRENT_TIMESTAMP"
+                &format!("DEFAULT_GENERATED on update {now}")
             }
             Declared { default_now: true, .. } => "DEFAULT_GENERATED",
-            Declared { update_now: true, .. } => "on update CURRENT_TIMESTAMP",
+            Declared { update_now: true, .. } => &format!("on update {now}"),
             _ => "",
         };
         let public = || table.indexes.iter().filter(|index| index.is_public());

@@ -8,8 +8,8 @@ use twofold_proto::{
 
 use super::{
     Binder, BoundTable,
+    charset::default_collation,
     define::{Define, PRIMARY, check_name, find_column},
-    describe::text_collation,
     identifier, refuse,
 };
 use crate::sql::{
@@ -83,7 +83,7 @@ impl Binder<'_> {
         let table = self.table_of(self.changed(&alter.name)?, None)?;
         // As the table will be after each change, so that the next one is checked against that.
         let mut after = table.schema.table().clone();
-        let collation = text_collation(&after);
+        let collation = default_collation(&after);
         let mut changes = Vec::new();
         for operation in &alter.operations {
             let change = match operation {

@@ -2,6 +2,7 @@
 //! is refused by name.
 
 mod aggregate;
+mod charset;
 mod collate;
 mod column;
 mod command;
@@ -25,9 +26,12 @@ use twofold_proto::schema::Schema;
 
 pub use self::{
     aggregate::{Aggregate, AggregateKind},
+    charset::settle_default_collation,
     command::{Setting, Show, Transaction},
     define::{Define, PRIMARY, check_members},
-    describe::{describe, show_create, shown_indexes, table_collation, table_comment},
+    describe::{
+        describe, show_create, show_create_with_counter, shown_indexes, table_collation, table_comment,
+    },
     expr::number,
     from::{From, Item, Made, Part, Rows, Source, What},
     select::{Group, Lock, Order, Output, Select},

@@ -34,14 +34,15 @@ fn unique() -> Arc<Schema> {
 /// A table `f` of texts that compare by different collations.
 fn texts() -> Arc<Schema> {
     table_of(
-        "CREATE TABLE d.f (ci VARCHAR(9), bin VARCHAR(9) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin UNIQUE, \
+        "CREATE TABLE d.f (ci VARCHAR(9), bin VARCHAR(9) CHARACTER SET utf8mb4 COLLATE utf8mb4_0900_bin UNIQUE, \
                 general CHAR(9) COLLATE utf8mb4_general_ci, b VARBINARY(9), PRIMARY KEY (ci))",
     )
 }
 
 fn table_of(text: &str) -> Arc<Schema> {
     let Ok(Statement::Define(define)) = bind_in(text, &|_| None) else { panic!("{text}") };
-    let Define::CreateTable { table, .. } = *define else { panic!("{text}") };
+    let Define::CreateTable { mut table, .. } = *define else { panic!("{text}") };
+    settle_default_collation(&mut table, crate::sql::collation::DEFAULT);
     let id = twofold_proto::ids::TableId(5);
     Arc::new(Schema::new(twofold_proto::schema::Table { id, ..table }).unwrap())
 }
@@ -233,8 +234,14 @@ fn a_table_shows_how_it_was_made() {
 #[test]
 fn collations_are_shown() {
     let shown = show_create("f", &texts());
-    assert!(shown.contains("`bin` varchar(9) COLLATE utf8mb4_0900_bin DEFAULT NULL,\n"), "{shown}");
-    assert!(shown.contains("`general` char(9) COLLATE utf8mb4_general_ci DEFAULT NULL,\n"), "{shown}");
+    assert!(
+        shown.contains("`bin` varchar(9) CHARACTER SET utf8mb4 COLLATE utf8mb4_0900_bin DEFAULT NULL,\n"),
+        "{shown}"
+    );
+    assert!(
+        shown.contains("`general` char(9) CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci DEFAULT NULL,\n"),
+        "{shown}"
+    );
     assert!(shown.contains("`ci` varchar(9) NOT NULL,\n"), "{shown}");
     assert!(shown.ends_with("COLLATE=utf8mb4_0900_ai_ci"), "{shown}");
     assert_eq!(table_of(&shown.replace("`f`", "d.f")).columns, texts().columns);
@@ -245,7 +252,7 @@ fn collations_are_shown() {
     };
     use twofold_proto::collation::Collation::*;
     assert_eq!(collations(""), [AiCi, GeneralCi]);
-    assert_eq!(collations("CHARSET=utf8mb4 COLLATE=utf8mb4_bin"), [Binary, GeneralCi]);
+    assert_eq!(collations("CHARSET=utf8mb4 COLLATE=utf8mb4_bin"), [PaddedBinary, GeneralCi]);
 }
 
 /// By what the texts of a condition compare.
@@ -324,7 +331,7 @@ fn a_comment_says_that_a_table_is_fully_replicated() {
 fn comments_are_kept() {
     let text = "CREATE TABLE d.r (a INT PRIMARY KEY COMMENT 'it''s', b INT COMMENT '') COMMENT=\"a \\\\ b\"";
     let table = table_of(text);
-    assert_eq!((&*table.comment, &*table.columns[0].comment), ("a \\ b", "it's"));
+    assert_eq!((table_comment(&table), &*table.columns[0].comment), ("a \\ b", "it's"));
     let shown = show_create("r", &table);
     assert!(shown.contains(" NOT NULL COMMENT 'it''s',\n  `b` int DEFAULT NULL,\n"), "{shown}");
     assert_eq!(table_of(&shown.replace("`r`", "d.r")), table);

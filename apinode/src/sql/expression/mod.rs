@@ -312,7 +312,7 @@ impl<'a> Context<'a> {
         if pattern.len() > PATTERN_MAX {
             return wrong(format_args!("pattern of more than {PATTERN_MAX} bytes"));
         }
-        let exact = self.collation.get().is_binary();
+        let exact = self.collation.get().is_by_code_point();
         // Of texts that are about as long it is the same, so that it is hardly ever compiled again.
         let size = (SEARCH_MAX / text.len().next_power_of_two()).min(PATTERN_BYTES_MAX);
         let mut known = self.pattern.borrow_mut();

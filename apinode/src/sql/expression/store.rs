@@ -161,6 +161,7 @@ pub fn store(
                 let text = format!("Incorrect string value: '{}'", datum.text());
                 return fail(codes::WRONG_VALUE_FOR_COLUMN, text);
             };
+            crate::sql::collation::check_repertoire(&text, column, row)?;
             // Spaces beyond the end are no loss.
             if let SqlType::Char(most) | SqlType::Varchar(most) = sql_type
                 && let Some((end, _)) = text.char_indices().nth(most as usize)
