@@ -1,8 +1,8 @@
 //! `information_schema`: what the catalog has, as rows.
 
-use std::{iter, sync::Arc};
+use std::{collections::BTreeMap, iter, sync::Arc};
 
-use twofold_proto::{collation::Collation, schema::Schema};
+use twofold_proto::{collation::Collation, ids::TableId, schema::Schema};
 
 use super::{
     bind::{PRIMARY, TableName, describe, shown_indexes, table_collation, table_comment},
@@ -215,8 +215,13 @@ impl View {
         }
     }
 
-    /// Its rows.
+    /// Its rows, without AUTO_INCREMENT counters.
     pub fn rows(self, catalog: &Catalog) -> Vec<Vec<Datum>> {
+        self.rows_with_counters(catalog, &BTreeMap::new())
+    }
+
+    /// Its rows, given the next AUTO_INCREMENT value of each table that has one.
+    pub fn rows_with_counters(self, catalog: &Catalog, counters: &BTreeMap<TableId, u64>) -> Vec<Vec<Datum>> {
         let of_tables = |rows: fn(&TableName, &Schema) -> Vec<Vec<Datum>>| {
             catalog.tables.iter().flat_map(|(name, schema)| rows(name, schema)).collect()
         };
@@ -228,7 +233,12 @@ impl View {
                 let system =
                     System::names().filter(|_| is_told).map(|name| own_table_row(OWN_DATABASE, name));
                 own.chain(system)
-                    .chain(catalog.tables.iter().map(|(name, schema)| table_row(name, schema)))
+                    .chain(
+                        catalog
+                            .tables
+                            .iter()
+                            .map(|(name, schema)| table_row(name, schema, counters.get(&schema.id).copied())),
+                    )
                     .collect()
             }
             View::Columns => of_tables(column_rows),
@@ -301,13 +311,15 @@ fn own_table_row(database: &str, name: &str) -> Vec<Datum> {
     row
 }
 
-fn table_row(name: &TableName, schema: &Schema) -> Vec<Datum> {
+fn table_row(name: &TableName, schema: &Schema, counter: Option<u64>) -> Vec<Datum> {
     let begin = ["def", &name.database, &name.table, "BASE TABLE", "twofold"].map(Datum::from);
     let mut row: Vec<Datum> = begin.to_vec();
     row.push(Datum::UInt(schema.version.into()));
     row.push("Dynamic".into());
     // Sizes are not known here, and neither are times.
-    row.extend(iter::repeat_n(Datum::Null, 10));
+    row.extend(iter::repeat_n(Datum::Null, 6));
+    row.push(number(counter));
+    row.extend(iter::repeat_n(Datum::Null, 3));
     let collation = collation::name(table_collation(schema));
     row.extend([collation.into(), Datum::Null, "".into(), table_comment(schema).into()]);
     row

@@ -10,6 +10,7 @@
 //! them compute with.
 
 pub mod account;
+pub mod auto_increment;
 pub mod bind;
 pub mod budget;
 pub mod collation;

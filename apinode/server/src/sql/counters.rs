@@ -1,25 +1,27 @@
-//! AUTO_INCREMENT: numbers come in ranges, which an API node takes from a row of the cluster, so that most inserts need not ask.
-//!
-//! A range that is not used up when its API node ends is lost, and two API nodes count from different ranges: numbers are
-//! unique, and have gaps.
+//! The AUTO_INCREMENT counters, which are rows of a system table. [`IdCache`] decides when they are consulted.
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Instant,
 };
 
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use twofold_apinode::{
     client::DEFAULT_DEADLINE,
-    request::{Operations, Options},
-    sql::error::{SqlError, codes},
+    request::Options,
+    sql::{
+        auto_increment::{IdCache, LEASE},
+        error::{SqlError, codes},
+        types::{Declared, SqlType},
+    },
 };
-use twofold_client::handle::Handle;
+use twofold_client::{handle::Handle, scan};
 use twofold_proto::{
     error::{Error, ErrorCode},
-    filter::Comparison,
+    filter::{Comparison, FilterBuilder},
     ids::TableId,
-    key::encode_key,
+    index::EntryRange,
     operation::{Change, Columns, Operation, OperationKind, ResultCode, ResultRef},
     row::encode_row,
     schema::{Column, ColumnType, Schema, Table},
@@ -27,144 +29,193 @@ use twofold_proto::{
     wire::Reader,
 };
 
-use super::define;
+use super::{define, select::KEYS_AT_ONCE, transaction::encoded};
 
-/// The table of the ranges: by a table's id, the next number that nobody has.
+/// Holds, by table id, the lowest id that no API node has reserved. A missing row means 1.
 const TABLE: &str = "mysql.auto_increment";
-/// Numbers that are taken at once: as many as NDB's `ndb_autoincrement_prefetch_sz` has it.
-const RANGE: u64 = 512;
+/// The column of [`TABLE`] that holds the counter.
+const NEXT: u16 = 1;
 
-/// A table, and when its cluster began: another one counts its tables from 1 again.
-type Of = (u32, TableId);
-
-/// Numbers that this process may give: from the next one to before the end, which is past it when a greater one was given by hand.
-#[derive(Clone, Copy, Debug, Default)]
-struct Range {
-    next: u64,
-    end: u64,
-}
-
-/// The ranges of a process.
+/// One table's counter, as this process knows it.
 #[derive(Debug, Default)]
-pub(super) struct Ranges {
-    /// By table.
-    known: Mutex<BTreeMap<Of, Range>>,
-    /// Held by who asks for more: many who find a range used up want but one.
-    asking: tokio::sync::Mutex<()>,
+struct Counter {
+    cache: Mutex<IdCache>,
+    /// Held while the cache is refilled, so that waiting statements share one request.
+    refilling: tokio::sync::Mutex<()>,
 }
 
-fn of(handle: &Handle, table: TableId) -> Of {
-    (handle.tables().newest().version.begun, table)
+impl Counter {
+    fn cache(&self) -> MutexGuard<'_, IdCache> {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
-fn table() -> Table {
+/// This process's access to the counters.
+#[derive(Debug)]
+pub(super) struct Counters {
+    /// By the time at which the cluster was initialized, since table ids then start again, and by table id.
+    known: Mutex<BTreeMap<(u32, TableId), Arc<Counter>>>,
+    clock: Instant,
+}
+
+impl Counters {
+    pub fn new() -> Counters {
+        Counters { known: Mutex::default(), clock: Instant::now() }
+    }
+
+    fn counter(&self, handle: &Handle, table: &Schema) -> Arc<Counter> {
+        let key = (handle.tables().newest().version.begun, table.id);
+        self.known.lock().unwrap_or_else(PoisonError::into_inner).entry(key).or_default().clone()
+    }
+
+    /// Reserves `count` consecutive ids and returns the first. They may exceed the column's type.
+    pub async fn reserve(&self, handle: &Handle, table: &Schema, count: u64) -> Result<u64, SqlError> {
+        let counter = self.counter(handle, table);
+        if let Some(first) = counter.cache().take(count, self.clock.elapsed()) {
+            return Ok(first);
+        }
+        let schema = define::ensure(handle, definition).await?;
+        let waits = |_| SqlError::new(codes::LOCK_WAIT_TIMEOUT, format!("table `{TABLE}` does not answer"));
+        let _refilling = timeout(DEFAULT_DEADLINE, counter.refilling.lock()).await.map_err(waits)?;
+        // A composite key does not reveal that another node stored a cached id explicitly, so none are cached.
+        let prefetch_below = id_max(table).filter(|_| table.primary_key.len() == 1).unwrap_or(0);
+        let mut reusable = counter.cache().available();
+        loop {
+            let asked = self.clock.elapsed();
+            if let Some(first) = counter.cache().take(count, asked) {
+                return Ok(first);
+            }
+            // The first request assumes that the new ids will continue the cached ones.
+            let wanted = count + counter.cache().prefetch(prefetch_below, asked);
+            let more = wanted.saturating_sub(std::mem::take(&mut reusable));
+            let mut advance = operation(&schema, OperationKind::Write, table, 1 + more)?;
+            advance.assign(NEXT, Change::Add(ValueRef::UInt(more)));
+            advance.after = Columns::List(vec![NEXT]);
+            // A result that was lost with a data node takes its ids with it.
+            let Some(end) = run(handle, advance).await? else { continue };
+            let mut cache = counter.cache();
+            cache.refill(end.saturating_sub(more)..end, asked);
+            if let Some(first) = cache.take(count, asked) {
+                return Ok(first);
+            }
+        }
+    }
+
+    /// Moves the counter past an id that is in use.
+    pub async fn pass(&self, handle: &Handle, table: &Schema, id: u64) -> Result<(), SqlError> {
+        let (counter, next, asked) =
+            (self.counter(handle, table), id.saturating_add(1), self.clock.elapsed());
+        if counter.cache().skip_to(next, asked) {
+            return Ok(());
+        }
+        let schema = define::ensure(handle, definition).await?;
+        let mut raise = operation(&schema, OperationKind::Write, table, next)?;
+        raise.conditions.any(|any| any.absent().compare(NEXT, Comparison::Less, &ValueRef::UInt(next)));
+        let before = run(handle, raise).await?;
+        counter.cache().saw_counter(before.unwrap_or(0).max(next), asked);
+        Ok(())
+    }
+
+    /// Sets the counter to `next`, or past the table's largest id. Returns once no API node relies on the old value.
+    pub async fn reset(&self, handle: &Handle, table: &Arc<Schema>, next: u64) -> Result<(), SqlError> {
+        let next = next.max(largest_id(handle, table).await?.saturating_add(1));
+        let schema = define::ensure(handle, definition).await?;
+        let before = run(handle, operation(&schema, OperationKind::Write, table, next)?).await?;
+        *self.counter(handle, table).cache() = IdCache::default();
+        if before != Some(1) {
+            sleep(LEASE).await;
+        }
+        Ok(())
+    }
+
+    /// The next id of each of these tables that has a counter above 1.
+    pub async fn next_ids(
+        &self,
+        handle: &Handle,
+        tables: impl IntoIterator<Item = &Schema>,
+    ) -> Result<BTreeMap<TableId, u64>, SqlError> {
+        let mut found = BTreeMap::new();
+        let Ok(schema) = handle.tables().newest().table(TABLE).cloned() else { return Ok(found) };
+        let tables: Vec<_> = tables.into_iter().filter_map(|table| Some((table, id_max(table)?))).collect();
+        for tables in tables.chunks(KEYS_AT_ONCE) {
+            let reads = tables.iter().map(|(table, _)| operation(&schema, OperationKind::Read, table, 0));
+            let reads = reads.collect::<Result<Vec<_>, _>>()?;
+            let (results, _held) = handle.execute(encoded(&reads), Options::default()).await;
+            for (index, (table, max)) in tables.iter().enumerate() {
+                if let Some(value @ 2..) = returned_number(results.get(index)?)? {
+                    found.insert(table.id, self.counter(handle, table).cache().next_id(value).min(*max));
+                }
+            }
+        }
+        Ok(found)
+    }
+}
+
+fn definition() -> Table {
     let columns = vec![Column::new("table_id", ColumnType::U32), Column::new("next", ColumnType::U64)];
     Table::new(TABLE, columns, vec![0])
 }
 
-impl Ranges {
-    /// So many numbers, one after the other: the first of them.
-    ///
-    /// # Errors
-    /// What the cluster says.
-    pub async fn take(&self, handle: &Handle, id: TableId, count: u64) -> Result<u64, SqlError> {
-        let of = of(handle, id);
-        if let Some(first) = self.take_known(of, count) {
-            return Ok(first);
-        }
-        let schema = define::ensure(handle, table).await?;
-        let waits = || SqlError::new(codes::LOCK_WAIT_TIMEOUT, format!("table `{TABLE}` does not answer"));
-        let _asking = timeout(DEFAULT_DEADLINE, self.asking.lock()).await.map_err(|_| waits())?;
-        loop {
-            if let Some(first) = self.take_known(of, count) {
-                return Ok(first);
-            }
-            let range = self.range(of);
-            if range.next > range.end {
-                raise(handle, &schema, id, range.next).await?;
-            }
-            let more = count.max(RANGE);
-            let mut operation = row(&schema, id, more + 1)?;
-            let add = i64::try_from(more).map_err(|_| exhausted())?;
-            operation.assign(1, Change::Add(ValueRef::Int(add)));
-            operation.after = Columns::List(vec![1]);
-            let result = run(handle, &operation).await?;
-            let parsed = ResultRef::parse(&mut Reader::new(&result, "result")).map_err(Error::from)?;
-            let next = parsed.after.as_ref().and_then(|after| after.values().next());
-            // The answer was lost with a data node, and those numbers with it.
-            let Some(Ok(ValueRef::UInt(end))) = next else { continue };
-            let first = end.checked_sub(more).ok_or_else(exhausted)?;
-            let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-            let range = known.entry(of).or_default();
-            // Meanwhile one of these may have been given by hand.
-            *range = Range { next: range.next.max(first), end };
-        }
-    }
-
-    fn range(&self, of: Of) -> Range {
-        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        known.get(&of).copied().unwrap_or_default()
-    }
-
-    fn take_known(&self, of: Of, count: u64) -> Option<u64> {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        let range = known.get_mut(&of)?;
-        let first = range.next;
-        range.next = first.checked_add(count).filter(|after| *after <= range.end)?;
-        Some(first)
-    }
-
-    /// This number was given by hand: none up to it is to be chosen.
-    ///
-    /// # Errors
-    /// What the cluster says.
-    pub async fn pass(&self, handle: &Handle, id: TableId, number: u64) -> Result<(), SqlError> {
-        let Some(after) = number.checked_add(1) else { return Ok(()) };
-        let of = of(handle, id);
-        {
-            let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-            let range = known.entry(of).or_default();
-            range.next = range.next.max(after);
-            if after <= range.end {
-                return Ok(());
-            }
-        }
-        let schema = define::ensure(handle, table).await?;
-        raise(handle, &schema, id, after).await
-    }
+/// The largest value of a table's AUTO_INCREMENT column, which is always the first of its primary key; `None` if it has none.
+pub(super) fn id_max(table: &Schema) -> Option<u64> {
+    let declared = Declared::of_column(&table.columns[usize::from(table.primary_key[0])]);
+    declared.auto_increment.then(|| type_max(declared.sql_type))
 }
 
-/// Has nobody take a number of this table below `next`.
-async fn raise(handle: &Handle, schema: &Arc<Schema>, id: TableId, next: u64) -> Result<(), SqlError> {
-    let mut operation = row(schema, id, next)?;
-    operation.assign(1, Change::Set(ValueRef::UInt(next)));
-    operation.conditions.any(|any| any.absent().compare(1, Comparison::Less, &ValueRef::UInt(next)));
-    run(handle, &operation).await.map(drop)
+/// The largest value of an integer type.
+pub(super) fn type_max(sql_type: SqlType) -> u64 {
+    sql_type.integer_range().map_or(0, |(_, max)| max as u64)
 }
 
-fn exhausted() -> SqlError {
-    SqlError::new(codes::OUT_OF_RANGE, "AUTO_INCREMENT has no numbers left")
+/// The largest committed id of a table; 0 if none is positive. Takes no locks.
+pub(super) async fn largest_id(handle: &Handle, table: &Arc<Schema>) -> Result<u64, SqlError> {
+    let program = scan::program(&table.primary_key[..1], &FilterBuilder::new(), None);
+    let mut steps = match table.indexes.iter().find(|index| index.columns.is_empty() && index.is_public()) {
+        Some(index) => {
+            let ranges = vec![EntryRange::default()];
+            let from_end = scan::Ranges { index: index.id, ranges, descending: true, partition: None };
+            scan::Steps::new(handle, table, program, 1, 0).by_index(from_end)
+        }
+        None => scan::Steps::new(handle, table, program, 0, 0),
+    };
+    let mut largest = 0;
+    while let Some(step) = steps.next().await? {
+        for result in step.rows.iter().take(step.count) {
+            largest = largest.max(returned_number(result?)?.unwrap_or(0));
+        }
+    }
+    Ok(largest)
 }
 
-/// Puts the row of a table, with its assignments if there is one.
-fn row(schema: &Arc<Schema>, of: TableId, next: u64) -> Result<Operation, SqlError> {
-    let values = [ValueRef::UInt(of.0.into()), ValueRef::UInt(next)];
-    let refused = |refusal: twofold_proto::operation::Refusal| refusal.error(schema, None);
-    let mut key = Vec::new();
-    encode_key(schema, &values[..1], &mut key).map_err(refused)?;
-    let (_, body) = encode_row(schema, &values).map_err(refused)?;
-    let mut operation = Operation::new(OperationKind::Write, schema, key).map_err(Error::from)?;
-    operation.row = Some(body);
+/// The error for a counter that has passed the largest value of its column.
+pub(super) fn exhausted() -> SqlError {
+    let text = "Failed to read auto-increment value from storage engine: the column has no values left";
+    SqlError::new(codes::AUTO_INCREMENT_EXHAUSTED, text)
+}
+
+/// An operation that returns the previous value of a table's counter. A write stores `next`.
+fn operation(schema: &Schema, kind: OperationKind, table: &Schema, next: u64) -> Result<Operation, Error> {
+    let values = [ValueRef::UInt(table.id.0.into()), ValueRef::UInt(next)];
+    let (key, body) = encode_row(schema, &values).map_err(|refusal| refusal.error(schema, None))?;
+    let mut operation = Operation::new(kind, schema, key)?;
+    operation.row = kind.writes().then_some(body);
+    operation.before = Columns::List(vec![NEXT]);
     Ok(operation)
 }
 
-async fn run(handle: &Handle, operation: &Operation) -> Result<Vec<u8>, SqlError> {
-    let operations = Operations { bytes: operation.to_bytes(), count: 1 };
-    let (results, _held) = handle.execute(operations, Options::default()).await;
-    let result = results.get(0)?.to_vec();
-    let code = ResultRef::parse(&mut Reader::new(&result, "result")).map_err(Error::from)?.head.code;
-    match code {
-        ResultCode::Ok | ResultCode::ConditionFalse => Ok(result),
-        code => Err(Error::new(ErrorCode::Internal, format!("table `{TABLE}`: {code}")).into()),
+async fn run(handle: &Handle, operation: Operation) -> Result<Option<u64>, SqlError> {
+    let (results, _held) = handle.execute(encoded(&[operation]), Options::default()).await;
+    returned_number(results.get(0)?)
+}
+
+/// The first value that an operation returned, of the new row if it returned that; `None` if it is missing or negative.
+fn returned_number(result: &[u8]) -> Result<Option<u64>, SqlError> {
+    let result = ResultRef::parse(&mut Reader::new(result, "result")).map_err(Error::from)?;
+    match result.head.code {
+        ResultCode::Ok | ResultCode::ConditionFalse | ResultCode::NotFound => {}
+        ResultCode::OutOfRange => return Err(exhausted()),
+        code => return Err(Error::new(ErrorCode::Internal, format!("table `{TABLE}`: {code}")).into()),
     }
+    let value = result.after.or(result.before).and_then(|row| row.values().next());
+    Ok(value.transpose().map_err(Error::from)?.and_then(|value| u64::try_from(value.as_integer()?).ok()))
 }

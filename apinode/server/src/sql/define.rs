@@ -19,8 +19,9 @@ use twofold_apinode::{
         collation,
         error::{SqlError, codes},
         expression::{Context, Level},
-        information::{Catalog, DATABASE as INFORMATION},
+        information::{Catalog, DATABASE as INFORMATION, View},
         plan::Access,
+        value::Datum,
     },
 };
 use twofold_client::{handle::Handle, scan};
@@ -38,6 +39,7 @@ use twofold_proto::{
 
 use super::{
     Stop,
+    counters::id_max,
     run::{Runner, is_own},
 };
 
@@ -206,9 +208,15 @@ impl Runner {
         Ok(databases.into_iter().filter(|(name, _)| self.session.permit(name).is_ok()).collect())
     }
 
-    /// What `information_schema` tells of.
-    pub(super) async fn catalog(&mut self) -> Result<Catalog, SqlError> {
-        Ok(Catalog { databases: self.databases().await?, tables: self.permitted_tables() })
+    /// The rows of a view of `information_schema`.
+    pub(super) async fn view_rows(&mut self, view: View) -> Result<Vec<Vec<Datum>>, SqlError> {
+        let catalog = Catalog { databases: self.databases().await?, tables: self.permitted_tables() };
+        if view != View::Tables {
+            return Ok(view.rows(&catalog));
+        }
+        let tables = catalog.tables.iter().map(|(_, schema)| &**schema);
+        let counters = self.thread.server.counters.next_ids(self.handle(), tables).await?;
+        Ok(view.rows_with_counters(&catalog, &counters))
     }
 
     /// The tables of databases that may be used.
@@ -291,8 +299,8 @@ impl Runner {
                 match created {
                     Ok(()) => {
                         if let Some(before) = counts_from.and_then(|first| first.checked_sub(1)) {
-                            let id = handle.tables().newest().table(&table.name)?.id;
-                            self.thread.server.ranges.pass(&handle, id, before).await?;
+                            let schema = handle.tables().newest().table(&table.name)?.clone();
+                            self.thread.server.counters.pass(&handle, &schema, before).await?;
                         }
                         Ok(0)
                     }
@@ -347,6 +355,7 @@ impl Runner {
                         }
                         TableChange::CreateIndex(index) => self.create_index(name, index).await?,
                         TableChange::DropIndex(index) => self.drop_index(name, index).await?,
+                        TableChange::AutoIncrement(next) => self.reset_counter(name, *next).await?,
                         TableChange::Keep => note(SqlError::new(
                             codes::NO_SUCH_OPTION,
                             format!("Table storage engine for '{}' doesn't have this option", name.table),
@@ -412,7 +421,16 @@ impl Runner {
         }
     }
 
-    /// Removes the rows that are there, each on its own.
+    /// Sets a table's AUTO_INCREMENT counter, if it has one.
+    async fn reset_counter(&self, name: &TableName, next: u64) -> Result<(), SqlError> {
+        let schema = self.handle().tables().newest().table(&name.catalog())?.clone();
+        if id_max(&schema).is_some() {
+            self.thread.server.counters.reset(self.handle(), &schema, next).await?;
+        }
+        Ok(())
+    }
+
+    /// Removes the rows that are there, each on its own, and resets the AUTO_INCREMENT counter.
     async fn truncate(&mut self, name: &TableName, context: &Context<'_>) -> Result<u64, Stop> {
         let tables = self.handle().tables().newest();
         let Ok(schema) = tables.table(&name.catalog()) else {
@@ -433,6 +451,7 @@ impl Runner {
                 return Err(failure.into());
             }
         }
+        self.reset_counter(name, 1).await?;
         Ok(0)
     }
 }

@@ -329,7 +329,7 @@ impl Runner {
             What::Parts(parts) => self.parts(made, parts, context).await,
             What::View(view) => {
                 let mut all = KeptRows::new(context.keep());
-                view.rows(&self.catalog().await?).into_iter().try_for_each(|row| all.push(row))?;
+                self.view_rows(*view).await?.into_iter().try_for_each(|row| all.push(row))?;
                 Ok(all)
             }
             What::System(system) => self.system(*system, own, context).await,

@@ -5,6 +5,7 @@ mod connections;
 mod counters;
 mod define;
 mod explain;
+mod insert;
 mod join;
 mod output;
 mod prepared;
@@ -54,7 +55,7 @@ use crate::{
     seats::{Frontend, Seats},
 };
 use connections::Connections;
-use counters::Ranges;
+use counters::Counters;
 pub(crate) use output::{Output, Writer};
 pub(crate) use run::{Outcome, Runner};
 pub(crate) use statement::{Source, shares};
@@ -83,7 +84,7 @@ pub struct Server {
     seats: Arc<Seats>,
     settings: Settings,
     pub(crate) connections: Connections,
-    ranges: Ranges,
+    counters: Counters,
     pub(crate) usage: Usage,
     statements: AtomicU64,
     errors: AtomicU64,
@@ -96,7 +97,7 @@ impl Server {
             seats: Seats::new(threads, connections_max),
             settings,
             connections: Connections::default(),
-            ranges: Ranges::default(),
+            counters: Counters::new(),
             usage: Usage::default(),
             statements: AtomicU64::new(0),
             errors: AtomicU64::new(0),

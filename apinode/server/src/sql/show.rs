@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use twofold_apinode::sql::{
-    bind::{Show, TableName, describe, show_create},
+    bind::{Show, TableName, describe, show_create_with_counter},
     collation,
     error::{SqlError, codes},
     expression::evaluate::like,
@@ -131,7 +131,8 @@ impl Runner {
             }
             Show::CreateTable(name) => {
                 let schema = self.schema(name)?;
-                let text = show_create(&name.table, &schema);
+                let counters = self.thread.server.counters.next_ids(self.handle(), [&*schema]).await?;
+                let text = show_create_with_counter(&name.table, &schema, counters.get(&schema.id).copied());
                 let row = vec![Datum::from(name.table.as_str()), Datum::Text(text)];
                 output.rows(&text_columns(["Table", "Create Table"]), [row]).await
             }

@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 use twofold_apinode::{
     request::End,
     sql::{
-        bind::{BoundTable, Conflict, Insert},
+        bind::{BoundTable, Conflict, Insert, index_rank},
         error::{SqlError, codes},
-        expression::{Context, Level},
+        expression::{Context, Expr, Level},
         plan::{
             access::{Held, held},
             rows,
+            tally::Effect,
         },
         value::Datum,
     },
@@ -33,6 +34,16 @@ use super::{
 
 /// How often entries are looked up whose rows have others by the time that they are read.
 const LOOKUPS_MAX: usize = 10;
+
+/// The outcome of [`Runner::insert_among`].
+pub(super) enum Placement<'i> {
+    /// The row was written or skipped.
+    Done(Effect),
+    /// Another row has the generated primary key. Nothing was written.
+    KeyTaken(SqlError),
+    /// The caller must apply ON DUPLICATE KEY UPDATE to this locked row.
+    Update { key: Vec<u8>, row: Vec<Datum>, assignments: &'i [(usize, Option<Expr>)] },
+}
 
 /// The table of an index's entries.
 fn entries_of(table: &BoundTable, index: usize) -> Result<Schema, SqlError> {
@@ -137,13 +148,13 @@ impl Runner {
     }
 
     /// A row of an INSERT that may meet others, by its primary key and by unique indexes: these are locked first, missing ones too.
-    /// How many rows count as affected; `None` where one is to be changed that `conflict` gives: its key, and the row.
-    pub(super) async fn insert_among(
+    pub(super) async fn insert_among<'i>(
         &mut self,
-        insert: &Insert,
+        insert: &'i Insert,
         values: &[Value],
+        key_is_generated: bool,
         context: &Context<'_>,
-    ) -> Result<Result<u64, (Vec<u8>, Vec<Datum>)>, SqlError> {
+    ) -> Result<Placement<'i>, SqlError> {
         let table = &insert.table;
         let all: Vec<u16> = (0..table.columns.len() as u16).collect();
         let (key, body) = rows::encode(table, values)?;
@@ -176,30 +187,33 @@ impl Runner {
                 others.push((other, *place, entry));
             }
         }
+        others.sort_by_key(|(_, place, _)| index_rank(&table.schema, &table.schema.indexes[*place]));
         let kind = if there.is_some() { OperationKind::Write } else { OperationKind::Insert };
         let mut put = Operation::new(kind, &table.schema, key.clone()).map_err(Error::from)?;
         put.row = Some(body);
         match (&insert.conflict, there, others.first()) {
+            (_, Some(_), _) if key_is_generated => Ok(Placement::KeyTaken(duplicate(table, &put))),
             (_, None, None) => {
                 self.put(table, vec![put]).await?;
-                Ok(Ok(1))
+                Ok(Placement::Done(Effect::Inserted(0)))
             }
             (Conflict::Replace, there, _) => {
                 let rest: BTreeSet<Vec<u8>> = others.into_iter().map(|(other, ..)| other).collect();
                 // Where there are other unique keys MySQL deletes and inserts, even if nothing changes.
-                let affected = 1 + u64::from(there.is_some()) + rest.len() as u64;
+                let deleted = u64::from(there.is_some()) + rest.len() as u64;
                 let delete = |other| Operation::new(OperationKind::Delete, &table.schema, other);
                 let mut operations =
                     rest.into_iter().map(delete).collect::<Result<Vec<_>, _>>().map_err(Error::from)?;
                 operations.push(put);
                 self.put(table, operations).await?;
-                Ok(Ok(affected))
+                Ok(Placement::Done(Effect::Inserted(deleted)))
             }
-            (Conflict::Update(_), Some(there), _) => Ok(Err((key, there))),
-            (Conflict::Update(_), None, Some((other, ..))) => {
+            (Conflict::Update(assignments), Some(row), _) => Ok(Placement::Update { key, row, assignments }),
+            (Conflict::Update(assignments), None, Some((other, ..))) => {
                 let found = self.read(table, std::slice::from_ref(other), &all, LockMode::Exclusive).await?;
                 let gone = || SqlError::new(codes::INTERNAL, "an entry of a unique index names no row");
-                Ok(Err(found.into_iter().next().ok_or_else(gone)?))
+                let (key, row) = found.into_iter().next().ok_or_else(gone)?;
+                Ok(Placement::Update { key, row, assignments })
             }
             (Conflict::Ignore | Conflict::Fail, there, other) => {
                 let error = match other {
@@ -214,12 +228,17 @@ impl Runner {
                     _ => duplicate(table, &put),
                 };
                 context.warnings.borrow_mut().push(Level::Warning, error);
-                Ok(Ok(0))
+                Ok(Placement::Done(Effect::Ignored))
             }
         }
     }
 
-    async fn put(&mut self, table: &BoundTable, operations: Vec<Operation>) -> Result<(), SqlError> {
+    /// Writes in the open transaction.
+    pub(super) async fn put(
+        &mut self,
+        table: &BoundTable,
+        operations: Vec<Operation>,
+    ) -> Result<(), SqlError> {
         let done = self.in_open(&operations, End::Stay).await;
         done.map(drop).map_err(|failure| failed(table, &operations, failure))
     }

@@ -1,17 +1,16 @@
-//! INSERT, REPLACE, UPDATE, DELETE.
+//! UPDATE and DELETE.
 
-use std::{cmp::Ordering, iter::Peekable};
+use std::cmp::Ordering;
 
 use twofold_apinode::{
     request::End,
     sql::{
-        bind::{Apply, BoundTable, Conflict, Delete, Insert, NewRows, Order, Update, value_count},
-        budget::{Kept, KeptRows, size},
+        bind::{Apply, BoundTable, Delete, Order, Update},
+        budget::size,
         error::SqlError,
-        expression::{Context, Expr, Level, store::store},
+        expression::{Context, Expr, store::store},
         gather,
         plan::{Access, Pushed, Unique, Wish, access, interpreted, push, rows},
-        temporal,
         value::Datum,
         wire::result::Done,
     },
@@ -19,21 +18,15 @@ use twofold_apinode::{
 use twofold_proto::{
     error::Error,
     filter::FilterBuilder,
-    limits::{REQUEST_OPERATIONS_MAX, TRANSACTION_BYTES_MAX},
     operation::{Change, LockMode, Operation, OperationKind, ResultCode},
-    value::{Value, ValueRef},
+    value::Value,
 };
 
 use super::{
     Stop,
-    run::{Entered, Runner, duplicate, failed, head, refused},
+    run::{Runner, failed, refused},
     select::KEYS_AT_ONCE,
 };
-
-/// Bytes of the rows of a request.
-const REQUEST_BYTES: usize = TRANSACTION_BYTES_MAX / 4;
-/// Rows of a request.
-const REQUEST_ROWS: usize = REQUEST_OPERATIONS_MAX / 4;
 
 /// How many rows a statement has found, and how many of them it has changed.
 #[derive(Clone, Copy, Default)]
@@ -45,21 +38,6 @@ struct Counts {
 /// A row to be changed, and what it is sorted by.
 type Found = (Vec<Datum>, Vec<u8>, Vec<Datum>);
 
-/// The values of new rows; `None` is the column's default.
-type NewValues<'i> = Box<dyn Iterator<Item = Vec<Option<Datum>>> + 'i>;
-
-/// The rows of an INSERT that are still to come, and what it has come to.
-struct Coming<'i> {
-    rows: Peekable<NewValues<'i>>,
-    /// Of so many it is known that they have a value for each column.
-    bound: usize,
-    /// How many have come.
-    taken: usize,
-    /// The first number that was chosen.
-    chosen: Option<u64>,
-    done: Done,
-}
-
 /// What is done with the rows that are found.
 enum What<'w> {
     Delete,
@@ -67,269 +45,6 @@ enum What<'w> {
 }
 
 impl Runner {
-    pub(super) async fn insert(
-        &mut self,
-        insert: &Insert,
-        now: i64,
-        context: &Context<'_>,
-    ) -> Result<Done, Stop> {
-        self.touch(true)?;
-        let inner = context.within(self.given(&insert.given, Vec::new(), context).await?)?;
-        let result = self.insert_given(insert, now, &inner).await;
-        context.warnings.borrow_mut().append(inner.warnings.take());
-        result
-    }
-
-    async fn insert_given(&mut self, insert: &Insert, now: i64, context: &Context<'_>) -> Result<Done, Stop> {
-        let (source, _kept): (Vec<Vec<Option<Datum>>>, Kept) = match &insert.source {
-            NewRows::Select(select) => {
-                let KeptRows { rows, kept } = self.selected(select, Vec::new(), context).await?;
-                context.strict.set(true);
-                let source = rows.into_iter().map(|row| row.into_iter().map(Some).collect()).collect();
-                (source, kept)
-            }
-            NewRows::Rows(list) => {
-                context.strict.set(true);
-                let mut kept = context.keep();
-                let mut value = |expr: &Option<Expr>| {
-                    let Some(expr) = expr else { return Ok(None) };
-                    let value = expr.evaluate(&[], context)?;
-                    kept.more(value.bytes())?;
-                    Ok(Some(value))
-                };
-                let row = |row: &Vec<Option<Expr>>| {
-                    row.iter().map(&mut value).collect::<Result<Vec<_>, SqlError>>()
-                };
-                (list.iter().map(row).collect::<Result<_, SqlError>>()?, kept)
-            }
-        };
-        let (bound, count) = (source.len(), source.len() + insert.more.count());
-        let rows: NewValues<'_> = Box::new(source.into_iter().chain(insert.more.iter()));
-        let mut coming =
-            Coming { rows: rows.peekable(), bound, taken: 0, chosen: None, done: Done::default() };
-        let list = self.new_rows(insert, &mut coming, now, context).await?;
-        let single = count == 1 && self.open.is_none();
-        let entered = if single && !needs_row(insert, &list, context)? { None } else { Some(self.enter()) };
-        let result = self.insert_all(insert, list, &mut coming, now, entered.as_ref(), context).await;
-        let mut done = coming.done;
-        done.affected = match entered {
-            Some(entered) => self.leave(entered, result).await?,
-            None => result?,
-        };
-        if count > 1 {
-            let duplicates = match insert.conflict {
-                Conflict::Ignore => count as u64 - done.affected,
-                _ => done.affected.saturating_sub(count as u64),
-            };
-            let warnings = context.warnings.borrow().count;
-            done.info = format!("Records: {count}  Duplicates: {duplicates}  Warnings: {warnings}");
-        }
-        Ok(done)
-    }
-
-    /// The next rows as the cluster keeps them, so many as fit a request.
-    async fn new_rows(
-        &mut self,
-        insert: &Insert,
-        coming: &mut Coming<'_>,
-        now: i64,
-        context: &Context<'_>,
-    ) -> Result<Vec<Vec<Value>>, SqlError> {
-        let mut list = Vec::new();
-        for given in coming.rows.by_ref().take(REQUEST_ROWS) {
-            coming.taken += 1;
-            if coming.taken > coming.bound && given.len() != insert.columns.len() {
-                return Err(value_count(coming.taken));
-            }
-            list.push(rows::stored(&insert.table, &insert.columns, &given, coming.taken, now, context)?);
-        }
-        self.number(&insert.table, list, coming).await
-    }
-
-    /// Gives numbers to the rows that want one: after those that stand in the rows before.
-    async fn number(
-        &mut self,
-        table: &BoundTable,
-        list: Vec<Vec<Option<Value>>>,
-        coming: &mut Coming<'_>,
-    ) -> Result<Vec<Vec<Value>>, SqlError> {
-        let ranges = &self.thread.server.ranges;
-        let handle = &self.thread.handle;
-        let Coming { chosen, done, .. } = coming;
-        let mut numbered = Vec::with_capacity(list.len());
-        let context = Context::default();
-        let wanting: Vec<bool> = list.iter().map(|row| row.contains(&None)).collect();
-        let (mut next, mut left) = (0, 0);
-        let mut largest = None;
-        for (place, row) in list.into_iter().enumerate() {
-            if wanting[place] && left == 0 {
-                if let Some(largest) = largest.take() {
-                    ranges.pass(handle, table.schema.id, largest).await?;
-                }
-                left = wanting[place..].iter().take_while(|wants| **wants).count();
-                next = ranges.take(handle, table.schema.id, left as u64).await?;
-            }
-            let mut values = Vec::with_capacity(row.len());
-            for (index, value) in row.into_iter().enumerate() {
-                let counts = table.columns[index].auto_increment;
-                values.push(match value {
-                    Some(value) => {
-                        if counts
-                            && let Some(number) =
-                                value.as_integer().and_then(|number| u64::try_from(number).ok())
-                        {
-                            largest = largest.max(Some(number));
-                            done.insert_id = number;
-                        }
-                        value
-                    }
-                    None => {
-                        let number = next;
-                        (next, left) = (next + 1, left - 1);
-                        chosen.get_or_insert(number);
-                        let datum = Datum::UInt(number);
-                        store(&datum, &table.schema.columns[index], table.sql_type(index), 1, &context)?
-                    }
-                });
-            }
-            numbered.push(values);
-        }
-        if let Some(largest) = largest {
-            ranges.pass(handle, table.schema.id, largest).await?;
-        }
-        if let Some(chosen) = *chosen {
-            done.insert_id = chosen;
-            self.session.last_insert_id = chosen;
-        }
-        Ok(numbered)
-    }
-
-    /// Inserts these rows and all that are still to come.
-    async fn insert_all(
-        &mut self,
-        insert: &Insert,
-        mut list: Vec<Vec<Value>>,
-        coming: &mut Coming<'_>,
-        now: i64,
-        entered: Option<&Entered>,
-        context: &Context<'_>,
-    ) -> Result<u64, Stop> {
-        let mut affected = 0;
-        loop {
-            let end = match entered {
-                Some(entered) if coming.rows.peek().is_none() => self.end_of(entered),
-                _ => End::Stay,
-            };
-            affected += self.insert_rows(insert, &list, now, (entered, end), context).await?;
-            if coming.rows.peek().is_none() {
-                return Ok(affected);
-            }
-            list = self.new_rows(insert, coming, now, context).await?;
-        }
-    }
-
-    /// Inserts rows; the last of them are followed by this end of the transaction.
-    async fn insert_rows(
-        &mut self,
-        insert: &Insert,
-        list: &[Vec<Value>],
-        now: i64,
-        (entered, end): (Option<&Entered>, End),
-        context: &Context<'_>,
-    ) -> Result<u64, Stop> {
-        let mut affected = 0;
-        let mut operations = Vec::new();
-        let mut bytes = 0;
-        for (index, values) in list.iter().enumerate() {
-            match write_of(insert, values, context)? {
-                Some(operation) => {
-                    bytes += operation.key.len() + operation.row.as_ref().map_or(0, Vec::len);
-                    operations.push(operation);
-                }
-                None => {
-                    affected += self
-                        .write(insert, std::mem::take(&mut operations), End::Stay, entered, context)
-                        .await?;
-                    bytes = 0;
-                    affected += self.insert_or_update(insert, values, now, context).await?;
-                }
-            }
-            let last = index + 1 == list.len();
-            if last || bytes > REQUEST_BYTES {
-                let end = if last { end } else { End::Stay };
-                affected +=
-                    self.write(insert, std::mem::take(&mut operations), end, entered, context).await?;
-                bytes = 0;
-            }
-        }
-        Ok(affected)
-    }
-
-    /// Sends rows, and counts those that they change.
-    async fn write(
-        &mut self,
-        insert: &Insert,
-        operations: Vec<Operation>,
-        end: End,
-        entered: Option<&Entered>,
-        context: &Context<'_>,
-    ) -> Result<u64, SqlError> {
-        if operations.is_empty() {
-            return Ok(0);
-        }
-        let table = &insert.table;
-        let (results, _held) = match entered {
-            Some(_) => {
-                self.in_open(&operations, end).await.map_err(|failure| failed(table, &operations, failure))?
-            }
-            None => self.alone(&operations).await,
-        };
-        let mut affected = 0;
-        for (index, operation) in operations.iter().enumerate() {
-            let (code, existed, changed) = head(results.get(index)?)?;
-            if code != ResultCode::Ok {
-                return Err(refused(table, operation, code));
-            }
-            affected += match &insert.conflict {
-                Conflict::Fail => 1,
-                Conflict::Ignore if existed => {
-                    let error = duplicate(table, operation);
-                    context.warnings.borrow_mut().push(Level::Warning, error);
-                    0
-                }
-                Conflict::Ignore => 1,
-                Conflict::Replace => 1 + u64::from(existed && changed),
-                Conflict::Update(_) if !existed => 1,
-                Conflict::Update(_) if changed => 2,
-                Conflict::Update(_) => u64::from(self.found_rows),
-            };
-        }
-        Ok(affected)
-    }
-
-    /// A row for which those have to be read first that are there: ON DUPLICATE KEY UPDATE by expressions, or of unique indexes.
-    async fn insert_or_update(
-        &mut self,
-        insert: &Insert,
-        values: &[Value],
-        now: i64,
-        context: &Context<'_>,
-    ) -> Result<u64, SqlError> {
-        let table = &insert.table;
-        let (key, row) = match self.insert_among(insert, values, context).await? {
-            Ok(affected) => return Ok(affected),
-            Err(found) => found,
-        };
-        let Conflict::Update(changes) = &insert.conflict else { return Ok(0) };
-        let new = rows::datums(table, values);
-        let Some(changes) = changed(table, changes, &row, Some(&new), now, 1, context)? else {
-            return Ok(u64::from(self.found_rows));
-        };
-        let operations = [update_of(table, key, changes)?];
-        self.in_open(&operations, End::Stay).await.map_err(|failure| failed(table, &operations, failure))?;
-        Ok(2)
-    }
-
     pub(super) async fn update(
         &mut self,
         update: &Update,
@@ -404,8 +119,7 @@ impl Runner {
         let Some((key, conditions)) = single(table, filter.as_ref(), order, limit.as_ref(), context)? else {
             return Ok(None);
         };
-        // What is wrong with a value is wrong only if there is a row for it.
-        let Ok(Some(changes)) = interpreted(table, assignments, None, context) else { return Ok(None) };
+        let Some(changes) = pushed_changes(table, assignments, None, context) else { return Ok(None) };
         let mut operation = update_of(table, key, changes)?;
         operation.conditions = conditions;
         match self.one(operation.clone()).await? {
@@ -567,7 +281,7 @@ fn single(
 }
 
 /// What assignments make of a row; `None` if it stays as it is.
-fn changed(
+pub(super) fn changed(
     table: &BoundTable,
     assignments: &[(usize, Option<Expr>)],
     row: &[Datum],
@@ -594,16 +308,22 @@ fn changed(
     if current[..width] == row[..width] {
         return Ok(None);
     }
+    for column in table.schema.primary_key.iter().map(|&column| usize::from(column)) {
+        // An upsert may assign a key column its own value.
+        if values[column].take().is_some() && current[column] != row[column] {
+            return Err(SqlError::not_supported("changing a column of the primary key"));
+        }
+    }
     for (index, declared) in table.columns.iter().enumerate() {
         if declared.update_now && values[index].is_none() {
-            values[index] = Some(ValueRef::Int(temporal::round(now, declared.sql_type.decimals())));
+            values[index] = Some(rows::current_time(now, declared.sql_type));
         }
     }
     let set = |(index, value): (usize, Option<Value>)| Some((index as u16, Change::Set(value?)));
     Ok(Some(values.into_iter().enumerate().filter_map(set).collect()))
 }
 
-fn update_of(
+pub(super) fn update_of(
     table: &BoundTable,
     key: Vec<u8>,
     changes: Vec<(u16, Change<'static>)>,
@@ -615,47 +335,19 @@ fn update_of(
     Ok(operation)
 }
 
-/// The write of a new row; `None` if the row that may be there is needed first.
-fn write_of(insert: &Insert, values: &[Value], context: &Context<'_>) -> Result<Option<Operation>, SqlError> {
-    let table = &insert.table;
-    if table.schema.has_unique() && insert.conflict != Conflict::Fail {
-        return Ok(None);
+/// The assignments as changes that a data node applies by itself; `None` if the row must be read first.
+pub(super) fn pushed_changes(
+    table: &BoundTable,
+    assignments: &[(usize, Option<Expr>)],
+    new: Option<&[Datum]>,
+    context: &Context<'_>,
+) -> Option<Vec<(u16, Change<'static>)>> {
+    if assignments.iter().any(|(column, _)| table.schema.primary_key.contains(&(*column as u16))) {
+        return None;
     }
-    let (key, body) = rows::encode(table, values)?;
-    let kind = match insert.conflict {
-        Conflict::Fail => OperationKind::Insert,
-        _ => OperationKind::Write,
-    };
-    let mut operation = Operation::new(kind, &table.schema, key).map_err(Error::from)?;
-    operation.row = Some(body);
-    match &insert.conflict {
-        Conflict::Fail | Conflict::Replace => {}
-        Conflict::Ignore => {
-            operation.keep_existing();
-        }
-        Conflict::Update(changes) => {
-            let new = rows::datums(table, values);
-            match interpreted(table, changes, Some(&new), context) {
-                Ok(Some(changes)) => {
-                    operation.keep_existing();
-                    for (column, change) in changes {
-                        operation.assign(column, change);
-                    }
-                }
-                // What is wrong with a value is wrong only if there is a row for it.
-                Ok(None) | Err(_) => return Ok(None),
-            }
-        }
-    }
-    Ok(Some(operation))
-}
-
-/// Whether a row that is there has to be read first.
-fn needs_row(insert: &Insert, list: &[Vec<Value>], context: &Context<'_>) -> Result<bool, SqlError> {
-    for values in list {
-        if write_of(insert, values, context)?.is_none() {
-            return Ok(true);
-        }
-    }
-    Ok(false)
+    // Errors and side effects of the values apply only if the row exists, which is not known yet.
+    let earlier = context.warnings.take();
+    let changes = interpreted(table, assignments, new, context);
+    let warned = context.warnings.replace(earlier).count > 0;
+    changes.ok().flatten().filter(|_| !warned)
 }

@@ -4,7 +4,6 @@ use sqlparser::ast::{self, MySQLColumnPosition};
 use twofold_proto::{
     collation::Collation,
     schema::{Column, Table},
-    value::Value,
 };
 
 use super::{
@@ -15,7 +14,7 @@ use super::{
 use crate::sql::{
     error::{SqlError, codes},
     expression::{Context, store::store},
-    temporal,
+    plan::rows::current_time,
     types::{Declared, SqlType, members},
     value::Datum,
 };
@@ -48,7 +47,7 @@ impl Binder<'_> {
         let declared = Declared::of_column(&column);
         if declared.default_now {
             self.volatile.set(true);
-            column.initial = Some(Value::Int(temporal::round(self.now, declared.sql_type.decimals())));
+            column.initial = Some(current_time(self.now, declared.sql_type));
         } else if column.default.is_none() && !column.nullable {
             let implied = implied(&column, declared.sql_type);
             let implied = Some(store(&implied, &column, declared.sql_type, 1, &Context::default())?);

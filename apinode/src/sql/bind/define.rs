@@ -277,8 +277,7 @@ impl Binder<'_> {
                 ast::SqlOption::KeyValue { key, value }
                     if key.value.eq_ignore_ascii_case("auto_increment") =>
                 {
-                    let wrong = || SqlError::not_supported(format_args!("AUTO_INCREMENT={value} of a table"));
-                    counts_from = Some(value.to_string().parse().map_err(|_| wrong())?);
+                    counts_from = Some(first_id(&value.to_string())?);
                 }
                 ast::SqlOption::Comment(comment) => text = comment.to_string(),
                 other => check_option(other, &mut clauses)?,
@@ -518,6 +517,11 @@ impl Columns {
         }
         Ok(key)
     }
+}
+
+/// The value of the table option AUTO_INCREMENT.
+pub(super) fn first_id(value: &str) -> Result<u64, SqlError> {
+    value.parse().map_err(|_| SqlError::not_supported(format_args!("AUTO_INCREMENT={value} of a table")))
 }
 
 pub(super) fn auto_increment_error() -> SqlError {

@@ -124,8 +124,16 @@ pub fn show_create_with_counter(name: &str, table: &Table, counter: Option<u64>)
 
 /// The indexes that people are told of beside the primary key: unique ones first, as MySQL has them.
 pub fn shown_indexes(table: &Table) -> impl Iterator<Item = &Index> {
-    let shown = || table.indexes.iter().filter(|index| index.is_public() && !index.columns.is_empty());
-    shown().filter(|index| index.is_unique()).chain(shown().filter(|index| !index.is_unique()))
+    let shown = table.indexes.iter().filter(|index| index.is_public() && !index.columns.is_empty());
+    let mut shown: Vec<&Index> = shown.collect();
+    shown.sort_by_key(|index| index_rank(table, index));
+    shown.into_iter()
+}
+
+/// The order in which MySQL lists indexes and looks for duplicates: unique and NOT NULL, then unique, then the rest.
+pub fn index_rank(table: &Table, index: &Index) -> u8 {
+    let nullable = index.columns.iter().any(|&column| table.columns[usize::from(column)].nullable);
+    if index.is_unique() { nullable.into() } else { 2 }
 }
 
 /// What DESCRIBE tells of each column: name, type, NULL, key, default, extra.

@@ -9,7 +9,7 @@ use twofold_proto::{
 use super::{
     Binder, BoundTable,
     charset::default_collation,
-    define::{Define, PRIMARY, check_name, find_column},
+    define::{Define, PRIMARY, check_name, find_column, first_id},
     identifier, refuse,
 };
 use crate::sql::{
@@ -35,6 +35,8 @@ pub enum TableChange {
     DropIndex(String),
     /// DISABLE KEYS and ENABLE KEYS: they stay as they are.
     Keep,
+    /// Sets the next AUTO_INCREMENT value.
+    AutoIncrement(u64),
 }
 
 impl Binder<'_> {
@@ -125,6 +127,9 @@ impl Binder<'_> {
                 {
                     TableChange::Keep
                 }
+                AlterTableOperation::AutoIncrement { value, .. } => {
+                    TableChange::AutoIncrement(first_id(&value.to_string())?)
+                }
                 AlterTableOperation::Algorithm { .. } | AlterTableOperation::Lock { .. } => {
                     check_online(operation)?;
                     continue;
@@ -136,7 +141,7 @@ impl Binder<'_> {
                 TableChange::AddColumns { columns, .. } => after.columns.extend(columns.last().cloned()),
                 TableChange::CreateIndex(index) => after.indexes.push(index.clone()),
                 TableChange::DropIndex(name) => after.indexes.retain(|index| index.name != *name),
-                TableChange::Keep => {}
+                TableChange::Keep | TableChange::AutoIncrement(_) => {}
             }
             changes.push(change);
         }

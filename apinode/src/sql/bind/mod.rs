@@ -30,7 +30,8 @@ pub use self::{
     command::{Setting, Show, Transaction},
     define::{Define, PRIMARY, check_members},
     describe::{
-        describe, show_create, show_create_with_counter, shown_indexes, table_collation, table_comment,
+        describe, index_rank, show_create, show_create_with_counter, shown_indexes, table_collation,
+        table_comment,
     },
     expr::number,
     from::{From, Item, Made, Part, Rows, Source, What},

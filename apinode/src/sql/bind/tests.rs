@@ -460,6 +460,7 @@ fn indexes_are_checked_against_the_table_as_it_becomes() {
                     }
                     TableChange::DropIndex(name) => format!("-{name}"),
                     TableChange::Keep => "=".to_owned(),
+                    TableChange::AutoIncrement(next) => format!("#{next}"),
                 };
                 format!("{name}: {}", changes.into_iter().map(change).collect::<Vec<_>>().join(" "))
             }

@@ -159,6 +159,8 @@ impl Binder<'_> {
             };
         match &source {
             NewRows::Rows(rows) => {
+                let reads_columns = rows.iter().flatten().flatten().any(|value| reads(value, |_| true));
+                refuse([(reads_columns, "column references in the values of an INSERT")])?;
                 let empty = insert.columns.is_empty();
                 rows.iter()
                     .enumerate()
@@ -167,15 +169,16 @@ impl Binder<'_> {
             NewRows::Select(select) => count(1, select.output.len(), false)?,
         }
         let conflict = match on {
-            _ if *replace_into => Conflict::Replace,
+            Some(_) if *replace_into => {
+                return Err(SqlError::new(codes::SYNTAX, "REPLACE does not take ON DUPLICATE KEY UPDATE"));
+            }
+            None if *replace_into => Conflict::Replace,
             None if *ignore => Conflict::Ignore,
             None => Conflict::Fail,
             Some(_) if *ignore => return Err(SqlError::not_supported("IGNORE with ON DUPLICATE KEY UPDATE")),
             Some(ast::OnInsert::DuplicateKeyUpdate(list)) => {
                 let names = Names { new_row: true, frame: None, ..names };
-                let changes = self.assignments(list, &names)?;
-                refuse_key_changes(&table, &changes)?;
-                Conflict::Update(changes)
+                Conflict::Update(self.assignments(list, &names)?)
             }
             Some(_) => return Err(SqlError::not_supported("ON CONFLICT")),
         };
@@ -190,10 +193,7 @@ impl Binder<'_> {
         let rest = query.with.is_some() || query.order_by.is_some() || query.limit_clause.is_some();
         refuse([(rest, "such VALUES"), (values.explicit_row, "VALUES ROW")])?;
         let row = |row: &ast::Parens<Vec<ast::Expr>>| {
-            row.content
-                .iter()
-                .map(|expr| self.or_default(expr, &Names { frame: names.frame, ..Names::none(names.clause) }))
-                .collect()
+            row.content.iter().map(|expr| self.or_default(expr, names)).collect()
         };
         Ok(NewRows::Rows(values.rows.iter().map(row).collect::<Result<_, SqlError>>()?))
     }
@@ -251,6 +251,7 @@ impl Binder<'_> {
         let (filter, order, limit) = self.which(&names, selection.as_ref(), order_by, limit.as_ref())?;
         let (given, applied) = (frame.given.take(), frame.applied.take());
         refuse_reading(&table, &given, &applied)?;
+        refuse_stale_subqueries(&table, &assignments, &applied)?;
         Ok(Statement::Update(Box::new(Update { assignments, given, applied, filter, order, limit, table })))
     }
 
@@ -343,6 +344,33 @@ fn refuse_reading(table: &BoundTable, given: &[Given], applied: &[Apply]) -> Res
     if given.any(|reads| reads) || applied.any(|reads| reads) {
         let text = format!("You can't specify target table '{}' for update in FROM clause", table.alias);
         return Err(SqlError::new(codes::CHANGED_TABLE, text));
+    }
+    Ok(())
+}
+
+/// Whether an expression reads a column for which `wanted` holds.
+fn reads(expr: &Expr, wanted: impl Fn(usize) -> bool) -> bool {
+    let mut found = false;
+    expr.each_column(&mut |column| found |= wanted(column));
+    found
+}
+
+/// Subqueries run before a row's assignments, so they cannot see an earlier assignment as they would in MySQL.
+fn refuse_stale_subqueries(
+    table: &BoundTable,
+    assignments: &[(usize, Option<Expr>)],
+    applied: &[Apply],
+) -> Result<(), SqlError> {
+    let mut assigned = vec![false; table.columns.len()];
+    for (column, value) in assignments {
+        let is_assigned = |column: usize| assigned.get(column) == Some(&true);
+        let is_stale = |column: usize| {
+            let apply = column.checked_sub(assigned.len()).and_then(|place| applied.get(place));
+            apply.is_some_and(|apply| apply.inputs().any(|input| reads(input, is_assigned)))
+        };
+        let stale = value.as_ref().is_some_and(|value| reads(value, is_stale));
+        refuse([(stale, "a subquery in SET that reads a column assigned before it")])?;
+        assigned[*column] = true;
     }
     Ok(())
 }

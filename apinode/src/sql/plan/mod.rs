@@ -5,9 +5,11 @@ pub mod access;
 pub mod change;
 pub mod filter;
 pub mod groups;
+mod ignore;
 pub mod join;
 pub mod range;
 pub mod rows;
+pub mod tally;
 
 #[cfg(test)]
 mod tests;

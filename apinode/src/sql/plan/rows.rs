@@ -7,11 +7,12 @@ use twofold_proto::{
     wire::Reader,
 };
 
+use super::ignore::closest;
 use crate::sql::{
     bind::{Apply, BoundTable, Select},
     error::{SqlError, codes},
     expression::{Context, Expr, store::store},
-    types::SqlType,
+    types::{SqlType, members},
     value::Datum,
 };
 
@@ -62,6 +63,12 @@ pub fn row(table: &BoundTable, columns: &[u16], result: &[u8]) -> Result<Option<
     Ok(Some(row))
 }
 
+/// The time `now`, in microseconds, truncated to a column's precision.
+pub fn current_time(now: i64, sql_type: SqlType) -> Value {
+    let unit = 10i64.pow(6u32.saturating_sub(sql_type.decimals().into()));
+    ValueRef::Int(now - now.rem_euclid(unit))
+}
+
 /// What a column holds where nothing is said; `None` for one that counts by itself.
 ///
 /// # Errors
@@ -73,8 +80,7 @@ pub fn default(table: &BoundTable, column: usize, now: i64) -> Result<Option<Val
         return Ok(None);
     }
     if declared.default_now {
-        let at = crate::sql::temporal::round(now, declared.sql_type.decimals());
-        return Ok(Some(ValueRef::Int(at)));
+        return Ok(Some(current_time(now, declared.sql_type)));
     }
     match &definition.default {
         Some(value) => Ok(Some(value.clone())),
@@ -99,17 +105,61 @@ pub fn stored(
     now: i64,
     context: &Context<'_>,
 ) -> Result<Vec<Option<Value>>, SqlError> {
-    let mut values = Vec::with_capacity(table.columns.len());
-    for (index, definition) in table.schema.columns.iter().enumerate() {
-        let said = columns.iter().position(|&column| column == index).and_then(|place| given.get(place));
-        let counts = table.columns[index].auto_increment;
-        values.push(match said {
-            // NULL and 0 ask for the next number.
-            Some(Some(Datum::Null)) if counts => None,
-            Some(Some(Datum::Int(0) | Datum::UInt(0))) if counts && !context.no_auto_value_on_zero => None,
-            Some(Some(datum)) => Some(store(datum, definition, table.sql_type(index), number, context)?),
-            Some(None) | None => default(table, index, now)?,
-        });
+    convert(table, columns, given, (number, now), context, |error, _, _| Err(error))
+}
+
+/// As [`stored`], for INSERT IGNORE: an invalid value is replaced by the closest valid one, with a warning.
+///
+/// # Errors
+/// For a value that has no substitute.
+pub fn adjusted(
+    table: &BoundTable,
+    columns: &[usize],
+    given: &[Option<Datum>],
+    number: usize,
+    now: i64,
+    context: &Context<'_>,
+) -> Result<Vec<Option<Value>>, SqlError> {
+    convert(table, columns, given, (number, now), context, |error, datum, column| {
+        closest(error, datum, &table.schema.columns[column], table.sql_type(column), context)
+    })
+}
+
+/// Converts the given values in their order, then fills in defaults. `recover` handles a value that a column refuses.
+fn convert(
+    table: &BoundTable,
+    columns: &[usize],
+    given: &[Option<Datum>],
+    (number, now): (usize, i64),
+    context: &Context<'_>,
+    recover: impl Fn(SqlError, &Datum, usize) -> Result<Value, SqlError>,
+) -> Result<Vec<Option<Value>>, SqlError> {
+    let default =
+        |column| default(table, column, now).or_else(|error| recover(error, &Datum::Null, column).map(Some));
+    let mut values = vec![None; table.columns.len()];
+    for (&column, datum) in columns.iter().zip(given) {
+        let counts = table.columns[column].auto_increment;
+        values[column] = match datum {
+            None => default(column)?,
+            // NULL, and whatever converts to 0, ask for the next id.
+            Some(Datum::Null) if counts => None,
+            Some(datum) => {
+                let value =
+                    store(datum, &table.schema.columns[column], table.sql_type(column), number, context)
+                        .or_else(|error| recover(error, datum, column))?;
+                let asks = counts && !context.no_auto_value_on_zero && value.as_integer() == Some(0);
+                (!asks).then_some(value)
+            }
+        };
+    }
+    for (column, value) in values.iter_mut().enumerate().filter(|(_, value)| value.is_none()) {
+        let definition = &table.schema.columns[column];
+        *value = match table.sql_type(column) {
+            SqlType::Enum(_) if !definition.nullable && definition.default.is_none() => {
+                members(&definition.declared).into_iter().next().map(Value::from)
+            }
+            _ => default(column)?,
+        };
     }
     Ok(values)
 }

@@ -1,0 +1,369 @@
+//! INSERT and REPLACE.
+//!
+//! A counter cannot know every id in use: other frontends bypass it, and an explicit id may lie among those that another API
+//! node has cached. So a row with a generated id is only ever inserted, whatever the statement says about duplicates. If the
+//! id is taken, the statement is undone and runs again with ids above the table's largest.
+
+use twofold_apinode::{
+    request::{End, Failure},
+    sql::{
+        auto_increment::StatementIds,
+        bind::{Conflict, Insert, NewRows, value_count},
+        budget::KeptRows,
+        error::{SqlError, codes},
+        expression::{Context, Expr, Level, store::store},
+        plan::{
+            rows,
+            tally::{Effect, RowId, Tally},
+        },
+        value::Datum,
+        wire::result::Done,
+    },
+};
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    limits::{REQUEST_OPERATIONS_MAX, TRANSACTION_BYTES_MAX},
+    operation::{Operation, OperationKind, ResultCode},
+    value::Value,
+};
+
+use super::{
+    Stop,
+    counters::{exhausted, largest_id, type_max},
+    run::{Entered, Runner, duplicate, failed, head, refused},
+    unique::Placement,
+    write::{changed, pushed_changes, update_of},
+};
+
+/// Bytes of the rows of a request.
+const REQUEST_BYTES: usize = TRANSACTION_BYTES_MAX / 4;
+/// Rows of a request.
+const REQUEST_ROWS: usize = REQUEST_OPERATIONS_MAX / 4;
+/// How often a statement runs before it gives up finding free ids.
+const ATTEMPTS_MAX: u32 = 12;
+
+/// The values that a statement gives for a row; `None` is the column's default.
+type Given = Vec<Option<Datum>>;
+
+impl Runner {
+    pub(super) async fn insert(
+        &mut self,
+        insert: &Insert,
+        now: i64,
+        context: &Context<'_>,
+    ) -> Result<Done, Stop> {
+        self.touch(true)?;
+        context.strict.set(insert.conflict != Conflict::Ignore);
+        let inner = context.within(self.given(&insert.given, Vec::new(), context).await?)?;
+        let result = self.insert_given(insert, now, &inner).await;
+        context.warnings.borrow_mut().append(inner.warnings.take());
+        result
+    }
+
+    async fn insert_given(&mut self, insert: &Insert, now: i64, context: &Context<'_>) -> Result<Done, Stop> {
+        let selected = match &insert.source {
+            NewRows::Select(select) => self.selected(select, Vec::new(), context).await?,
+            NewRows::Rows(_) => KeptRows::new(context.keep()),
+        };
+        let (schema, in_transaction) = (&insert.table.schema, self.open.is_some());
+        let warnings = context.warnings.borrow().clone();
+        for attempt in 0..ATTEMPTS_MAX {
+            let mut inserter = Inserter::new(self, insert, now, context);
+            let result = inserter.run(&selected.rows).await;
+            let Inserter { tally, taken_id, .. } = inserter;
+            // A statement cannot run again in a transaction that has ended.
+            let Some(taken_id) = taken_id.filter(|_| self.open.is_some() == in_transaction) else {
+                let done = tally.done(insert, self.found_rows, None, context.warnings.borrow().count);
+                if let Some(id) = tally.first_generated {
+                    self.session.last_insert_id = id;
+                }
+                return result.map(|()| done);
+            };
+            // A growing margin outruns a client that keeps storing ascending ids.
+            let margin = 4u64.pow(attempt.saturating_sub(1)) - 1;
+            let largest = largest_id(self.handle(), schema).await?.max(taken_id);
+            self.thread.server.counters.pass(self.handle(), schema, largest.saturating_add(margin)).await?;
+            context.warnings.replace(warnings.clone());
+            self.breathe().await?;
+        }
+        let text = format!(
+            "other clients keep taking the ids generated for table '{}'; try again",
+            insert.table.name
+        );
+        Err(SqlError::new(codes::TEMPORARY, text).into())
+    }
+}
+
+/// One attempt at a statement.
+struct Inserter<'i, 'c> {
+    runner: &'i mut Runner,
+    insert: &'i Insert,
+    now: i64,
+    context: &'i Context<'c>,
+    /// The AUTO_INCREMENT column and the largest value of its type.
+    id_column: Option<(usize, u64)>,
+    ids: StatementIds,
+    /// `None` while the statement can be a single-row autocommit write.
+    entered: Option<Entered>,
+    /// Writes that have not been sent, the id of each, and their size.
+    pending: Vec<Operation>,
+    pending_ids: Vec<RowId>,
+    pending_bytes: usize,
+    tally: Tally,
+    /// The generated id that made the attempt fail because a row has it.
+    taken_id: Option<u64>,
+}
+
+impl<'i, 'c> Inserter<'i, 'c> {
+    fn new(runner: &'i mut Runner, insert: &'i Insert, now: i64, context: &'i Context<'c>) -> Self {
+        let count = match &insert.source {
+            NewRows::Rows(rows) => Some((rows.len() + insert.more.count()) as u64),
+            NewRows::Select(_) => None,
+        };
+        let id_column = insert.table.columns.iter().position(|column| column.auto_increment);
+        Inserter {
+            entered: (count != Some(1) || runner.open.is_some()).then(|| runner.enter()),
+            runner,
+            insert,
+            now,
+            context,
+            id_column: id_column.map(|column| (column, type_max(insert.table.sql_type(column)))),
+            ids: StatementIds::new(count),
+            pending: Vec::new(),
+            pending_ids: Vec::new(),
+            pending_bytes: 0,
+            tally: Tally::default(),
+            taken_id: None,
+        }
+    }
+
+    /// Writes all of the statement's rows, or none.
+    async fn run(&mut self, selected: &[Vec<Datum>]) -> Result<(), Stop> {
+        let added = self.add_all(selected).await;
+        let end = match (&added, &self.entered) {
+            (Ok(()), Some(entered)) => self.runner.end_of(entered),
+            _ => End::Stay,
+        };
+        // The rows before an invalid one are sent too, because the first error is the one to report.
+        let mut result = self.flush(end).await.and(added).map_err(Stop::from);
+        if let Some(entered) = self.entered.take() {
+            result = self.runner.leave(entered, result).await;
+        }
+        // The rows may be committed, so this must not fail the statement. A lagging counter catches up when it meets a row.
+        if let Err(error) = self.pass_explicit_ids().await {
+            self.context.warnings.borrow_mut().push(Level::Warning, error);
+        }
+        result
+    }
+
+    async fn add_all(&mut self, selected: &[Vec<Datum>]) -> Result<(), SqlError> {
+        let (insert, context) = (self.insert, self.context);
+        let listed = match &insert.source {
+            NewRows::Rows(rows) => &rows[..],
+            NewRows::Select(_) => &[],
+        };
+        let listed = listed.iter().map(|row| evaluate(row, context));
+        let selected = selected.iter().map(|row| Ok(row.iter().cloned().map(Some).collect()));
+        let bound = listed.len() + selected.len();
+        for (given, number) in listed.chain(selected).chain(insert.more.iter().map(Ok)).zip(1..) {
+            let given = given?;
+            if number > bound && given.len() != insert.columns.len() {
+                return Err(value_count(number));
+            }
+            if self.pending.len() == REQUEST_ROWS || self.pending_bytes > REQUEST_BYTES {
+                self.flush(End::Stay).await?;
+            }
+            self.add(&given, number).await?;
+        }
+        Ok(())
+    }
+
+    /// Queues or writes the row with this number in the statement.
+    async fn add(&mut self, given: &Given, number: usize) -> Result<(), SqlError> {
+        let (insert, table, context) = (self.insert, &self.insert.table, self.context);
+        let convert = if insert.conflict == Conflict::Ignore { rows::adjusted } else { rows::stored };
+        let mut values = convert(table, &insert.columns, given, number, self.now, context)?;
+        let id = match self.id_column {
+            None => RowId::Absent,
+            Some((column, max)) => match &values[column] {
+                Some(value) => value.as_integer().map_or(RowId::Absent, RowId::Explicit),
+                None => {
+                    let (id, definition) = (self.generate(max).await?, &table.schema.columns[column]);
+                    values[column] =
+                        Some(store(&Datum::UInt(id), definition, table.sql_type(column), number, context)?);
+                    RowId::Generated(id)
+                }
+            },
+        };
+        let values: Vec<Value> = values.into_iter().map(|value| value.unwrap_or(Value::Null)).collect();
+        if let Some(operation) = blind_write(insert, &values, id, context)? {
+            self.pending_bytes += operation.key.len() + operation.row.as_ref().map_or(0, Vec::len);
+            self.pending.push(operation);
+            self.pending_ids.push(id);
+            self.ids.advance(id.unsigned());
+            return Ok(());
+        }
+        self.entered.get_or_insert_with(|| self.runner.enter());
+        self.flush(End::Stay).await?;
+        let (id, effect) = self.read_and_write(&values, id, number).await?;
+        self.ids.advance(id.unsigned().filter(|_| matches!(effect, Effect::Inserted(_))));
+        self.tally.count(id, effect);
+        Ok(())
+    }
+
+    /// The id for the next row, in a column whose largest value is `max`.
+    async fn generate(&mut self, max: u64) -> Result<u64, SqlError> {
+        if self.ids.peek().is_none() {
+            if !self.pending_ids.iter().all(|id| id.is_generated()) {
+                self.flush(End::Stay).await?;
+            }
+            self.pass_explicit_ids().await?;
+            let (thread, schema) = (&self.runner.thread, &self.insert.table.schema);
+            let first = thread.server.counters.reserve(&thread.handle, schema, self.ids.wanted()).await?;
+            // As in MySQL, an exhausted counter keeps yielding the largest value, which is then a duplicate.
+            self.ids.reserved(first.min(max));
+        }
+        self.ids.peek().filter(|id| *id <= max).ok_or_else(exhausted)
+    }
+
+    async fn pass_explicit_ids(&mut self) -> Result<(), SqlError> {
+        let Some(id) = self.tally.largest_explicit.take() else { return Ok(()) };
+        let thread = &self.runner.thread;
+        thread.server.counters.pass(&thread.handle, &self.insert.table.schema, id).await
+    }
+
+    /// Records that a row's primary key is taken. If it was generated and larger ids exist, the statement runs again.
+    fn note_duplicate(&mut self, id: RowId) {
+        if let (RowId::Generated(id), Some((_, max))) = (id, self.id_column) {
+            self.taken_id = (id < max).then_some(id);
+        }
+    }
+
+    /// Sends the pending writes, followed by this end of the transaction.
+    async fn flush(&mut self, end: End) -> Result<(), SqlError> {
+        if self.pending.is_empty() {
+            return Ok(());
+        }
+        let (operations, ids) = (std::mem::take(&mut self.pending), std::mem::take(&mut self.pending_ids));
+        self.pending_bytes = 0;
+        let sent = match self.entered {
+            Some(_) => self.runner.in_open(&operations, end).await,
+            None => Ok(self.runner.alone(&operations).await),
+        };
+        let (results, _held) = sent.map_err(|failure| self.batch_failed(&operations, &ids, failure))?;
+        let table = &self.insert.table;
+        for (index, (operation, &id)) in operations.iter().zip(&ids).enumerate() {
+            let result = results.get(index).map_err(|failure| {
+                if failure.error.code == ErrorCode::DuplicateKey {
+                    self.note_duplicate(id);
+                }
+                SqlError::from(failure)
+            });
+            let (code, existed, changed) = head(result?)?;
+            if code == ResultCode::AlreadyExists {
+                self.note_duplicate(id);
+            }
+            let effect = match &self.insert.conflict {
+                _ if code != ResultCode::Ok => return Err(refused(table, operation, code)),
+                _ if !existed => Effect::Inserted(0),
+                Conflict::Fail | Conflict::Replace => Effect::Inserted(changed.into()),
+                Conflict::Ignore => {
+                    self.context.warnings.borrow_mut().push(Level::Warning, duplicate(table, operation));
+                    Effect::Ignored
+                }
+                Conflict::Update(_) if changed => Effect::Updated,
+                Conflict::Update(_) => Effect::Unchanged,
+            };
+            self.tally.count(id, effect);
+        }
+        Ok(())
+    }
+
+    fn batch_failed(&mut self, operations: &[Operation], ids: &[RowId], failure: Failure) -> SqlError {
+        if let Some((before, [id, ..])) =
+            failure.operation.and_then(|index| ids.split_at_checked(index.into()))
+        {
+            // As in MySQL, the rows before the failing one leave their mark on the counter and on LAST_INSERT_ID().
+            before.iter().for_each(|&id| self.tally.count(id, Effect::Inserted(0)));
+            if failure.error.code == ErrorCode::DuplicateKey {
+                self.note_duplicate(*id);
+            }
+        }
+        failed(&self.insert.table, operations, failure)
+    }
+
+    /// Writes a row after locking and reading those that it conflicts with. Returns the id of the row that was affected.
+    async fn read_and_write(
+        &mut self,
+        values: &[Value],
+        id: RowId,
+        number: usize,
+    ) -> Result<(RowId, Effect), SqlError> {
+        let (insert, table, context) = (self.insert, &self.insert.table, self.context);
+        match self.runner.insert_among(insert, values, id.is_generated(), context).await? {
+            Placement::Done(effect) => Ok((id, effect)),
+            Placement::KeyTaken(error) => {
+                self.note_duplicate(id);
+                Err(error)
+            }
+            Placement::Update { key, row, assignments } => {
+                let id = self.id_column.and_then(|(column, _)| row[column].to_i128());
+                let id = id.map_or(RowId::Absent, RowId::Explicit);
+                let new = rows::datums(table, values);
+                let Some(changes) = changed(table, assignments, &row, Some(&new), self.now, number, context)?
+                else {
+                    return Ok((id, Effect::Unchanged));
+                };
+                self.runner.put(table, vec![update_of(table, key, changes)?]).await?;
+                Ok((id, Effect::Updated))
+            }
+        }
+    }
+}
+
+/// Evaluates a row of a VALUES list.
+fn evaluate(row: &[Option<Expr>], context: &Context<'_>) -> Result<Given, SqlError> {
+    let mut kept = context.keep();
+    let value = |expr: &Option<Expr>| {
+        let Some(expr) = expr else { return Ok(None) };
+        let value = expr.evaluate(&[], context)?;
+        kept.more(value.bytes())?;
+        Ok(Some(value))
+    };
+    row.iter().map(value).collect()
+}
+
+/// The write of a new row; `None` if the rows that it may conflict with must be read first.
+fn blind_write(
+    insert: &Insert,
+    values: &[Value],
+    id: RowId,
+    context: &Context<'_>,
+) -> Result<Option<Operation>, SqlError> {
+    let table = &insert.table;
+    if table.schema.has_unique() && insert.conflict != Conflict::Fail {
+        return Ok(None);
+    }
+    let conflict = if id.is_generated() { &Conflict::Fail } else { &insert.conflict };
+    let kind = if *conflict == Conflict::Fail { OperationKind::Insert } else { OperationKind::Write };
+    let (key, body) = rows::encode(table, values)?;
+    let mut operation = Operation::new(kind, &table.schema, key).map_err(Error::from)?;
+    operation.row = Some(body);
+    match conflict {
+        Conflict::Fail | Conflict::Replace => {}
+        Conflict::Ignore => {
+            operation.keep_existing();
+        }
+        Conflict::Update(assignments) => {
+            let new = rows::datums(table, values);
+            let Some(changes) = pushed_changes(table, assignments, Some(&new), context) else {
+                return Ok(None);
+            };
+            operation.keep_existing();
+            for (column, change) in changes {
+                operation.assign(column, change);
+            }
+        }
+    }
+    Ok(Some(operation))
+}
