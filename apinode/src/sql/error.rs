@@ -58,6 +58,20 @@ codes! {
     STOPPING = 1053, "08S01";
     /// A column that is neither grouped by nor aggregated.
     NOT_GROUPED = 1055, "42000";
+    /// GROUP BY names an aggregate of the select list.
+    GROUPED_AGGREGATE = 1056, "42000";
+    /// A plain column beside aggregates, without GROUP BY.
+    NOT_AGGREGATED = 1140, "42000";
+    /// A subquery uses the alias of an aggregate.
+    ILLEGAL_REFERENCE = 1247, "42S22";
+    /// The ORDER BY of a UNION names a table.
+    TABLE_IN_UNION_ORDER = 1250, "42000";
+    /// The ORDER BY of a UNION has an aggregate.
+    AGGREGATE_IN_UNION_ORDER = 3028, "HY000";
+    /// The only aggregate of a query without GROUP BY is in ORDER BY.
+    AGGREGATE_ONLY_IN_ORDER = 3029, "HY000";
+    /// SELECT DISTINCT is ordered by a column that it does not select.
+    ORDER_NOT_SELECTED = 3065, "HY000";
     /// A name that is too long.
     NAME_TOO_LONG = 1059, "42000";
     /// Two columns of one name.

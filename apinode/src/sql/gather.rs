@@ -171,6 +171,10 @@ impl<'s> Gather<'s> {
         }
         let enough = self.enough();
         let groups = if enough.is_none() { Groups::of(self.select, table, self.context)? } else { None };
+        if groups.is_some() {
+            // Data nodes return groups in no order, even from an index.
+            self.ordered = self.select.order.is_empty();
+        }
         Ok((enough, groups))
     }
 

@@ -17,6 +17,7 @@ use super::{
     Stop,
     run::Runner,
     select::{Found, KEYS_AT_ONCE, Sink, Wanted},
+    subquery::outer_values,
 };
 
 /// Bytes of the rows that go to the next step at a time.
@@ -342,7 +343,8 @@ impl Runner {
         let last_distinct = parts.iter().rposition(|part| !part.all).unwrap_or(0);
         let mut distinct = Distinct::new(made.collations(self.session.collation()), context.keep());
         for (index, part) in parts.iter().enumerate() {
-            let KeptRows { rows, mut kept } = self.selected(&part.select, Vec::new(), context).await?;
+            let outer = outer_values(&part.select, &[], context)?;
+            let KeptRows { rows, mut kept } = self.selected(&part.select, outer, context).await?;
             for row in rows {
                 kept.less(size(&row));
                 let values = row.into_iter().zip(&made.columns);

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use twofold_apinode::sql::{
-    bind::{Answer, Apply, Given, Subquery},
+    bind::{Answer, Apply, Given, Select, Subquery},
     budget::{Kept, size},
     error::{SqlError, codes},
     expression::{Context, GivenValue, Set, set::Sorted},
@@ -28,7 +28,7 @@ impl Runner {
                 Given::Subquery(subquery) => {
                     // It may ask for what is given to this query before it.
                     let inner = context.within(values.clone())?;
-                    let outer = outer_values(subquery, &[], &inner)?;
+                    let outer = outer_values(&subquery.select, &[], &inner)?;
                     let answer = self.answer(subquery, outer, &inner).await;
                     context.warnings.borrow_mut().append(inner.warnings.take());
                     answer?
@@ -97,7 +97,7 @@ impl Runner {
         row: &[Datum],
         context: &Context<'_>,
     ) -> Result<Datum, Stop> {
-        let outer = outer_values(&apply.subquery, row, context)?;
+        let outer = outer_values(&apply.subquery.select, row, context)?;
         Ok(match (self.answer(&apply.subquery, outer, context).await?, &apply.quantified) {
             (GivenValue::Value(value), _) => value,
             (GivenValue::Set(set), Some(quantified)) => {
@@ -109,8 +109,12 @@ impl Runner {
 }
 
 /// What a subquery asks for of the row around it.
-fn outer_values(subquery: &Subquery, row: &[Datum], context: &Context<'_>) -> Result<Vec<Datum>, SqlError> {
-    let values = subquery.select.given.iter().filter_map(|given| match given {
+pub(super) fn outer_values(
+    select: &Select,
+    row: &[Datum],
+    context: &Context<'_>,
+) -> Result<Vec<Datum>, SqlError> {
+    let values = select.given.iter().filter_map(|given| match given {
         Given::Outer(expr) => Some(expr.evaluate(row, context)),
         Given::Subquery(_) => None,
     });

@@ -533,8 +533,7 @@ impl Binder<'_> {
         let Some(aggregates) = names.aggregates else {
             return Err(SqlError::new(codes::MISPLACED_AGGREGATE, "Invalid use of group function"));
         };
-        // What is aggregated is of rows: no alias, no aggregate.
-        let inner = Names { aggregates: None, aliases: &[], ..*names };
+        let inner = Names { aggregates: None, ..*names };
         let argument = match arguments {
             [ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Wildcard)]
                 if kind == AggregateKind::Count && !distinct =>

@@ -5,7 +5,12 @@ use std::ops::Range;
 use sqlparser::ast;
 use twofold_proto::collation::Collation;
 
-use super::{Binder, BoundTable, TableName, identifiers, names::Names, refuse, select::Select};
+use super::{
+    Binder, BoundTable, TableName, identifiers,
+    names::{Names, column_of, same_name},
+    refuse,
+    select::Select,
+};
 use crate::sql::{
     collation::Coercibility,
     error::{SqlError, codes},
@@ -130,8 +135,28 @@ impl Source {
         }
     }
 
+    /// The query of a derived table; `None` for a UNION and for other sources.
+    pub(super) fn derived(&self) -> Option<&Select> {
+        match &self.rows {
+            Rows::Made(Made { what: What::Parts(parts), .. }) if parts.len() == 1 => Some(&parts[0].select),
+            _ => None,
+        }
+    }
+
+    /// The table column that a column passes on unchanged, through any derived tables.
+    pub(super) fn origin(&self, column: usize) -> Option<(&BoundTable, usize)> {
+        let Some(select) = self.derived() else { return Some((self.table()?, column)) };
+        let (source, at) = select.from.source_of(select.output[column].column?)?;
+        source.origin(at)
+    }
+
     fn database(&self) -> &str {
-        self.table().map_or("", |table| &table.name.database)
+        match &self.rows {
+            Rows::Table(table) => &table.name.database,
+            Rows::Made(Made { what: What::View(_), .. }) => DATABASE,
+            Rows::Made(Made { what: What::System(_), .. }) => OWN_DATABASE,
+            Rows::Made(_) => "",
+        }
     }
 
     /// Whether these words before a column's name mean this source.
@@ -212,34 +237,6 @@ impl From {
     }
 }
 
-/// What a name alone may mean.
-pub(super) fn column_of(
-    sources: &[Source],
-    star: &[usize],
-    qualifier: &[&str],
-    name: &str,
-    clause: &str,
-) -> Result<Option<(usize, SqlType)>, SqlError> {
-    let places = |source: &Source| {
-        let named = (0..source.width()).filter(|&column| source.name(column).eq_ignore_ascii_case(name));
-        named.map(|column| (source.offset + column, source.sql_type(column))).collect::<Vec<_>>()
-    };
-    let meant = sources.iter().filter(|source| source.is_meant(qualifier));
-    let mut found: Vec<(usize, SqlType)> = meant.flat_map(places).collect();
-    if qualifier.is_empty() {
-        // Of columns that were made one only one counts.
-        found.retain(|(column, _)| star.contains(column));
-    }
-    match found[..] {
-        [] => Ok(None),
-        [one] => Ok(Some(one)),
-        _ => {
-            let full = qualifier.iter().chain([&name]).copied().collect::<Vec<_>>().join(".");
-            Err(SqlError::new(codes::AMBIGUOUS_COLUMN, format!("Column '{full}' in '{clause}' is ambiguous")))
-        }
-    }
-}
-
 /// A part of a FROM while it is bound.
 #[derive(Default)]
 struct Joined {
@@ -315,7 +312,7 @@ impl Binder<'_> {
                 let none =
                     || SqlError::new(codes::NO_DERIVED_ALIAS, "Every derived table must have its own alias");
                 let alias = alias.as_ref().ok_or_else(none)?;
-                let mut made = self.made(subquery)?;
+                let mut made = self.made(subquery, names)?;
                 if !alias.columns.is_empty() {
                     if alias.columns.len() != made.columns.len() {
                         let text = "In definition of view, derived table or common table expression, SELECT list and column \
@@ -327,7 +324,7 @@ impl Binder<'_> {
                     }
                 }
                 for (index, (name, _)) in made.columns.iter().enumerate() {
-                    if made.columns[..index].iter().any(|(other, _)| other.eq_ignore_ascii_case(name)) {
+                    if made.columns[..index].iter().any(|(other, _)| same_name(other, name)) {
                         let text = format!("Duplicate column name '{name}'");
                         return Err(SqlError::new(codes::DUPLICATE_COLUMN, text));
                     }
@@ -463,7 +460,9 @@ impl Binder<'_> {
                 return Err(SqlError::new(codes::SYNTAX, text));
             }
             ast::JoinConstraint::Using(_) | ast::JoinConstraint::Natural => {
-                let common = common_columns(sources, &left, &right, constraint)?;
+                // A right join is a left join with its sides exchanged, in the order of its columns too.
+                let (first, second) = if kind == Kind::Right { (&right, &left) } else { (&left, &right) };
+                let common = common_columns(sources, first, second, constraint)?;
                 let mut kept = Vec::with_capacity(common.len());
                 for ((left, left_type), (right, right_type)) in common {
                     let sides = [Expr::Column(left, left_type), Expr::Column(right, right_type)];
@@ -472,7 +471,7 @@ impl Binder<'_> {
                     let [left_side, right_side] = sides;
                     on.push(Expr::binary(Binary::Equal, left_side, right_side).collated(collation));
                     // The one that is never a NULL of the join's.
-                    kept.push(if kind == Kind::Right { right } else { left });
+                    kept.push(left);
                     star.retain(|column| *column != left && *column != right);
                 }
                 star.splice(..0, kept);

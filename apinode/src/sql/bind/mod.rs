@@ -10,6 +10,7 @@ mod define;
 mod describe;
 mod expr;
 mod from;
+mod group;
 pub mod index;
 mod names;
 mod select;

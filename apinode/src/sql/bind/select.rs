@@ -8,13 +8,14 @@ use twofold_proto::{collation::Collation, operation::LockMode};
 use super::{
     Aggregate, Binder,
     from::{From, Made, Rows, Source, What},
-    names::{AGGREGATES, Names},
+    group::{apply_grouping, check_distinct_order},
+    names::{GROUP_BY, HAVING, Names, ORDER_BY, uses_aggregate},
     refuse,
     subquery::{Apply, Frame, Given},
 };
 use crate::sql::{
     collation::Coercibility,
-    error::{SqlError, codes},
+    error::{Code, SqlError, codes},
     expression::{Expr, Function},
     types::{SqlType, members},
     value::Datum,
@@ -99,7 +100,7 @@ impl Select {
         let sql_type = match &output.expr {
             // Types of aggregates may depend on placeholders.
             Expr::Column(index, sql_type) => match &self.group {
-                Some(group) if *index >= group.keys.len() => {
+                Some(group) if *index >= group.keys.len() && output.column.is_none() => {
                     let aggregate = group.aggregates.get(index - group.keys.len());
                     aggregate.map_or(*sql_type, |aggregate| aggregate.sql_type(parameters))
                 }
@@ -230,60 +231,45 @@ impl Binder<'_> {
         let (from, mut conditions) = self.from(&select.from, &within("from clause"))?;
         frame.width.set(Some(from.width()));
         let of = |clause| Names { frame: Some(&frame), ..Names::of(&from, clause) };
-        if let Some(filter) = &select.selection {
-            conditions.extend_from_slice(self.expr(filter, &of("where clause"))?.conjuncts());
-        }
+        // WHERE is bound first so that its subqueries run first. MySQL reports errors of the select list first.
+        let filter = select.selection.as_ref().map(|filter| self.expr(filter, &of("where clause")));
         let aggregates = RefCell::new(Vec::new());
-        let mut output = self.output(select, &from, &frame, &aggregates, named)?;
-        let aliases: Vec<(String, Expr)> =
-            output.iter().map(|output| (output.name.clone(), output.expr.clone())).collect();
-        let names = |clause| Names { aggregates: Some(&aggregates), aliases: &aliases, ..of(clause) };
-        let keys = self.group_keys(&select.group_by, &of("group statement"), &output)?;
-        let mut having = match &select.having {
-            Some(having) => Some(self.expr(having, &names("having clause"))?),
-            None => None,
-        };
-        let mut order = self.order(order_by, &names("order clause"), &output)?;
-        let collation = |key: &Expr| Ok(self.collation(of("group statement").coercibility(key)?));
+        let output = self.output(select, &from, &frame, &aggregates, named)?;
+        conditions.extend(filter.transpose()?.iter().flat_map(Expr::conjuncts).cloned());
+        let keys = self.group_keys(&select.group_by, &Names { selected: &output, ..of(GROUP_BY) })?;
+        let names =
+            |clause| Names { aggregates: Some(&aggregates), selected: &output, keys: &keys, ..of(clause) };
+        let having = select.having.as_ref().map(|having| self.expr(having, &names(HAVING))).transpose()?;
+        let is_grouped = !keys.is_empty() || !aggregates.borrow().is_empty();
+        let order = self.order(order_by, &names(ORDER_BY))?;
+        if !is_grouped {
+            refuse_aggregates(
+                &order,
+                codes::AGGREGATE_ONLY_IN_ORDER,
+                "the result of a non-aggregated query",
+            )?;
+            conditions.extend(having.iter().flat_map(Expr::conjuncts).cloned());
+        }
+        let collation = |key: &Expr| Ok(self.collation(of(GROUP_BY).coercibility(key)?));
         let collations = keys.iter().map(collation).collect::<Result<Vec<Collation>, SqlError>>()?;
-        let aggregates = aggregates.take();
-        let group = if keys.is_empty() && aggregates.is_empty() {
-            // Without groups it is a filter of rows, that may use the names of what is selected.
-            None
-        } else {
-            for output in &mut output {
-                let expr = std::mem::replace(&mut output.expr, Expr::NULL);
-                output.expr = regroup(expr, &keys, &from)?;
-            }
-            for order in &mut order {
-                order.expr = regroup(std::mem::replace(&mut order.expr, Expr::NULL), &keys, &from)?;
-            }
-            let having = having.take().map(|having| regroup(having, &keys, &from)).transpose()?;
-            Some(Group { keys, collations, aggregates, having })
-        };
-        conditions.extend(having.iter().flat_map(Expr::conjuncts).cloned());
         let filter = match conditions.len() {
             0 | 1 => conditions.pop(),
             _ => Some(Expr::All(conditions)),
         };
-        // Equal rows have to be sorted alike.
-        let is_given = |order: &Order| output.iter().any(|output| output.expr == *order.expr.sorted().0);
-        let follows = |order: &Order| {
-            let mut follows = !order.expr.is_constant();
-            order.expr.each_column(&mut |column| {
-                follows &=
-                    output.iter().any(|output| matches!(output.expr, Expr::Column(own, _) if own == column));
-            });
-            follows
-        };
-        if distinct && order.iter().any(|order| !is_given(order) && !follows(order)) {
-            return Err(SqlError::not_supported("ORDER BY of what SELECT DISTINCT does not give"));
-        }
         let all = || output.iter().map(|output| self.collation(output.coercibility)).collect();
+        // Groups are distinct already if all their keys are selected.
+        let is_selected = |key: &Expr| output.iter().any(|output| output.expr == *key);
+        let merges_rows = distinct && !(is_grouped && keys.iter().all(is_selected));
         let distinct = distinct.then(all);
         let (given, applied) = (frame.given.take(), frame.applied.take());
-        let (limit, offset, lock) = (None, None, LockMode::None);
-        Ok(Select { from, given, applied, filter, group, output, distinct, order, limit, offset, lock })
+        let (group, limit, offset, lock) = (None, None, None, LockMode::None);
+        let mut bound =
+            Select { from, given, applied, filter, group, output, distinct, order, limit, offset, lock };
+        let ordered = if merges_rows { check_distinct_order(&bound) } else { Ok(()) };
+        if is_grouped {
+            apply_grouping(&mut bound, Group { keys, collations, aggregates: aggregates.take(), having })?;
+        }
+        ordered.map(|()| bound)
     }
 
     fn output(
@@ -315,7 +301,7 @@ impl Binder<'_> {
                 }
                 _ => return Err(SqlError::not_supported(item)),
             };
-            let bound = self.expr(expr, &names)?;
+            let bound = self.expr(expr, &Names { selected: &output, ..names })?;
             let column = match &bound {
                 Expr::Column(index, _) if *index < from.width() => Some(*index),
                 _ => None,
@@ -338,34 +324,12 @@ impl Binder<'_> {
         Ok(output)
     }
 
-    fn group_keys(
-        &self,
-        group_by: &ast::GroupByExpr,
-        names: &Names<'_>,
-        output: &[Output],
-    ) -> Result<Vec<Expr>, SqlError> {
+    fn group_keys(&self, group_by: &ast::GroupByExpr, names: &Names<'_>) -> Result<Vec<Expr>, SqlError> {
         let ast::GroupByExpr::Expressions(list, modifiers) = group_by else {
             return Err(SqlError::not_supported("GROUP BY ALL"));
         };
         refuse([(!modifiers.is_empty(), "WITH ROLLUP")])?;
-        let key = |expr: &ast::Expr| {
-            if let Some(index) = position(expr, output.len(), "group statement")? {
-                return Ok(output[index].expr.clone());
-            }
-            let bound = self.expr(expr, names);
-            match (expr, &bound) {
-                (ast::Expr::Identifier(ident), Err(_)) => {
-                    let named = output.iter().find(|output| output.name.eq_ignore_ascii_case(&ident.value));
-                    named.map_or(bound, |output| Ok(output.expr.clone()))
-                }
-                _ => bound,
-            }
-        };
-        let keys: Vec<Expr> = list.iter().map(key).collect::<Result<_, SqlError>>()?;
-        if keys.iter().any(uses_aggregate) {
-            return Err(SqlError::new(codes::MISPLACED_AGGREGATE, "Invalid use of group function"));
-        }
-        Ok(keys)
+        list.iter().map(|key| self.sort_or_group_key(key, names)).collect()
     }
 
     /// The keys of ORDER BY.
@@ -373,14 +337,13 @@ impl Binder<'_> {
         &self,
         order_by: Option<&ast::OrderBy>,
         names: &Names<'_>,
-        output: &[Output],
     ) -> Result<Vec<Order>, SqlError> {
         let list = match order_by {
             None => return Ok(Vec::new()),
             Some(ast::OrderBy { kind: ast::OrderByKind::Expressions(list), interpolate: None }) => list,
             Some(_) => return Err(SqlError::not_supported("such an ORDER BY")),
         };
-        self.order_list(list, names, output)
+        self.order_list(list, names)
     }
 
     /// The keys of ORDER BY.
@@ -388,7 +351,6 @@ impl Binder<'_> {
         &self,
         list: &[ast::OrderByExpr],
         names: &Names<'_>,
-        output: &[Output],
     ) -> Result<Vec<Order>, SqlError> {
         let key = |order: &ast::OrderByExpr| {
             refuse([
@@ -400,10 +362,7 @@ impl Binder<'_> {
                 Some(ast::OrderBySort::Desc) => true,
                 Some(_) => return Err(SqlError::not_supported("ORDER BY USING")),
             };
-            let expr = match position(&order.expr, output.len(), names.clause)? {
-                Some(index) => output[index].expr.clone(),
-                None => self.expr(&order.expr, names)?,
-            };
+            let expr = self.sort_or_group_key(&order.expr, names)?;
             let collation = self.collation(names.coercibility(&expr)?);
             let expr = by_place(&expr, names).unwrap_or_else(|| expr.sort_key(collation));
             Ok(Order { expr, descending })
@@ -415,25 +374,19 @@ impl Binder<'_> {
 /// What an ENUM is sorted by, and what it is as a number: the place of its text among those that it may have. `None` for other
 /// values.
 pub(super) fn by_place(expr: &Expr, names: &Names<'_>) -> Option<Expr> {
-    let Expr::Column(column, SqlType::Enum(_)) = expr else { return None };
-    let source = names.sources.iter().find(|source| source.range().contains(column))?;
-    let (table, at) = (source.table()?, column - source.range().start);
+    let (table, at) =
+        names.origin(expr).filter(|(table, at)| matches!(table.sql_type(*at), SqlType::Enum(_)))?;
     let members = members(&table.schema.columns[at].declared).into_iter();
     let members = members.map(|member| super::constant(&Datum::Text(member)));
     Some(Expr::Call(Function::Field, [expr.clone()].into_iter().chain(members).collect()))
 }
 
-/// What is selected at this place, if a number says so.
-fn position(expr: &ast::Expr, count: usize, clause: &str) -> Result<Option<usize>, SqlError> {
-    let ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Number(text, _), .. }) = expr else {
-        return Ok(None);
-    };
-    match text.parse::<usize>() {
-        Ok(place) if count == 0 || (1..=count).contains(&place) => {
-            Ok(place.checked_sub(1).filter(|_| count > 0))
-        }
-        _ => Err(SqlError::new(codes::UNKNOWN_COLUMN, format!("Unknown column '{text}' in '{clause}'"))),
-    }
+/// Fails if ORDER BY has an aggregate; `target` describes the rows that it sorts.
+pub(super) fn refuse_aggregates(order: &[Order], code: Code, target: &str) -> Result<(), SqlError> {
+    let Some(index) = order.iter().position(|order| uses_aggregate(&order.expr)) else { return Ok(()) };
+    let text =
+        format!("Expression #{} of ORDER BY contains aggregate function and applies to {target}", index + 1);
+    Err(SqlError::new(code, text))
 }
 
 fn check_width(columns: usize) -> Result<(), SqlError> {
@@ -463,36 +416,6 @@ fn all_columns(from: &From, of: Option<&[&str]>) -> Result<Vec<Output>, SqlError
         (true, Some(of)) => {
             Err(SqlError::new(codes::NO_TABLE_TO_DROP, format!("Unknown table '{}'", of.join("."))))
         }
-    }
-}
-
-fn uses_aggregate(expr: &Expr) -> bool {
-    let mut uses = false;
-    expr.each_column(&mut |column| uses |= column >= AGGREGATES);
-    uses
-}
-
-/// The same of a row of groups.
-fn regroup(expr: Expr, keys: &[Expr], from: &From) -> Result<Expr, SqlError> {
-    if let Some(index) = keys.iter().position(|key| *key == expr) {
-        return Ok(Expr::Column(index, expr.sql_type(&[])));
-    }
-    match expr {
-        Expr::Column(index, sql_type) if index >= AGGREGATES => {
-            Ok(Expr::Column(keys.len() + index - AGGREGATES, sql_type))
-        }
-        Expr::Column(index, _) => {
-            let Some((source, at)) = from.source_of(index) else {
-                return Err(SqlError::not_supported("a correlated subquery of groups"));
-            };
-            // `mariadb-dump` asks so; without rows it makes no difference.
-            if matches!(&source.rows, Rows::Made(Made { what: What::View(view), .. }) if view.is_empty()) {
-                return Ok(Expr::NULL);
-            }
-            let text = format!("'{}' isn't in GROUP BY", source.name(at));
-            Err(SqlError::new(codes::NOT_GROUPED, text))
-        }
-        other => other.map_children(&mut |child| regroup(child, keys, from)),
     }
 }
 

@@ -9,7 +9,11 @@ use std::cell::{Cell, RefCell};
 use sqlparser::ast;
 use twofold_proto::collation::Collation;
 
-use super::{Binder, names::Names, select::Select};
+use super::{
+    Binder,
+    names::{Names, uses_aggregate},
+    select::Select,
+};
 use crate::sql::{
     error::{SqlError, codes},
     expression::{Binary, Expr},
@@ -153,6 +157,11 @@ impl Binder<'_> {
         let Some(width) = frame.width.get() else {
             return Err(SqlError::not_supported("a correlated subquery in ON"));
         };
+        if quantified.as_ref().is_some_and(|quantified| uses_aggregate(&quantified.of)) {
+            return Err(SqlError::not_supported(
+                "an aggregate before IN, ANY or ALL with a correlated subquery",
+            ));
+        }
         let mut applied = frame.applied.borrow_mut();
         applied.push(Apply { subquery, quantified });
         Ok(Expr::Column(width + applied.len() - 1, sql_type))

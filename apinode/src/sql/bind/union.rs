@@ -1,12 +1,15 @@
 //! UNION, and derived tables: rows that are made before they are selected from.
 
+use std::cell::RefCell;
+
 use sqlparser::ast;
 
 use super::{
     Binder, BoundTable, Given, Output,
     from::{From, Made, Part, Rows, Source, What},
-    names::Names,
-    select::Select,
+    names::{Names, ORDER_BY},
+    select::{Select, refuse_aggregates},
+    subquery::Frame,
 };
 use crate::sql::{
     error::{SqlError, codes},
@@ -35,9 +38,9 @@ impl Select {
 }
 
 impl Binder<'_> {
-    /// The rows of a derived table.
-    pub(super) fn made(&self, query: &ast::Query) -> Result<Made, SqlError> {
-        let select = self.query(query, false, None)?;
+    /// The rows of a derived table. `names` has no columns: the query sees the enclosing queries, but not its neighbours.
+    pub(super) fn made(&self, query: &ast::Query, names: &Names<'_>) -> Result<Made, SqlError> {
+        let select = self.query(query, false, Some(names))?;
         Ok(made_of(vec![Part { select, all: true }]))
     }
 
@@ -50,13 +53,12 @@ impl Binder<'_> {
         parent: Option<&Names<'_>>,
     ) -> Result<Select, SqlError> {
         let mut parts = Vec::new();
-        self.parts(body, true, named, parent, &mut parts)?;
+        let frame = Frame { parent, ..Frame::default() };
+        let around = Names { frame: Some(&frame), ..Names::none("field list") };
+        self.parts(body, true, named, Some(&around), &mut parts)?;
         if parts.iter().any(|part| part.select.output.len() != parts[0].select.output.len()) {
             let text = "The used SELECT statements have a different number of columns";
             return Err(SqlError::new(codes::UNION_COLUMNS, text));
-        }
-        if parts.iter().any(|part| part.select.given.iter().any(|given| matches!(given, Given::Outer(_)))) {
-            return Err(SqlError::not_supported("a UNION that depends on the query around it"));
         }
         let lock = parts[0].select.lock;
         let made = made_of(parts);
@@ -70,11 +72,20 @@ impl Binder<'_> {
                 coercibility: from.sources[0].coercibility(column),
             })
             .collect();
-        let order = self.order(order_by, &Names::of(&from, "order clause"), &output)?;
+        frame.width.set(Some(from.width()));
+        let aggregates = RefCell::new(Vec::new());
+        let names = Names {
+            aggregates: Some(&aggregates),
+            selected: &output,
+            frame: Some(&frame),
+            ..Names::of(&from, ORDER_BY)
+        };
+        let order = self.order(order_by, &names)?;
+        refuse_aggregates(&order, codes::AGGREGATE_IN_UNION_ORDER, "a UNION")?;
         Ok(Select {
             from,
-            given: Vec::new(),
-            applied: Vec::new(),
+            given: frame.given.take(),
+            applied: frame.applied.take(),
             filter: None,
             group: None,
             output,
