@@ -1,6 +1,8 @@
 //! SQL over the MySQL protocol, with a cluster in memory.
 
 mod common;
+mod dump;
+mod real_mariadb;
 
 use std::{net::SocketAddr, sync::atomic::Ordering, time::Duration};
 

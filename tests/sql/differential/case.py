@@ -9,6 +9,7 @@ class Setup:
 
     statements: list
     twofold_only: bool = False
+    mysql_only: bool = False
 
 
 @dataclass

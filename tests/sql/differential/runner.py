@@ -46,7 +46,8 @@ class Runner:
                 skipped += 1
 
     def set_up(self, setup):
-        self.twofold.require(*setup.statements)
+        if not setup.mysql_only:
+            self.twofold.require(*setup.statements)
         if not setup.twofold_only:
             self.mysql.require(*setup.statements)
 

@@ -7,7 +7,11 @@ use std::{
     process::{Command, Stdio},
 };
 
-use crate::{RealMariadb, common::mysql::Client, ours};
+use crate::{
+    common::{Fake, mysql::Client},
+    real_mariadb::RealMariadb,
+    serve,
+};
 
 /// Tables of a database that is dumped, with all that is easily lost.
 const TABLES: [&str; 8] = [
@@ -80,7 +84,7 @@ fn fill(client: &mut Client) {
 #[test]
 #[ignore = "it needs a MariaDB"]
 fn dumps_are_read_again() {
-    let address = ours();
+    let address = serve(Fake::new(), 10);
     let mut ours = Client::connect(address);
     fill(&mut ours);
     // A row of almost as much as a row may have.
@@ -117,7 +121,7 @@ fn dumps_of_a_real_one_are_read() {
     dump.seek(std::io::SeekFrom::End(0)).unwrap();
     dump.write_all(b"INSERT INTO d.counted (n) VALUES (3);\n").unwrap();
     real.done("INSERT INTO d.counted (n) VALUES (3)");
-    let address = ours();
+    let address = serve(Fake::new(), 10);
     client("mariadb", address, &[], Some(rewound(dump)));
     let read = contents(&mut Client::connect(address), "d", false);
     assert!(read == contents(&mut real, "d", false), "what was read differs");

@@ -201,6 +201,9 @@ def case(rng):
 
 
 def generate(rng):
+    # These rewrites change some of MySQL's results, such as a constant of a derived table in an outer join.
+    switches = "derived_merge=off,derived_condition_pushdown=off,semijoin=off,materialization=off"
+    yield Setup([f"SET optimizer_switch = '{switches}'"], mysql_only=True)
     for name, keys in KEYS.items():
         yield Setup(table(name, f"{COLUMNS}, PRIMARY KEY (id)"))
         yield Setup(table(f"{name}_indexed", f"{COLUMNS}, {keys}"), twofold_only=True)
