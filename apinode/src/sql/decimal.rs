@@ -4,6 +4,8 @@ use std::{cmp::Ordering, fmt};
 
 use twofold_proto::value::{wide_bytes, wide_number};
 
+use super::wide::{Rounding, Wide};
+
 /// Digits that a number may have: those that 128 bits hold.
 pub const DIGITS_MAX: u8 = 38;
 /// Digits behind the point.
@@ -112,17 +114,19 @@ impl Decimal {
     /// The quotient, with more digits than it is shown with ([`quotient_scale`]): those that MySQL computes, which keeps nine in
     /// a word. `None` if it has too many. The divisor is not 0.
     pub fn divide(self, other: Decimal) -> Option<Decimal> {
-        let words = |digits: u8| digits.next_multiple_of(9);
-        let spare = words(self.scale) - self.scale + words(other.scale) - other.scale;
-        let more = DIVISION_DIGITS.saturating_sub(spare);
-        let scale = words(words(self.scale) + words(other.scale) + more).min(SCALE_MAX);
-        // digits × 10^(scale + other.scale − self.scale) ÷ other.digits
-        let quotient = |scale: u8| {
-            let shift = (scale + other.scale).checked_sub(self.scale)?;
-            let shifted = self.digits.checked_mul(power(shift)?)?;
-            Some(Decimal { digits: shifted.checked_div(other.digits)?, scale })
+        let shortened = || {
+            let quotient = Wide::from(self).divide(&other.into())?;
+            quotient.round(quotient_scale(self.scale).into(), Rounding::Nearest).narrow()
         };
-        quotient(scale).or_else(|| quotient(quotient_scale(self.scale)))
+        self.full_quotient(other).or_else(shortened)
+    }
+
+    /// The quotient with every digit that MySQL computes; `None` if they do not fit, or if the divisor is 0.
+    pub fn full_quotient(self, other: Decimal) -> Option<Decimal> {
+        let scale = computed_quotient_scale(self.scale.into(), other.scale.into());
+        let scale = u8::try_from(scale).ok().filter(|scale| *scale <= SCALE_MAX)?;
+        let shifted = self.digits.checked_mul(power(scale + other.scale - self.scale)?)?;
+        Some(Decimal { digits: shifted.checked_div(other.digits)?, scale })
     }
 
     /// What is left of a division without a fraction. The divisor is not 0.
@@ -156,7 +160,7 @@ impl Decimal {
     pub fn compare(self, other: Decimal) -> Ordering {
         match self.aligned(other) {
             Some((a, b, _)) => a.cmp(&b),
-            None => self.to_f64().total_cmp(&other.to_f64()),
+            None => Wide::from(self).compare(&other.into()),
         }
     }
 
@@ -170,6 +174,12 @@ impl Decimal {
 /// Digits behind the point of a quotient.
 pub fn quotient_scale(dividend: u8) -> u8 {
     (dividend + DIVISION_DIGITS).min(SCALE_MAX)
+}
+
+/// Fractional digits that MySQL computes for a quotient of numbers with these scales. It works in groups of nine.
+pub(super) fn computed_quotient_scale(dividend: u32, divisor: u32) -> u32 {
+    let groups = dividend.next_multiple_of(9) + divisor.next_multiple_of(9);
+    groups.max((dividend + divisor + u32::from(DIVISION_DIGITS)).next_multiple_of(9))
 }
 
 impl PartialEq for Decimal {

@@ -248,6 +248,16 @@ codes! {
     DUPLICATE_MEMBER = 1291, "HY000";
     /// A pattern that makes no sense.
     BAD_PATTERN = 1139, "42000";
+    /// A numeric literal that no DOUBLE can hold.
+    ILLEGAL_NUMBER = 1367, "22007";
+    /// An argument that a function cannot read.
+    WRONG_VALUE_FOR_FUNCTION = 1411, "HY000";
+    /// A constant that is not a valid date or time.
+    WRONG_LITERAL = 1525, "HY000";
+    /// Binary strings of different lengths in a bit operation.
+    BITWISE_LENGTHS = 3513, "HY000";
+    /// Bytes that are not text in the character set they are converted to.
+    CANNOT_CONVERT_STRING = 3854, "HY000";
     /// Nested too deeply.
     STACK_OVERRUN = 1436, "HY000";
     /// The name of a user, or of a host, that is too long.

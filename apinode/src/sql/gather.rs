@@ -10,11 +10,10 @@ use twofold_proto::collation::Collation;
 use super::{
     bind::{Aggregate, AggregateKind, BoundTable, Group, Output, Select},
     budget::{Kept, KeptRows, size},
-    decimal::{self, Decimal},
+    decimal::Decimal,
     error::{SqlError, codes},
-    expression::{Context, Expr, compare::to_float},
+    expression::{Binary, Context, Expr, arithmetic::calculate},
     plan::{Access, Groups, Wish, groups::Partial},
-    types::SqlType,
     value::Datum,
 };
 
@@ -360,8 +359,7 @@ pub fn rows(count: Option<&Expr>, context: &Context<'_>) -> Result<Option<u64>, 
 #[derive(Clone, Debug, Default)]
 struct Accumulator {
     count: i64,
-    exact: Option<Decimal>,
-    float: f64,
+    sum: Option<Datum>,
     best: Option<Datum>,
     seen: BTreeSet<Key>,
 }
@@ -404,16 +402,11 @@ impl Accumulator {
         match aggregate.kind {
             AggregateKind::Count => {}
             _ if value.is_null() => {}
-            AggregateKind::Sum | AggregateKind::Avg => match value.to_decimal() {
-                Some(number) => {
-                    let sum = self.exact.unwrap_or(Decimal::integer(0)).plus(number);
-                    let range = || {
-                        SqlError::new(codes::NUMBER_OUT_OF_RANGE, "DECIMAL value is out of range in 'sum'")
-                    };
-                    self.exact = Some(sum.ok_or_else(range)?);
-                }
-                None => self.float += to_float(&value, context)?,
-            },
+            AggregateKind::Sum | AggregateKind::Avg => {
+                // Starting from a DECIMAL keeps a sum of integers from overflowing.
+                let sum = self.sum.get_or_insert(Datum::Decimal(Decimal::integer(0)));
+                *sum = calculate(Binary::Add, sum, &value, context)?;
+            }
             AggregateKind::Min | AggregateKind::Max => {
                 let order = self.best.as_ref().map(|best| match (&value, best) {
                     (Datum::Text(value), Datum::Text(best)) => aggregate.collation.compare(value, best),
@@ -433,28 +426,14 @@ impl Accumulator {
     }
 
     fn finish(self, aggregate: &Aggregate, context: &Context<'_>) -> Result<Datum, SqlError> {
-        let sql_type = aggregate.sql_type(context.parameters);
-        Ok(match aggregate.kind {
-            AggregateKind::Count => Datum::Int(self.count),
-            AggregateKind::Min | AggregateKind::Max => self.best.unwrap_or(Datum::Null),
-            _ if self.count == 0 => Datum::Null,
-            AggregateKind::Sum => match (sql_type, self.exact) {
-                (SqlType::Decimal { scale, .. }, Some(sum)) => {
-                    Datum::Decimal(sum.rescale(scale).unwrap_or(sum))
-                }
-                (_, sum) => Datum::Double(self.float + sum.map_or(0.0, Decimal::to_f64)),
-            },
-            AggregateKind::Avg => match (sql_type, self.exact) {
-                (SqlType::Decimal { .. }, Some(sum)) => {
-                    let mean = sum.divide(Decimal::integer(self.count.into()));
-                    let scale = decimal::quotient_scale(sum.scale);
-                    mean.and_then(|mean| mean.rescale(scale)).map_or(Datum::Null, Datum::Decimal)
-                }
-                (_, sum) => {
-                    let sum = self.float + sum.map_or(0.0, Decimal::to_f64);
-                    Datum::Double(sum / self.count as f64)
-                }
-            },
+        Ok(match (aggregate.kind, self.sum) {
+            (AggregateKind::Count, _) => Datum::Int(self.count),
+            (AggregateKind::Min | AggregateKind::Max, _) => self.best.unwrap_or(Datum::Null),
+            (AggregateKind::Sum, Some(sum)) if self.count > 0 => sum,
+            (AggregateKind::Avg, Some(sum)) if self.count > 0 => {
+                calculate(Binary::Divide, &sum, &Datum::Int(self.count), context)?
+            }
+            (AggregateKind::Sum | AggregateKind::Avg, _) => Datum::Null,
         })
     }
 }

@@ -26,6 +26,8 @@ pub mod plan;
 pub mod session;
 pub mod system;
 pub mod temporal;
+pub mod temporal_input;
 pub mod types;
 pub mod value;
+pub mod wide;
 pub mod wire;

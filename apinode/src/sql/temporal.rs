@@ -1,5 +1,9 @@
 //! Days and times of the proleptic Gregorian calendar, as MySQL counts and writes them. No zones: what is here is a wall clock.
 
+use super::temporal_input;
+
+/// The end of the year 9999, in microseconds since 1970.
+pub const END: i64 = 2_932_897 * DAY;
 /// Microseconds of a day.
 pub const DAY: i64 = 86_400_000_000;
 /// The first day after those that there are: years are 1 to 9999.
@@ -86,40 +90,13 @@ pub fn date_time_text(at: i64, digits: u8) -> String {
 /// Reads a day, maybe with the time: `2024-2-29`, `24-02-29T1:02:03.5`, `20240229010203`; any punctuation stands between the
 /// parts. The last one says whether all of the text was read.
 pub fn parse(text: &str) -> Option<(i64, bool)> {
-    let text = text.trim();
-    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    let after = text.as_bytes().get(digits);
-    if matches!(digits, 6 | 8 | 12 | 14) && after.is_none_or(|&byte| byte == b'.') {
-        return parse_digits(text, digits);
-    }
-    let mut parts = [0i64; 6];
-    let mut widths = [0usize; 6];
-    let mut rest = text;
-    let mut found = 0;
-    while found < 6 {
-        let width = rest.bytes().take_while(u8::is_ascii_digit).count();
-        if width == 0 || width > 4 || width > 2 && found > 0 {
-            break;
-        }
-        (parts[found], widths[found]) = (rest[..width].parse().ok()?, width);
-        rest = &rest[width..];
-        found += 1;
-        let next = rest.chars().next();
-        let separator =
-            next.filter(|next| next.is_ascii_punctuation() || (found == 3 && (*next == 'T' || *next == ' ')));
-        match separator {
-            Some('.') if found == 6 => break,
-            Some(separator) if found < 6 => rest = &rest[separator.len_utf8()..],
-            _ => break,
-        }
-    }
-    if found < 3 {
-        return None;
-    }
-    let (micros, rest) = if found == 6 { fraction(rest) } else { (0, rest) };
-    let year = if widths[0] <= 2 { two_digit_year(parts[0]) } else { parts[0] };
-    let days = days(year, parts[1], parts[2])?;
-    Some((date_time(days, micros_of_day(parts[3], parts[4], parts[5], 0)?) + micros, rest.is_empty()))
+    let read = temporal_input::date_from_text(text.as_bytes())?;
+    Some((read.value.instant()?, read.complete))
+}
+
+/// Rounds a TIME to `digits` fractional digits; ties go away from zero.
+pub fn round_span(span: i64, digits: u8) -> i64 {
+    round(span.abs(), digits) * span.signum()
 }
 
 /// The longest span: 838:59:59.
@@ -141,70 +118,7 @@ pub fn span_text(span: i64, digits: u8) -> String {
 /// Reads a span: `12:30`, `-1 2:03:04.5` (with days), `123004`; of a day with its time, the time. `None` for anything else, and for
 /// what is longer than there are.
 pub fn parse_span(text: &str) -> Option<i64> {
-    let text = text.trim();
-    if let Some((at, true)) = parse(text).filter(|_| text.len() > 10 && text.contains('-')) {
-        return Some(split(at).1);
-    }
-    let (sign, rest) = text.strip_prefix('-').map_or((1, text), |rest| (-1, rest));
-    let (days, rest) = match rest.split_once(' ') {
-        Some((days, rest)) => (days.parse::<u16>().ok()?, rest.trim_start()),
-        None => (0, rest),
-    };
-    let (clock, micros) = match rest.find('.') {
-        Some(point) => (&rest[..point], fraction(&rest[point..])),
-        None => (rest, (0, "")),
-    };
-    if !micros.1.is_empty() || !clock.starts_with(|char: char| char.is_ascii_digit()) {
-        return None;
-    }
-    let number = |text: &str| text.parse::<u32>().ok().map(i64::from);
-    let parts: Vec<&str> = clock.split(':').collect();
-    let (hours, minutes, seconds) = match parts[..] {
-        // The digits of hours, minutes and seconds, of which the last are always there.
-        [digits] if days == 0 => {
-            let number = number(digits)?;
-            (number / 10_000, number / 100 % 100, number % 100)
-        }
-        [hours] => (number(hours)?, 0, 0),
-        [hours, minutes] => (number(hours)?, number(minutes)?, 0),
-        [hours, minutes, seconds] => (number(hours)?, number(minutes)?, number(seconds)?),
-        _ => return None,
-    };
-    if hours > SPAN_MAX / 3_600_000_000 {
-        return None;
-    }
-    let span = (((i64::from(days) * 24 + hours) * 60 + minutes) * 60 + seconds) * 1_000_000 + micros.0;
-    (minutes < 60 && seconds < 60 && span <= SPAN_MAX).then_some(sign * span)
-}
-
-fn two_digit_year(year: i64) -> i64 {
-    if year < 70 { 2000 + year } else { 1900 + year }
-}
-
-/// `.5` as microseconds, rounded; and what follows.
-fn fraction(text: &str) -> (i64, &str) {
-    let Some(rest) = text.strip_prefix('.') else { return (0, text) };
-    let width = rest.bytes().take_while(u8::is_ascii_digit).count();
-    let seven = rest[..width].bytes().chain(std::iter::repeat(b'0')).take(7);
-    let value = seven.fold(0, |value, digit| value * 10 + i64::from(digit - b'0'));
-    ((value + 5) / 10, &rest[width..])
-}
-
-fn parse_digits(text: &str, digits: usize) -> Option<(i64, bool)> {
-    let number = |from: usize, to: usize| text[from..to].parse::<i64>().ok();
-    let (year, at) = match digits {
-        8 | 14 => (number(0, 4)?, 4),
-        _ => (two_digit_year(number(0, 2)?), 2),
-    };
-    let days = days(year, number(at, at + 2)?, number(at + 2, at + 4)?)?;
-    let time = match digits {
-        12 | 14 => {
-            micros_of_day(number(at + 4, at + 6)?, number(at + 6, at + 8)?, number(at + 8, at + 10)?, 0)?
-        }
-        _ => 0,
-    };
-    let (micros, rest) = fraction(&text[digits..]);
-    Some((date_time(days, time) + micros, rest.is_empty()))
+    temporal_input::time_from_text(text.as_bytes()).filter(|read| read.complete).map(|read| read.value)
 }
 
 #[cfg(test)]

@@ -238,6 +238,16 @@ impl SqlType {
         matches!(self, Date | DateTime(_) | Timestamp(_))
     }
 
+    /// DATE, DATETIME, TIMESTAMP or TIME.
+    pub fn is_date_or_time(self) -> bool {
+        self.is_temporal() || matches!(self, Time(_))
+    }
+
+    /// Character or binary strings.
+    pub fn is_string(self) -> bool {
+        self.is_text() || self.is_binary()
+    }
+
     /// Numbers that are not negative.
     pub fn is_unsigned(self) -> bool {
         matches!(self, Integer { unsigned: true, .. } | Year)

@@ -4,7 +4,12 @@ use std::cmp::Ordering;
 
 use twofold_proto::{collation::Collation, schema::ColumnType, value::ValueRef};
 
-use super::{decimal::Decimal, temporal, types::SqlType};
+use super::{
+    decimal::Decimal,
+    temporal,
+    types::SqlType,
+    wide::{Rounding, Wide},
+};
 
 /// A value.
 #[derive(Clone, PartialEq, Debug, Default)]
@@ -30,6 +35,8 @@ pub enum Datum {
     DateTime(i64),
     /// Microseconds: a span, or a time of day.
     Time(i64),
+    /// An exact number that does not fit a [`Decimal`]. No column holds one.
+    Wide(Box<Wide>),
 }
 
 /// Floats of statements are finite, so equality is total.
@@ -47,7 +54,54 @@ impl From<&str> for Datum {
     }
 }
 
+impl From<Wide> for Datum {
+    fn from(value: Wide) -> Datum {
+        value.narrow().map_or_else(|| Datum::Wide(Box::new(value)), Datum::Decimal)
+    }
+}
+
 impl Datum {
+    /// A BIGINT or BIGINT UNSIGNED; `None` if `value` is out of range.
+    pub fn integer(value: i128, unsigned: bool) -> Option<Datum> {
+        if unsigned { value.try_into().ok().map(Datum::UInt) } else { value.try_into().ok().map(Datum::Int) }
+    }
+
+    /// Parses an integer or a decimal, which may have an exponent; `None` for other text, and past 81 digits.
+    pub fn parse_exact(text: &str) -> Option<Datum> {
+        let integer = text.parse().map(Datum::Int).or_else(|_| text.parse().map(Datum::UInt)).ok();
+        integer
+            .or_else(|| Decimal::parse(text).map(Datum::Decimal))
+            .or_else(|| Wide::parse(text).map(Datum::from))
+    }
+
+    /// The value of an exact number of any size, or of a date or time as a number.
+    pub fn to_wide(&self) -> Option<Wide> {
+        match self {
+            Datum::Wide(value) => Some((**value).clone()),
+            other => other.to_decimal().map(Wide::from),
+        }
+    }
+
+    /// An exact number rounded to `scale` digits after the point; `None` for other values.
+    pub fn rescaled(&self, scale: u8) -> Option<Datum> {
+        let compact = self
+            .to_decimal()
+            .filter(|_| scale <= super::decimal::SCALE_MAX)
+            .and_then(|value| value.rescale(scale));
+        compact
+            .map(Datum::Decimal)
+            .or_else(|| Some(self.to_wide()?.round(scale.into(), Rounding::Nearest).into()))
+    }
+
+    /// The bytes of a string, or of any other value's text.
+    pub fn into_bytes(self) -> Vec<u8> {
+        match self {
+            Datum::Binary(bytes) => bytes,
+            Datum::Text(text) => text.into_bytes(),
+            other => other.text().into_bytes(),
+        }
+    }
+
     /// Whether it is NULL.
     pub fn is_null(&self) -> bool {
         *self == Datum::Null
@@ -99,9 +153,16 @@ impl Datum {
             Datum::Int(value) => Some((*value).into()),
             Datum::UInt(value) => Some((*value).into()),
             Datum::Decimal(value) => Some(value.rounded()),
+            Datum::Wide(value) => Some(value.to_i128(Rounding::Nearest)),
             // Ties go away from zero, as in MySQL's round.
             Datum::Double(value) => Some(value.round() as i128),
-            Datum::Date(_) | Datum::DateTime(_) | Datum::Time(_) => self.time_number().map(Decimal::rounded),
+            Datum::Date(_) => self.time_number().map(Decimal::rounded),
+            Datum::DateTime(at) => {
+                Datum::DateTime(temporal::round(*at, 0)).time_number().map(Decimal::rounded)
+            }
+            Datum::Time(span) => {
+                Datum::Time(temporal::round_span(*span, 0)).time_number().map(Decimal::rounded)
+            }
             Datum::Null | Datum::Text(_) | Datum::Binary(_) => None,
         }
     }
@@ -113,6 +174,7 @@ impl Datum {
             Datum::Int(value) => *value as f64,
             Datum::UInt(value) => *value as f64,
             Datum::Decimal(value) => value.to_f64(),
+            Datum::Wide(value) => value.to_f64(),
             Datum::Double(value) => *value,
             Datum::Text(_) | Datum::Binary(_) => {
                 number_prefix(&String::from_utf8_lossy(self.as_bytes().unwrap_or_default())).0
@@ -167,10 +229,11 @@ impl Datum {
             Datum::Int(value) => value.to_string(),
             Datum::UInt(value) if sql_type == SqlType::Year => format!("{value:04}"),
             Datum::UInt(value) => value.to_string(),
-            Datum::Decimal(value) => match sql_type {
-                SqlType::Decimal { scale, .. } => value.rescale(scale).unwrap_or(*value).to_string(),
-                _ => value.to_string(),
-            },
+            Datum::Decimal(_) | Datum::Wide(_) if let SqlType::Decimal { scale, .. } = sql_type => {
+                self.rescaled(scale).unwrap_or_default().text()
+            }
+            Datum::Decimal(value) => value.to_string(),
+            Datum::Wide(value) => value.to_string(),
             Datum::Double(value) if sql_type == SqlType::Float => float_text(*value as f32),
             Datum::Double(value) => double_text(*value),
             Datum::Text(text) => text.clone(),
@@ -221,13 +284,21 @@ impl Datum {
 
     /// How much memory it takes, about.
     pub fn bytes(&self) -> usize {
-        size_of::<Datum>() + self.as_bytes().map_or(0, <[u8]>::len)
+        let wide = if matches!(self, Datum::Wide(_)) { 2 * size_of::<Wide>() } else { 0 };
+        size_of::<Datum>() + wide + self.as_bytes().map_or(0, <[u8]>::len)
     }
 }
 
 /// The number that a text begins with, and whether it is all of it (but for spaces).
 pub fn number_prefix(text: &str) -> (f64, bool) {
-    let text = text.trim_start();
+    let (number, complete) = split_number(text);
+    let value: f64 = number.parse().unwrap_or(0.0);
+    (value.clamp(f64::MIN, f64::MAX), complete && value.is_finite())
+}
+
+/// The numeric prefix of a text, which is empty if there is none, and whether only spaces surround it.
+pub fn split_number(text: &str) -> (&str, bool) {
+    let text = text.trim_ascii_start();
     let bytes = text.as_bytes();
     let digits = |from: usize| bytes[from..].iter().take_while(|byte| byte.is_ascii_digit()).count();
     let sign = usize::from(matches!(bytes.first(), Some(b'-' | b'+')));
@@ -241,7 +312,7 @@ pub fn number_prefix(text: &str) -> (f64, bool) {
         }
     }
     if whole + fraction == 0 {
-        return (0.0, false);
+        return ("", false);
     }
     if matches!(bytes.get(end), Some(b'e' | b'E')) {
         let sign = usize::from(matches!(bytes.get(end + 1), Some(b'-' | b'+')));
@@ -250,8 +321,7 @@ pub fn number_prefix(text: &str) -> (f64, bool) {
             end += 1 + sign + exponent;
         }
     }
-    let value: f64 = text[..end].parse().unwrap_or(0.0);
-    (value.clamp(f64::MIN, f64::MAX), text[end..].trim_end().is_empty())
+    (&text[..end], text[end..].trim_ascii_end().is_empty())
 }
 
 /// As MySQL prints a DOUBLE: the shortest text that reads as the same number, with an exponent where it is far from 1.
@@ -277,10 +347,10 @@ fn digits_text(scientific: &str) -> String {
     let all: String = mantissa.chars().filter(char::is_ascii_digit).collect();
     let digits = all.trim_end_matches('0');
     if digits.is_empty() {
-        return "0".into();
+        return format!("{sign}0");
     }
     let point = exponent + 1;
-    if point <= 1 - PLAIN_MAX || point > PLAIN_MAX {
+    if point <= -PLAIN_MAX || point > PLAIN_MAX && digits.len() <= point as usize {
         let (first, rest) = digits.split_at(1);
         let rest = if rest.is_empty() { String::new() } else { format!(".{rest}") };
         return format!("{sign}{first}{rest}e{exponent}");
@@ -307,7 +377,7 @@ mod tests {
             .map(double_text);
         let expected = [
             "0",
-            "0",
+            "-0",
             "0.1",
             "1.5",
             "-100",

@@ -341,7 +341,7 @@ impl Connection {
     async fn field_list(&mut self, table: &[u8], pattern: &[u8]) -> Result<(), SqlError> {
         let [table, pattern] = [table, pattern].map(|name| str::from_utf8(name).map_err(|_| malformed()));
         let parsed = parse(&format!("SELECT * FROM {}", text::quoted(table?)))?;
-        let (statement, _) = self.runner.bind(&parsed).await?;
+        let (statement, _) = self.runner.bind(&parsed, &[]).await?;
         if let Statement::Select(select) = &*statement {
             let pattern = Some(pattern?.to_owned()).filter(|pattern| !pattern.is_empty());
             let columns: Vec<_> =
@@ -381,7 +381,7 @@ impl Connection {
         let number = self.prepared.add(query)?;
         let prepared = self.prepared.get(number, "prepare")?;
         let parsed = prepared.parsed.clone();
-        let bound = self.runner.bind(&parsed).await;
+        let bound = self.runner.bind(&parsed, &[]).await;
         let (statement, keep) = match bound {
             Ok(bound) => bound,
             Err(error) => {
@@ -393,9 +393,9 @@ impl Connection {
             Statement::Select(select) => select.columns(&[]),
             _ => Vec::new(),
         };
-        if keep {
+        if let Some(types) = keep {
             let (scope, version) = (self.runner.session.scope(), self.runner.version());
-            self.prepared.get(number, "prepare")?.bound = Some((scope, version, statement));
+            self.prepared.get(number, "prepare")?.bound = Some((scope, version, types, statement));
         }
         let answers = self.answers();
         answers.put_prepared(&mut self.packets, number, parsed.placeholders() as u16, &columns);

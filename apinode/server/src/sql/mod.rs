@@ -37,7 +37,7 @@ use tokio::net::{TcpListener, TcpStream};
 use twofold_apinode::{
     request::{CatalogVersion, Failure},
     sql::{
-        bind::Statement,
+        bind::{PlaceholderTypes, Statement},
         error::{SqlError, codes},
         session::Scope,
         wire::{packet::Packets, password::StoredPassword, result},
@@ -137,6 +137,7 @@ impl Server {
 struct Plan {
     version: CatalogVersion,
     placeholders: usize,
+    types: Rc<PlaceholderTypes>,
     statement: Rc<Statement>,
 }
 

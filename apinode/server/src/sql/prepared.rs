@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, rc::Rc};
 use twofold_apinode::{
     request::CatalogVersion,
     sql::{
-        bind::Statement,
+        bind::{PlaceholderTypes, Statement},
         error::{SqlError, codes},
         parse::{Parsed, parse, text},
         session::{PACKET_MAX, Scope},
@@ -23,7 +23,7 @@ pub(crate) struct Prepared {
     pub parsed: Rc<Parsed>,
     pub parameters: Parameters,
     /// What it was bound for last, and the catalog's version then; the result, unless it holds once only.
-    pub bound: Option<(Scope, CatalogVersion, Rc<Statement>)>,
+    pub bound: Option<(Scope, CatalogVersion, PlaceholderTypes, Rc<Statement>)>,
     pub text: String,
 }
 

@@ -6,7 +6,7 @@ use twofold_apinode::{
     request::{self, CatalogVersion, Durability, End, Failure, Options, Results},
     sql::{
         account::AccountStatement,
-        bind::{Binder, BoundTable, Setting, Statement, Transaction},
+        bind::{Binder, BoundTable, PlaceholderTypes, Setting, Statement, Transaction},
         budget::Kept,
         error::{SqlError, codes},
         expression::{Context, Level, Warnings},
@@ -138,24 +138,32 @@ impl Runner {
         self.handle().tables().newest().version
     }
 
-    /// Resolves a statement's names. Whether it may be kept for others says the second.
-    pub async fn bind(&mut self, parsed: &Parsed) -> Result<(Rc<Statement>, bool), SqlError> {
-        match self.bind_now(parsed) {
+    /// Binds a statement for these values of its placeholders. If it can be reused, also returns the types that it needs.
+    pub async fn bind(
+        &mut self,
+        parsed: &Parsed,
+        values: &[Datum],
+    ) -> Result<(Rc<Statement>, Option<PlaceholderTypes>), SqlError> {
+        match self.bind_now(parsed, values) {
             // It may have been granted since the client came.
             Err(error) if error.code == codes::DATABASE_DENIED && self.learn_grants().await? => {
-                self.bind_now(parsed)
+                self.bind_now(parsed, values)
             }
             other => other,
         }
     }
 
     /// Resolves them by what is known of the user here.
-    pub fn bind_now(&self, parsed: &Parsed) -> Result<(Rc<Statement>, bool), SqlError> {
+    pub fn bind_now(
+        &self,
+        parsed: &Parsed,
+        values: &[Datum],
+    ) -> Result<(Rc<Statement>, Option<PlaceholderTypes>), SqlError> {
         let tables = self.handle().tables().newest();
         let find = |name: &str| -> Option<Arc<Schema>> { tables.table(name).ok().cloned() };
-        let binder = Binder::new(&find, &self.session, Runner::now(), parsed);
+        let binder = Binder::new(&find, &self.session, Runner::now(), parsed).with_values(values);
         let statement = Rc::new(binder.bind()?);
-        Ok((statement, !binder.volatile.get()))
+        Ok((statement, (!binder.volatile.get()).then(|| binder.placeholder_types())))
     }
 
     /// Runs a bound statement with these values of placeholders.

@@ -88,14 +88,14 @@ impl Runner {
         loop {
             let (planned, parameters) = match &template {
                 Some((text, values)) => {
-                    let planned = self.planned(&mut Source::Text(text), values.len(), attempt.version).await;
+                    let planned = self.planned(&mut Source::Text(text), values, attempt.version).await;
                     // What is wrong is told of the statement as it was written.
                     match planned {
                         Ok(statement) => (Ok(statement), &values[..]),
-                        Err(_) => (self.planned(&mut source, 0, attempt.version).await, parameters),
+                        Err(_) => (self.planned(&mut source, &[], attempt.version).await, parameters),
                     }
                 }
-                None => (self.planned(&mut source, parameters.len(), attempt.version).await, parameters),
+                None => (self.planned(&mut source, parameters, attempt.version).await, parameters),
             };
             let statement = planned.inspect_err(|error| {
                 self.session.warnings = error_warnings(error);
@@ -122,38 +122,44 @@ impl Runner {
         }
     }
 
-    /// The statement under this version of the catalog, for so many values.
+    /// The statement under this version of the catalog, for these values.
     async fn planned(
         &mut self,
         source: &mut Source<'_>,
-        values: usize,
+        values: &[Datum],
         version: CatalogVersion,
     ) -> Result<Rc<Statement>, SqlError> {
         let scope = self.session.scope();
         match source {
             Source::Text(text) => {
-                if let Some(plan) = self.thread.plan(scope, text, version) {
-                    check_values(plan.placeholders, values)?;
+                if let Some(plan) = self.thread.plan(scope, text, version)
+                    && plan.types.hold_for(values)
+                {
+                    check_values(plan.placeholders, values.len())?;
                     return Ok(plan.statement);
                 }
                 let parsed = parse(text)?;
                 let placeholders = parsed.placeholders();
-                check_values(placeholders, values)?;
-                let (statement, keep) = self.bind(&parsed).await?;
-                if keep {
-                    let plan = Plan { version, placeholders, statement: statement.clone() };
+                check_values(placeholders, values.len())?;
+                let (statement, keep) = self.bind(&parsed, values).await?;
+                if let Some(types) = keep {
+                    let plan =
+                        Plan { version, placeholders, types: types.into(), statement: statement.clone() };
                     self.thread.keep_plan(self.session.scope(), text, plan);
                 }
                 Ok(statement)
             }
             Source::Prepared(prepared) => {
-                let known = prepared.bound.as_ref().filter(|(of, at, _)| *of == scope && *at == version);
+                let known = prepared
+                    .bound
+                    .as_ref()
+                    .filter(|(of, at, types, _)| *of == scope && *at == version && types.hold_for(values));
                 if let Some((.., statement)) = known {
                     return Ok(statement.clone());
                 }
-                let (statement, keep) = self.bind(&prepared.parsed).await?;
-                if keep {
-                    prepared.bound = Some((self.session.scope(), version, statement.clone()));
+                let (statement, keep) = self.bind(&prepared.parsed, values).await?;
+                if let Some(types) = keep {
+                    prepared.bound = Some((self.session.scope(), version, types, statement.clone()));
                 }
                 Ok(statement)
             }

@@ -2,7 +2,11 @@
 
 use twofold_proto::collation::Collation;
 
-use crate::sql::{expression::Expr, types::SqlType, value::Datum};
+use crate::sql::{
+    expression::{Expr, typing},
+    types::SqlType,
+    value::Datum,
+};
 
 /// What an aggregate makes of the values of a group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -55,19 +59,12 @@ impl Aggregate {
     /// The type of its value.
     pub fn sql_type(&self, parameters: &[Datum]) -> SqlType {
         let of = self.argument.as_ref().map_or(SqlType::Null, |argument| argument.sql_type(parameters));
-        let exact = match of {
-            SqlType::Decimal { precision, scale } => Some((precision, scale)),
-            other => other.integer_range().map(|(_, most)| (most.ilog10() as u8 + 1, 0)),
-        };
-        match (self.kind, exact) {
+        match (self.kind, typing::integer_digits(of)) {
             (AggregateKind::Count, _) => SqlType::BIGINT,
             (AggregateKind::Min | AggregateKind::Max, _) => of,
-            (AggregateKind::Sum, Some((precision, scale))) => {
-                SqlType::Decimal { precision: (precision + 22).min(65), scale }
-            }
-            (AggregateKind::Avg, Some((precision, scale))) => {
-                let scale = crate::sql::decimal::quotient_scale(scale);
-                SqlType::Decimal { precision: (precision + 4).min(65), scale }
+            (AggregateKind::Sum, Some(digits)) => typing::decimal_type(digits + 22, of.decimals()),
+            (AggregateKind::Avg, Some(digits)) => {
+                typing::decimal_type(digits, crate::sql::decimal::quotient_scale(of.decimals()))
             }
             (AggregateKind::Sum | AggregateKind::Avg, None) => SqlType::Double,
         }

@@ -10,7 +10,7 @@ use super::{
 use crate::sql::{
     collation::{Coercibility, illegal},
     error::SqlError,
-    expression::Expr,
+    expression::{Expr, Function},
 };
 
 impl Names<'_> {
@@ -38,14 +38,26 @@ impl Names<'_> {
             Expr::Case(_, cases, otherwise) => {
                 self.of_all(cases.iter().map(|(_, result)| result).chain(otherwise.as_deref()))?
             }
-            Expr::Call(_, arguments) => self.of_all(arguments)?,
+            Expr::Convert(inner, _) => self.coercibility(inner)?,
+            Expr::Call(function, arguments) => {
+                use Function::*;
+                self.of_all(match function {
+                    Concat | ConcatWs | Coalesce | IfNull | Greatest | Least => arguments,
+                    If => &arguments[1..],
+                    Hex | DateFormat | Later | Earlier => &[],
+                    _ => &arguments[..1],
+                })?
+            }
             _ => Coercible,
         };
         // Text that is made of numbers is as good as a literal.
         Ok(if made == Ignorable { Coercible } else { made })
     }
 
-    fn of_all<'e>(&self, all: impl IntoIterator<Item = &'e Expr>) -> Result<Coercibility, SqlError> {
+    pub(super) fn of_all<'e>(
+        &self,
+        all: impl IntoIterator<Item = &'e Expr>,
+    ) -> Result<Coercibility, SqlError> {
         let mut together = Coercibility::Ignorable;
         for expr in all {
             together = together.and(self.coercibility(expr)?)?;

@@ -390,8 +390,9 @@ impl Binder<'_> {
         let was_volatile = self.volatile.replace(false);
         let bound = self.expr(expr, &Names::none("field list"))?;
         let varies = self.volatile.replace(was_volatile);
-        let datum = match bound {
-            Expr::Constant(datum, _) if !varies => datum,
+        let is_literal = bound.is_hex_literal() || matches!(bound, Expr::Constant(..));
+        let datum = match self.assigned(bound, sql_type, &Names::none("field list")).literal_value() {
+            Some(datum) if is_literal && !varies => datum,
             _ if varies && matches!(expr, ast::Expr::Function(_)) => return Err(invalid()),
             _ => return Err(SqlError::not_supported("defaults that are computed")),
         };

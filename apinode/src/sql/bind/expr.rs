@@ -1,24 +1,12 @@
 //! Expressions.
 
-use sqlparser::ast::{self, BinaryOperator, DataType, Expr as Ast, UnaryOperator};
-use twofold_proto::collation::Collation;
+use sqlparser::ast::{self, BinaryOperator, Expr as Ast, UnaryOperator};
 
-use super::{
-    Aggregate, AggregateKind, Binder, constant,
-    define::cast_type,
-    names::{AGGREGATES, Names},
-    select::by_place,
-    subquery::Answer,
-};
+use super::{Binder, comparison::Construct, constant, define::cast_type, names::Names, subquery::Answer};
 use crate::sql::{
     collation,
-    decimal::Decimal,
     error::{SqlError, codes},
-    expression::{Binary, Expr, Function, Unary, function::unhex},
-    interval::{self, Unit},
-    session::VERSION,
-    temporal,
-    types::SqlType,
+    expression::{Binary, Conversion, Expr, Function, Unary, typing},
     value::Datum,
 };
 
@@ -26,8 +14,8 @@ impl Binder<'_> {
     /// Resolves an expression.
     pub(super) fn expr(&self, expr: &Ast, names: &Names<'_>) -> Result<Expr, SqlError> {
         let bind = |expr: &Ast| self.expr(expr, names);
-        let boxed = |expr: &Ast| bind(expr).map(Box::new);
-        let unary = |operator: Unary, expr: &Ast| Ok(Expr::Unary(operator, boxed(expr)?));
+        let unary = |operator: Unary, expr: &Ast| bind(expr).map(|operand| unary(operator, operand, names));
+        let call = |function: Function, arguments: &[&Ast]| self.call_with(function, arguments, names);
         let not = |expr: Expr| expr.negated(true);
         match expr {
             Ast::Nested(inner) => bind(inner),
@@ -47,22 +35,7 @@ impl Binder<'_> {
             },
             Ast::UnaryOp { op, expr } => match op {
                 UnaryOperator::Plus => bind(expr),
-                UnaryOperator::Minus => Ok(match bind(expr)? {
-                    // The least BIGINT is written as a number that is none.
-                    Expr::Constant(Datum::UInt(value), _) if value == 1 << 63 => {
-                        constant(&Datum::Int(i64::MIN))
-                    }
-                    Expr::Constant(Datum::Int(value), sql_type) if value != i64::MIN => {
-                        Expr::Constant(Datum::Int(-value), sql_type)
-                    }
-                    Expr::Constant(Datum::Decimal(Decimal { digits, scale }), sql_type) => {
-                        Expr::Constant(Datum::Decimal(Decimal { digits: -digits, scale }), sql_type)
-                    }
-                    Expr::Constant(Datum::Double(value), sql_type) => {
-                        Expr::Constant(Datum::Double(-value), sql_type)
-                    }
-                    other => Expr::Unary(Unary::Negate, Box::new(other)),
-                }),
+                UnaryOperator::Minus => unary(Unary::Negate, expr),
                 UnaryOperator::Not | UnaryOperator::BangNot => unary(Unary::Not, expr),
                 UnaryOperator::BitwiseNot => unary(Unary::BitNot, expr),
                 other => Err(SqlError::not_supported(format_args!("operator {other}"))),
@@ -83,97 +56,49 @@ impl Binder<'_> {
                 Ok(Expr::Any(any?).negated(*negated))
             }
             Ast::InList { expr, list, negated } => {
-                let (of, list) =
-                    (boxed(expr)?, list.iter().map(bind).collect::<Result<Vec<Expr>, SqlError>>()?);
-                let of = if list.iter().any(is_number) { Box::new(as_number(*of, names)) } else { of };
-                let collation = self.collation_of(list.iter().chain([&*of]), names)?;
-                Ok(Expr::In(of, list).collated(collation).negated(*negated))
+                let (of, items) = (bind(expr)?, list.iter().map(bind).collect::<Result<_, _>>()?);
+                Ok(self.in_list(of, items, names)?.negated(*negated))
             }
             Ast::Between { expr, negated, low, high } => {
-                let (of, bounds) = (boxed(expr)?, Box::new((bind(low)?, bind(high)?)));
-                let of_numbers = is_number(&bounds.0) || is_number(&bounds.1);
-                let of = if of_numbers { Box::new(as_number(*of, names)) } else { of };
-                let collation = self.collation_of([&*of, &bounds.0, &bounds.1], names)?;
-                Ok(Expr::Between(of, bounds).collated(collation).negated(*negated))
+                Ok(self.between(bind(expr)?, [bind(low)?, bind(high)?], names)?.negated(*negated))
             }
             Ast::Like { negated, any: false, expr, pattern, escape_char } => {
-                let escape = match escape_char {
-                    None => Some('\\'),
-                    Some(escape) => match bind(escape)? {
-                        Expr::Constant(Datum::Text(text), _) if text.chars().count() <= 1 => {
-                            text.chars().next()
-                        }
-                        _ => {
-                            return Err(SqlError::new(
-                                codes::WRONG_ARGUMENTS,
-                                "Incorrect arguments to ESCAPE",
-                            ));
-                        }
-                    },
-                };
-                let (of, pattern) = (boxed(expr)?, boxed(pattern)?);
-                let collation = self.collation_of([&*of, &*pattern], names)?;
-                Ok(Expr::Like(of, pattern, escape).collated(collation).negated(*negated))
+                let escape = escape_char.as_ref().map(|escape| bind(escape)).transpose()?;
+                Ok(self.like([bind(expr)?, bind(pattern)?], escape, names)?.negated(*negated))
             }
             Ast::Case { operand, conditions, else_result, .. } => {
-                let operand = operand.as_ref().map(|operand| boxed(operand)).transpose()?;
-                let case = |case: &ast::CaseWhen| Ok((bind(&case.condition)?, bind(&case.result)?));
-                let cases: Result<Vec<(Expr, Expr)>, SqlError> = conditions.iter().map(case).collect();
-                let otherwise = else_result.as_ref().map(|otherwise| boxed(otherwise)).transpose()?;
-                let cases = cases?;
-                let compared = operand.iter().map(|operand| &**operand);
-                let conditions = cases.iter().map(|(condition, _)| condition).filter(|_| operand.is_some());
-                let collation = self.collation_of(compared.chain(conditions), names)?.unwrap_or_default();
-                let is_compared = operand.is_some();
-                Ok(Expr::Case(operand, cases, otherwise).collated(is_compared.then_some(collation)))
+                self.case(operand.as_deref(), conditions, else_result.as_deref(), names)
             }
-            Ast::Cast { kind: ast::CastKind::Cast, expr, data_type, format: None, .. } => {
-                // BINARY x, and CAST(x AS BINARY).
-                Ok(Expr::Cast(boxed(expr)?, cast_type(data_type)?))
-            }
-            Ast::Convert { expr, data_type: Some(data_type), charset: None, .. } => {
-                Ok(Expr::Cast(boxed(expr)?, cast_type(data_type)?))
+            Ast::Cast { kind: ast::CastKind::Cast, expr, data_type, format: None, .. }
+            | Ast::Convert { expr, data_type: Some(data_type), charset: None, .. } => {
+                let (operand, to) = (bind(expr)?, cast_type(data_type)?);
+                let operand =
+                    if to.is_string() { operand.into_string() } else { self.assigned(operand, to, names) };
+                Ok(Expr::Cast(Box::new(operand), to))
             }
             Ast::Ceil { expr, field: ast::CeilFloorKind::DateTimeField(ast::DateTimeField::NoDateTime) } => {
-                Ok(Expr::Call(Function::Ceiling, vec![bind(expr)?]))
+                call(Function::Ceiling, &[expr])
             }
             Ast::Floor { expr, field: ast::CeilFloorKind::DateTimeField(ast::DateTimeField::NoDateTime) } => {
-                Ok(Expr::Call(Function::Floor, vec![bind(expr)?]))
+                call(Function::Floor, &[expr])
             }
-            Ast::Substring { expr, substring_from: Some(from), substring_for, .. } => {
-                let mut arguments = vec![bind(expr)?, bind(from)?];
-                if let Some(most) = substring_for {
-                    arguments.push(bind(most)?);
-                }
-                Ok(Expr::Call(Function::Substring, arguments))
-            }
+            Ast::Substring { expr, substring_from: Some(from), substring_for, .. } => match substring_for {
+                Some(most) => call(Function::Substring, &[expr, from, most]),
+                None => call(Function::Substring, &[expr, from]),
+            },
             Ast::Trim { expr, trim_where, trim_what: None, trim_characters: None } => {
                 let function = match trim_where {
                     None | Some(ast::TrimWhereField::Both) => Function::Trim,
                     Some(ast::TrimWhereField::Leading) => Function::LTrim,
                     Some(ast::TrimWhereField::Trailing) => Function::RTrim,
                 };
-                Ok(Expr::Call(function, vec![bind(expr)?]))
+                call(function, &[expr])
             }
             Ast::Prefixed { prefix, value } => self.prefixed(&prefix.value, value, names),
             Ast::Collate { expr, collation } => {
-                Ok(bind(expr)?.collated(Some(collation::by_name(&collation.to_string())?)))
+                Ok(bind(expr)?.into_string().collated(Some(collation::by_name(&collation.to_string())?)))
             }
-            Ast::TypedString(typed)
-                if matches!(typed.data_type, DataType::Date | DataType::Timestamp(..)) =>
-            {
-                let text = Ast::Value(typed.value.clone());
-                let Expr::Constant(datum, _) = bind(&text)? else {
-                    return Err(SqlError::not_supported("such literals"));
-                };
-                let is_date = typed.data_type == DataType::Date;
-                let name = if is_date { "DATE" } else { "DATETIME" };
-                let wrong = || {
-                    SqlError::new(codes::WRONG_VALUE, format!("Incorrect {name} value: '{}'", datum.text()))
-                };
-                let (at, _) = temporal::parse(&datum.text()).filter(|(_, all)| *all).ok_or_else(wrong)?;
-                Ok(constant(&if is_date { Datum::Date(temporal::split(at).0) } else { Datum::DateTime(at) }))
-            }
+            Ast::TypedString(typed) => self.temporal_literal(typed),
             Ast::Function(function) => self.function(function, names),
             Ast::Subquery(query) => self.subquery(query, names, Answer::Value, None),
             Ast::Exists { subquery, negated } => {
@@ -198,13 +123,57 @@ impl Binder<'_> {
                 "You have an error in your SQL syntax: an INTERVAL is added to a time, or taken from it",
             )),
             Ast::RLike { negated, expr, pattern, regexp: _ } => {
-                let sides = vec![bind(expr)?, bind(pattern)?];
-                let collation = self.collation_of(&sides, names)?;
-                Ok(Expr::Call(Function::Regexp, sides).collated(collation).negated(*negated))
+                Ok(call(Function::Regexp, &[expr, pattern])?.negated(*negated))
             }
-            Ast::Extract { field, syntax: _, expr } => self.part(&field.to_string(), expr, names),
+            Ast::Extract { field, syntax: _, expr } => {
+                self.part(Function::SignedPart, &field.to_string(), expr, names)
+            }
             other => Err(SqlError::not_supported(format_args!("expression {other}"))),
         }
+    }
+
+    /// Resolves an expression that is used as a truth value.
+    pub(super) fn condition(&self, expr: &Ast, names: &Names<'_>) -> Result<Expr, SqlError> {
+        Ok(names.condition(self.expr(expr, names)?))
+    }
+
+    fn like(&self, operands: [Expr; 2], escape: Option<Expr>, names: &Names<'_>) -> Result<Expr, SqlError> {
+        let escape = match escape.map(|escape| self.known_value(&escape)) {
+            None | Some(Some(Datum::Null)) => Some('\\'),
+            Some(Some(value)) if value.text().chars().count() <= 1 => value.text().chars().next(),
+            Some(_) => return Err(SqlError::new(codes::WRONG_ARGUMENTS, "Incorrect arguments to ESCAPE")),
+        };
+        let operands = names.same_charset(operands.map(Expr::into_string).into())?;
+        let collation = self.collation_of(&operands, names)?;
+        let [of, pattern] = operands.try_into().expect("two operands");
+        Ok(Expr::Like(Box::new(of), Box::new(pattern), escape).collated(collation))
+    }
+
+    fn case(
+        &self,
+        operand: Option<&Ast>,
+        cases: &[ast::CaseWhen],
+        otherwise: Option<&Ast>,
+        names: &Names<'_>,
+    ) -> Result<Expr, SqlError> {
+        let bind = |expr: &Ast| self.expr(expr, names);
+        let operand = operand.map(bind).transpose()?;
+        let conditions = cases.iter().map(|case| bind(&case.condition)).collect::<Result<Vec<_>, _>>()?;
+        let (operand, conditions) = match operand {
+            Some(operand) => self.against_list(operand, conditions, Construct::Case, names)?,
+            None => (None, conditions.into_iter().map(|condition| names.condition(condition)).collect()),
+        };
+        let collation = match &operand {
+            Some(operand) => {
+                Some(self.collation_of(conditions.iter().chain([operand]), names)?.unwrap_or_default())
+            }
+            None => None,
+        };
+        let results = cases.iter().map(|case| &case.result).chain(otherwise).map(bind);
+        let mut results = self.alternatives(results.collect::<Result<_, _>>()?, names)?;
+        let otherwise = otherwise.and_then(|_| results.pop()).map(Box::new);
+        let cases = conditions.into_iter().zip(results).collect();
+        Ok(Expr::Case(operand.map(Box::new), cases, otherwise).collated(collation))
     }
 
     /// AND and OR, whose chains are as deep as they are long.
@@ -228,39 +197,13 @@ impl Binder<'_> {
         let is_and = *op == BinaryOperator::And;
         let mut bound = Vec::with_capacity(parts.len());
         for part in parts.into_iter().rev() {
-            match self.expr(part, names)? {
+            match self.condition(part, names)? {
                 Expr::All(list) if is_and => bound.extend(list),
                 Expr::Any(list) if !is_and => bound.extend(list),
                 other => bound.push(other),
             }
         }
         Ok(if is_and { Expr::All(bound) } else { Expr::Any(bound) })
-    }
-
-    fn value(&self, value: &ast::ValueWithSpan) -> Result<Expr, SqlError> {
-        use ast::Value::*;
-        Ok(match &value.value {
-            Number(text, _) => constant(&number(text)),
-            SingleQuotedString(text) | DoubleQuotedString(text) | NationalStringLiteral(text) => {
-                constant(&Datum::Text(text.clone()))
-            }
-            HexStringLiteral(digits) => match unhex(digits) {
-                Some(bytes) => constant(&Datum::Binary(bytes)),
-                None => {
-                    return Err(SqlError::new(
-                        codes::SYNTAX,
-                        format!("You have an error in your SQL syntax: X'{digits}'"),
-                    ));
-                }
-            },
-            Boolean(value) => Expr::Constant((*value).into(), SqlType::Integer { bytes: 4, unsigned: false }),
-            Null => Expr::NULL,
-            Placeholder(text) if text == "?" => match self.parsed.placeholder(value.span.start) {
-                Some(index) => Expr::Parameter(index),
-                None => return Err(SqlError::new(codes::INTERNAL, "a placeholder is lost")),
-            },
-            other => return Err(SqlError::not_supported(format_args!("literal {other}"))),
-        })
     }
 
     fn identifier(&self, ident: &ast::Ident, names: &Names<'_>) -> Result<Expr, SqlError> {
@@ -293,151 +236,14 @@ impl Binder<'_> {
         Ok(constant(&self.session.variable(name)?))
     }
 
-    fn prefixed(&self, prefix: &str, value: &Ast, names: &Names<'_>) -> Result<Expr, SqlError> {
-        let bound = self.expr(value, names)?;
-        match (prefix.to_lowercase().as_str(), bound) {
-            ("_utf8mb4" | "_utf8" | "_utf8mb3" | "n", bound @ Expr::Constant(Datum::Text(_), _)) => Ok(bound),
-            ("_utf8mb4" | "_utf8" | "_utf8mb3", Expr::Constant(Datum::Binary(bytes), _)) => {
-                let text = String::from_utf8(bytes);
-                let invalid = |_| SqlError::new(codes::NOT_UTF8, "Invalid utf8mb4 character string");
-                Ok(constant(&Datum::Text(text.map_err(invalid)?)))
-            }
-            ("_binary", Expr::Constant(datum, _)) => Ok(constant(&Datum::Binary(datum.text().into_bytes()))),
-            (other, _) => {
-                Err(SqlError::not_supported(format_args!("character set {}", other.trim_start_matches('_'))))
-            }
-        }
-    }
-
-    fn function(&self, function: &ast::Function, names: &Names<'_>) -> Result<Expr, SqlError> {
-        let name = function.name.to_string().to_lowercase();
-        let (arguments, distinct): (&[ast::FunctionArg], bool) = match &function.args {
-            ast::FunctionArguments::None => (&[], false),
-            ast::FunctionArguments::Subquery(_) => {
-                return Err(SqlError::not_supported(format_args!("a query in {name}()")));
-            }
-            ast::FunctionArguments::List(list) => {
-                if !list.clauses.is_empty() {
-                    return Err(SqlError::not_supported(format_args!("clauses in {name}()")));
-                }
-                (&list.args, list.duplicate_treatment == Some(ast::DuplicateTreatment::Distinct))
-            }
-        };
-        super::refuse([
-            (function.over.is_some(), "window functions"),
-            (function.filter.is_some(), "FILTER"),
-            (!function.within_group.is_empty(), "WITHIN GROUP"),
-            (function.null_treatment.is_some(), "NULLS in functions"),
-            (function.parameters != ast::FunctionArguments::None, "parameters of functions"),
-        ])?;
-        if let Some(kind) = AggregateKind::from_name(&name) {
-            return self.aggregate(kind, arguments, distinct, names);
-        }
-        if distinct {
-            return Err(SqlError::not_supported(format_args!("DISTINCT in {name}()")));
-        }
-        let plain: Result<Vec<&Ast>, SqlError> = arguments
-            .iter()
-            .map(|argument| match argument {
-                ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(expr)) => Ok(expr),
-                _ => Err(SqlError::not_supported(format_args!("such arguments of {name}()"))),
-            })
-            .collect();
-        let plain = plain?;
-        if let Some(value) = self.of_session(&name, &plain)? {
-            return Ok(value);
-        }
-        if name == "values" && names.new_row {
-            let [Ast::Identifier(column)] = plain[..] else {
-                return Err(SqlError::new(
-                    codes::SYNTAX,
-                    "You have an error in your SQL syntax: VALUES() takes a column",
-                ));
-            };
-            let (index, sql_type) =
-                names.own(&[], &column.value)?.ok_or_else(|| names.unknown(&[], &column.value))?;
-            return Ok(Expr::Column(names.star.len() + index, sql_type));
-        }
-        if name == "mod"
-            && let [left, right] = plain[..]
-        {
-            return Ok(Expr::binary(Binary::Remainder, self.expr(left, names)?, self.expr(right, names)?));
-        }
-        match (&*name, &plain[..]) {
-            ("date_add" | "adddate", [at, Ast::Interval(span)]) => return self.later(at, span, false, names),
-            ("date_sub" | "subdate", [at, Ast::Interval(span)]) => return self.later(at, span, true, names),
-            ("timestampdiff", [unit, from, to]) => {
-                let bound =
-                    vec![unit_name(&unit.to_string())?, self.expr(from, names)?, self.expr(to, names)?];
-                return Ok(Expr::Call(Function::Between, bound));
-            }
-            ("timestampadd", [unit, count, at]) => {
-                let bound =
-                    vec![self.expr(at, names)?, self.expr(count, names)?, unit_name(&unit.to_string())?];
-                return Ok(Expr::Call(Function::Later, bound));
-            }
-            (part, [at]) if interval::part(part, 0).is_some() => return self.part(part, at, names),
-            _ => {}
-        }
-        let Some(function) = Function::from_name(&name) else {
-            return Err(SqlError::not_supported(format_args!("function {}", name.to_uppercase())));
-        };
-        let (least, most) = function.arguments();
-        if !(least..=most).contains(&plain.len()) {
-            let text = format!("Incorrect parameter count in the call to native function '{name}'");
-            return Err(SqlError::new(codes::WRONG_PARAMETER_COUNT, text));
-        }
-        let bound = plain.iter().map(|argument| self.expr(argument, names));
-        let bound = bound.collect::<Result<Vec<Expr>, SqlError>>()?;
-        let collation = match function.compares() {
-            true => Some(self.collation_of(&bound, names)?.unwrap_or_default()),
-            false => None,
-        };
-        Ok(Expr::Call(function, bound).collated(collation))
-    }
-
-    /// A time that is a span later, or earlier.
-    fn later(
-        &self,
-        at: &Ast,
-        span: &ast::Interval,
-        earlier: bool,
-        names: &Names<'_>,
-    ) -> Result<Expr, SqlError> {
-        let ast::Interval {
-            value,
-            leading_field: Some(field),
-            leading_precision: None,
-            last_field: None,
-            fractional_seconds_precision: None,
-        } = span
-        else {
-            return Err(SqlError::not_supported("such an INTERVAL"));
-        };
-        let count = self.expr(value, names)?;
-        let count = if earlier { Expr::Unary(Unary::Negate, Box::new(count)) } else { count };
-        let unit = unit_name(&field.to_string())?;
-        Ok(Expr::Call(Function::Later, vec![self.expr(at, names)?, count, unit]))
-    }
-
-    fn part(&self, name: &str, at: &Ast, names: &Names<'_>) -> Result<Expr, SqlError> {
-        let name = name.to_lowercase();
-        match interval::part(&name, 0) {
-            Some(_) => {
-                Ok(Expr::Call(Function::Part, vec![constant(&Datum::Text(name)), self.expr(at, names)?]))
-            }
-            None => Err(SqlError::not_supported(format_args!("EXTRACT({} FROM …)", name.to_uppercase()))),
-        }
-    }
-
     /// An operator of two operands, with the collation by which it compares them.
     fn computed(&self, operator: Binary, sides: [Expr; 2], names: &Names<'_>) -> Result<Expr, SqlError> {
         let [left, right] = sides;
-        let of_numbers = !operator.is_comparison() || is_number(&left) || is_number(&right);
-        let sides = [left, right].map(|side| if of_numbers { as_number(side, names) } else { side });
-        let collation = if operator.is_comparison() { self.collation_of(&sides, names)? } else { None };
-        let [left, right] = sides;
-        Ok(Expr::binary(operator, left, right).collated(collation))
+        Ok(match operator {
+            Binary::Xor => Expr::binary(operator, names.condition(left), names.condition(right)),
+            _ if operator.is_comparison() => self.comparison(operator, left, right, names)?,
+            _ => self.arithmetic(operator, left, right, names),
+        })
     }
 
     /// How two rows of values compare: the first that differ decide.
@@ -478,126 +284,33 @@ impl Binder<'_> {
         }
         Ok(Expr::Any(any))
     }
-
-    /// What the session or the moment says.
-    fn of_session(&self, name: &str, arguments: &[&Ast]) -> Result<Option<Expr>, SqlError> {
-        let session = self.session;
-        let digits = || -> Result<u8, SqlError> {
-            match arguments {
-                [] => Ok(0),
-                [Ast::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, _), .. })] => {
-                    let wrong = || {
-                        SqlError::new(
-                            codes::TOO_BIG_PRECISION,
-                            format!("Too-big precision {digits} specified for '{name}'. Maximum is 6."),
-                        )
-                    };
-                    digits.parse().ok().filter(|digits| *digits <= 6).ok_or_else(wrong)
-                }
-                _ => Err(SqlError::not_supported(format_args!("such arguments of {name}()"))),
-            }
-        };
-        let value = match name {
-            "now" | "current_timestamp" | "localtime" | "localtimestamp" | "utc_timestamp" | "sysdate" => {
-                let unit = 10i64.pow(6 - u32::from(digits()?));
-                self.volatile.set(true);
-                let at = self.now.div_euclid(unit) * unit;
-                return Ok(Some(Expr::Constant(Datum::DateTime(at), SqlType::DateTime(digits()?))));
-            }
-            _ if !arguments.is_empty() => return Ok(None),
-            "curdate" | "current_date" | "utc_date" => Datum::Date(temporal::split(self.now).0),
-            "unix_timestamp" => Datum::Int(self.now.div_euclid(1_000_000)),
-            "database" | "schema" => {
-                session.database.as_ref().map_or(Datum::Null, |name| Datum::Text(name.clone()))
-            }
-            "user" | "session_user" | "system_user" => Datum::Text(session.identity.said.plain()),
-            "current_user" => Datum::Text(session.identity.account.plain()),
-            "version" => VERSION.into(),
-            "connection_id" => Datum::UInt(session.connection.into()),
-            "last_insert_id" => Datum::UInt(session.last_insert_id),
-            "row_count" => Datum::Int(session.row_count),
-            "pi" => Datum::Double(std::f64::consts::PI),
-            _ => return Ok(None),
-        };
-        self.volatile.set(true);
-        Ok(Some(constant(&value)))
-    }
-
-    fn aggregate(
-        &self,
-        kind: AggregateKind,
-        arguments: &[ast::FunctionArg],
-        distinct: bool,
-        names: &Names<'_>,
-    ) -> Result<Expr, SqlError> {
-        let Some(aggregates) = names.aggregates else {
-            return Err(SqlError::new(codes::MISPLACED_AGGREGATE, "Invalid use of group function"));
-        };
-        let inner = Names { aggregates: None, ..*names };
-        let argument = match arguments {
-            [ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Wildcard)]
-                if kind == AggregateKind::Count && !distinct =>
-            {
-                None
-            }
-            [ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(expr))] => Some(self.expr(expr, &inner)?),
-            _ => return Err(SqlError::not_supported(format_args!("such arguments of {}()", kind.name()))),
-        };
-        if let Some(argument) = &argument
-            && argument.is_constant()
-            && reads_given(argument)
-        {
-            return Err(SqlError::not_supported("aggregates of an outer query"));
-        }
-        let collation = match &argument {
-            Some(argument) => self.collation(inner.coercibility(argument)?),
-            None => Collation::Binary,
-        };
-        let aggregate = Aggregate { kind, argument, distinct, collation };
-        let mut aggregates = aggregates.borrow_mut();
-        let index = aggregates.iter().position(|known| *known == aggregate).unwrap_or_else(|| {
-            aggregates.push(aggregate);
-            aggregates.len() - 1
-        });
-        let sql_type = aggregates[index].sql_type(&[]);
-        Ok(Expr::Column(AGGREGATES + index, sql_type))
-    }
 }
 
 fn operand_columns(count: usize) -> SqlError {
     SqlError::new(codes::OPERAND_COLUMNS, format!("Operand should contain {count} column(s)"))
 }
 
-/// The name of a unit of time, as functions take it.
-fn unit_name(name: &str) -> Result<Expr, SqlError> {
-    let name = name.to_lowercase();
-    match Unit::from_name(&name) {
-        Some(_) => Ok(constant(&Datum::Text(name))),
-        None => Err(SqlError::not_supported(format_args!("INTERVAL … {}", name.to_uppercase()))),
-    }
+fn unary(operator: Unary, operand: Expr, names: &Names<'_>) -> Expr {
+    let operand = match operator {
+        Unary::Negate => return negation(names.real(operand)),
+        Unary::IsNull => operand,
+        Unary::BitNot => names.number(operand),
+        Unary::Not | Unary::IsTrue | Unary::IsFalse => names.condition(operand),
+    };
+    Expr::Unary(operator, Box::new(operand))
 }
 
-fn reads_given(expr: &Expr) -> bool {
-    let mut reads = matches!(expr, Expr::Given(..));
-    expr.each_child(&mut |child| reads |= reads_given(child));
-    reads
-}
-
-/// A number as it is written: a whole one, an exact one, or, with an exponent, a float.
-pub fn number(text: &str) -> Datum {
-    let whole = text.parse::<i64>().map(Datum::Int).or_else(|_| text.parse().map(Datum::UInt)).ok();
-    whole
-        .or_else(|| Decimal::parse(text).map(Datum::Decimal))
-        .unwrap_or_else(|| Datum::Double(text.parse::<f64>().unwrap_or(0.0).clamp(f64::MIN, f64::MAX)))
-}
-
-fn is_number(expr: &Expr) -> bool {
-    expr.sql_type(&[]).is_number()
-}
-
-/// The same where a number is wanted.
-fn as_number(expr: Expr, names: &Names<'_>) -> Expr {
-    by_place(&expr, names).unwrap_or(expr)
+fn negation(operand: Expr) -> Expr {
+    // MySQL negates a constant integer as a DECIMAL if its sign bit is set. The smallest BIGINT is the exception.
+    let is_literal = matches!(operand, Expr::Constant(..));
+    let operand = match operand.literal_value() {
+        Some(Datum::Int(..0) | Datum::UInt(0x8000_0000_0000_0001..)) => {
+            operand.converted(Conversion::Widen(typing::decimal_type(20, 0)))
+        }
+        _ => operand,
+    };
+    let negated = Expr::Unary(Unary::Negate, Box::new(operand));
+    is_literal.then(|| negated.literal_value()).flatten().map_or(negated, |value| constant(&value))
 }
 
 fn binary_operator(op: &BinaryOperator) -> Result<Binary, SqlError> {

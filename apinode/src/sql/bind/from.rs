@@ -452,7 +452,7 @@ impl Binder<'_> {
             ast::JoinConstraint::On(condition) => {
                 let names =
                     Names { sources: &sources[all.clone()], star: &star, clause: "on clause", ..*names };
-                on.extend_from_slice(self.expr(condition, &names)?.conjuncts());
+                on.extend_from_slice(self.condition(condition, &names)?.conjuncts());
             }
             ast::JoinConstraint::None if kind == Kind::Inner => {}
             ast::JoinConstraint::None => {
@@ -467,9 +467,8 @@ impl Binder<'_> {
                 for ((left, left_type), (right, right_type)) in common {
                     let sides = [Expr::Column(left, left_type), Expr::Column(right, right_type)];
                     let names = Names { sources: &sources[all.clone()], ..*names };
-                    let collation = self.collation_of(&sides, &names)?;
                     let [left_side, right_side] = sides;
-                    on.push(Expr::binary(Binary::Equal, left_side, right_side).collated(collation));
+                    on.push(self.comparison(Binary::Equal, left_side, right_side, &names)?);
                     // The one that is never a NULL of the join's.
                     kept.push(left);
                     star.retain(|column| *column != left && *column != right);

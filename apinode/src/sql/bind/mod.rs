@@ -2,17 +2,23 @@
 //! is refused by name.
 
 mod aggregate;
+mod assign;
+mod call;
 mod charset;
+mod coerce;
 mod collate;
 mod column;
 mod command;
+mod comparison;
 mod define;
 mod describe;
 mod expr;
 mod from;
 mod group;
 pub mod index;
+mod literal;
 mod names;
+mod placeholder;
 mod select;
 mod subquery;
 #[cfg(test)]
@@ -20,7 +26,11 @@ pub(crate) mod tests;
 mod union;
 mod write;
 
-use std::{cell::Cell, fmt, sync::Arc};
+use std::{
+    cell::{Cell, RefCell},
+    fmt,
+    sync::Arc,
+};
 
 use sqlparser::ast;
 use twofold_proto::schema::Schema;
@@ -34,8 +44,9 @@ pub use self::{
         describe, index_rank, show_create, show_create_with_counter, shown_indexes, table_collation,
         table_comment,
     },
-    expr::number,
     from::{From, Item, Made, Part, Rows, Source, What},
+    literal::number,
+    placeholder::PlaceholderTypes,
     select::{Group, Lock, Order, Output, Select},
     subquery::{Answer, Apply, Given, Quantified, Subquery},
     write::{Conflict, Delete, Insert, NewRows, Update, value_count},
@@ -163,6 +174,9 @@ pub struct Binder<'a> {
     /// Whether what was bound holds for this moment of this session alone, and not for all that use the same database.
     pub volatile: Cell<bool>,
     copied: Cell<usize>,
+    /// The values of the placeholders; empty while a statement is only prepared.
+    values: &'a [Datum],
+    placeholder_types: RefCell<PlaceholderTypes>,
 }
 
 impl<'a> Binder<'a> {
@@ -173,7 +187,16 @@ impl<'a> Binder<'a> {
         now: i64,
         parsed: &'a Parsed,
     ) -> Binder<'a> {
-        Binder { tables, session, now, parsed, volatile: Cell::new(false), copied: Cell::new(0) }
+        Binder {
+            tables,
+            session,
+            now,
+            parsed,
+            volatile: Cell::new(false),
+            copied: Cell::new(0),
+            values: &[],
+            placeholder_types: RefCell::default(),
+        }
     }
 
     /// Resolves it.
@@ -195,8 +218,8 @@ impl<'a> Binder<'a> {
         use ast::Statement as Ast;
         match statement {
             Ast::Query(query) => Ok(Statement::Select(Box::new(self.query(query, true, None)?))),
-            Ast::Insert(insert) => self.insert(insert),
-            Ast::Update(update) => self.update(update),
+            Ast::Insert(insert) => Ok(self.with_stored_values(self.insert(insert)?)),
+            Ast::Update(update) => Ok(self.with_stored_values(self.update(update)?)),
             Ast::Delete(delete) => self.delete(delete),
             Ast::Explain {
                 statement,

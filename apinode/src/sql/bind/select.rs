@@ -202,7 +202,7 @@ impl Binder<'_> {
     /// A number of rows.
     pub(super) fn count(&self, count: Option<&ast::Expr>) -> Result<Option<Expr>, SqlError> {
         let Some(count) = count else { return Ok(None) };
-        match self.expr(count, &Names::none("limit clause"))? {
+        match self.untyped(self.expr(count, &Names::none("limit clause"))?) {
             bound @ (Expr::Parameter(_) | Expr::Constant(Datum::Int(0..) | Datum::UInt(_), _)) => {
                 Ok(Some(bound))
             }

@@ -135,12 +135,13 @@ impl Binder<'_> {
         }
         let sql_type = match answer {
             Answer::Value => select.columns(&[])[0].sql_type,
-            _ => SqlType::Integer { bytes: 4, unsigned: false },
+            _ => SqlType::BIGINT,
         };
         let is_fixed = |given: &Given| !matches!(given, Given::Outer(expr) if !expr.is_constant());
         let fixed = select.given.iter().all(is_fixed);
         let mut collation = Collation::Binary;
         if let Some(quantified) = &mut quantified {
+            self.match_subquery(&mut quantified.of, &mut select, names);
             let values = select.output[0].coercibility;
             let together = self.together([names.coercibility(&quantified.of)?, values])?;
             collation = together.unwrap_or_default();

@@ -61,7 +61,7 @@ impl Binder<'_> {
             return Err(SqlError::new(codes::UNION_COLUMNS, text));
         }
         let lock = parts[0].select.lock;
-        let made = made_of(parts);
+        let made = self.with_common_types(made_of(parts));
         let from = From::of_source(Source { alias: String::new(), offset: 0, rows: Rows::Made(made) });
         let output: Vec<Output> = from.sources[0]
             .range()

@@ -1,8 +1,10 @@
 use proptest::prelude::*;
+use twofold_proto::collation::Collation;
 
 use super::*;
 use crate::sql::{
     bind::{Binder, Statement},
+    decimal::Decimal,
     parse::{parse, text},
     session::{Identity, Session},
 };

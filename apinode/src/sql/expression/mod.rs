@@ -1,11 +1,19 @@
 //! Expressions: what is computed of a row, of a group of rows, or of nothing.
 
+pub mod arithmetic;
+mod cast;
 pub mod compare;
+pub mod convert;
 pub mod evaluate;
 pub mod function;
+mod json;
+mod numeric;
+mod pattern;
 pub mod set;
 pub mod store;
+mod string;
 mod time;
+pub mod typing;
 
 use std::{
     cell::{Cell, RefCell},
@@ -13,19 +21,19 @@ use std::{
     rc::Rc,
 };
 
-use regex::{Regex, RegexBuilder};
-
 use super::{
     bind::Quantified,
     budget::Kept,
-    decimal,
-    error::{Code, SqlError, codes},
+    error::{Code, SqlError},
     types::SqlType,
     value::Datum,
 };
+pub use convert::Conversion;
 pub use function::Function;
+use pattern::Pattern;
 pub use set::Set;
 use twofold_proto::collation::Collation;
+pub use typing::{common_type, datum_type};
 
 /// Operators of two operands.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -75,6 +83,22 @@ impl Binary {
     pub fn is_comparison(self) -> bool {
         use Binary::*;
         matches!(self, Equal | NotEqual | Less | LessOrEqual | Greater | GreaterOrEqual | NullSafeEqual)
+    }
+
+    /// Whether it is `+`, `-`, `*`, `/`, `DIV` or `%`.
+    pub fn is_arithmetic(self) -> bool {
+        use Binary::*;
+        matches!(self, Add | Subtract | Multiply | Divide | IntegerDivide | Remainder)
+    }
+
+    /// Whether it is `|`, `&`, `^` or a shift.
+    pub fn is_bitwise(self) -> bool {
+        self.is_shift() || matches!(self, Binary::BitOr | Binary::BitAnd | Binary::BitXor)
+    }
+
+    /// Whether it is `<<` or `>>`.
+    pub fn is_shift(self) -> bool {
+        matches!(self, Binary::ShiftLeft | Binary::ShiftRight)
     }
 
     /// The same with its operands the other way round, for comparisons.
@@ -143,6 +167,8 @@ pub enum Expr {
     Collated(Box<Expr>, Collation),
     /// What compares by its bytes as a value does by a collation.
     SortKey(Box<Expr>, Collation),
+    /// An implicit conversion.
+    Convert(Box<Expr>, Conversion),
 }
 
 /// How bad a warning is.
@@ -225,6 +251,8 @@ pub struct Context<'a> {
     pub given: Vec<GivenValue>,
     /// Whether what makes no sense is an error, as where rows are written, and not a warning.
     pub strict: Cell<bool>,
+    /// Whether a value that does not fit its column is adjusted with a warning, as under IGNORE.
+    pub ignore: Cell<bool>,
     /// By what texts compare right now.
     pub collation: Cell<Collation>,
     /// Whether 0 is a value for AUTO_INCREMENT columns, and does not ask for the next number.
@@ -237,23 +265,6 @@ pub struct Context<'a> {
     pattern: RefCell<Option<Pattern>>,
 }
 
-/// A regular expression, compiled.
-#[derive(Debug)]
-struct Pattern {
-    regex: Regex,
-    /// Whether case counts.
-    exact: bool,
-    /// Bytes that it has at most.
-    size: usize,
-}
-
-/// Bytes of a regular expression once it is compiled, and of what it remembers while it looks.
-const PATTERN_BYTES_MAX: usize = 1 << 20;
-/// Bytes of a regular expression as it is written: until it is compiled it takes thousands of times as many.
-const PATTERN_MAX: usize = 4096;
-/// Bytes of a regular expression once it is compiled, times those of the text in which it is looked for: nothing else runs meanwhile.
-const SEARCH_MAX: usize = 1 << 35;
-
 impl<'a> Context<'a> {
     /// With these values of placeholders, for a statement that keeps this.
     pub fn new(parameters: &'a [Datum], kept: Kept) -> Context<'a> {
@@ -261,6 +272,7 @@ impl<'a> Context<'a> {
             parameters,
             given: Vec::new(),
             strict: Cell::default(),
+            ignore: Cell::default(),
             collation: Cell::default(),
             no_auto_value_on_zero: false,
             warnings: RefCell::default(),
@@ -282,7 +294,13 @@ impl<'a> Context<'a> {
                 kept.more(value.bytes())?;
             }
         }
-        Ok(Context { given, strict, no_auto_value_on_zero, ..Context::new(self.parameters, kept) })
+        Ok(Context {
+            given,
+            strict,
+            ignore: self.ignore.clone(),
+            no_auto_value_on_zero,
+            ..Context::new(self.parameters, kept)
+        })
     }
 
     /// For what else the statement keeps: nothing yet.
@@ -298,38 +316,6 @@ impl<'a> Context<'a> {
                 Some(set)
             }
             _ => None,
-        }
-    }
-
-    /// Whether a regular expression is found in a text.
-    ///
-    /// # Errors
-    /// 1139 for one that makes no sense, or is too large.
-    pub fn is_match(&self, text: &str, pattern: &str) -> Result<bool, SqlError> {
-        let wrong = |what: fmt::Arguments<'_>| {
-            Err(SqlError::new(codes::BAD_PATTERN, format!("Got error '{what}' from regexp")))
-        };
-        if pattern.len() > PATTERN_MAX {
-            return wrong(format_args!("pattern of more than {PATTERN_MAX} bytes"));
-        }
-        let exact = self.collation.get().is_by_code_point();
-        // Of texts that are about as long it is the same, so that it is hardly ever compiled again.
-        let size = (SEARCH_MAX / text.len().next_power_of_two()).min(PATTERN_BYTES_MAX);
-        let mut known = self.pattern.borrow_mut();
-        let is_same =
-            |known: &&Pattern| known.regex.as_str() == pattern && known.exact == exact && known.size <= size;
-        if let Some(known) = known.as_ref().filter(is_same) {
-            return Ok(known.regex.is_match(text));
-        }
-        let mut builder = RegexBuilder::new(pattern);
-        let compiled =
-            builder.case_insensitive(!exact).size_limit(size).dfa_size_limit(PATTERN_BYTES_MAX).build();
-        match compiled {
-            Ok(regex) => Ok(known.insert(Pattern { regex, exact, size }).regex.is_match(text)),
-            Err(regex::Error::CompiledTooBig(_)) if size < PATTERN_BYTES_MAX => {
-                wrong(format_args!("text too long for this pattern"))
-            }
-            Err(error) => wrong(format_args!("{}", error.to_string().lines().last().unwrap_or_default())),
         }
     }
 
@@ -366,7 +352,7 @@ impl<'a> Context<'a> {
     /// The warning.
     pub fn warn(&self, code: Code, text: impl Into<String>) -> Result<(), SqlError> {
         let error = SqlError::new(code, text);
-        if self.strict.get() {
+        if self.strict.get() && !self.ignore.get() {
             return Err(error);
         }
         self.warnings.borrow_mut().push(Level::Warning, error);
@@ -425,6 +411,7 @@ impl Expr {
             Expr::Among(quantified, _) => call(&quantified.of),
             Expr::Unary(_, inner)
             | Expr::Cast(inner, _)
+            | Expr::Convert(inner, _)
             | Expr::Collated(inner, _)
             | Expr::SortKey(inner, _) => call(inner),
             Expr::Binary(_, left, right) | Expr::Like(left, right, _) => {
@@ -471,6 +458,7 @@ impl Expr {
             }
             Expr::Unary(operator, inner) => Expr::Unary(operator, Box::new(replace(*inner)?)),
             Expr::Cast(inner, sql_type) => Expr::Cast(Box::new(replace(*inner)?), sql_type),
+            Expr::Convert(inner, conversion) => Expr::Convert(Box::new(replace(*inner)?), conversion),
             Expr::Collated(inner, collation) => Expr::Collated(Box::new(replace(*inner)?), collation),
             Expr::SortKey(inner, collation) => Expr::SortKey(Box::new(replace(*inner)?), collation),
             Expr::Binary(operator, left, right) => Expr::binary(operator, replace(*left)?, replace(*right)?),
@@ -551,140 +539,15 @@ impl Expr {
         }
     }
 
-    /// The type of its value, with these values of placeholders; where there are none yet, they are text.
-    pub fn sql_type(&self, parameters: &[Datum]) -> SqlType {
-        let of = |expr: &Expr| expr.sql_type(parameters);
-        match self {
-            Expr::Constant(_, sql_type)
-            | Expr::Column(_, sql_type)
-            | Expr::Given(_, sql_type)
-            | Expr::Cast(_, sql_type) => *sql_type,
-            Expr::Parameter(index) => parameters.get(*index).map_or(SqlType::Varchar(0), datum_type),
-            Expr::Unary(Unary::Negate, inner) => match of(inner) {
-                sql_type if sql_type.is_integer() => SqlType::BIGINT,
-                sql_type @ SqlType::Decimal { .. } => sql_type,
-                _ => SqlType::Double,
-            },
-            Expr::Unary(Unary::BitNot, _) => SqlType::UNSIGNED,
-            Expr::Collated(inner, _) | Expr::SortKey(inner, _) => of(inner),
-            Expr::Binary(operator, left, right) => arithmetic_type(*operator, of(left), of(right)),
-            Expr::Case(_, cases, otherwise) => {
-                let results = cases.iter().map(|(_, result)| of(result));
-                let types = results.chain(otherwise.iter().map(|otherwise| of(otherwise)));
-                types.reduce(common_type).unwrap_or(SqlType::Null)
-            }
-            Expr::Call(function, arguments) => {
-                let types: Vec<SqlType> = arguments.iter().map(of).collect();
-                function.sql_type(&types, arguments)
-            }
-            Expr::Unary(..)
-            | Expr::Among(..)
-            | Expr::All(_)
-            | Expr::Any(_)
-            | Expr::In(..)
-            | Expr::Between(..)
-            | Expr::Like(..) => SqlType::Integer { bytes: 4, unsigned: false },
+    /// Its value, if it consists of literals alone and can be computed.
+    pub fn literal_value(&self) -> Option<Datum> {
+        fn is_literal(expr: &Expr) -> bool {
+            let mut literal =
+                !matches!(expr, Expr::Parameter(_) | Expr::Column(..) | Expr::Given(..) | Expr::Among(..));
+            expr.each_child(&mut |child| literal = literal && is_literal(child));
+            literal
         }
-    }
-}
-
-/// The type of a value of which nothing else is known.
-pub fn datum_type(datum: &Datum) -> SqlType {
-    match datum {
-        Datum::Null => SqlType::Null,
-        Datum::Int(_) => SqlType::BIGINT,
-        Datum::UInt(_) => SqlType::UNSIGNED,
-        Datum::Decimal(value) => {
-            let (whole, scale) = value.shape();
-            SqlType::Decimal { precision: (whole + scale).max(1), scale }
-        }
-        Datum::Double(_) => SqlType::Double,
-        Datum::Text(text) => SqlType::Varchar(text.chars().count() as u32),
-        Datum::Binary(bytes) => SqlType::Varbinary(bytes.len() as u32),
-        Datum::Date(_) => SqlType::Date,
-        Datum::DateTime(at) => SqlType::DateTime(if at % 1_000_000 == 0 { 0 } else { 6 }),
-        Datum::Time(span) => SqlType::Time(if span % 1_000_000 == 0 { 0 } else { 6 }),
-    }
-}
-
-/// Precision and scale that a number of this type has as a decimal; `None` for floats and strings.
-fn decimal_shape(sql_type: SqlType) -> Option<(u8, u8)> {
-    match sql_type {
-        SqlType::Decimal { precision, scale } => Some((precision, scale)),
-        SqlType::Null => Some((1, 0)),
-        SqlType::Date => Some((8, 0)),
-        SqlType::DateTime(digits) | SqlType::Timestamp(digits) => Some((14 + digits, digits)),
-        SqlType::Time(digits) => Some((7 + digits, digits)),
-        _ => {
-            let (_, most) = sql_type.integer_range()?;
-            Some((most.ilog10() as u8 + 1, 0))
-        }
-    }
-}
-
-fn arithmetic_type(operator: Binary, left: SqlType, right: SqlType) -> SqlType {
-    use Binary::*;
-    match operator {
-        BitOr | BitAnd | BitXor | ShiftLeft | ShiftRight => return SqlType::UNSIGNED,
-        Add | Subtract | Multiply | Divide | IntegerDivide | Remainder => {}
-        _ => return SqlType::Integer { bytes: 4, unsigned: false },
-    }
-    let unsigned = left.is_unsigned() || right.is_unsigned();
-    if operator == IntegerDivide {
-        return SqlType::Integer { bytes: 8, unsigned };
-    }
-    let whole =
-        |sql_type: SqlType| sql_type.is_integer() || matches!(sql_type, SqlType::Null | SqlType::Date);
-    if whole(left) && whole(right) && operator != Divide {
-        let unsigned = if operator == Remainder { left.is_unsigned() } else { unsigned };
-        return SqlType::Integer { bytes: 8, unsigned };
-    }
-    let (Some((p, s)), Some((q, t))) = (decimal_shape(left), decimal_shape(right)) else {
-        return SqlType::Double;
-    };
-    let scale = match operator {
-        Multiply => (s + t).min(decimal::SCALE_MAX),
-        Divide => decimal::quotient_scale(s),
-        _ => s.max(t),
-    };
-    let whole = match operator {
-        Multiply => (p - s) + (q - t),
-        Divide => (p - s) + t,
-        _ => (p - s).max(q - t) + 1,
-    };
-    SqlType::Decimal { precision: (whole + scale).min(65), scale }
-}
-
-/// The type that values of both can have: of CASE, IF, COALESCE.
-pub fn common_type(a: SqlType, b: SqlType) -> SqlType {
-    use SqlType::*;
-    match (a, b) {
-        (Null, other) | (other, Null) => other,
-        (a, b) if a == b => a,
-        (a, b) if a.is_number() && b.is_number() => match (decimal_shape(a), decimal_shape(b)) {
-            (Some((p, s)), Some((q, t))) => {
-                let scale = s.max(t);
-                let precision = ((p - s).max(q - t) + scale).min(65);
-                match a.is_integer() && b.is_integer() {
-                    // No integer holds both.
-                    true if a.is_unsigned() != b.is_unsigned() && [a, b].contains(&SqlType::UNSIGNED) => {
-                        Decimal { precision: 20, scale: 0 }
-                    }
-                    true => Integer { bytes: 8, unsigned: a.is_unsigned() && b.is_unsigned() },
-                    false => Decimal { precision, scale },
-                }
-            }
-            _ => Double,
-        },
-        (a, b) if a.is_temporal() && b.is_temporal() => DateTime(a.decimals().max(b.decimals())),
-        (a, b) if a.is_binary() || b.is_binary() => Varbinary(a.display_width().max(b.display_width())),
-        (a, b) => {
-            let chars = |sql_type: SqlType| match sql_type {
-                Char(chars) | Varchar(chars) => chars,
-                other => other.display_width(),
-            };
-            Varchar(chars(a).max(chars(b)))
-        }
+        is_literal(self).then(|| self.evaluate(&[], &Context::default()).ok())?
     }
 }
 
@@ -745,7 +608,7 @@ impl fmt::Display for Expr {
                 }
             }
             Expr::Cast(inner, sql_type) => write!(f, "Cast({inner}: {sql_type})"),
-            Expr::Collated(inner, _) | Expr::SortKey(inner, _) => inner.fmt(f),
+            Expr::Collated(inner, _) | Expr::SortKey(inner, _) | Expr::Convert(inner, _) => inner.fmt(f),
             Expr::Call(function, arguments) => {
                 write!(f, "{}(", function.name())?;
                 list(f, arguments, ", ")?;

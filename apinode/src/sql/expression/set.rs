@@ -31,7 +31,7 @@ impl Class {
     /// Of a value; `None` of floats, and of NULL.
     pub fn of(datum: &Datum) -> Option<Class> {
         match datum {
-            Datum::Int(_) | Datum::UInt(_) | Datum::Decimal(_) => Some(Class::Exact),
+            Datum::Int(_) | Datum::UInt(_) | Datum::Decimal(_) | Datum::Wide(_) => Some(Class::Exact),
             Datum::Text(_) | Datum::Binary(_) => Some(Class::String),
             Datum::Date(_) | Datum::DateTime(_) => Some(Class::Time),
             Datum::Null | Datum::Double(_) | Datum::Time(_) => None,

@@ -1,16 +1,20 @@
-//! Functions of days and times.
+//! Date and time functions.
 
 use super::{
-    Context, Function,
-    compare::{to_float, to_time},
+    Context, Expr, Function,
+    convert::{read_date, to_exact, to_integer, to_span, to_time, warn_no_date},
+    string::check_length,
+    typing::{characters, decimal_type, second_digits, string_type},
 };
 use crate::sql::{
     decimal::Decimal,
     error::{SqlError, codes},
     interval::{self, Unit},
     temporal,
+    temporal_input::Fields,
     types::SqlType,
-    value::{Datum, number_prefix},
+    value::Datum,
+    wide::Rounding,
 };
 
 /// Microseconds since 1970 until MySQL's timestamps end.
@@ -26,120 +30,135 @@ fn unit_of(datum: &Datum) -> Result<Unit, SqlError> {
     })
 }
 
-/// The type of a time and a span: a day stays one while days are counted.
-pub(super) fn type_of_later(types: &[SqlType], unit: &Datum) -> SqlType {
-    let unit = unit_of(unit).unwrap_or(Unit::SECOND);
-    let of_parts = !matches!(types.get(1), Some(count) if count.is_integer() || *count == SqlType::Null);
-    let digits = match unit {
-        Unit::Micros(1) => 6,
-        Unit::SECOND if of_parts => 6,
-        _ => 0,
-    };
-    match types.first() {
-        Some(SqlType::Date) if unit.is_of_days() => SqlType::Date,
-        Some(SqlType::Date) => SqlType::DateTime(digits),
-        Some(SqlType::Time(own)) => SqlType::Time((*own).max(digits)),
-        Some(SqlType::DateTime(own) | SqlType::Timestamp(own)) => SqlType::DateTime((*own).max(digits)),
-        _ => SqlType::Varchar(26),
+/// The result type of a function whose type depends on its arguments.
+pub(super) fn sql_type(function: Function, types: &[SqlType], arguments: &[Expr]) -> SqlType {
+    match function {
+        Function::DateFormat => string_type(characters(types[1]).saturating_mul(10), false),
+        Function::FromUnixTime => SqlType::DateTime(second_digits(types[0])),
+        Function::UnixTime => {
+            let literal = arguments.first().filter(|_| types[0].is_string()).and_then(Expr::literal_value);
+            match literal
+                .as_ref()
+                .and_then(read_date)
+                .map_or(second_digits(types[0]), |read| read.value.precision)
+            {
+                0 => SqlType::BIGINT,
+                digits => decimal_type(11, digits),
+            }
+        }
+        _ => {
+            let unit = arguments.get(2).and_then(Expr::literal_value).and_then(|unit| unit_of(&unit).ok());
+            let digits = match unit {
+                Some(Unit::Micros(1)) => 6,
+                Some(Unit::SECOND) => second_digits(types[1]),
+                _ => 0,
+            };
+            match types[0] {
+                SqlType::Date if unit.is_some_and(Unit::is_of_days) => SqlType::Date,
+                SqlType::Time(own) => SqlType::Time(own.max(digits)),
+                date if date.is_temporal() => SqlType::DateTime(date.decimals().max(digits)),
+                _ => SqlType::Char(29),
+            }
+        }
     }
 }
 
-/// The value of a function of times; no argument is NULL.
+/// Computes a date or time function. No argument is NULL.
 pub(super) fn call(function: Function, values: &[Datum], context: &Context<'_>) -> Result<Datum, SqlError> {
     let at = |index: usize| to_time(&values[index], context);
     let day = |at: i64| temporal::split(at).0;
-    Ok(match function {
-        Function::Later => {
-            let unit = unit_of(&values[2])?;
-            if let (Datum::Time(span), Unit::Micros(_)) = (&values[0], unit) {
-                let found = later(*span, &values[1], unit, context)?;
-                return Ok(found
-                    .filter(|span| span.abs() <= temporal::SPAN_MAX)
-                    .map_or(Datum::Null, Datum::Time));
-            }
-            let Some(from) = at(0)? else { return Ok(Datum::Null) };
-            let Some(to) = later(from, &values[1], unit, context)? else {
-                context.warn(codes::TIME_OVERFLOW, "Datetime function: datetime field overflow")?;
-                return Ok(Datum::Null);
-            };
-            // What is given as text is answered so.
-            let text = values[0].text();
-            let only_days = unit.is_of_days() && text.trim().len() <= 10;
-            match &values[0] {
-                Datum::Date(_) if unit.is_of_days() => Datum::Date(day(to)),
-                Datum::Date(_) | Datum::DateTime(_) => Datum::DateTime(to),
-                _ if only_days => Datum::Text(temporal::date_text(day(to))),
-                _ => Datum::Text(Datum::DateTime(to).text()),
-            }
+    let result = match function {
+        Function::Later | Function::Earlier => shifted(values, function == Function::Earlier, context)?,
+        Function::Between => {
+            let unit = unit_of(&values[0])?;
+            at(1)?.zip(at(2)?).map(|(from, to)| Datum::Int(interval::between(from, to, unit)))
         }
-        Function::Between => match (at(1)?, at(2)?) {
-            (Some(from), Some(to)) => Datum::Int(interval::between(from, to, unit_of(&values[0])?)),
-            _ => Datum::Null,
-        },
-        Function::Part => {
-            let name = values[0].text();
-            let of_clock = matches!(&*name, "hour" | "minute" | "second" | "microsecond");
-            let span = match &values[1] {
-                Datum::Time(span) => Some(*span),
-                other if of_clock && other.is_string() => temporal::parse_span(&other.text()),
-                _ => None,
-            };
-            let part = match span {
-                Some(span) if name == "hour" => Some(span.abs() / 3_600_000_000),
-                Some(span) => interval::part(&name, span.abs()),
-                None => at(1)?.and_then(|at| interval::part(&name, at)),
-            };
-            part.map_or(Datum::Null, Datum::Int)
-        }
-        Function::DateDiff => match (at(0)?, at(1)?) {
-            (Some(a), Some(b)) => Datum::Int(i64::from(day(a)) - i64::from(day(b))),
-            _ => Datum::Null,
-        },
-        Function::DateOf => at(0)?.map_or(Datum::Null, |at| Datum::Date(day(at))),
-        Function::LastDay => match at(0)? {
-            Some(at) => {
-                let (year, month, _) = temporal::civil(day(at));
-                let last = (28..=31).rev().find_map(|last| temporal::days(year, month, last));
-                last.map_or(Datum::Null, Datum::Date)
-            }
-            None => Datum::Null,
-        },
-        Function::DateFormat => match at(0)? {
-            Some(at) => {
-                let text = interval::format(at, &values[1].text());
+        Function::Part => part(&values[0].text(), &values[1], context)?.map(|part| Datum::Int(part.abs())),
+        Function::SignedPart => part(&values[0].text(), &values[1], context)?.map(Datum::Int),
+        Function::DateDiff => at(0)?.zip(at(1)?).map(|(a, b)| Datum::Int((day(a) - day(b)).into())),
+        Function::DateOf => at(0)?.map(|at| Datum::Date(day(at))),
+        Function::LastDay => fields(&values[0], context)?.and_then(|date| {
+            let last = (28..=31).rev().find_map(|day| Fields { day, micros: 0, ..date }.instant());
+            last.map(|at| Datum::Date(day(at)))
+        }),
+        Function::DateFormat => match (fields(&values[0], context)?, values[1].text()) {
+            (Some(date), format) if !format.is_empty() => {
+                // A specifier of two bytes expands to at most eleven.
+                check_length(format.len() * 6)?;
+                let at = date
+                    .instant()
+                    .ok_or_else(|| SqlError::not_supported("dates with a zero month or day"))?;
                 let unknown = |letter| SqlError::not_supported(format_args!("%{letter} in DATE_FORMAT"));
-                Datum::Text(text.map_err(unknown)?)
+                Some(Datum::Text(interval::format(at, &format).map_err(unknown)?))
             }
-            None => Datum::Null,
+            _ => None,
         },
-        Function::UnixTime => match at(0)? {
-            Some(at) if !(0..TIMESTAMPS_END).contains(&at) => Datum::Int(0),
-            Some(at) if at % 1_000_000 == 0 => Datum::Int(at / 1_000_000),
-            Some(at) => Datum::Decimal(Decimal { digits: at.into(), scale: 6 }),
-            None => Datum::Null,
-        },
-        _ => {
-            let seconds = to_float(&values[0], context)?;
-            let micros = (seconds * 1e6).round() as i64;
-            if (0..TIMESTAMPS_END).contains(&micros) { Datum::DateTime(micros) } else { Datum::Null }
+        Function::UnixTime => {
+            let micros = at(0)?.filter(|at| (1_000_000..TIMESTAMPS_END).contains(at)).unwrap_or(0);
+            Some(Datum::Decimal(Decimal { digits: micros.into(), scale: 6 }))
         }
+        _ => {
+            let micros = microseconds(&values[0], Rounding::Nearest, context)?;
+            micros.filter(|micros| (0..TIMESTAMPS_END).contains(micros)).map(Datum::DateTime)
+        }
+    };
+    Ok(result.unwrap_or_default())
+}
+
+/// The fields of a date whose month or day may be zero.
+fn fields(value: &Datum, context: &Context<'_>) -> Result<Option<Fields>, SqlError> {
+    match read_date(value) {
+        Some(read) if read.value.is_partial() && !(read.value.is_zero() && value.is_string()) => {
+            if !read.complete {
+                warn_no_date(value, context)?;
+            }
+            Ok(Some(read.value))
+        }
+        _ => Ok(to_time(value, context)?.map(|at| Fields::of(at, true))),
+    }
+}
+
+fn part(name: &str, value: &Datum, context: &Context<'_>) -> Result<Option<i64>, SqlError> {
+    Ok(match name {
+        "hour" => to_span(value, context)?.map(|span| span / 3_600_000_000),
+        "minute" | "second" | "microsecond" => {
+            to_span(value, context)?.and_then(|span| Some(interval::part(name, span.abs())? * span.signum()))
+        }
+        "year" => fields(value, context)?.map(|date| date.year),
+        "quarter" => fields(value, context)?.map(|date| (date.month + 2) / 3),
+        "month" => fields(value, context)?.map(|date| date.month),
+        "day" | "dayofmonth" => fields(value, context)?.map(|date| date.day),
+        _ => to_time(value, context)?.and_then(|at| interval::part(name, at)),
     })
 }
 
-fn later(from: i64, count: &Datum, unit: Unit, context: &Context<'_>) -> Result<Option<i64>, SqlError> {
-    // Of seconds there are parts, of nothing else.
-    if unit == Unit::SECOND
-        && count.to_i128().is_none_or(|_| matches!(count, Datum::Decimal(_) | Datum::Double(_)))
-    {
-        let seconds = match count.to_decimal() {
-            Some(exact) => exact.rescale(6).and_then(|exact| i64::try_from(exact.digits).ok()),
-            None => Some((to_float(count, context)? * 1e6).round() as i64),
-        };
-        return Ok(seconds.and_then(|micros| interval::later(from, micros, Unit::Micros(1))));
-    }
-    let whole = match count.to_i128() {
-        Some(whole) => whole,
-        None => number_prefix(&count.text()).0.trunc() as i128,
+fn microseconds(seconds: &Datum, rounding: Rounding, context: &Context<'_>) -> Result<Option<i64>, SqlError> {
+    let exact = to_exact(seconds, context)?.round(6, rounding).narrow();
+    Ok(exact.and_then(|exact| exact.digits.try_into().ok()))
+}
+
+/// Adds or subtracts an interval. `values` are the start, the count and the unit.
+fn shifted(values: &[Datum], earlier: bool, context: &Context<'_>) -> Result<Option<Datum>, SqlError> {
+    let start = &values[0];
+    let from = if let Datum::Time(span) = start { Some(*span) } else { to_time(start, context)? };
+    let Some(from) = from else { return Ok(None) };
+    // Only seconds have fractions.
+    let (count, unit) = match unit_of(&values[2])? {
+        Unit::SECOND => (microseconds(&values[1], Rounding::Truncate, context)?, Unit::Micros(1)),
+        unit => (to_integer(&values[1], context)?.try_into().ok(), unit),
     };
-    Ok(i64::try_from(whole).ok().and_then(|whole| interval::later(from, whole, unit)))
+    let count = if earlier { count.and_then(i64::checked_neg) } else { count };
+    let to = count.and_then(|count| interval::later(from, count, unit));
+    let Some(to) = to.filter(|to| !matches!(start, Datum::Time(_)) || to.abs() <= temporal::SPAN_MAX) else {
+        return context
+            .warn(codes::TIME_OVERFLOW, "Datetime function: datetime field overflow")
+            .map(|()| None);
+    };
+    let is_date = unit.is_of_days() && read_date(start).is_some_and(|read| !read.value.has_time);
+    let result = if is_date { Datum::Date(temporal::split(to).0) } else { Datum::DateTime(to) };
+    Ok(Some(match start {
+        Datum::Time(_) => Datum::Time(to),
+        Datum::Date(_) | Datum::DateTime(_) => result,
+        _ => Datum::Text(result.text()),
+    }))
 }

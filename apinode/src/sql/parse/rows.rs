@@ -4,13 +4,20 @@
 use std::sync::Arc;
 
 use super::text::unescaped;
-use crate::sql::{bind::number, expression::function::unhex, value::Datum};
+use crate::sql::{
+    bind::number,
+    expression::{convert::hex_number, function::unhex},
+    types::SqlType,
+    value::Datum,
+};
 
 /// Rows of literals, as they are written.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct PlainRows {
     text: Arc<str>,
     count: usize,
+    /// The types of the columns that receive the values, once the statement is bound.
+    types: Vec<SqlType>,
 }
 
 /// A value as it is written.
@@ -38,7 +45,7 @@ pub fn cut(text: &str) -> Option<(String, PlainRows)> {
         return None;
     }
     let rest = format!("{} {}", &text[..first], &text[scanner.at..]);
-    Some((rest, PlainRows { text: text[first..scanner.at].into(), count }))
+    Some((rest, PlainRows { text: text[first..scanner.at].into(), count, types: Vec::new() }))
 }
 
 /// An INSERT or REPLACE of one row of literals with placeholders in their place, and what they were. Who writes values into the text
@@ -51,6 +58,12 @@ pub fn take_literals(text: &str) -> Option<(String, Vec<Datum>)> {
     scanner.find_values()?;
     let (mut template, mut values) = (format!("{} (", &text[..scanner.at]), Vec::new());
     scanner.row(&mut |literal| match literal.datum() {
+        // The binder decides whether a short hexadecimal literal is a number.
+        _ if let Literal::Digits(digits) = &literal
+            && (1..=16).contains(&digits.len()) =>
+        {
+            template.extend(["0x", digits, ","]);
+        }
         Some(value) => {
             template.push_str("?,");
             values.push(value);
@@ -69,6 +82,19 @@ pub fn take_literals(text: &str) -> Option<(String, Vec<Datum>)> {
 }
 
 impl PlainRows {
+    /// Sets the types of the receiving columns, which decide whether a hexadecimal literal is a number.
+    pub(crate) fn set_column_types(&mut self, types: Vec<SqlType>) {
+        self.types = types;
+    }
+
+    fn value(&self, literal: &Literal<'_>, column: usize) -> Option<Datum> {
+        let value = literal.datum()?;
+        if matches!(literal, Literal::Digits(_)) && self.types.get(column).is_some_and(|to| to.is_number()) {
+            return value.as_bytes().and_then(hex_number).or(Some(value));
+        }
+        Some(value)
+    }
+
     /// How many there are.
     pub fn count(&self) -> usize {
         self.count
@@ -80,7 +106,7 @@ impl PlainRows {
         std::iter::from_fn(move || {
             let mut row = Vec::new();
             scanner.takes(b',').then_some(())?;
-            scanner.row(&mut |literal| row.push(literal.datum()))?;
+            scanner.row(&mut |literal| row.push(self.value(&literal, row.len())))?;
             Some(row)
         })
     }

@@ -1,0 +1,241 @@
+//! Implicit conversions: what an operand becomes when it is used as a number, a string, a date or a column's value.
+//!
+//! MySQL converts by an operand's declared type and form, which its value alone does not show: an ENUM has a number, a
+//! DATETIME(3) prints three digits, and `0x41` is either 65 or `A`. The binder makes these conversions explicit, so that
+//! evaluation needs only values. `comparison.rs` has the rules for pairs of operands.
+
+use super::{
+    Binder, constant,
+    from::{Made, Rows, Source, What},
+    names::Names,
+    subquery::Given,
+};
+use crate::sql::{
+    collation::Coercibility,
+    error::SqlError,
+    expression::{Binary, Context, Conversion, Expr, Function, typing},
+    temporal,
+    types::{SqlType, members},
+    value::Datum,
+};
+
+impl Expr {
+    /// The type of an expression whose placeholders are typed.
+    pub(super) fn bound_type(&self) -> SqlType {
+        self.sql_type(&[])
+    }
+
+    /// Applies a conversion, at once if the operand is a literal that converts without a warning.
+    pub(super) fn converted(self, conversion: Conversion) -> Expr {
+        match &self {
+            Expr::Parameter(_) => return self,
+            Expr::Constant(value, from) => {
+                let context = Context::default();
+                context.strict.set(true);
+                if let Ok(value) = conversion.apply(value.clone(), &context) {
+                    return Expr::Constant(value, conversion.sql_type(*from));
+                }
+            }
+            _ => {}
+        }
+        Expr::Convert(Box::new(self), conversion)
+    }
+
+    pub(super) fn is_hex_literal(&self) -> bool {
+        matches!(self, Expr::Convert(_, Conversion::HexLiteral))
+    }
+
+    /// A binary string as text.
+    pub(super) fn decoded(self) -> Expr {
+        if self.bound_type().is_binary() { self.converted(Conversion::Decode) } else { self }
+    }
+
+    /// The operand as a string.
+    pub(super) fn into_string(self) -> Expr {
+        match self.bound_type() {
+            from if from.is_string() || from == SqlType::Null => self,
+            from => self.converted(Conversion::Render(from)),
+        }
+    }
+}
+
+impl Source {
+    /// The members of an ENUM column, which keeps them through a derived table.
+    fn members(&self, column: usize) -> Option<Vec<String>> {
+        match &self.rows {
+            Rows::Table(table) => Some(members(&table.schema.columns[column].declared)),
+            Rows::Made(Made { what: What::Parts(parts), .. }) if parts.len() == 1 => {
+                let select = &parts[0].select;
+                let (source, column) = select.from.source_of(select.output[column].column?)?;
+                source.members(column)
+            }
+            Rows::Made(_) => None,
+        }
+    }
+}
+
+/// Converts `value`, which holds the given column, to its position in the ENUM's list.
+pub(super) fn enum_position(value: &Expr, column: Option<(&Source, usize)>) -> Option<Expr> {
+    let (source, column) =
+        column.filter(|(source, column)| matches!(source.sql_type(*column), SqlType::Enum(_)))?;
+    let members = source.members(column)?.into_iter().map(|member| constant(&Datum::Text(member)));
+    Some(Expr::Call(Function::Field, [value.clone()].into_iter().chain(members).collect()))
+}
+
+impl<'n> Names<'n> {
+    /// The column that an expression names, in this query or an enclosing one.
+    pub(super) fn origin(&self, expr: &Expr) -> Option<(&'n Source, usize)> {
+        match expr {
+            Expr::Column(index, _) => {
+                let index = if self.new_row { index % self.star.len() } else { *index };
+                let source = self.sources.iter().find(|source| source.range().contains(&index))?;
+                Some((source, index - source.offset))
+            }
+            Expr::Given(index, _) => match self.frame?.given.borrow().get(*index)? {
+                Given::Outer(outer) => self.frame?.parent?.origin(outer),
+                Given::Subquery(_) => None,
+            },
+            _ => None,
+        }
+    }
+
+    /// Whether an expression reads no column of this query or an enclosing one.
+    pub(super) fn is_constant(&self, expr: &Expr) -> bool {
+        let mut constant = !matches!(expr, Expr::Column(..)) && self.origin(expr).is_none();
+        expr.each_child(&mut |child| constant = constant && self.is_constant(child));
+        constant
+    }
+
+    /// The operand of a numeric operation. Ordinary strings stay strings, since each operation reads them in its own way.
+    pub(super) fn number(&self, expr: Expr) -> Expr {
+        match expr.bound_type() {
+            _ if expr.is_hex_literal() => expr.converted(Conversion::HexNumber),
+            SqlType::Enum(_) => enum_position(&expr, self.origin(&expr))
+                .map_or(expr, |position| position.converted(Conversion::Double)),
+            SqlType::Json => expr.converted(Conversion::JsonScalar),
+            from if from.is_date_or_time() => expr.converted(Conversion::Widen(match from.decimals() {
+                0 => SqlType::BIGINT,
+                scale => typing::decimal_type(14, scale),
+            })),
+            _ => expr,
+        }
+    }
+
+    /// The operand as a DOUBLE, unless it already is a number.
+    pub(super) fn real(&self, expr: Expr) -> Expr {
+        if expr.bound_type().is_number() { expr } else { self.number(expr).converted(Conversion::Double) }
+    }
+
+    /// An operand of arithmetic or of SUM.
+    pub(super) fn term(&self, expr: Expr) -> Expr {
+        if expr.bound_type() == SqlType::Json { self.real(expr) } else { self.number(expr) }
+    }
+
+    /// The operand as a truth value.
+    pub(super) fn condition(&self, expr: Expr) -> Expr {
+        match expr.bound_type() {
+            SqlType::Json => {
+                let key = |expr: Expr, of| expr.converted(Conversion::JsonKey(of));
+                Expr::binary(
+                    Binary::NotEqual,
+                    key(expr, SqlType::Json),
+                    key(constant(&Datum::Int(0)), SqlType::BIGINT),
+                )
+            }
+            _ => self.number(expr),
+        }
+    }
+
+    /// Strings that are combined or compared. A binary constant takes the character set of a text column among them.
+    pub(super) fn same_charset(&self, operands: Vec<Expr>) -> Result<Vec<Expr>, SqlError> {
+        let is_binary = |expr: &Expr| expr.bound_type().is_binary();
+        if !operands.iter().any(is_binary) {
+            return Ok(operands);
+        }
+        let decodes = match self.of_all(&operands)? {
+            Coercibility::Ignorable | Coercibility::Coercible => false,
+            Coercibility::Explicit(_) => true,
+            _ => operands.iter().all(|expr| !is_binary(expr) || is_coercible(expr)),
+        };
+        Ok(if decodes { operands.into_iter().map(Expr::decoded).collect() } else { operands })
+    }
+}
+
+/// Whether a binary string comes from literals rather than from a column or an explicit cast.
+fn is_coercible(expr: &Expr) -> bool {
+    match expr {
+        Expr::Column(_, of) | Expr::Given(_, of) | Expr::Cast(_, of) => !of.is_binary(),
+        Expr::Call(Function::Unhex, _) => true,
+        _ => {
+            let mut coercible = true;
+            expr.each_child(&mut |child| coercible = coercible && is_coercible(child));
+            coercible
+        }
+    }
+}
+
+impl Binder<'_> {
+    /// The operand where a date is expected. A TIME belongs to the current day.
+    pub(super) fn dated(&self, expr: Expr) -> Expr {
+        match expr.bound_type() {
+            SqlType::Time(_) => {
+                self.volatile.set(true);
+                expr.converted(Conversion::OnDay(temporal::split(self.now).0))
+            }
+            SqlType::Json => expr.converted(Conversion::JsonScalar),
+            _ => expr,
+        }
+    }
+
+    /// The operand as a value of `to`, the common type of several operands.
+    pub(super) fn widened(&self, expr: Expr, to: SqlType) -> Expr {
+        let expr = match to {
+            _ if to.is_string() => expr.into_string(),
+            _ if to.is_temporal() => self.dated(expr),
+            _ => expr,
+        };
+        match (expr.bound_type(), to) {
+            // A quotient keeps the digits beyond its scale.
+            (SqlType::Null, _) | (SqlType::Decimal { .. }, SqlType::Decimal { .. }) => expr,
+            (from, _) if from == to || from.is_text() && to.is_text() => expr,
+            _ => expr.converted(Conversion::Widen(to)),
+        }
+    }
+
+    /// Converts the operands of which one is returned, as in CASE or COALESCE, to their common type.
+    pub(super) fn alternatives(&self, operands: Vec<Expr>, names: &Names<'_>) -> Result<Vec<Expr>, SqlError> {
+        let operands = names.same_charset(self.typed_by_neighbours(operands))?;
+        let common = typing::merged_type(&operands);
+        Ok(operands.into_iter().map(|operand| self.widened(operand, common)).collect())
+    }
+
+    /// Binds an arithmetic or bit operator.
+    pub(super) fn arithmetic(&self, operator: Binary, left: Expr, right: Expr, names: &Names<'_>) -> Expr {
+        if operator.is_arithmetic() {
+            let (left, right) = (names.term(left), names.term(right));
+            let (a, b) = (left.bound_type(), right.bound_type());
+            return Expr::binary(operator, self.typed_like(left, b), self.typed_like(right, a));
+        }
+        let is_bytes = |expr: &Expr| expr.bound_type().is_binary() && !expr.is_hex_literal();
+        let keeps_left = !operator.is_shift() && is_bytes(&right);
+        let keeps_right = !operator.is_shift() && is_bytes(&left);
+        let operand =
+            |expr: Expr, keeps: bool| if keeps && expr.is_hex_literal() { expr } else { names.number(expr) };
+        Expr::binary(operator, operand(left, keeps_left), operand(right, keeps_right))
+    }
+
+    /// Prepares a value that is stored in a column of type `to`, or cast to that type.
+    pub(super) fn assigned(&self, expr: Expr, to: SqlType, names: &Names<'_>) -> Expr {
+        match (expr.bound_type(), to) {
+            _ if expr.placeholder().is_some() => self.untyped(expr),
+            (SqlType::Time(_), SqlType::Year) => self.dated(expr),
+            (from, _) if to.is_number() && from.is_string() => names.number(expr),
+            (SqlType::Json, SqlType::Time(_)) => expr.converted(Conversion::JsonScalar),
+            _ if to.is_temporal() => self.dated(expr),
+            (SqlType::Float | SqlType::Year | SqlType::Decimal { .. }, SqlType::Enum(_)) => expr,
+            (SqlType::Float | SqlType::Year, _) if to.is_string() => expr.into_string(),
+            (from, _) if to.is_string() && from.is_date_or_time() => expr.into_string(),
+            _ => expr,
+        }
+    }
+}

@@ -1,0 +1,248 @@
+//! MySQL's rules for comparing operands of different types. The first rule that applies decides:
+//!
+//! | operands | compared as |
+//! |---|---|
+//! | JSON and anything | JSON values |
+//! | an integer, YEAR, date or time column and a constant | the column's type, if the constant converts to it |
+//! | a DECIMAL and a string constant | exact numbers |
+//! | a date and a string or a TIME | DATETIME |
+//! | a TIME and a string | strings |
+//! | a number and anything | exact numbers if both are exact or temporal, otherwise DOUBLE |
+//! | two strings | by their collation; by bytes if one is binary |
+
+use super::{Binder, names::Names};
+use crate::sql::{
+    error::SqlError,
+    expression::{Binary, Conversion, Expr, Unary},
+    types::SqlType,
+};
+
+/// The construct that compares. MySQL converts constants differently in each.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Construct {
+    Operator,
+    Between,
+    In,
+    Case,
+}
+
+/// What the rules need to know about the other operand.
+#[derive(Clone, Copy)]
+pub(super) struct Counterpart {
+    pub sql_type: SqlType,
+    pub is_column: bool,
+    pub is_constant: bool,
+}
+
+impl Names<'_> {
+    pub(super) fn counterpart(&self, expr: &Expr) -> Counterpart {
+        Counterpart {
+            sql_type: expr.bound_type(),
+            is_column: self.origin(expr).is_some(),
+            is_constant: self.is_constant(expr),
+        }
+    }
+}
+
+/// The conversion of a constant of type `own` to the type of the other operand.
+fn constant_conversion(own: SqlType, other: Counterpart, construct: Construct) -> Option<Conversion> {
+    let to = other.sql_type;
+    let converts = match to {
+        _ if to.is_temporal() && own.is_string() => {
+            return (construct == Construct::Operator).then_some(Conversion::DateConstant);
+        }
+        _ if construct == Construct::Case => false,
+        SqlType::Decimal { .. } => {
+            return (own.is_string() && !other.is_constant).then_some(Conversion::Exact);
+        }
+        SqlType::Year => construct != Construct::In && !matches!(own, SqlType::Time(_)),
+        SqlType::Time(_) => true,
+        _ if to.is_integer() => own.is_string() || matches!(own, SqlType::Double | SqlType::Float),
+        _ => to.is_temporal() && own.is_number(),
+    };
+    (converts && other.is_column).then_some(Conversion::ColumnConstant(to))
+}
+
+/// The conversion of a placeholder's value, which takes the type of any operand that it is compared with.
+fn placeholder_conversion(own: SqlType, to: SqlType) -> Option<Conversion> {
+    match to {
+        SqlType::Bool | SqlType::Integer { .. } | SqlType::Decimal { .. } if own.is_string() => {
+            Some(Conversion::Exact)
+        }
+        SqlType::Time(_) if !own.is_date_or_time() => Some(Conversion::ColumnConstant(SqlType::Time(6))),
+        _ if to.is_temporal() && !own.is_date_or_time() => Some(Conversion::DateTime),
+        _ => None,
+    }
+}
+
+fn is_condition(expr: &Expr) -> bool {
+    match expr {
+        Expr::Collated(inner, _) => is_condition(inner),
+        Expr::Binary(operator, ..) => !operator.is_arithmetic() && !operator.is_bitwise(),
+        Expr::Unary(operator, _) => !matches!(operator, Unary::Negate | Unary::BitNot),
+        Expr::All(_) | Expr::Any(_) | Expr::In(..) | Expr::Between(..) | Expr::Like(..) => true,
+        _ => false,
+    }
+}
+
+impl Binder<'_> {
+    /// The first step: converts a constant toward the other operand.
+    pub(super) fn adapted(
+        &self,
+        expr: Expr,
+        other: Counterpart,
+        construct: Construct,
+        names: &Names<'_>,
+    ) -> Expr {
+        if !names.is_constant(&expr) || matches!(expr.bound_type(), SqlType::Null | SqlType::Json) {
+            return expr;
+        }
+        let expr =
+            if expr.is_hex_literal() && other.sql_type.is_number() { names.number(expr) } else { expr };
+        let conversion = match expr.placeholder() {
+            Some(_) => placeholder_conversion(expr.bound_type(), other.sql_type),
+            None => constant_conversion(expr.bound_type(), other, construct),
+        };
+        conversion.into_iter().fold(expr, Expr::converted)
+    }
+
+    /// The second step: converts an operand to the type in which it is compared with a value of type `other`.
+    pub(super) fn comparable(&self, expr: Expr, other: SqlType, names: &Names<'_>) -> Expr {
+        match expr.bound_type() {
+            SqlType::Json => expr.converted(Conversion::JsonKey(SqlType::Json)),
+            _ if other == SqlType::Json => {
+                let kind = if is_condition(&expr) { SqlType::Bool } else { SqlType::Null };
+                expr.converted(Conversion::JsonKey(kind))
+            }
+            SqlType::Time(_) if other.is_temporal() => self.dated(expr),
+            SqlType::Time(_) if other.is_string() => expr.into_string(),
+            own if own.is_string() && other.is_number() => names.number(expr),
+            _ => expr,
+        }
+    }
+
+    /// Converts two operands so that their values compare as MySQL compares them.
+    pub(super) fn pair(
+        &self,
+        left: Expr,
+        right: Expr,
+        construct: Construct,
+        names: &Names<'_>,
+    ) -> Result<(Expr, Expr), SqlError> {
+        let (a, b) = (names.counterpart(&left), names.counterpart(&right));
+        let is_symmetric = construct == Construct::Operator || left.placeholder().is_some();
+        let left = if is_symmetric { self.adapted(left, b, construct, names) } else { left };
+        let right = self.adapted(right, a, construct, names);
+        let (a, b) = (left.bound_type(), right.bound_type());
+        let both =
+            names.same_charset(vec![self.comparable(left, b, names), self.comparable(right, a, names)])?;
+        let [left, right] = both.try_into().expect("two operands");
+        Ok((left, right))
+    }
+
+    /// Binds a comparison operator.
+    pub(super) fn comparison(
+        &self,
+        operator: Binary,
+        left: Expr,
+        right: Expr,
+        names: &Names<'_>,
+    ) -> Result<Expr, SqlError> {
+        self.collated_comparison(operator, self.pair(left, right, Construct::Operator, names)?, names)
+    }
+
+    fn collated_comparison(
+        &self,
+        operator: Binary,
+        (left, right): (Expr, Expr),
+        names: &Names<'_>,
+    ) -> Result<Expr, SqlError> {
+        let collation = self.collation_of([&left, &right], names)?;
+        Ok(Expr::binary(operator, left, right).collated(collation))
+    }
+
+    /// Prepares one operand for comparison with each item of a list. Returns the operand and the items, or one condition per
+    /// item if the items need different conversions of the operand.
+    pub(super) fn against_list(
+        &self,
+        of: Expr,
+        items: Vec<Expr>,
+        construct: Construct,
+        names: &Names<'_>,
+    ) -> Result<(Option<Expr>, Vec<Expr>), SqlError> {
+        let mut items = self.same_kind_of_string([of].into_iter().chain(items).collect(), names)?;
+        let of = items.remove(0);
+        // There are few distinct conversions of the operand, however long the list is.
+        let (mut forms, mut converted) = (Vec::new(), Vec::with_capacity(items.len()));
+        for item in items {
+            self.copied(&of)?;
+            let (form, item) = self.pair(of.clone(), item, construct, names)?;
+            let index = forms.iter().position(|known| *known == form).unwrap_or(forms.len());
+            forms.extend((index == forms.len()).then_some(form));
+            converted.push((index, item));
+        }
+        if forms.len() == 1 {
+            return Ok((forms.pop(), converted.into_iter().map(|(_, item)| item).collect()));
+        }
+        let equal = |(index, item): (usize, Expr)| {
+            self.copied(&forms[index])?;
+            self.collated_comparison(Binary::Equal, (forms[index].clone(), item), names)
+        };
+        Ok((None, converted.into_iter().map(equal).collect::<Result<_, _>>()?))
+    }
+
+    /// If the first operand is text, one binary string among the others makes all strings compare by their bytes.
+    fn same_kind_of_string(&self, operands: Vec<Expr>, names: &Names<'_>) -> Result<Vec<Expr>, SqlError> {
+        let first = operands[0].bound_type();
+        if !first.is_text() || first == SqlType::Json {
+            return Ok(operands);
+        }
+        let operands = names.same_charset(operands)?;
+        let binary = operands.iter().map(Expr::bound_type).find(|sql_type| sql_type.is_binary());
+        let convert = |(index, expr): (usize, Expr)| match binary {
+            Some(binary) if index > 0 && expr.bound_type().is_text() => {
+                expr.converted(Conversion::Widen(binary))
+            }
+            _ => expr,
+        };
+        Ok(operands.into_iter().enumerate().map(convert).collect())
+    }
+
+    /// Binds `of IN (items)`.
+    pub(super) fn in_list(&self, of: Expr, items: Vec<Expr>, names: &Names<'_>) -> Result<Expr, SqlError> {
+        let construct = if items.len() == 1 { Construct::Operator } else { Construct::In };
+        Ok(match self.against_list(of, items, construct, names)? {
+            (Some(of), items) => {
+                let collation = self.collation_of(items.iter().chain([&of]), names)?;
+                Expr::In(Box::new(of), items).collated(collation)
+            }
+            (None, conditions) => Expr::Any(conditions),
+        })
+    }
+
+    /// Binds `of BETWEEN low AND high`, which compares all three operands in one type.
+    pub(super) fn between(&self, of: Expr, bounds: [Expr; 2], names: &Names<'_>) -> Result<Expr, SqlError> {
+        let of = match of.placeholder() {
+            Some(_) => self.adapted(of, names.counterpart(&bounds[0]), Construct::Between, names),
+            None => of,
+        };
+        let [low, high] =
+            bounds.map(|bound| self.adapted(bound, names.counterpart(&of), Construct::Between, names));
+        let types = [&of, &low, &high].map(Expr::bound_type);
+        let any = |is: fn(SqlType) -> bool| types.into_iter().any(is);
+        let approximate = any(|one| one.is_string() || matches!(one, SqlType::Float | SqlType::Double));
+        let convert = |expr: Expr| match expr.bound_type() {
+            SqlType::Float | SqlType::Double | SqlType::Null => expr,
+            _ if any(SqlType::is_number) && approximate => names.number(expr).converted(Conversion::Double),
+            _ if any(SqlType::is_number) => expr,
+            own if any(SqlType::is_temporal) && own.is_string() => expr.converted(Conversion::DateTimeOrZero),
+            _ if any(SqlType::is_temporal) => self.dated(expr),
+            _ if any(SqlType::is_string) => expr.into_string(),
+            _ => expr,
+        };
+        let operands = self.same_kind_of_string([of, low, high].map(convert).into(), names)?;
+        let collation = self.collation_of(&operands, names)?;
+        let [of, low, high] = operands.try_into().expect("three operands");
+        Ok(Expr::Between(Box::new(of), Box::new((low, high))).collated(collation))
+    }
+}
