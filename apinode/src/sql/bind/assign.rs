@@ -24,6 +24,7 @@ impl Select {
         // In a grouped query the expression no longer names the column, so the ENUM is resolved here.
         let column =
             output.column.filter(|_| other.is_number()).and_then(|column| self.from.source_of(column));
+        let column = column.and_then(|(source, column)| source.origin(column));
         convert(&mut output.expr, |expr| {
             conversion(enum_position(&expr, column).unwrap_or(expr), &Names::none("field list"))
         });

@@ -4,12 +4,9 @@
 //! DATETIME(3) prints three digits, and `0x41` is either 65 or `A`. The binder makes these conversions explicit, so that
 //! evaluation needs only values. `comparison.rs` has the rules for pairs of operands.
 
-use super::{
-    Binder, constant,
-    from::{Made, Rows, Source, What},
-    names::Names,
-    subquery::Given,
-};
+use twofold_proto::collation::Collation;
+
+use super::{Binder, BoundTable, constant, names::Names, subquery::Given};
 use crate::sql::{
     collation::Coercibility,
     error::SqlError,
@@ -59,49 +56,25 @@ impl Expr {
     }
 }
 
-impl Source {
-    /// The members of an ENUM column, which keeps them through a derived table.
-    fn members(&self, column: usize) -> Option<Vec<String>> {
-        match &self.rows {
-            Rows::Table(table) => Some(members(&table.schema.columns[column].declared)),
-            Rows::Made(Made { what: What::Parts(parts), .. }) if parts.len() == 1 => {
-                let select = &parts[0].select;
-                let (source, column) = select.from.source_of(select.output[column].column?)?;
-                source.members(column)
-            }
-            Rows::Made(_) => None,
-        }
-    }
-}
-
 /// Converts `value`, which holds the given column, to its position in the ENUM's list.
-pub(super) fn enum_position(value: &Expr, column: Option<(&Source, usize)>) -> Option<Expr> {
-    let (source, column) =
-        column.filter(|(source, column)| matches!(source.sql_type(*column), SqlType::Enum(_)))?;
-    let members = source.members(column)?.into_iter().map(|member| constant(&Datum::Text(member)));
+pub(super) fn enum_position(value: &Expr, column: Option<(&BoundTable, usize)>) -> Option<Expr> {
+    let (table, column) =
+        column.filter(|(table, column)| matches!(table.sql_type(*column), SqlType::Enum(_)))?;
+    let members = members(&table.schema.columns[column].declared)
+        .into_iter()
+        .map(|member| constant(&Datum::Text(member)));
     Some(Expr::Call(Function::Field, [value.clone()].into_iter().chain(members).collect()))
 }
 
-impl<'n> Names<'n> {
-    /// The column that an expression names, in this query or an enclosing one.
-    pub(super) fn origin(&self, expr: &Expr) -> Option<(&'n Source, usize)> {
-        match expr {
-            Expr::Column(index, _) => {
-                let index = if self.new_row { index % self.star.len() } else { *index };
-                let source = self.sources.iter().find(|source| source.range().contains(&index))?;
-                Some((source, index - source.offset))
-            }
-            Expr::Given(index, _) => match self.frame?.given.borrow().get(*index)? {
-                Given::Outer(outer) => self.frame?.parent?.origin(outer),
-                Given::Subquery(_) => None,
-            },
-            _ => None,
-        }
-    }
-
+impl Names<'_> {
     /// Whether an expression reads no column of this query or an enclosing one.
     pub(super) fn is_constant(&self, expr: &Expr) -> bool {
-        let mut constant = !matches!(expr, Expr::Column(..)) && self.origin(expr).is_none();
+        let mut constant = match (expr, self.frame) {
+            (Expr::Given(index, _), Some(frame)) => {
+                !matches!(frame.given.borrow().get(*index), Some(Given::Outer(_)))
+            }
+            _ => !matches!(expr, Expr::Column(..)),
+        };
         expr.each_child(&mut |child| constant = constant && self.is_constant(child));
         constant
     }
@@ -129,6 +102,14 @@ impl<'n> Names<'n> {
     /// An operand of arithmetic or of SUM.
     pub(super) fn term(&self, expr: Expr) -> Expr {
         if expr.bound_type() == SqlType::Json { self.real(expr) } else { self.number(expr) }
+    }
+
+    /// The operand as a key of ORDER BY.
+    pub(super) fn sort_key(&self, expr: Expr, collation: Collation) -> Expr {
+        match expr.bound_type() {
+            SqlType::Json => expr.converted(Conversion::JsonKey(SqlType::Json)),
+            _ => enum_position(&expr, self.origin(&expr)).unwrap_or_else(|| expr.sort_key(collation)),
+        }
     }
 
     /// The operand as a truth value.

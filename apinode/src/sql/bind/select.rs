@@ -16,8 +16,7 @@ use super::{
 use crate::sql::{
     collation::Coercibility,
     error::{Code, SqlError, codes},
-    expression::{Expr, Function},
-    types::{SqlType, members},
+    expression::Expr,
     value::Datum,
     wire::result::{Origin, ResultColumn},
 };
@@ -232,14 +231,15 @@ impl Binder<'_> {
         frame.width.set(Some(from.width()));
         let of = |clause| Names { frame: Some(&frame), ..Names::of(&from, clause) };
         // WHERE is bound first so that its subqueries run first. MySQL reports errors of the select list first.
-        let filter = select.selection.as_ref().map(|filter| self.expr(filter, &of("where clause")));
+        let filter = select.selection.as_ref().map(|filter| self.condition(filter, &of("where clause")));
         let aggregates = RefCell::new(Vec::new());
         let output = self.output(select, &from, &frame, &aggregates, named)?;
         conditions.extend(filter.transpose()?.iter().flat_map(Expr::conjuncts).cloned());
         let keys = self.group_keys(&select.group_by, &Names { selected: &output, ..of(GROUP_BY) })?;
         let names =
             |clause| Names { aggregates: Some(&aggregates), selected: &output, keys: &keys, ..of(clause) };
-        let having = select.having.as_ref().map(|having| self.expr(having, &names(HAVING))).transpose()?;
+        let having =
+            select.having.as_ref().map(|having| self.condition(having, &names(HAVING))).transpose()?;
         let is_grouped = !keys.is_empty() || !aggregates.borrow().is_empty();
         let order = self.order(order_by, &names(ORDER_BY))?;
         if !is_grouped {
@@ -364,21 +364,11 @@ impl Binder<'_> {
             };
             let expr = self.sort_or_group_key(&order.expr, names)?;
             let collation = self.collation(names.coercibility(&expr)?);
-            let expr = by_place(&expr, names).unwrap_or_else(|| expr.sort_key(collation));
+            let expr = names.sort_key(expr, collation);
             Ok(Order { expr, descending })
         };
         list.iter().map(key).collect()
     }
-}
-
-/// What an ENUM is sorted by, and what it is as a number: the place of its text among those that it may have. `None` for other
-/// values.
-pub(super) fn by_place(expr: &Expr, names: &Names<'_>) -> Option<Expr> {
-    let (table, at) =
-        names.origin(expr).filter(|(table, at)| matches!(table.sql_type(*at), SqlType::Enum(_)))?;
-    let members = members(&table.schema.columns[at].declared).into_iter();
-    let members = members.map(|member| super::constant(&Datum::Text(member)));
-    Some(Expr::Call(Function::Field, [expr.clone()].into_iter().chain(members).collect()))
 }
 
 /// Fails if ORDER BY has an aggregate; `target` describes the rows that it sorts.

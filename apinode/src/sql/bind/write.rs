@@ -312,7 +312,7 @@ impl Binder<'_> {
         limit: Option<&ast::Expr>,
     ) -> Result<Meant, SqlError> {
         let names = |clause| Names { clause, ..*names };
-        let filter = selection.map(|filter| self.expr(filter, &names("where clause"))).transpose()?;
+        let filter = selection.map(|filter| self.condition(filter, &names("where clause"))).transpose()?;
         let order = self.order_list(order_by, &names("order clause"))?;
         Ok((filter, order, self.count(limit)?))
     }
