@@ -349,7 +349,12 @@ fn accumulators(group: &Group) -> Vec<Accumulator> {
 /// 1210 if it is none.
 pub fn rows(count: Option<&Expr>, context: &Context<'_>) -> Result<Option<u64>, SqlError> {
     let Some(count) = count else { return Ok(None) };
-    match count.evaluate(&[], context)?.to_i128().and_then(|count| u64::try_from(count).ok()) {
+    let count = match count.evaluate(&[], context)? {
+        // Some drivers send every parameter as a string.
+        Datum::Text(text) => text.parse().ok(),
+        number => number.to_i128().and_then(|count| u64::try_from(count).ok()),
+    };
+    match count {
         Some(count) => Ok(Some(count)),
         None => Err(SqlError::new(codes::WRONG_ARGUMENTS, "Incorrect arguments to LIMIT")),
     }

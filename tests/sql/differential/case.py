@@ -12,6 +12,12 @@ class Setup:
     mysql_only: bool = False
 
 
+# MySQL's results can depend on its query rewrites: merging a derived table changes which column a name means, and
+# whether its constants become NULL in an outer join.
+REWRITES_OFF = "derived_merge=off,derived_condition_pushdown=off,semijoin=off,materialization=off"
+NO_REWRITES = Setup([f"SET optimizer_switch = '{REWRITES_OFF}'"], mysql_only=True)
+
+
 @dataclass
 class Case:
     """A statement to compare."""

@@ -292,9 +292,6 @@ impl Binder<'_> {
         distinct: bool,
         names: &Names<'_>,
     ) -> Result<Expr, SqlError> {
-        let Some(aggregates) = names.aggregates else {
-            return Err(SqlError::new(codes::MISPLACED_AGGREGATE, "Invalid use of group function"));
-        };
         let inner = Names { aggregates: None, ..*names };
         let argument = match arguments {
             [ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Wildcard)]
@@ -305,12 +302,12 @@ impl Binder<'_> {
             [ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(expr))] => Some(self.expr(expr, &inner)?),
             _ => return Err(SqlError::not_supported(format_args!("such arguments of {}()", kind.name()))),
         };
-        if let Some(argument) = &argument
-            && argument.is_constant()
-            && reads_given(argument)
-        {
+        if argument.as_ref().is_some_and(|argument| argument.is_constant() && names.reads_outer(argument)) {
             return Err(SqlError::not_supported("aggregates of an outer query"));
         }
+        let Some(aggregates) = names.aggregates else {
+            return Err(SqlError::new(codes::MISPLACED_AGGREGATE, "Invalid use of group function"));
+        };
         let sums = matches!(kind, AggregateKind::Sum | AggregateKind::Avg);
         let argument = argument.map(|argument| if sums { inner.term(argument) } else { argument });
         let collation = match &argument {
@@ -335,10 +332,4 @@ fn unit_name(name: &str) -> Result<Expr, SqlError> {
         Some(_) => Ok(constant(&Datum::Text(name))),
         None => Err(SqlError::not_supported(format_args!("INTERVAL … {}", name.to_uppercase()))),
     }
-}
-
-fn reads_given(expr: &Expr) -> bool {
-    let mut reads = matches!(expr, Expr::Given(..));
-    expr.each_child(&mut |child| reads |= reads_given(child));
-    reads
 }

@@ -110,6 +110,22 @@ impl<'n> Names<'n> {
         source.origin(at)
     }
 
+    /// Whether an expression depends on a row of an enclosing query.
+    pub fn reads_outer(&self, expr: &Expr) -> bool {
+        let is_outer = |given: &Given| matches!(given, Given::Outer(_));
+        let mut reads = match (expr, self.frame) {
+            (Expr::Given(index, _) | Expr::Among(_, index), Some(frame)) => {
+                match &frame.given.borrow()[*index] {
+                    Given::Outer(_) => true,
+                    Given::Subquery(subquery) => subquery.select.given.iter().any(is_outer),
+                }
+            }
+            _ => false,
+        };
+        expr.each_child(&mut |child| reads |= self.reads_outer(child));
+        reads
+    }
+
     fn in_sources(&self, qualifier: &[&str], name: &str) -> Found {
         Ok(self.own(qualifier, name)?.map(|(column, sql_type)| Expr::Column(column, sql_type)))
     }

@@ -1,6 +1,6 @@
 //! UNION, and derived tables: rows that are made before they are selected from.
 
-use std::cell::RefCell;
+use std::{cell::RefCell, collections::BTreeSet};
 
 use sqlparser::ast;
 
@@ -74,7 +74,12 @@ impl Binder<'_> {
             .collect();
         frame.width.set(Some(from.width()));
         let aggregates = RefCell::new(Vec::new());
+        // Inside an expression, a repeated label means its first column.
+        let mut labels = BTreeSet::new();
+        let star: Vec<usize> =
+            (0..output.len()).filter(|&at| labels.insert(output[at].name.to_lowercase())).collect();
         let names = Names {
+            star: &star,
             aggregates: Some(&aggregates),
             selected: &output,
             frame: Some(&frame),

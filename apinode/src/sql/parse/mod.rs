@@ -3,6 +3,7 @@
 mod account;
 mod dialect;
 mod grammar;
+mod joins;
 mod lexer;
 mod operand;
 pub mod rows;
@@ -163,6 +164,7 @@ pub fn parse(text: &str) -> Result<Parsed, SqlError> {
         return Err(SqlError::new(codes::TOO_MANY_PLACEHOLDERS, text));
     }
     let items = items(text, &tokens);
+    joins::mark_cross_joins(&mut tokens);
     let mut parser = Parser::new(&dialect).with_recursion_limit(DEPTH_MAX).with_tokens_with_locations(tokens);
     let statement = parser.parse_statement().map_err(syntax)?;
     let next = parser.peek_token();

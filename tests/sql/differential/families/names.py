@@ -1,6 +1,6 @@
 """Name resolution: aliases that shadow columns, in every clause. Many statements are invalid on purpose."""
 
-from ..case import Case, Setup, table
+from ..case import NO_REWRITES, Case, Setup, table
 
 SOURCES = ["t"] * 8 + [
     "t JOIN u USING (a)",
@@ -14,7 +14,8 @@ SOURCES = ["t"] * 8 + [
 def reference(rng, names, aggregates):
     name, other = rng.choices(names, k=2)
     forms = [name] * 8 + [name.upper().replace("T.", "t."), f"({name})", f"-{name}", f"{name} % 2", f"{name} + {other}"]
-    subqueries = [f"(SELECT {name})", f"(SELECT COUNT(*) FROM u w WHERE w.c > {name})"]
+    # Without FROM, MySQL replaces the subquery by the column and then treats it as one.
+    subqueries = [f"(SELECT {name} FROM single)", f"(SELECT COUNT(*) FROM u w WHERE w.c > {name})"]
     if aggregates:
         forms += [f"MAX({name})", f"SUM({name})", "COUNT(*)"] * 2
         subqueries.append(f"(SELECT MAX({name}) FROM u w WHERE w.k = 1)")
@@ -49,6 +50,8 @@ def query(rng):
 
 
 def generate(rng):
+    yield NO_REWRITES
+    yield Setup(table("single", "z INT PRIMARY KEY", [[0]]))
     for name, columns in (("t", "id INT PRIMARY KEY, a INT, b INT"), ("u", "k INT PRIMARY KEY, c INT, a INT")):
         rows = [(index, *rng.choices([0, 1, 2, 3, 4, "NULL"], k=2)) for index in range(9)]
         yield Setup(table(name, columns, rows))

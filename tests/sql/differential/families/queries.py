@@ -5,7 +5,7 @@ Values are small, so that a difference comes from the shape and not from a conve
 
 import re
 
-from ..case import Case, Setup, refill, table
+from ..case import NO_REWRITES, Case, Setup, refill, table
 from .expressions import COMPARISONS
 
 COLUMNS = "id INT NOT NULL, k INT, n INT NOT NULL, s VARCHAR(10), d DECIMAL(8,2)"
@@ -57,7 +57,9 @@ class Builder:
         a, n, negated = self.number(scope), self.rng.randrange(4), self.pick("", "NOT ")
         if depth and self.rng.random() < 0.3:
             left, right = self.condition(scope, depth), self.condition(scope, 0)
-            return f"{self.pick('', '', 'NOT ')}({left} {self.pick('AND', 'OR')} {right})"
+            # MySQL 8.4 evaluates NOT (NOT (x < ANY (...))) as if it had one NOT.
+            prefix = "" if re.search(r"NOT \(.*(ANY|ALL)", left) else self.pick("", "", "NOT ")
+            return f"{prefix}({left} {self.pick('AND', 'OR')} {right})"
         if depth and self.rng.random() < 0.5:
             inner, rest = self.subquery(scope, depth - 1)
             values, operator = f"(SELECT {self.number(inner)} {rest})", self.pick(*COMPARISONS[:-1])
@@ -113,6 +115,8 @@ class Builder:
         split = self.rng.randrange(1, count)
         (left, a), (right, b) = self.source(split, depth), self.source(count - split, depth)
         b = f"({b})" if len(right) > 1 else b
+        if self.rng.random() < 0.12:
+            return left + right, f"{a} {self.pick('', 'INNER ', 'CROSS ')}JOIN {b}"
         return left + right, f"{a} {self.pick('', 'LEFT ', 'LEFT ', 'RIGHT ')}JOIN {b} ON {self.tie(left, right)}"
 
     def select(self, width, depth):
@@ -201,9 +205,7 @@ def case(rng):
 
 
 def generate(rng):
-    # These rewrites change some of MySQL's results, such as a constant of a derived table in an outer join.
-    switches = "derived_merge=off,derived_condition_pushdown=off,semijoin=off,materialization=off"
-    yield Setup([f"SET optimizer_switch = '{switches}'"], mysql_only=True)
+    yield NO_REWRITES
     for name, keys in KEYS.items():
         yield Setup(table(name, f"{COLUMNS}, PRIMARY KEY (id)"))
         yield Setup(table(f"{name}_indexed", f"{COLUMNS}, {keys}"), twofold_only=True)
