@@ -13,12 +13,13 @@ class Family(NamedTuple):
 
 
 FAMILIES = {
-    "precedence": Family(precedence.generate, 12),
+    "precedence": Family(precedence.generate, 10),
     "compare": Family(expressions.comparisons, 18),
     "arithmetic": Family(expressions.arithmetic, 10),
     "cast": Family(expressions.casts, 5),
     "functions": Family(functions.generate, 17),
     "aggregates": Family(expressions.aggregates, 3),
+    "derived": Family(expressions.derived, 2),
     "store": Family(columns.store, 7),
     "metadata": Family(columns.metadata, 1),
     "collations": Family(collations.generate, 3),

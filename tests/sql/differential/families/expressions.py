@@ -3,7 +3,7 @@
 from functools import wraps
 from itertools import islice, product
 
-from ..case import Case, Setup, refill, shuffled_forever, table
+from ..case import NO_REWRITES, Case, Setup, refill, shuffled_forever, table
 from ..values import ALL_COLUMNS, OPERAND_TYPES, ROW_IDS, TYPES, boundary_rows, near, operand
 
 COMPARISONS = ["=", "<>", "<", "<=", ">", ">=", "<=>"]
@@ -88,3 +88,21 @@ def aggregates(rng):
         if function not in ("SUM", "AVG") or TYPES[name].form in ("int", "decimal"):
             tails += ["", "WHERE id + 0 > 2", "GROUP BY c_bool", f"GROUP BY c_{rng.choice(list(TYPES))}"]
         yield Case(function, f"SELECT {call} FROM v {rng.choice(tails)}", (name,))
+
+
+@over_boundary_rows
+def derived(rng):
+    """Values keep their types through UNION, derived tables and subqueries."""
+    yield NO_REWRITES
+    for pair in shuffled_forever(rng, product([*TYPES, "=null", "=int", "=decimal", "=double", "=text"], repeat=2)):
+        a, b = (operand(rng, name).sql for name in pair)
+        use = rng.choice(["{}", "CONCAT({})", "{} + 0"])
+        yield Case("UNION", f"SELECT {a} AS x FROM v UNION ALL SELECT {b} FROM v", pair)
+        feature, sql = rng.choice(
+            [
+                ("derived", f"SELECT {use.format('x')} FROM (SELECT id, {a} AS x FROM v) d ORDER BY x, id"),
+                ("scalar", f"SELECT {use.format(f'(SELECT {a} FROM v WHERE id = o.id)')} FROM v o"),
+                ("dependent", f"SELECT {use.format(a)}, COUNT(*) FROM v GROUP BY id"),
+            ]
+        )
+        yield Case(feature, sql, pair[:1], ordered="ORDER BY" in sql)
