@@ -11,7 +11,7 @@ from differential.compare import INTEGERS
 from differential.server import scratch_database
 
 CASES = Path(__file__).parent / "cases"
-TYPE_LETTERS = dict.fromkeys(INTEGERS, "I") | dict.fromkeys(["NEWDECIMAL", "FLOAT", "DOUBLE"], "R")
+TYPE_LETTERS = dict.fromkeys([*INTEGERS, "YEAR"], "I") | dict.fromkeys(["NEWDECIMAL", "FLOAT", "DOUBLE"], "R")
 
 
 class Record:

@@ -93,6 +93,9 @@ def generate(rng):
         rows = [(index, rng.randrange(3), value, 0) for index, value in enumerate(values)]
         columns = f"id INT, g INT, c {TYPES[name].declaration}, n INT"
         indexes = {} if name in NOT_INDEXABLE else UNIQUE_INDEXES if unique else INDEXES
+        if TYPES[name].form == "double":
+            # Twofold refuses floating-point columns in a primary key.
+            indexes = {index: keys for index, keys in indexes.items() if "PRIMARY KEY (id)" in keys}
         yield Setup(table("plain", f"{columns}, PRIMARY KEY (id)", rows))
         for index, keys in indexes.items():
             yield Setup(table(index, f"{columns}, {keys}", rows), twofold_only=True)
