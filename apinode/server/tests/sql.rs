@@ -2,6 +2,7 @@
 
 mod common;
 mod dump;
+mod protocol;
 mod real_mariadb;
 
 use std::{net::SocketAddr, sync::atomic::Ordering, time::Duration};
@@ -549,7 +550,7 @@ fn the_protocol_is_kept() {
     assert_eq!(rows(&mut client, "SELECT 1"), "1", "it is usable all the while");
     client.command(0x1f, b"");
     assert_eq!(client.payload()[0], 0, "RESET_CONNECTION");
-    assert_eq!(rows(&mut client, "SELECT DATABASE()"), "NULL");
+    assert_eq!(rows(&mut client, "SELECT DATABASE()"), "d");
     // A packet out of turn ends it.
     client.send_raw(&[1, 0, 0, 9, 0x0e]);
     assert_eq!(client.heard().number(), 1156);

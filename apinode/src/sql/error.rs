@@ -190,6 +190,12 @@ codes! {
     READ_ONLY_VARIABLE = 1238, "HY000";
     /// There is no such prepared statement.
     UNKNOWN_PREPARED = 1243, "HY000";
+    /// COM_STMT_FETCH for a statement without a cursor.
+    NO_OPEN_CURSOR = 1421, "HY000";
+    /// The rest of a packet did not arrive within `net_read_timeout`.
+    READ_TIMEOUT = 1159, "08S01";
+    /// The connection was idle for `wait_timeout`.
+    IDLE_TIMEOUT = 4031, "HY000";
     /// An aggregate without arguments, or the like.
     WRONG_PARAMETER_COUNT = 1582, "42000";
     /// The client does not do what it would have to.

@@ -13,6 +13,7 @@ pub mod account;
 pub mod auto_increment;
 pub mod bind;
 pub mod budget;
+pub mod charset;
 pub mod collation;
 pub mod decimal;
 pub mod error;

@@ -1,15 +1,16 @@
 //! What a connection remembers from one statement to the next, but for its transaction.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use twofold_proto::collation::Collation;
 
 use super::{
     account::{Account, Grants, LOCALHOST, ROOT},
-    collation,
-    error::{SqlError, codes},
+    charset::{Charset, Encoding},
+    error::{Code, SqlError, codes},
     expression::{Context, Level, Warnings},
     information,
+    parse::rewrite,
     value::Datum,
 };
 use crate::request::Durability;
@@ -74,6 +75,34 @@ impl Identity {
 /// What decides how a text is bound, beside the catalog: the database that is used, by what literals compare, and what may be used.
 pub type Scope = (Option<String>, Collation, Arc<Grants>);
 
+/// The three character sets that SET NAMES sets.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Charsets {
+    /// Of statements and parameters.
+    pub client: Charset,
+    /// Of literals.
+    pub connection: Encoding,
+    /// Of results, labels and error messages; `None` leaves them unconverted.
+    pub results: Option<Encoding>,
+}
+
+impl From<Encoding> for Charsets {
+    fn from(encoding: Encoding) -> Charsets {
+        Charsets { client: encoding.charset, connection: encoding, results: Some(encoding) }
+    }
+}
+
+/// How long the server waits for a client before it closes the connection.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Timeouts {
+    /// For the next command: `wait_timeout`.
+    pub idle: Duration,
+    /// For more of a packet: `net_read_timeout`.
+    pub read: Duration,
+    /// For the client to accept more of a result: `net_write_timeout`.
+    pub write: Duration,
+}
+
 /// A connection's state.
 #[derive(Clone, Debug)]
 pub struct Session {
@@ -101,13 +130,15 @@ pub struct Session {
     pub row_count: i64,
     /// What the last statement has warned of.
     pub warnings: Warnings,
-    /// By what literals compare with each other.
-    collation: Collation,
+    /// The character sets of statements, literals and results.
+    pub charsets: Charsets,
+    /// The transport carries only UTF-8, as gRPC does, so single-byte character sets are refused.
+    pub unicode_only: bool,
     /// Whether LOCK TABLES was said, and not yet UNLOCK TABLES.
     pub locked_tables: bool,
     /// Whether 0 is a value for AUTO_INCREMENT columns, and does not ask for the next number.
     pub no_auto_value_on_zero: bool,
-    /// Variables that were set and have no meaning of their own here.
+    /// Variables that were set and have no field of their own.
     variables: BTreeMap<&'static str, Datum>,
     /// Those of the user, by their names in small letters.
     user_variables: BTreeMap<String, Datum>,
@@ -120,69 +151,69 @@ enum Settable {
     No,
     /// To what it is: what another value would change is not supported.
     Same,
-    /// To anything: it changes nothing here.
-    Free,
+    /// To ON or OFF.
+    Switch,
+    /// To an integer, which is moved into this range with a warning.
+    Range(u64, u64),
+    /// To anything, with a warning that it keeps its value. Dump tools set these, and no row depends on them.
+    Inert,
     /// To one of these words.
     Words(&'static [&'static str]),
-    /// To a collation.
-    Collations,
 }
 
 #[derive(Clone, Copy)]
 enum Initial {
     Text(&'static str),
     Number(i64),
+    Unlimited,
 }
 
-use Initial::{Number, Text};
-use Settable::{Collations, Free, No, Same, Words};
+use Initial::{Number, Text, Unlimited};
+use Settable::{Inert, No, Range, Same, Switch, Words};
 
-const CHARSETS: Settable = Words(&["utf8mb4", "utf8", "utf8mb3", "binary", "null"]);
+/// The longest timeout and the defaults, in seconds.
+const YEAR: u64 = 31_536_000;
+const WAIT_TIMEOUT: u64 = 28_800;
+const READ_TIMEOUT: u64 = 30;
+const WRITE_TIMEOUT: u64 = 60;
 /// What is always so.
 const SQL_MODE: &str = "ONLY_FULL_GROUP_BY,STRICT_TRANS_TABLES,NO_ZERO_IN_DATE,NO_ZERO_DATE,\
                         ERROR_FOR_DIVISION_BY_ZERO,NO_ENGINE_SUBSTITUTION";
-/// What makes no difference here.
-const SQL_MODES_FREE: [&str; 7] = [
-    "STRICT_ALL_TABLES",
-    "TRADITIONAL",
-    "NO_AUTO_CREATE_USER",
-    "IGNORE_SPACE",
-    // Of SHOW CREATE TABLE, which tells what is so anyway.
-    "NO_KEY_OPTIONS",
-    "NO_TABLE_OPTIONS",
-    "NO_FIELD_OPTIONS",
-];
+/// Modes that ask for what is always so.
+const SQL_MODES_IMPLIED: [&str; 4] =
+    ["STRICT_ALL_TABLES", "TRADITIONAL", "NO_AUTO_CREATE_USER", "IGNORE_SPACE"];
+/// Modes that dump tools set to shorten SHOW CREATE TABLE. They are accepted with a warning.
+const SQL_MODES_INERT: [&str; 3] = ["NO_KEY_OPTIONS", "NO_TABLE_OPTIONS", "NO_FIELD_OPTIONS"];
 /// The one that can be chosen.
 const NO_AUTO_VALUE_ON_ZERO: &str = "NO_AUTO_VALUE_ON_ZERO";
 
 /// Those that drivers and tools ask for, by name, ascending.
-const VARIABLES: [(&str, Initial, Settable); 48] = [
+const VARIABLES: &[(&str, Initial, Settable)] = &[
     ("auto_increment_increment", Number(1), Same),
     ("auto_increment_offset", Number(1), Same),
-    ("character_set_client", Text("utf8mb4"), CHARSETS),
-    ("character_set_connection", Text("utf8mb4"), CHARSETS),
     ("character_set_database", Text("utf8mb4"), Same),
-    ("character_set_results", Text("utf8mb4"), CHARSETS),
     ("character_set_server", Text("utf8mb4"), Same),
     ("character_set_system", Text("utf8mb3"), No),
-    ("collation_connection", Text("utf8mb4_0900_ai_ci"), Collations),
     ("collation_database", Text("utf8mb4_0900_ai_ci"), Same),
     ("collation_server", Text("utf8mb4_0900_ai_ci"), Same),
     ("default_storage_engine", Text("twofold"), Same),
     ("div_precision_increment", Number(4), Same),
-    ("foreign_key_checks", Number(1), Free),
-    ("information_schema_stats_expiry", Number(86400), Free),
+    // There are no foreign keys to check.
+    ("foreign_key_checks", Number(1), Switch),
+    // An upper bound on staleness; statistics are never cached.
+    ("information_schema_stats_expiry", Number(86400), Range(0, YEAR)),
     ("init_connect", Text(""), Same),
     ("innodb_lock_wait_timeout", Number(50), Same),
-    ("interactive_timeout", Number(28800), Free),
+    // As in MySQL, only the global value matters: it is an interactive client's first `wait_timeout`.
+    ("interactive_timeout", Number(WAIT_TIMEOUT as i64), Range(1, YEAR)),
     ("license", Text("Apache-2.0"), No),
     ("lower_case_table_names", Number(0), No),
     ("max_allowed_packet", Number(PACKET_MAX as i64), Same),
     ("max_execution_time", Number(0), Same),
     ("net_buffer_length", Number(16384), Same),
-    ("net_read_timeout", Number(30), Free),
-    ("net_write_timeout", Number(60), Free),
-    ("optimizer_switch", Text(""), Free),
+    ("net_read_timeout", Number(READ_TIMEOUT as i64), Range(1, YEAR)),
+    ("net_write_timeout", Number(WRITE_TIMEOUT as i64), Range(1, YEAR)),
+    ("optimizer_switch", Text(""), Inert),
     ("performance_schema", Number(0), No),
     ("protocol_version", Number(10), No),
     ("query_cache_size", Number(0), Same),
@@ -190,20 +221,21 @@ const VARIABLES: [(&str, Initial, Settable); 48] = [
     ("sql_auto_is_null", Number(0), Same),
     ("sql_log_bin", Number(1), Same),
     ("sql_mode", Text(SQL_MODE), Same),
-    ("sql_notes", Number(1), Free),
-    ("sql_quote_show_create", Number(1), Free),
+    ("sql_notes", Number(1), Switch),
+    ("sql_quote_show_create", Number(1), Inert),
     ("sql_safe_updates", Number(0), Same),
-    ("sql_select_limit", Text("18446744073709551615"), Same),
-    ("sql_warnings", Number(0), Free),
+    ("sql_select_limit", Unlimited, Range(0, u64::MAX)),
+    ("sql_warnings", Number(0), Inert),
     ("system_time_zone", Text("UTC"), No),
     ("time_zone", Text("SYSTEM"), Words(&["system", "utc", "+00:00", "-00:00", "+0:00"])),
-    ("transaction_allow_batching", Number(0), Free),
-    ("unique_checks", Number(1), Free),
+    // These two permit a shortcut and do not require it.
+    ("transaction_allow_batching", Number(0), Switch),
+    ("unique_checks", Number(1), Switch),
     ("version", Text(VERSION), No),
     ("version_comment", Text("Twofold"), No),
     ("version_compile_machine", Text("x86_64"), No),
     ("version_compile_os", Text("Linux"), No),
-    ("wait_timeout", Number(28800), Free),
+    ("wait_timeout", Number(WAIT_TIMEOUT as i64), Range(1, YEAR)),
     ("warning_count", Number(0), No),
 ];
 
@@ -223,7 +255,8 @@ impl Session {
             last_insert_id: 0,
             row_count: -1,
             warnings: Warnings::default(),
-            collation: collation::DEFAULT,
+            charsets: Encoding::default().into(),
+            unicode_only: false,
             locked_tables: false,
             no_auto_value_on_zero: false,
             variables: BTreeMap::new(),
@@ -233,12 +266,37 @@ impl Session {
 
     /// By what literals compare with each other.
     pub fn collation(&self) -> Collation {
-        self.collation
+        self.charsets.connection.collation
+    }
+
+    /// The value to which an integer variable was set.
+    fn number(&self, name: &str) -> Option<u64> {
+        self.variables.get(name)?.to_i128()?.try_into().ok()
+    }
+
+    /// The connection's timeouts.
+    pub fn timeouts(&self) -> Timeouts {
+        let seconds = |name, default| Duration::from_secs(self.number(name).unwrap_or(default));
+        Timeouts {
+            idle: seconds("wait_timeout", WAIT_TIMEOUT),
+            read: seconds("net_read_timeout", READ_TIMEOUT),
+            write: seconds("net_write_timeout", WRITE_TIMEOUT),
+        }
+    }
+
+    /// `sql_select_limit`: the most rows that a statement without LIMIT returns.
+    pub fn select_limit(&self) -> Option<u64> {
+        self.number("sql_select_limit").filter(|limit| *limit < u64::MAX)
+    }
+
+    /// `sql_notes`: whether notes are recorded among the warnings.
+    pub fn records_notes(&self) -> bool {
+        self.number("sql_notes") != Some(0)
     }
 
     /// What plans of its statements hold for.
     pub fn scope(&self) -> Scope {
-        (self.database.clone(), self.collation, self.identity.grants.clone())
+        (self.database.clone(), self.collation(), self.identity.grants.clone())
     }
 
     /// Whether a database may be used.
@@ -264,7 +322,21 @@ impl Session {
     /// 1193 if there is no such variable.
     pub fn variable(&self, name: &str) -> Result<Datum, SqlError> {
         let name = name.to_lowercase();
-        Ok(match name.as_str() {
+        let name = match name.split_once('.') {
+            // SET GLOBAL is refused, so global values are the defaults.
+            Some(("global", name)) if !name.contains('.') => {
+                return Session::new(0, Identity::root()).variable(name);
+            }
+            Some(("session" | "local", name)) => name,
+            _ => &name,
+        };
+        Ok(match name {
+            "character_set_client" => self.charsets.client.name().into(),
+            "character_set_connection" => self.charsets.connection.charset.name().into(),
+            "character_set_results" => {
+                self.charsets.results.map_or(Datum::Null, |results| results.charset.name().into())
+            }
+            "collation_connection" => self.charsets.connection.name.into(),
             "autocommit" => self.autocommit.into(),
             "transaction_isolation" | "tx_isolation" => self.isolation.name().into(),
             "transaction_read_only" | "tx_read_only" => self.read_only.into(),
@@ -275,16 +347,19 @@ impl Session {
             "last_insert_id" | "identity" => Datum::UInt(self.last_insert_id),
             "pseudo_thread_id" => Datum::UInt(self.connection.into()),
             "warning_count" => Datum::UInt(self.warnings.count as u64),
-            "error_count" => Datum::UInt(0),
+            "error_count" => Datum::UInt(
+                self.warnings.kept.iter().filter(|(level, _)| *level == Level::Error).count() as u64,
+            ),
             "sql_mode" if self.no_auto_value_on_zero => {
                 Datum::Text(format!("{SQL_MODE},{NO_AUTO_VALUE_ON_ZERO}"))
             }
             _ => {
-                let (known, default, _) = known(&name)?;
+                let (known, default, _) = known(name)?;
                 match (self.variables.get(known), default) {
                     (Some(set), _) => set.clone(),
                     (None, Text(text)) => text.into(),
                     (None, Number(number)) => Datum::Int(number),
+                    (None, Unlimited) => Datum::UInt(u64::MAX),
                 }
             }
         })
@@ -292,7 +367,16 @@ impl Session {
 
     /// All that have a name like that of SHOW VARIABLES, ascending.
     pub fn variables(&self) -> Vec<(&'static str, Datum)> {
-        let own = ["autocommit", "durability", "transaction_isolation", "transaction_read_only"];
+        let own = [
+            "autocommit",
+            "character_set_client",
+            "character_set_connection",
+            "character_set_results",
+            "collation_connection",
+            "durability",
+            "transaction_isolation",
+            "transaction_read_only",
+        ];
         let mut names: Vec<&str> = VARIABLES.iter().map(|(name, ..)| *name).chain(own).collect();
         names.sort_unstable();
         names.into_iter().filter_map(|name| Some((name, self.variable(name).ok()?))).collect()
@@ -346,8 +430,27 @@ impl Session {
             None => Ok(default),
             Some(value) => switch(value).ok_or_else(|| wrong(value)),
         };
+        let encoding = |session: &Session| match value {
+            None => Ok(Encoding::default()),
+            Some(null @ Datum::Null) => Err(wrong(null)),
+            Some(value) if name == "collation_connection" => {
+                session.usable(Encoding::from_name(&value.text())?)
+            }
+            Some(value) => session.usable(Charset::from_name(&value.text())?.into()),
+        };
         match name.as_str() {
             "autocommit" => self.autocommit = flag(value, true)?,
+            "character_set_client" => self.charsets.client = encoding(self)?.charset,
+            "character_set_connection" | "collation_connection" => self.charsets.connection = encoding(self)?,
+            "character_set_results"
+                if value.is_some_and(|value| value.text().eq_ignore_ascii_case("null")) =>
+            {
+                self.charsets.results = None
+            }
+            "character_set_results" => self.charsets.results = Some(encoding(self)?),
+            rewrite::CHARACTER_SET => {
+                self.charsets = Charsets { connection: Encoding::default(), ..encoding(self)?.into() }
+            }
             "sql_mode" => {
                 let modes = value.map_or(SQL_MODE.into(), Datum::text);
                 self.no_auto_value_on_zero = check_modes(&modes, context)?;
@@ -367,56 +470,107 @@ impl Session {
             }
             _ => {
                 let (known, _, settable) = known(&name)?;
-                if settable == Collations {
-                    let said = value.map(|value| collation::by_name(&value.text())).transpose()?;
-                    self.collation = said.unwrap_or(collation::DEFAULT);
-                }
-                let Some(value) = value else {
-                    self.variables.remove(known);
-                    return Ok(());
+                let value = match (settable, value) {
+                    (No, _) => {
+                        let text = format!("Variable '{name}' is a read only variable");
+                        return Err(SqlError::new(codes::READ_ONLY_VARIABLE, text));
+                    }
+                    (_, None) => None,
+                    (Switch, _) => Some(flag(value, true)?.into()),
+                    (Range(least, most), Some(value)) => Some(clamped(known, value, least, most, context)?),
+                    (Words(words), Some(value)) if words.contains(&value.text().to_lowercase().as_str()) => {
+                        Some(value.clone())
+                    }
+                    (Same | Inert, Some(value)) if is_same(&self.variable(known)?, value) => None,
+                    (Inert, Some(_)) => {
+                        warn(
+                            context,
+                            codes::NOT_SUPPORTED,
+                            format!("{name} is not supported and keeps its value"),
+                        );
+                        None
+                    }
+                    (Words(_) | Same, Some(value)) => {
+                        return Err(SqlError::not_supported(format_args!("{name} = '{}'", value.text())));
+                    }
                 };
-                self.check(known, settable, value)?;
-                self.variables.insert(known, value.clone());
+                match value {
+                    Some(value) => self.variables.insert(known, value),
+                    None => self.variables.remove(known),
+                };
             }
         }
         Ok(())
     }
 
-    fn check(&self, name: &'static str, settable: Settable, value: &Datum) -> Result<(), SqlError> {
-        let text = value.text();
-        let unsupported = || Err(SqlError::not_supported(format_args!("{name} = '{text}'")));
-        match settable {
-            Free | Collations => Ok(()),
-            No => Err(SqlError::new(
-                codes::READ_ONLY_VARIABLE,
-                format!("Variable '{name}' is a read only variable"),
-            )),
-            Words(words) if words.contains(&text.to_lowercase().as_str()) => Ok(()),
-            Same if switch(&self.variable(name)?).is_some()
-                && switch(value) == switch(&self.variable(name)?) =>
-            {
-                Ok(())
-            }
-            Same if self.variable(name)?.text().eq_ignore_ascii_case(&text) => Ok(()),
-            Words(_) | Same => unsupported(),
+    fn usable(&self, encoding: Encoding) -> Result<Encoding, SqlError> {
+        if self.unicode_only && matches!(encoding.charset, Charset::Latin1 | Charset::Ascii) {
+            return Err(SqlError::not_supported(format_args!(
+                "character set {} over gRPC",
+                encoding.charset.name()
+            )));
         }
+        Ok(encoding)
     }
 
     /// SET NAMES.
     ///
     /// # Errors
-    /// 1235 for character sets that are not supported.
+    /// 1235 or 1115 for an unsupported character set or collation, 1253 if the two do not match.
     pub fn set_names(
         &mut self,
         charset: &str,
         collation: Option<&str>,
-        context: &Context<'_>,
+        _context: &Context<'_>,
     ) -> Result<(), SqlError> {
-        for name in ["character_set_client", "character_set_connection", "character_set_results"] {
-            self.set(name, Some(&charset.into()), context)?;
+        let charset = Charset::from_name(charset)?;
+        let encoding = collation.map_or(Ok(charset.into()), Encoding::from_name)?;
+        if encoding.charset != charset {
+            let text =
+                format!("COLLATION '{}' is not valid for CHARACTER SET '{}'", encoding.name, charset.name());
+            return Err(SqlError::new(codes::COLLATION_CHARSET_MISMATCH, text));
         }
-        self.set("collation_connection", collation.map(Datum::from).as_ref(), context)
+        self.charsets = self.usable(encoding)?.into();
+        Ok(())
     }
+}
+
+/// The error with which a connection is closed after `wait_timeout`.
+pub fn idle_timeout() -> SqlError {
+    SqlError::new(
+        codes::IDLE_TIMEOUT,
+        "The client was disconnected by the server because of inactivity. See wait_timeout.",
+    )
+}
+
+fn warn(context: &Context<'_>, code: Code, text: String) {
+    context.warnings.borrow_mut().push(Level::Warning, SqlError::new(code, text));
+}
+
+fn is_same(current: &Datum, value: &Datum) -> bool {
+    switch(current).is_some() && switch(current) == switch(value)
+        || current.text().eq_ignore_ascii_case(&value.text())
+}
+
+/// The nearest value in the range of an integer variable.
+fn clamped(
+    name: &str,
+    value: &Datum,
+    least: u64,
+    most: u64,
+    context: &Context<'_>,
+) -> Result<Datum, SqlError> {
+    let Ok(wanted) = value.text().parse::<i128>() else {
+        return Err(SqlError::new(
+            codes::WRONG_VARIABLE_TYPE,
+            format!("Incorrect argument type to variable '{name}'"),
+        ));
+    };
+    let nearest = wanted.clamp(least.into(), most.into());
+    if nearest != wanted {
+        warn(context, codes::WRONG_VALUE, format!("Truncated incorrect {name} value: '{wanted}'"));
+    }
+    Ok(i64::try_from(nearest).map_or(Datum::UInt(nearest as u64), Datum::Int))
 }
 
 fn known(name: &str) -> Result<(&'static str, Initial, Settable), SqlError> {
@@ -428,22 +582,24 @@ fn known(name: &str) -> Result<(&'static str, Initial, Settable), SqlError> {
 
 /// Whether the list has [`NO_AUTO_VALUE_ON_ZERO`]. The session stays strict, whatever it says.
 fn check_modes(modes: &str, context: &Context<'_>) -> Result<bool, SqlError> {
-    let (mut strict, mut chosen) = (false, false);
+    let modes = modes.to_uppercase();
     // 0 is the empty list.
-    for mode in modes.split(',').map(str::trim).filter(|mode| !matches!(*mode, "" | "0")) {
-        let mode = mode.to_uppercase();
-        strict |= ["STRICT_TRANS_TABLES", "STRICT_ALL_TABLES", "TRADITIONAL"].contains(&&*mode);
-        chosen |= mode == NO_AUTO_VALUE_ON_ZERO;
-        let known = SQL_MODE.split(',').chain(SQL_MODES_FREE).chain([NO_AUTO_VALUE_ON_ZERO]);
-        if !{ known }.any(|known| known == mode) {
-            return Err(SqlError::not_supported(format_args!("sql_mode {mode}")));
-        }
+    let modes = || modes.split(',').map(str::trim).filter(|mode| !matches!(*mode, "" | "0"));
+    let known =
+        || SQL_MODE.split(',').chain(SQL_MODES_IMPLIED).chain(SQL_MODES_INERT).chain([NO_AUTO_VALUE_ON_ZERO]);
+    if let Some(mode) = modes().find(|mode| !known().any(|known| known == *mode)) {
+        return Err(SqlError::not_supported(format_args!("sql_mode {mode}")));
     }
-    if !strict {
-        let text = format!("sql_mode stays strict: {SQL_MODE}");
-        context.warnings.borrow_mut().push(Level::Warning, SqlError::new(codes::NOT_SUPPORTED, text));
+    let has = |wanted: &str| modes().any(|mode| mode == wanted);
+    let is_kept = |mode: &str| {
+        has(mode)
+            || mode != "ONLY_FULL_GROUP_BY" && has("TRADITIONAL")
+            || mode == "STRICT_TRANS_TABLES" && has("STRICT_ALL_TABLES")
+    };
+    if !SQL_MODE.split(',').all(is_kept) || SQL_MODES_INERT.into_iter().any(has) {
+        warn(context, codes::NOT_SUPPORTED, format!("sql_mode stays strict: {SQL_MODE}"));
     }
-    Ok(chosen)
+    Ok(has(NO_AUTO_VALUE_ON_ZERO))
 }
 
 /// ON or OFF.
@@ -496,7 +652,7 @@ mod tests {
         assert_eq!(session.durability, Durability::Disk);
         assert_eq!(session.set("durability", None, &Context::default()), Ok(()));
         assert_eq!(session.durability, Durability::Memory);
-        assert_eq!(session.set_names("latin1", None, &context).unwrap_err().number(), 1235);
+        assert_eq!(session.set_names("latin2", None, &context).unwrap_err().number(), 1235);
         assert_eq!(session.set_names("utf8mb4", Some("utf8mb4_bin"), &context), Ok(()));
         assert_eq!(session.variable("collation_connection"), Ok("utf8mb4_bin".into()));
         assert_eq!(session.collation(), Collation::PaddedBinary);

@@ -53,7 +53,7 @@ fn code(error: ErrorCode) -> Code {
 }
 
 fn refusal(error: &Error) -> Status {
-    let mut refusal = Status::new(code(error.code), error.to_string());
+    let mut refusal = Status::new(code(error.code), twofold_grpc::abridged(error.to_string(), 2048));
     let value = MetadataValue::try_from(error.code.to_string()).expect("a code is ASCII");
     refusal.metadata_mut().insert("twofold-code", value);
     refusal

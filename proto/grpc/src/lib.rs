@@ -6,6 +6,19 @@ pub mod transport;
 /// All interfaces, for the reflection service.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 
+/// Shortens a status message to about `most` bytes by dropping its middle; the end often holds the advice.
+///
+/// The message travels in a header, up to three times as long once encoded. Clients replace a status whose headers exceed 8 KiB with
+/// an error of their own.
+pub fn abridged(mut message: String, most: usize) -> String {
+    if message.len() > most {
+        let middle =
+            message.floor_char_boundary(most / 2)..message.ceil_char_boundary(message.len() - most / 2);
+        message.replace_range(middle, " ... ");
+    }
+    message
+}
+
 /// The public interface of an API node.
 #[allow(
     missing_docs,

@@ -205,7 +205,7 @@ def test_the_session_begins_anew():
     run(c, "INSERT INTO t VALUES (1)")
     c._execute_command(0x1F, b"")
     c._read_ok_packet()
-    assert run(c, "SELECT DATABASE(), @@autocommit") == ((None, 1),)
+    assert run(c, "SELECT DATABASE(), @@autocommit") == (("py", 1),)
     assert run(c, "SELECT COUNT(*) FROM py.t") == ((0,),)
 
 

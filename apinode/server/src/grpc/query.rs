@@ -17,12 +17,16 @@ use twofold_apinode::sql::{
     error::{SqlError, codes},
     expression::{Level, Warnings},
     parse::text,
+    session::idle_timeout,
     value::Datum,
     wire::result::{Done, Kind, ResultColumn},
 };
 use twofold_client::handle::Handle;
 use twofold_grpc::v1::{self as pb, value::Kind as ValueKind};
-use twofold_proto::{error::Error, value::ValueRef};
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    value::ValueRef,
+};
 
 use super::{
     convert,
@@ -87,6 +91,7 @@ impl Call {
         let mut runner = Runner::new(thread, place.presence.clone());
         runner.deadline = self.limits.map(|(statements, _)| Instant::now() + statements);
         runner.session.identity = self.known.identity.clone();
+        runner.session.unicode_only = true;
         runner.share = Rc::new(self.known.share.clone());
         place.presence.is_of(&self.known.identity.account);
         let session = Session { runner, responses: &responses, statement: 0 };
@@ -125,8 +130,13 @@ struct Session<'r> {
 
 impl Session<'_> {
     async fn serve(mut self, mut requests: Requests, goes_on: bool) -> Result<(), Status> {
-        // An error of theirs is that the call was cancelled, or that its connection broke.
-        while let Some(Ok(request)) = requests.next().await {
+        loop {
+            let Ok(next) = timeout(self.runner.session.timeouts().idle, requests.next()).await else {
+                self.runner.reset().await;
+                return Err(sql_status(&idle_timeout(), 0));
+            };
+            // An error of theirs is that the call was cancelled, or that its connection broke.
+            let Some(Ok(request)) = next else { break };
             self.statement = 0;
             match self.request(&request).await {
                 Ok(()) => {}
@@ -287,6 +297,9 @@ fn datum(given: &pb::Value) -> Result<Datum, Error> {
         ValueRef::Bool(value) => value.into(),
         ValueRef::Int(value) => Datum::Int(value),
         ValueRef::UInt(value) => Datum::UInt(value),
+        ValueRef::Float(value) if !value.is_finite() => {
+            return Err(Error::new(ErrorCode::BadValue, format!("parameter {value} is not a finite number")));
+        }
         ValueRef::Float(value) => Datum::Double(value),
         ValueRef::Text(text) => Datum::Text(text.into_owned()),
         ValueRef::Binary(bytes) => Datum::Binary(bytes.into_owned()),

@@ -11,11 +11,13 @@ use twofold_apinode::{
     request::Failure,
     sql::error::{SqlError, codes},
 };
-use twofold_grpc::v1 as pb;
+use twofold_grpc::{abridged, v1 as pb};
 use twofold_proto::error::{Error, ErrorClass, ErrorCode};
 
 /// Whose codes stand in `google.rpc.ErrorInfo`.
 const DOMAIN: &str = "twofold";
+/// The length of an error message in bytes. A status carries it twice, the second time in its details.
+const MESSAGE_MAX: usize = 1024;
 
 /// The status that a caller reacts to as it should to this error.
 pub fn code(code: ErrorCode) -> Code {
@@ -58,14 +60,29 @@ fn retry_delay(code: ErrorCode) -> Option<Duration> {
 
 /// The status of a call that failed so.
 pub fn status(failure: &Failure) -> Status {
-    status_with(failure, failure.error.to_string(), HashMap::new())
+    status_with(code(failure.error.code), failure, failure.error.to_string(), HashMap::new())
 }
 
 /// The status of a call of which this SQL statement failed so.
 pub fn sql_status(error: &SqlError, statement: u16) -> Status {
     let number = ("mysql_number".to_string(), error.number().to_string());
     let state = ("sqlstate".to_string(), error.code.state.to_string());
-    status_with(&sql_failure(error, statement), error.to_string(), HashMap::from([number, state]))
+    let failure = sql_failure(error, statement);
+    status_with(sql_code(error, &failure), &failure, error.to_string(), HashMap::from([number, state]))
+}
+
+/// The status of a failed statement. Errors about the state of a session have no counterpart among the cluster's.
+fn sql_code(error: &SqlError, failure: &Failure) -> Code {
+    match error.code {
+        codes::INTERRUPTED => Code::Cancelled,
+        codes::IDLE_TIMEOUT => Code::DeadlineExceeded,
+        codes::NO_SUCH_CONNECTION | codes::NO_SUCH_GRANT | codes::GRANT_TO_NOBODY => Code::NotFound,
+        codes::READ_ONLY_TRANSACTION
+        | codes::TRANSACTION_IN_PROGRESS
+        | codes::CANNOT_CHANGE_USER
+        | codes::CANNOT_RELOAD_TLS => Code::FailedPrecondition,
+        _ => code(failure.error.code),
+    }
 }
 
 /// What the cluster said to a statement, or else the error of ours that is nearest to MySQL's.
@@ -84,6 +101,15 @@ pub fn sql_failure(error: &SqlError, statement: u16) -> Failure {
         codes::UNKNOWN_COLUMN => ErrorCode::BadColumn,
         codes::NOT_SUPPORTED => ErrorCode::NotSupported,
         codes::OUT_OF_SORT_MEMORY => ErrorCode::TooLarge,
+        codes::ACCESS_DENIED => ErrorCode::NotKnown,
+        codes::DATABASE_DENIED | codes::PRIVILEGE_NEEDED | codes::NOT_OWNER | codes::READ_ONLY_TABLE => {
+            ErrorCode::AccessDenied
+        }
+        codes::DEADLOCK => ErrorCode::Deadlock,
+        codes::LOCK_WAIT_TIMEOUT => ErrorCode::LockWaitTimeout,
+        codes::TABLE_CHANGED => ErrorCode::StaleSchema,
+        codes::TABLE_FULL => ErrorCode::TableFull,
+        codes::TEMPORARY | codes::USER_LIMIT_REACHED => ErrorCode::Overloaded,
         codes::INTERNAL => ErrorCode::Internal,
         // Of data, and of what must hold for it.
         code if code.state.starts_with("22") || code.state.starts_with("23") => ErrorCode::BadValue,
@@ -96,7 +122,7 @@ pub fn sql_failure(error: &SqlError, statement: u16) -> Failure {
     Failure { operation: Some(statement), ..failure }
 }
 
-fn status_with(failure: &Failure, message: String, mut info: HashMap<String, String>) -> Status {
+fn status_with(code: Code, failure: &Failure, message: String, mut info: HashMap<String, String>) -> Status {
     let error = &failure.error;
     info.insert("class".into(), class(error.code).into());
     info.insert("advice".into(), error.code.advice().into());
@@ -113,7 +139,7 @@ fn status_with(failure: &Failure, message: String, mut info: HashMap<String, Str
     if let Some(delay) = retry_delay(error.code) {
         details.set_retry_info(Some(delay));
     }
-    Status::with_error_details_and_metadata(code(error.code), message, details, metadata)
+    Status::with_error_details_and_metadata(code, abridged(message, MESSAGE_MAX), details, metadata)
 }
 
 /// The status of a call that failed so, of itself.
@@ -139,7 +165,8 @@ pub fn error_message(failure: &Failure) -> pb::Error {
 /// The error of an SQL statement as a part of an answer.
 pub fn sql_error_message(error: &SqlError, failure: &Failure) -> pb::Error {
     pb::Error {
-        message: error.to_string(),
+        grpc_code: sql_code(error, failure) as i32,
+        message: abridged(error.to_string(), MESSAGE_MAX),
         mysql_number: error.number().into(),
         sqlstate: error.code.state.into(),
         ..error_message(failure)
@@ -164,6 +191,33 @@ mod tests {
             (info.metadata["operation"].as_str(), info.metadata["class"].as_str()),
             ("3", "permanent")
         );
+    }
+
+    #[test]
+    fn sql_errors_have_the_status_of_their_cause() {
+        for (cause, expected) in [
+            (codes::DATABASE_DENIED, Code::PermissionDenied),
+            (codes::PRIVILEGE_NEEDED, Code::PermissionDenied),
+            (codes::NOT_OWNER, Code::PermissionDenied),
+            (codes::ACCESS_DENIED, Code::Unauthenticated),
+            (codes::READ_ONLY_TRANSACTION, Code::FailedPrecondition),
+            (codes::INTERRUPTED, Code::Cancelled),
+            (codes::SYNTAX, Code::InvalidArgument),
+        ] {
+            let error = SqlError::new(cause, "");
+            assert_eq!(sql_status(&error, 0).code(), expected, "{error}");
+            assert_eq!(sql_error_message(&error, &sql_failure(&error, 0)).grpc_code, expected as i32);
+        }
+    }
+
+    #[test]
+    fn a_long_error_fits_the_metadata_limit_of_clients() {
+        let status = error_status(Error::new(ErrorCode::BadValue, "€".repeat(100_000)));
+        assert!(status.message().ends_with(ErrorCode::BadValue.advice()));
+        let response = status.into_http::<()>();
+        let bytes: usize =
+            response.headers().iter().map(|(name, value)| name.as_str().len() + value.len() + 32).sum();
+        assert!(bytes < 8192, "{bytes}");
     }
 
     #[test]

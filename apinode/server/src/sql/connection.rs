@@ -10,11 +10,11 @@ use tokio::{
 use twofold_apinode::sql::{
     account::Account,
     bind::Statement,
-    collation,
+    budget::Kept,
+    charset::Encoding,
     error::{SqlError, codes},
-    expression::Context,
     parse::{parse, text},
-    session::{PACKET_MAX, VERSION},
+    session::{PACKET_MAX, VERSION, idle_timeout},
     value::Datum,
     wire::{
         capability,
@@ -32,7 +32,8 @@ use crate::limits::Seat;
 use super::{
     Stop, Thread,
     connections::host,
-    output::{Output, PacketWriter, flush},
+    cursor::Cursor,
+    output::{Output, PacketWriter, WRITE_BYTES, flush},
     prepared::PreparedStatements,
     run::{Outcome, Runner},
     show::is_like,
@@ -51,6 +52,8 @@ const DRAIN_BYTES: usize = 64 << 20;
 enum Asked<'q> {
     Query(&'q str),
     Prepared(u32),
+    /// A prepared statement whose rows go to a cursor.
+    Cursor(u32),
 }
 
 /// A client that is known.
@@ -64,8 +67,10 @@ struct Connection {
     capabilities: u32,
     multi_statements: bool,
     nonce: [u8; NONCE],
-    /// Of what was sent ahead and answered nothing.
-    late_error: Option<(u32, SqlError)>,
+    /// The character set that the client logged in with, to which a reset returns.
+    encoding: Encoding,
+    /// The budget that all its cursors share.
+    cursor_memory: Kept,
 }
 
 /// Serves a connection until it ends.
@@ -86,7 +91,8 @@ pub(super) async fn converse(thread: Rc<Thread>, stream: TcpStream) -> io::Resul
         capabilities: 0,
         multi_statements: false,
         nonce: random_nonce(),
-        late_error: None,
+        encoding: Encoding::default(),
+        cursor_memory: Kept::default(),
     };
     let live = async {
         match time::timeout(LOGIN_TIME, connection.greet(peer)).await {
@@ -121,7 +127,7 @@ impl Connection {
     }
 
     async fn flush(&mut self) -> io::Result<()> {
-        flush(&self.stream, &mut self.tls, &mut self.packets).await
+        flush(&self.stream, &mut self.tls, &mut self.packets, self.runner.session.timeouts().write).await
     }
 
     /// The next payload; `None` where the client has gone, in order or not.
@@ -130,8 +136,20 @@ impl Connection {
             if let Some(payload) = self.packets.take()? {
                 return Ok(Some(payload));
             }
-            if tls::read(&self.stream, &mut self.tls, self.packets.input()).await? == 0 {
-                return Ok(None);
+            let (timeouts, is_idle) = (self.runner.session.timeouts(), self.packets.is_drained());
+            let read = tls::read(&self.stream, &mut self.tls, self.packets.input());
+            match time::timeout(if is_idle { timeouts.idle } else { timeouts.read }, read).await {
+                Ok(Ok(0)) => return Ok(None),
+                Ok(Ok(_)) => {}
+                Ok(Err(error)) => return Err(error.into()),
+                Err(_) if is_idle => return Err(idle_timeout().into()),
+                Err(_) => {
+                    return Err(SqlError::new(
+                        codes::READ_TIMEOUT,
+                        "Got timeout reading communication packets",
+                    )
+                    .into());
+                }
             }
         }
     }
@@ -192,6 +210,12 @@ impl Connection {
 
     /// Lets a user in: OK is said at the end.
     async fn admit(&mut self, mut login: Login, peer: SocketAddr) -> Result<(), Stop> {
+        // Old clients name no character set when they change the user.
+        if login.collation != 0 {
+            self.encoding = Encoding::from_id(login.collation.into())?;
+        }
+        self.runner.session.charsets = self.encoding.into();
+        self.packets.encoding = Some(self.encoding);
         let user = self.runner.find_user(&login.user, peer).await?;
         let password = user.as_ref().map(|user| user.password.as_ref());
         // Who is not known is asked as if he were.
@@ -229,8 +253,7 @@ impl Connection {
         }
         self.multi_statements = login.capabilities & capability::MULTI_STATEMENTS != 0;
         self.runner.found_rows = login.capabilities & capability::FOUND_ROWS != 0;
-        let collation = collation::name(collation::by_id(login.collation));
-        self.runner.session.set("collation_connection", Some(&collation.into()), &Context::default())?;
+        self.cursor_memory = Kept::new(self.runner.share.clone());
         if !login.database.is_empty() {
             self.runner.use_database(&login.database).await?;
         }
@@ -241,6 +264,7 @@ impl Connection {
     async fn serve(&mut self, peer: SocketAddr) -> io::Result<()> {
         loop {
             self.packets.begin();
+            self.packets.encoding = self.runner.session.charsets.results;
             self.runner.presence.rests(&self.runner.session.database);
             let payload = match self.payload().await {
                 Ok(Some(payload)) => payload,
@@ -266,6 +290,8 @@ impl Connection {
         match stop {
             Stop::Gone(error) => Err(error),
             Stop::Failed(error) => {
+                // Release its locks now, not after draining.
+                self.begin_anew().await;
                 result::put_error(&mut self.packets, &error);
                 self.flush().await?;
                 tls::close(&self.stream, &mut self.tls).await?;
@@ -285,17 +311,21 @@ impl Connection {
             Command::Query(query) => self.query(query).await?,
             Command::Prepare(query) => self.prepare(query).await?,
             Command::FieldList { table, pattern } => self.field_list(table, pattern).await?,
-            Command::Execute { statement, values } => self.execute(statement, values).await?,
+            Command::Execute { statement, values } => {
+                let parameters = self.parameters(statement, values)?;
+                self.run(Asked::Prepared(statement), &parameters, false).await?;
+            }
+            Command::OpenCursor { statement, values } => {
+                let parameters = self.parameters(statement, values)?;
+                self.run(Asked::Cursor(statement), &parameters, false).await?;
+            }
+            Command::Fetch { statement, rows } => self.fetch(statement, rows).await?,
             Command::SendLongData { statement, parameter, data } => {
-                // Nobody waits for an answer: what is wrong is told when the statement runs.
-                if let Err(error) = self.prepared.append(statement, parameter, data) {
-                    self.late_error = Some((statement, error));
-                }
+                self.prepared.append(statement, parameter, data)
             }
             Command::CloseStatement(statement) => self.prepared.close(statement),
             Command::ResetStatement(statement) => {
-                self.late_error = None;
-                self.prepared.get(statement, "mysqld_stmt_reset")?.parameters.reset();
+                self.prepared.get(statement, "mysqld_stmt_reset")?.reset();
                 self.put_ok();
             }
             Command::Kill(number) => {
@@ -305,20 +335,30 @@ impl Connection {
             }
             Command::Ping => self.put_ok(),
             Command::InitDb(name) => {
-                let name = str::from_utf8(name).map_err(|_| malformed())?;
-                self.runner.use_database(name).await?;
+                let name = self.name(name)?;
+                self.runner.use_database(&name).await?;
                 self.put_ok();
             }
             Command::Statistics => {
                 let text = format!("Connections: {}", self.runner.thread.server.seats.taken());
                 self.packets.put(|out| out.extend_from_slice(text.as_bytes()));
             }
+            Command::SetOption(option @ 2..) => {
+                return Err(SqlError::new(
+                    codes::UNKNOWN_COMMAND,
+                    format!("Unknown option {option} in COM_SET_OPTION"),
+                )
+                .into());
+            }
             Command::SetOption(option) => {
                 self.multi_statements = option == 0;
                 self.answers().put_end(&mut self.packets);
             }
             Command::ResetConnection => {
+                let database = self.runner.session.database.take();
                 self.begin_anew().await;
+                self.runner.session.database = database;
+                self.runner.session.charsets = self.encoding.into();
                 self.put_ok();
             }
             Command::ChangeUser(rest) => {
@@ -337,13 +377,16 @@ impl Connection {
         Ok(true)
     }
 
+    fn name(&self, bytes: &[u8]) -> Result<String, SqlError> {
+        self.runner.session.charsets.client.decode(bytes).map(String::from).ok_or_else(malformed)
+    }
+
     /// The columns of a table, by which clients complete names.
     async fn field_list(&mut self, table: &[u8], pattern: &[u8]) -> Result<(), SqlError> {
-        let [table, pattern] = [table, pattern].map(|name| str::from_utf8(name).map_err(|_| malformed()));
-        let parsed = parse(&format!("SELECT * FROM {}", text::quoted(table?)))?;
+        let parsed = parse(&format!("SELECT * FROM {}", text::quoted(&self.name(table)?)))?;
         let (statement, _) = self.runner.bind(&parsed, &[]).await?;
         if let Statement::Select(select) = &*statement {
-            let pattern = Some(pattern?.to_owned()).filter(|pattern| !pattern.is_empty());
+            let pattern = Some(self.name(pattern)?).filter(|pattern| !pattern.is_empty());
             let columns: Vec<_> =
                 select.columns(&[]).into_iter().filter(|column| is_like(&column.name, &pattern)).collect();
             self.answers().put_fields(&mut self.packets, &columns);
@@ -353,7 +396,6 @@ impl Connection {
 
     async fn begin_anew(&mut self) {
         self.prepared.clear();
-        self.late_error = None;
         self.runner.reset().await;
     }
 
@@ -362,9 +404,13 @@ impl Connection {
     }
 
     async fn query(&mut self, query: &[u8]) -> Result<(), Stop> {
-        let statements = text::split(query)?;
-        if statements.is_empty() {
+        if query.iter().all(|&byte| byte == b';' || byte.is_ascii_whitespace()) {
             return Err(SqlError::new(codes::EMPTY_QUERY, "Query was empty").into());
+        }
+        let statements = text::cut(query)?;
+        // A query of comments alone succeeds.
+        if statements.is_empty() {
+            self.put_ok();
         }
         if statements.len() > 1 && !self.multi_statements {
             let text = "You have an error in your SQL syntax: several statements, which the client has not asked for";
@@ -372,13 +418,16 @@ impl Connection {
         }
         for (index, text) in statements.iter().enumerate() {
             let more = index + 1 < statements.len();
-            self.run(Asked::Query(text), &[], more).await?;
+            // An earlier statement may have been SET NAMES.
+            self.packets.encoding = self.runner.session.charsets.results;
+            let text = text::decode(text, self.runner.session.charsets.client)?;
+            self.run(Asked::Query(&text), &[], more).await?;
         }
         Ok(())
     }
 
     async fn prepare(&mut self, query: &[u8]) -> Result<(), SqlError> {
-        let number = self.prepared.add(query)?;
+        let number = self.prepared.add(query, &self.runner.session)?;
         let prepared = self.prepared.get(number, "prepare")?;
         let parsed = prepared.parsed.clone();
         let bound = self.runner.bind(&parsed, &[]).await;
@@ -402,37 +451,73 @@ impl Connection {
         Ok(())
     }
 
-    async fn execute(&mut self, number: u32, values: &[u8]) -> Result<(), Stop> {
+    /// Begins an execution of a prepared statement: closes its cursor and reads its values.
+    fn parameters(&mut self, number: u32, values: &[u8]) -> Result<Vec<Datum>, SqlError> {
         let prepared = self.prepared.get(number, "mysqld_stmt_execute")?;
-        if let Some((_, error)) = self.late_error.take_if(|(statement, _)| *statement == number) {
-            prepared.parameters.reset();
-            return Err(error.into());
+        prepared.cursor = None;
+        let values = prepared.parameters.read_in(values, self.runner.session.charsets.client);
+        prepared.late_error.take().map_or(values, Err)
+    }
+
+    /// Sends the next rows of a cursor. As in MySQL, the cursor closes when it has fewer rows than were asked for.
+    async fn fetch(&mut self, number: u32, rows: u32) -> Result<(), Stop> {
+        let Some(mut cursor) = self.prepared.get(number, "mysqld_stmt_fetch")?.cursor.take() else {
+            let text = format!("The statement ({number}) has no open cursor.");
+            return Err(SqlError::new(codes::NO_OPEN_CURSOR, text).into());
+        };
+        let answers = self.answers();
+        for _ in 0..rows {
+            if !cursor.put_next(&mut self.packets) {
+                Answers { status: answers.status | status::LAST_ROW_SENT, ..answers }
+                    .put_end(&mut self.packets);
+                return Ok(());
+            }
+            if self.packets.output().len() >= WRITE_BYTES {
+                self.flush().await?;
+                tokio::task::consume_budget().await;
+            }
         }
-        let parameters = prepared.parameters.read(values)?;
-        self.run(Asked::Prepared(number), &parameters, false).await
+        Ok(self.keep_cursor(number, cursor, answers)?)
+    }
+
+    /// Ends a reply after which the cursor is open.
+    fn keep_cursor(&mut self, number: u32, cursor: Cursor, answers: Answers) -> Result<(), SqlError> {
+        self.prepared.get(number, "mysqld_stmt_fetch")?.cursor = Some(cursor);
+        Answers { status: answers.status | status::CURSOR_EXISTS, ..answers }.put_end(&mut self.packets);
+        Ok(())
     }
 
     /// Runs a statement and answers. Where the client goes away meanwhile, what the statement has begun is given up at once.
     async fn run(&mut self, asked: Asked<'_>, parameters: &[Datum], more: bool) -> Result<(), Stop> {
-        let answers = self.answers();
-        let binary = matches!(asked, Asked::Prepared(_));
+        let (answers, timeout) = (self.answers().with_more(more), self.runner.session.timeouts().write);
+        let binary = !matches!(asked, Asked::Query(_));
+        let cursor = matches!(asked, Asked::Cursor(_)).then(|| Cursor::new(self.cursor_memory.another()));
         let source = match asked {
             Asked::Query(text) => Source::Text(text),
-            Asked::Prepared(number) => Source::Prepared(self.prepared.get(number, "mysqld_stmt_execute")?),
+            Asked::Prepared(number) | Asked::Cursor(number) => {
+                Source::Prepared(self.prepared.get(number, "mysqld_stmt_execute")?)
+            }
         };
         let (stream, mark) = (&self.stream, self.packets.mark());
         let (tls, packets) = (&mut self.tls, &mut self.packets);
-        let mut writer = PacketWriter { stream, tls, packets, mark, answers, binary };
+        let mut writer = PacketWriter { stream, tls, packets, mark, answers, binary, timeout, cursor };
         let mut output = Output::new(&mut writer);
         let outcome = tokio::select! {
             biased;
-            outcome = self.runner.statement(source, parameters, &mut output) => outcome?,
+            outcome = self.runner.statement(source, parameters, &mut output) => outcome,
             error = gone(stream) => return Err(error.into()),
         };
-        let answers = Answers { warnings: output.warnings, ..self.answers() }.with_more(more);
-        match outcome {
-            Outcome::Rows => answers.put_end(&mut self.packets),
-            Outcome::Done(done) => answers.put_ok(&mut self.packets, &done),
+        let (warnings, cursor) = (output.warnings, writer.cursor);
+        if outcome.is_err() && cursor.is_some() {
+            self.packets.rewind(&mark);
+        }
+        let answers = Answers { warnings, ..self.answers() }.with_more(more);
+        match (outcome?, asked, cursor) {
+            (Outcome::Rows, Asked::Cursor(number), Some(cursor)) => {
+                self.keep_cursor(number, cursor, answers)?
+            }
+            (Outcome::Rows, ..) => answers.put_end(&mut self.packets),
+            (Outcome::Done(done), ..) => answers.put_ok(&mut self.packets, &done),
         }
         Ok(())
     }

@@ -3,6 +3,7 @@
 mod connection;
 mod connections;
 mod counters;
+mod cursor;
 mod define;
 mod explain;
 mod insert;

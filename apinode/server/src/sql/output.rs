@@ -1,27 +1,35 @@
 //! What a client is sent, no faster than it reads.
 
-use std::{io, pin::Pin};
+use std::{io, pin::Pin, time::Duration};
 
-use tokio::net::TcpStream;
+use tokio::{net::TcpStream, time};
 use twofold_apinode::sql::{
     value::Datum,
     wire::{
         packet::{Mark, Packets},
-        result::{Answers, ResultColumn, put_binary_row, put_text_row},
+        result::{Answers, ResultColumn, binary_row, put_binary_row, put_header, put_text_row},
     },
 };
 
 use super::{
     Stop,
+    cursor::Cursor,
     tls::{self, Tls},
 };
 
 /// Bytes that wait to be sent together.
-const WRITE_BYTES: usize = 16 << 10;
+pub(super) const WRITE_BYTES: usize = 16 << 10;
 
-/// Sends all that there is.
-pub(super) async fn flush(stream: &TcpStream, tls: &mut Tls, packets: &mut Packets) -> io::Result<()> {
-    tls::write(stream, tls, packets.output()).await?;
+/// Sends all output. Fails if the client stops reading for `timeout`.
+pub(super) async fn flush(
+    stream: &TcpStream,
+    tls: &mut Tls,
+    packets: &mut Packets,
+    timeout: Duration,
+) -> io::Result<()> {
+    for part in packets.output().chunks(4 * WRITE_BYTES) {
+        time::timeout(timeout, tls::write(stream, tls, part)).await??;
+    }
     packets.sent();
     Ok(())
 }
@@ -45,12 +53,14 @@ pub(crate) struct Output<'c> {
     pub warnings: u16,
     /// How many rows.
     pub rows: u64,
+    /// The most rows that [`Output::rows`] sends.
+    pub limit: u64,
 }
 
 impl<'c> Output<'c> {
     /// Of a statement that has given nothing yet.
     pub fn new(writer: &'c mut dyn Writer) -> Output<'c> {
-        Output { writer, warnings: 0, rows: 0 }
+        Output { writer, warnings: 0, rows: 0, limit: u64::MAX }
     }
 
     /// Takes back all that it was given. `false` if some of it was sent.
@@ -80,7 +90,7 @@ impl<'c> Output<'c> {
         rows: impl IntoIterator<Item = Vec<Datum>>,
     ) -> Result<(), Stop> {
         self.begin(columns);
-        for row in rows {
+        for (row, _) in rows.into_iter().zip(0..self.limit) {
             self.row(columns, &row).await?;
         }
         Ok(())
@@ -98,18 +108,39 @@ pub(super) struct PacketWriter<'c> {
     pub answers: Answers,
     /// Values as prepared statements have them.
     pub binary: bool,
+    /// `net_write_timeout`.
+    pub timeout: Duration,
+    /// Takes the rows if the client asked for a cursor, for as long as they fit.
+    pub cursor: Option<Cursor>,
 }
 
 impl Writer for PacketWriter<'_> {
     fn rewind(&mut self) -> bool {
+        if let Some(cursor) = &mut self.cursor {
+            cursor.clear();
+        }
         self.packets.rewind(&self.mark)
     }
 
     fn begin(&mut self, columns: &[ResultColumn]) {
-        self.answers.put_columns(self.packets, columns);
+        match self.cursor {
+            Some(_) => put_header(self.packets, columns),
+            None => self.answers.put_columns(self.packets, columns),
+        }
     }
 
     fn row(&mut self, columns: &[ResultColumn], row: &[Datum]) -> bool {
+        if let Some(cursor) = &mut self.cursor {
+            let mut payload = Vec::new();
+            binary_row(&mut payload, columns, row, self.packets.charset());
+            if cursor.push(payload) {
+                return false;
+            }
+            // The protocol lets a server decline a cursor and send an ordinary result, which needs no memory.
+            self.answers.put_separator(self.packets);
+            while cursor.put_next(self.packets) {}
+            self.cursor = None;
+        }
         match self.binary {
             true => put_binary_row(self.packets, columns, row),
             false => put_text_row(self.packets, columns, row),
@@ -118,6 +149,6 @@ impl Writer for PacketWriter<'_> {
     }
 
     fn send(&mut self) -> Pin<Box<dyn Future<Output = io::Result<()>> + '_>> {
-        Box::pin(flush(self.stream, self.tls, self.packets))
+        Box::pin(flush(self.stream, self.tls, self.packets, self.timeout))
     }
 }

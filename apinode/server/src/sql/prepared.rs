@@ -8,10 +8,12 @@ use twofold_apinode::{
         bind::{PlaceholderTypes, Statement},
         error::{SqlError, codes},
         parse::{Parsed, parse, text},
-        session::{PACKET_MAX, Scope},
+        session::{PACKET_MAX, Scope, Session},
         wire::command::Parameters,
     },
 };
+
+use super::cursor::Cursor;
 
 /// Prepared statements of a connection, and bytes of their texts and of values that were sent ahead.
 const STATEMENTS_MAX: usize = 16_382;
@@ -25,6 +27,19 @@ pub(crate) struct Prepared {
     /// What it was bound for last, and the catalog's version then; the result, unless it holds once only.
     pub bound: Option<(Scope, CatalogVersion, PlaceholderTypes, Rc<Statement>)>,
     pub text: String,
+    /// The default database when it was prepared. A later USE does not redirect it.
+    pub database: Option<String>,
+    pub cursor: Option<Cursor>,
+    /// Why a value that was sent ahead is incomplete. COM_STMT_SEND_LONG_DATA has no reply, so the next execution reports it.
+    pub late_error: Option<SqlError>,
+}
+
+impl Prepared {
+    /// Closes the cursor and discards the values that were sent ahead.
+    pub fn reset(&mut self) {
+        (self.cursor, self.late_error) = (None, None);
+        self.parameters.reset();
+    }
 }
 
 /// All of a connection.
@@ -37,10 +52,10 @@ pub(super) struct PreparedStatements {
 
 impl PreparedStatements {
     /// Prepares a statement, and gives its number.
-    pub fn add(&mut self, query: &[u8]) -> Result<u32, SqlError> {
-        let statements = text::split(query)?;
+    pub fn add(&mut self, query: &[u8], session: &Session) -> Result<u32, SqlError> {
+        let statements = text::cut(query)?;
         let statement = match &statements[..] {
-            [statement] => statement,
+            [statement] => text::decode(statement, session.charsets.client)?,
             [] => return Err(SqlError::new(codes::EMPTY_QUERY, "Query was empty")),
             _ => {
                 let text = "You have an error in your SQL syntax: a prepared statement is one statement";
@@ -53,7 +68,7 @@ impl PreparedStatements {
             );
             return Err(SqlError::new(codes::TOO_MANY_PREPARED, text));
         }
-        let parsed = Rc::new(parse(statement)?);
+        let parsed = Rc::new(parse(&statement)?);
         let parameters = Parameters::new(parsed.placeholders());
         self.bytes += statement.len();
         // Numbers that are in use are passed over when they come round again.
@@ -63,7 +78,15 @@ impl PreparedStatements {
                 break;
             }
         }
-        let prepared = Prepared { parsed, parameters, bound: None, text: statement.clone() };
+        let prepared = Prepared {
+            parsed,
+            parameters,
+            bound: None,
+            text: statement.into_owned(),
+            database: session.database.clone(),
+            cursor: None,
+            late_error: None,
+        };
         self.by_number.insert(self.last, prepared);
         Ok(self.last)
     }
@@ -77,12 +100,16 @@ impl PreparedStatements {
     }
 
     /// Adds to a value of a statement.
-    pub fn append(&mut self, number: u32, parameter: u16, data: &[u8]) -> Result<(), SqlError> {
+    pub fn append(&mut self, number: u32, parameter: u16, data: &[u8]) {
         let others: usize = self.by_number.values().map(|prepared| prepared.parameters.bytes()).sum();
         let room = BYTES_MAX.saturating_sub(others);
-        let prepared = self.get(number, "mysqld_stmt_send_long_data")?;
+        let Some(prepared) = self.by_number.get_mut(&number) else { return };
         let own = prepared.parameters.bytes();
-        prepared.parameters.append(parameter, data, room.saturating_add(own).min(PACKET_MAX))
+        if let Err(error) =
+            prepared.parameters.append(parameter, data, room.saturating_add(own).min(PACKET_MAX))
+        {
+            prepared.late_error = Some(error);
+        }
     }
 
     /// Forgets a statement.

@@ -9,7 +9,7 @@ use twofold_apinode::{
         bind::{Binder, BoundTable, PlaceholderTypes, Setting, Statement, Transaction},
         budget::Kept,
         error::{SqlError, codes},
-        expression::{Context, Level, Warnings},
+        expression::{Context, Expr, Level, Warnings},
         parse::Parsed,
         plan::rows,
         session::{Identity, Isolation, OWN_DATABASE, Session},
@@ -116,7 +116,9 @@ impl Runner {
     /// The session's state as answers have it.
     pub fn status(&self) -> u16 {
         let flag = |set: bool, flag: u16| if set { flag } else { 0 };
-        flag(self.open.is_some(), status::IN_TRANSACTION) | flag(self.session.autocommit, status::AUTOCOMMIT)
+        flag(self.open.is_some(), status::IN_TRANSACTION)
+            | flag(self.session.autocommit, status::AUTOCOMMIT)
+            | flag(self.open.as_ref().is_some_and(|open| open.read_only), status::IN_READ_ONLY_TRANSACTION)
     }
 
     /// Begins anew, as a connection that has just come.
@@ -182,7 +184,14 @@ impl Runner {
         if let Some(entered) = entered {
             result = self.leave(entered, result).await;
         }
+        if result.is_ok() && uses_tables(statement) {
+            // It was, or began, the transaction that SET TRANSACTION described.
+            (self.session.next_isolation, self.session.next_read_only) = (None, None);
+        }
         let mut warnings = context.warnings.into_inner();
+        if !self.session.records_notes() {
+            warnings.count -= warnings.kept.extract_if(.., |(level, _)| *level == Level::Note).count();
+        }
         if let Err(Stop::Failed(error)) = &result {
             self.thread.server.errors.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
             warnings.push(Level::Error, error.clone());
@@ -211,11 +220,19 @@ impl Runner {
         output: &mut Output<'_>,
     ) -> Result<Outcome, Stop> {
         match statement {
-            Statement::Select(select) => self.select(select, context, output).await.map(|()| Outcome::Rows),
+            Statement::Select(select) => {
+                let limited = self.session.select_limit().filter(|_| select.limit.is_none()).map(|limit| {
+                    let mut limited = select.clone();
+                    limited.limit = Some(Expr::Constant(Datum::UInt(limit), SqlType::UNSIGNED));
+                    limited
+                });
+                self.select(limited.as_ref().unwrap_or(select), context, output).await.map(|()| Outcome::Rows)
+            }
             Statement::Insert(insert) => self.insert(insert, Runner::now(), context).await.map(Outcome::Done),
             Statement::Update(update) => self.update(update, Runner::now(), context).await.map(Outcome::Done),
             Statement::Delete(delete) => self.delete(delete, context).await.map(Outcome::Done),
             Statement::Define(define) => {
+                self.check_writable()?;
                 self.commit().await?;
                 let affected = self.define(define, context).await?;
                 Ok(Outcome::Done(Done { affected, ..Done::default() }))
@@ -225,16 +242,17 @@ impl Runner {
                 Ok(Outcome::Done(Done::default()))
             }
             Statement::Set(settings) => {
-                for setting in settings {
-                    self.set(setting, context).await?;
-                }
+                self.set_all(settings, context).await?;
                 Ok(Outcome::Done(Done::default()))
             }
             Statement::Use(name) => {
                 self.use_database(name).await?;
                 Ok(Outcome::Done(Done::default()))
             }
-            Statement::Show(show) => self.show(show, output).await.map(|()| Outcome::Rows),
+            Statement::Show(show) => {
+                output.limit = self.session.select_limit().unwrap_or(u64::MAX);
+                self.show(show, output).await.map(|()| Outcome::Rows)
+            }
             Statement::Explain(statement) => {
                 self.explain(statement, context, output).await.map(|()| Outcome::Rows)
             }
@@ -295,18 +313,29 @@ impl Runner {
                     self.commit().await?;
                 }
             }
-            Transaction::Commit { chain } => {
-                self.commit().await?;
-                if *chain {
-                    self.begin(None);
-                }
-            }
-            Transaction::Rollback { chain } => {
+            Transaction::Commit { chain } | Transaction::Rollback { chain } => {
+                let end = if matches!(transaction, Transaction::Commit { .. }) {
+                    End::Commit
+                } else {
+                    End::Rollback
+                };
+                let ended = self.open.as_ref().map(|open| (open.isolation, open.read_only));
                 if let Some(open) = self.open.take() {
-                    open.end(&self.thread.handle, End::Rollback).await?;
+                    open.end(&self.thread.handle, end).await?;
                 }
-                if *chain {
-                    self.begin(None);
+                match ended {
+                    _ if !chain => (self.session.next_isolation, self.session.next_read_only) = (None, None),
+                    Some((isolation, read_only)) => {
+                        let durability = self.session.durability;
+                        self.open = Some(Open::new(
+                            &self.thread.handle,
+                            isolation,
+                            read_only,
+                            durability,
+                            self.deadline,
+                        ));
+                    }
+                    None => self.begin(None),
                 }
             }
             Transaction::Savepoint(name) => {
@@ -357,19 +386,30 @@ impl Runner {
         }
     }
 
-    async fn set(&mut self, setting: &Setting, context: &Context<'_>) -> Result<(), SqlError> {
+    /// Applies all settings or none.
+    async fn set_all(&mut self, settings: &[Setting], context: &Context<'_>) -> Result<(), SqlError> {
+        let (autocommit, before) =
+            (self.session.autocommit, (settings.len() > 1).then(|| self.session.clone()));
+        if let Err(error) = settings.iter().try_for_each(|setting| self.set(setting, context)) {
+            if let Some(before) = before {
+                self.session = before;
+            }
+            return Err(error);
+        }
+        if let Some(open) = &mut self.open {
+            open.durability = self.session.durability;
+        }
+        if self.session.autocommit && !autocommit {
+            self.commit().await?;
+        }
+        Ok(())
+    }
+
+    fn set(&mut self, setting: &Setting, context: &Context<'_>) -> Result<(), SqlError> {
         match setting {
             Setting::Variable(name, value) => {
                 let value = value.as_ref().map(|value| value.evaluate(&[], context)).transpose()?;
-                let before = self.session.autocommit;
-                self.session.set(name, value.as_ref(), context)?;
-                if let Some(open) = &mut self.open {
-                    open.durability = self.session.durability;
-                }
-                if self.session.autocommit && !before {
-                    self.commit().await?;
-                }
-                Ok(())
+                self.session.set(name, value.as_ref(), context)
             }
             Setting::User(name, value) => self.session.set_user(name, value.evaluate(&[], context)?),
             Setting::Names(charset, collation) => {
@@ -397,8 +437,17 @@ impl Runner {
         if self.open.is_none() && !self.session.autocommit {
             self.begin(None);
         }
-        let read_only = self.open.as_ref().map_or(self.session.read_only, |open| open.read_only);
-        if writes && read_only {
+        if writes { self.check_writable() } else { Ok(()) }
+    }
+
+    /// Whether the open transaction, or else the next one, may only read.
+    fn is_read_only(&self) -> bool {
+        let open = self.open.as_ref().map(|open| open.read_only);
+        open.or(self.session.next_read_only).unwrap_or(self.session.read_only)
+    }
+
+    fn check_writable(&self) -> Result<(), SqlError> {
+        if self.is_read_only() {
             let text = "Cannot execute statement in a READ ONLY transaction.";
             return Err(SqlError::new(codes::READ_ONLY_TRANSACTION, text));
         }
@@ -410,7 +459,7 @@ impl Runner {
         match &self.open {
             Some(open) => Entered { own: false, from: open.next() },
             None => {
-                self.open_transaction(self.session.read_only);
+                self.open_transaction(self.is_read_only());
                 Entered { own: true, from: 1 }
             }
         }
@@ -485,6 +534,14 @@ impl Runner {
             }
             Err(failure) => Err(failure.into()),
         }
+    }
+}
+
+fn uses_tables(statement: &Statement) -> bool {
+    match statement {
+        Statement::Select(select) => !select.from.sources.is_empty(),
+        Statement::Insert(_) | Statement::Update(_) | Statement::Delete(_) => true,
+        _ => false,
     }
 }
 

@@ -7,6 +7,7 @@ use twofold_apinode::{
     request::CatalogVersion,
     sql::{
         bind::Statement,
+        charset::Charset,
         error::{SqlError, codes},
         parse::{parse, rows::take_literals},
         value::Datum,
@@ -130,10 +131,18 @@ impl Runner {
         version: CatalogVersion,
     ) -> Result<Rc<Statement>, SqlError> {
         let scope = self.session.scope();
+        // Plans are shared between character sets, but a latin1 string outside ASCII has bytes of its own.
+        let is_ascii = |text: &str| {
+            text.is_ascii()
+                && values.iter().all(|value| !matches!(value, Datum::Text(text) if !text.is_ascii()))
+        };
+        let is_latin1 = self.session.charsets.connection.charset == Charset::Latin1;
+        let is_shared = |text: &str| !is_latin1 || is_ascii(text);
         match source {
             Source::Text(text) => {
                 if let Some(plan) = self.thread.plan(scope, text, version)
                     && plan.types.hold_for(values)
+                    && is_shared(text)
                 {
                     check_values(plan.placeholders, values.len())?;
                     return Ok(plan.statement);
@@ -142,7 +151,7 @@ impl Runner {
                 let placeholders = parsed.placeholders();
                 check_values(placeholders, values.len())?;
                 let (statement, keep) = self.bind(&parsed, values).await?;
-                if let Some(types) = keep {
+                if let Some(types) = keep.filter(|_| is_shared(text)) {
                     let plan =
                         Plan { version, placeholders, types: types.into(), statement: statement.clone() };
                     self.thread.keep_plan(self.session.scope(), text, plan);
@@ -154,10 +163,13 @@ impl Runner {
                     .bound
                     .as_ref()
                     .filter(|(of, at, types, _)| *of == scope && *at == version && types.hold_for(values));
-                if let Some((.., statement)) = known {
+                if let Some((.., statement)) = known.filter(|_| is_shared(&prepared.text)) {
                     return Ok(statement.clone());
                 }
-                let (statement, keep) = self.bind(&prepared.parsed, values).await?;
+                let current = std::mem::replace(&mut self.session.database, prepared.database.clone());
+                let bound = self.bind(&prepared.parsed, values).await;
+                self.session.database = current;
+                let (statement, keep) = bound?;
                 if let Some(types) = keep {
                     prepared.bound = Some((self.session.scope(), version, types, statement.clone()));
                 }

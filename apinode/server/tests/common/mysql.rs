@@ -77,6 +77,15 @@ impl Client {
         }
     }
 
+    /// The payload of the next packet, whatever its sequence number.
+    pub fn unnumbered_payload(&mut self) -> Vec<u8> {
+        let mut header = [0; 4];
+        self.stream.read_exact(&mut header).unwrap();
+        let mut payload = vec![0; (u32::from_le_bytes(header) & 0xff_ffff) as usize];
+        self.stream.read_exact(&mut payload).unwrap();
+        payload
+    }
+
     /// Sends bytes as they are.
     pub fn send_raw(&mut self, bytes: &[u8]) {
         self.packets.begin();

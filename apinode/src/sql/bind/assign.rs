@@ -42,7 +42,7 @@ impl Binder<'_> {
                 let types: Vec<SqlType> =
                     insert.columns.iter().map(|column| insert.table.sql_type(*column)).collect();
                 self.convert_new_rows(&mut insert.source, &types);
-                insert.more.set_column_types(types);
+                insert.more.set_column_types(types, self.session.charsets.connection.charset);
                 if let Conflict::Update(assignments) = &mut insert.conflict {
                     self.convert_assignments(&insert.table, assignments, true);
                 }

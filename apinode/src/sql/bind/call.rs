@@ -140,7 +140,10 @@ impl Binder<'_> {
         }
         converted.extend(self.alternatives(alternatives, names)?);
         let converted = match function {
-            Function::Concat | Function::ConcatWs => names.same_charset(converted)?,
+            Function::Concat | Function::ConcatWs => self.same_charset(converted, names)?,
+            Function::Length | Function::Hex => {
+                converted.into_iter().map(|text| self.client_bytes(text)).collect()
+            }
             Function::Replace if converted[0].bound_type().is_text() => {
                 converted.into_iter().map(Expr::decoded).collect()
             }

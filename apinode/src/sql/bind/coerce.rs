@@ -185,7 +185,7 @@ impl Binder<'_> {
 
     /// Converts the operands of which one is returned, as in CASE or COALESCE, to their common type.
     pub(super) fn alternatives(&self, operands: Vec<Expr>, names: &Names<'_>) -> Result<Vec<Expr>, SqlError> {
-        let operands = names.same_charset(self.typed_by_neighbours(operands))?;
+        let operands = self.same_charset(self.typed_by_neighbours(operands), names)?;
         let common = typing::merged_type(&operands);
         Ok(operands.into_iter().map(|operand| self.widened(operand, common)).collect())
     }
@@ -207,6 +207,7 @@ impl Binder<'_> {
 
     /// Prepares a value that is stored in a column of type `to`, or cast to that type.
     pub(super) fn assigned(&self, expr: Expr, to: SqlType, names: &Names<'_>) -> Expr {
+        let expr = if to.is_binary() { self.client_bytes(expr) } else { expr };
         match (expr.bound_type(), to) {
             _ if expr.placeholder().is_some() => self.untyped(expr),
             (SqlType::Time(_), SqlType::Year) => self.dated(expr),

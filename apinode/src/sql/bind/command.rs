@@ -6,6 +6,7 @@ use super::{Binder, Statement, TableName, identifier, names::Names, refuse};
 use crate::sql::{
     error::{SqlError, codes},
     expression::Expr,
+    parse::rewrite,
     session::Isolation,
     types::SqlType,
     value::Datum,
@@ -153,10 +154,6 @@ impl Binder<'_> {
                     self.setting(assignment.scope.as_ref(), &assignment.name, &assignment.value)
                 })
                 .collect(),
-            ast::Set::SetNames { charset_name, collation_name } => {
-                Ok(vec![Setting::Names(charset_name.value.clone(), collation_name.clone())])
-            }
-            ast::Set::SetNamesDefault {} => Ok(vec![Setting::Names("utf8mb4".into(), None)]),
             ast::Set::SetTimeZone { local: false, value } => {
                 Ok(vec![Setting::Variable("time_zone".into(), Some(self.setting_value(value)?))])
             }
@@ -177,6 +174,7 @@ impl Binder<'_> {
         let parts: Vec<String> = super::identifiers(name)?.iter().map(|part| part.to_lowercase()).collect();
         let parts: Vec<&str> = parts.iter().map(String::as_str).collect();
         let name = match parts[..] {
+            [rewrite::NAMES] => return names(value),
             ["@@session" | "@@local", name] => name,
             ["@@global" | "@@persist", _] => return Err(SqlError::not_supported("SET GLOBAL")),
             [name] if name.starts_with("@@") => &name[2..],
@@ -286,6 +284,22 @@ impl Binder<'_> {
     }
 }
 
+/// `SET NAMES 'charset' [COLLATE collation]`.
+fn names(value: &ast::Expr) -> Result<Setting, SqlError> {
+    let (charset, collation) = match value {
+        ast::Expr::Collate { expr, collation } => (&**expr, Some(identifier(collation)?)),
+        other => (other, None),
+    };
+    let ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::SingleQuotedString(charset), .. }) = charset
+    else {
+        return Err(SqlError::new(
+            codes::SYNTAX,
+            "You have an error in your SQL syntax: SET NAMES takes a character set",
+        ));
+    };
+    Ok(Setting::Names(charset.clone(), collation.filter(|name| !name.eq_ignore_ascii_case("default"))))
+}
+
 type ShowOptions<'o> = (Option<&'o ast::ObjectName>, Option<String>);
 
 fn options(options: &ast::ShowStatementOptions) -> Result<ShowOptions<'_>, SqlError> {
@@ -317,7 +331,8 @@ fn like(filter: Option<&ShowStatementFilter>) -> Result<Option<String>, SqlError
                     if name.value.eq_ignore_ascii_case("variable_name") =>
                 {
                     let text = value.value.clone().into_string();
-                    Ok(text.map(|text| text.replace('%', "\\%")))
+                    let text = text.ok_or_else(|| SqlError::not_supported("SHOW … WHERE"))?;
+                    Ok(Some(text.replace('%', "\\%")))
                 }
                 _ => Err(SqlError::not_supported("SHOW … WHERE")),
             }

@@ -134,8 +134,8 @@ impl Binder<'_> {
         let left = if is_symmetric { self.adapted(left, b, construct, names) } else { left };
         let right = self.adapted(right, a, construct, names);
         let (a, b) = (left.bound_type(), right.bound_type());
-        let both =
-            names.same_charset(vec![self.comparable(left, b, names), self.comparable(right, a, names)])?;
+        let both = self
+            .same_charset(vec![self.comparable(left, b, names), self.comparable(right, a, names)], names)?;
         let [left, right] = both.try_into().expect("two operands");
         Ok((left, right))
     }
@@ -197,7 +197,7 @@ impl Binder<'_> {
         if !first.is_text() || first == SqlType::Json {
             return Ok(operands);
         }
-        let operands = names.same_charset(operands)?;
+        let operands = self.same_charset(operands, names)?;
         let binary = operands.iter().map(Expr::bound_type).find(|sql_type| sql_type.is_binary());
         let convert = |(index, expr): (usize, Expr)| match binary {
             Some(binary) if index > 0 && expr.bound_type().is_text() => {

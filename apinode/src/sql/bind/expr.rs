@@ -72,6 +72,7 @@ impl Binder<'_> {
             Ast::Cast { kind: ast::CastKind::Cast, expr, data_type, format: None, .. }
             | Ast::Convert { expr, data_type: Some(data_type), charset: None, .. } => {
                 let (operand, to) = (bind(expr)?, cast_type(data_type)?);
+                let operand = if to.is_binary() { self.client_bytes(operand) } else { operand };
                 let operand =
                     if to.is_string() { operand.into_string() } else { self.assigned(operand, to, names) };
                 Ok(Expr::Cast(Box::new(operand), to))
@@ -143,7 +144,7 @@ impl Binder<'_> {
             Some(Some(value)) if value.text().chars().count() <= 1 => value.text().chars().next(),
             Some(_) => return Err(SqlError::new(codes::WRONG_ARGUMENTS, "Incorrect arguments to ESCAPE")),
         };
-        let operands = names.same_charset(operands.map(Expr::into_string).into())?;
+        let operands = self.same_charset(operands.map(Expr::into_string).into(), names)?;
         let collation = self.collation_of(&operands, names)?;
         let [of, pattern] = operands.try_into().expect("two operands");
         Ok(Expr::Like(Box::new(of), Box::new(pattern), escape).collated(collation))
@@ -225,7 +226,6 @@ impl Binder<'_> {
     fn compound(&self, parts: &[ast::Ident], names: &Names<'_>) -> Result<Expr, SqlError> {
         let values: Vec<&str> = parts.iter().map(|part| part.value.as_str()).collect();
         match values.as_slice() {
-            ["@@session" | "@@SESSION" | "@@local" | "@@global" | "@@GLOBAL", name] => self.variable(name),
             [qualifier @ .., name] => self.column_reference(qualifier, name, names),
             [] => Err(SqlError::not_supported("a name without parts")),
         }

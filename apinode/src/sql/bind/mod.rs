@@ -16,7 +16,9 @@ mod expr;
 mod from;
 mod group;
 pub mod index;
+mod latin1;
 mod literal;
+mod metadata;
 mod names;
 mod placeholder;
 mod select;
@@ -35,6 +37,7 @@ use std::{
 use sqlparser::ast;
 use twofold_proto::schema::Schema;
 
+pub(super) use self::literal::checked_number;
 pub use self::{
     aggregate::{Aggregate, AggregateKind},
     charset::settle_default_collation,
@@ -217,7 +220,7 @@ impl<'a> Binder<'a> {
     fn statement(&self, statement: &ast::Statement) -> Result<Statement, SqlError> {
         use ast::Statement as Ast;
         match statement {
-            Ast::Query(query) => Ok(Statement::Select(Box::new(self.query(query, true, None)?))),
+            Ast::Query(query) => Ok(Statement::Select(Box::new(self.query(query, None)?))),
             Ast::Insert(insert) => Ok(self.with_stored_values(self.insert(insert)?)),
             Ast::Update(update) => Ok(self.with_stored_values(self.update(update)?)),
             Ast::Delete(delete) => self.delete(delete),

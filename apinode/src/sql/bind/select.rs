@@ -18,7 +18,7 @@ use crate::sql::{
     error::{Code, SqlError, codes},
     expression::Expr,
     value::Datum,
-    wire::result::{Origin, ResultColumn},
+    wire::result::ResultColumn,
 };
 
 /// Columns that a query gives, as in MySQL.
@@ -107,37 +107,13 @@ impl Select {
             },
             other => other.sql_type(parameters),
         };
-        let computed = ResultColumn::computed(&output.name, sql_type);
-        let Some((source, index)) = output.column.and_then(|column| self.from.source_of(column)) else {
-            return computed;
-        };
-        let Some(table) = source.table() else {
-            return ResultColumn { alias: source.alias.clone(), ..computed };
-        };
-        let column = &table.schema.columns[index];
-        ResultColumn {
-            origin: Some(Origin {
-                database: table.name.database.clone(),
-                table: table.name.table.clone(),
-                column: column.name.clone(),
-                in_key: table.schema.primary_key.contains(&(index as u16)),
-                auto_increment: table.columns[index].auto_increment,
-            }),
-            alias: table.alias.clone(),
-            nullable: column.nullable,
-            ..computed
-        }
+        self.describe(output, sql_type)
     }
 }
 
 impl Binder<'_> {
-    /// `named`: it is the statement itself, whose text names what has no name. `parent`: what names mean around it.
-    pub(super) fn query(
-        &self,
-        query: &ast::Query,
-        named: bool,
-        parent: Option<&Names<'_>>,
-    ) -> Result<Select, SqlError> {
+    /// `parent`: what names mean around it.
+    pub(super) fn query(&self, query: &ast::Query, parent: Option<&Names<'_>>) -> Result<Select, SqlError> {
         let ast::Query {
             with,
             body,
@@ -159,13 +135,13 @@ impl Binder<'_> {
             (!pipe_operators.is_empty(), "pipes"),
         ])?;
         let mut bound = match &**body {
-            ast::SetExpr::Select(select) => self.select(select, order_by.as_ref(), named, parent)?,
+            ast::SetExpr::Select(select) => self.select(select, order_by.as_ref(), parent)?,
             ast::SetExpr::SetOperation { op: ast::SetOperator::Union, .. } => {
-                self.union(body, order_by.as_ref(), named, parent)?
+                self.union(body, order_by.as_ref(), parent)?
             }
             ast::SetExpr::Query(inner) => match (order_by, limit_clause) {
-                (None, None) => self.query(inner, named, parent)?,
-                _ => self.union(body, order_by.as_ref(), named, parent)?,
+                (None, None) => self.query(inner, parent)?,
+                _ => self.union(body, order_by.as_ref(), parent)?,
             },
             ast::SetExpr::SetOperation { op, .. } => return Err(SqlError::not_supported(op)),
             ast::SetExpr::Values(_) => return Err(SqlError::not_supported("VALUES as a query")),
@@ -216,7 +192,6 @@ impl Binder<'_> {
         &self,
         select: &ast::Select,
         order_by: Option<&ast::OrderBy>,
-        named: bool,
         parent: Option<&Names<'_>>,
     ) -> Result<Select, SqlError> {
         check_clauses(select)?;
@@ -233,7 +208,7 @@ impl Binder<'_> {
         // WHERE is bound first so that its subqueries run first. MySQL reports errors of the select list first.
         let filter = select.selection.as_ref().map(|filter| self.condition(filter, &of("where clause")));
         let aggregates = RefCell::new(Vec::new());
-        let output = self.output(select, &from, &frame, &aggregates, named)?;
+        let output = self.output(select, &from, &frame, &aggregates)?;
         conditions.extend(filter.transpose()?.iter().flat_map(Expr::conjuncts).cloned());
         let keys = self.group_keys(&select.group_by, &Names { selected: &output, ..of(GROUP_BY) })?;
         let names =
@@ -278,7 +253,6 @@ impl Binder<'_> {
         from: &From,
         frame: &Frame<'_>,
         aggregates: &RefCell<Vec<Aggregate>>,
-        named: bool,
     ) -> Result<Vec<Output>, SqlError> {
         let names =
             Names { aggregates: Some(aggregates), frame: Some(frame), ..Names::of(from, "field list") };
@@ -306,17 +280,7 @@ impl Binder<'_> {
                 Expr::Column(index, _) if *index < from.width() => Some(*index),
                 _ => None,
             };
-            let own = |column: usize| from.source_of(column).map(|(source, at)| source.name(at).to_owned());
-            let text = || self.parsed.items.get(index).filter(|_| named).cloned();
-            let literal = match (&bound, expr) {
-                (Expr::Constant(Datum::Text(text), _), ast::Expr::Value(_)) => Some(text.clone()),
-                _ => None,
-            };
-            let name = alias
-                .or_else(|| column.and_then(own))
-                .or(literal)
-                .or_else(text)
-                .unwrap_or_else(|| expr.to_string());
+            let name = alias.unwrap_or_else(|| self.parsed.label(select, index, expr));
             let coercibility = names.coercibility(&bound)?;
             output.push(Output { name, expr: bound, column, coercibility });
         }

@@ -40,7 +40,7 @@ impl Select {
 impl Binder<'_> {
     /// The rows of a derived table. `names` has no columns: the query sees the enclosing queries, but not its neighbours.
     pub(super) fn made(&self, query: &ast::Query, names: &Names<'_>) -> Result<Made, SqlError> {
-        let select = self.query(query, false, Some(names))?;
+        let select = self.query(query, Some(names))?;
         Ok(made_of(vec![Part { select, all: true }]))
     }
 
@@ -49,13 +49,12 @@ impl Binder<'_> {
         &self,
         body: &ast::SetExpr,
         order_by: Option<&ast::OrderBy>,
-        named: bool,
         parent: Option<&Names<'_>>,
     ) -> Result<Select, SqlError> {
         let mut parts = Vec::new();
         let frame = Frame { parent, ..Frame::default() };
         let around = Names { frame: Some(&frame), ..Names::none("field list") };
-        self.parts(body, true, named, Some(&around), &mut parts)?;
+        self.parts(body, true, Some(&around), &mut parts)?;
         if parts.iter().any(|part| part.select.output.len() != parts[0].select.output.len()) {
             let text = "The used SELECT statements have a different number of columns";
             return Err(SqlError::new(codes::UNION_COLUMNS, text));
@@ -106,14 +105,13 @@ impl Binder<'_> {
         &self,
         body: &ast::SetExpr,
         all: bool,
-        named: bool,
         parent: Option<&Names<'_>>,
         parts: &mut Vec<Part>,
     ) -> Result<(), SqlError> {
         let select = match body {
             ast::SetExpr::SetOperation { op: ast::SetOperator::Union, set_quantifier, left, right } => {
                 use ast::SetQuantifier as Quantifier;
-                self.parts(left, all, named, parent, parts)?;
+                self.parts(left, all, parent, parts)?;
                 let all = match set_quantifier {
                     Quantifier::All => true,
                     Quantifier::None | Quantifier::Distinct => false,
@@ -122,10 +120,10 @@ impl Binder<'_> {
                 if matches!(**right, ast::SetExpr::SetOperation { .. }) {
                     return Err(SqlError::not_supported("a UNION in a UNION"));
                 }
-                return self.parts(right, all, false, parent, parts);
+                return self.parts(right, all, parent, parts);
             }
-            ast::SetExpr::Select(select) => self.select(select, None, named, parent)?,
-            ast::SetExpr::Query(query) => self.query(query, named, parent)?,
+            ast::SetExpr::Select(select) => self.select(select, None, parent)?,
+            ast::SetExpr::Query(query) => self.query(query, parent)?,
             ast::SetExpr::SetOperation { op, .. } => return Err(SqlError::not_supported(op)),
             _ => return Err(SqlError::not_supported("such a query")),
         };

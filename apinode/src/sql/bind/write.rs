@@ -188,7 +188,7 @@ impl Binder<'_> {
 
     fn source(&self, query: &ast::Query, names: &Names<'_>) -> Result<NewRows, SqlError> {
         let ast::SetExpr::Values(values) = &*query.body else {
-            return self.query(query, false, None).map(|select| NewRows::Select(Box::new(select)));
+            return self.query(query, None).map(|select| NewRows::Select(Box::new(select)));
         };
         let rest = query.with.is_some() || query.order_by.is_some() || query.limit_clause.is_some();
         refuse([(rest, "such VALUES"), (values.explicit_row, "VALUES ROW")])?;

@@ -86,7 +86,6 @@ impl Dialect for MySql {
         supports_left_associative_joins_without_parens
         supports_limit_comma
         supports_select_modifiers
-        supports_set_names
         supports_table_hints
         supports_update_order_by
     }

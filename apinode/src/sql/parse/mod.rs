@@ -4,8 +4,10 @@ mod account;
 mod dialect;
 mod grammar;
 mod joins;
+mod label;
 mod lexer;
 mod operand;
+pub(super) mod rewrite;
 pub mod rows;
 mod show;
 pub mod text;
@@ -32,6 +34,8 @@ const DEPTH_MAX: usize = 48;
 const QUERIES_MAX: usize = 8;
 /// Queries of a statement, and sets of theirs: each is a step that the next one stands on.
 const QUERIES_IN_ALL_MAX: usize = 64;
+/// Joins of a statement, in all of its queries.
+const JOINS_MAX: usize = 1024;
 /// Placeholders of a statement: the protocol counts them with 16 bits.
 const PLACEHOLDERS_MAX: usize = u16::MAX as usize;
 
@@ -83,6 +87,8 @@ pub struct Parsed {
     placeholders: Vec<Location>,
     /// The texts of what it selects.
     pub items: Vec<String>,
+    /// The same for every SELECT in it, by the location of that keyword.
+    select_lists: Vec<(Location, Vec<String>)>,
     /// The columns by which a new table's rows are placed, where it says so; none: all of the primary key.
     pub partition_by: Option<Vec<String>>,
     /// Rows of an INSERT behind those of the syntax tree.
@@ -90,6 +96,12 @@ pub struct Parsed {
 }
 
 impl Parsed {
+    /// The label of item `index` of a SELECT of this statement, if the item has no alias.
+    pub fn label(&self, select: &ast::Select, index: usize, expr: &ast::Expr) -> String {
+        let list = self.select_lists.iter().find(|(at, _)| *at == select.select_token.0.span.start);
+        label::label(expr, list.and_then(|(_, items)| items.get(index)).map_or("", String::as_str))
+    }
+
     /// How many placeholders it has.
     pub fn placeholders(&self) -> usize {
         self.placeholders.len()
@@ -106,8 +118,10 @@ impl Parsed {
 /// # Errors
 /// 1064 with the place for what is none; 1235 for statements that this version does not have.
 pub fn parse(text: &str) -> Result<Parsed, SqlError> {
-    let mut words = text.split_whitespace().map(str::to_lowercase);
-    let first = words.next().unwrap_or_default();
+    let text = text.trim_ascii_start();
+    let separates = |character: char| character.is_ascii() && !lexer::is_name_byte(character as u8);
+    let (first, rest) = text.split_at(text.find(separates).unwrap_or(text.len()));
+    let (first, mut words) = (first.to_lowercase(), rest.split_whitespace().map(str::to_lowercase));
     let both = format!("{first} {}", words.next().unwrap_or_default());
     let about_users = account::is_about_users(&format!("{both} {}", words.next().unwrap_or_default()));
     if let Some(name) = REFUSED.iter().find(|name| !about_users && (**name == first || **name == both)) {
@@ -132,25 +146,31 @@ pub fn parse(text: &str) -> Result<Parsed, SqlError> {
     let mut tokens = lexer::tokenize(text)?;
     if about_users {
         let statement = Syntax::Account(account::parse(&tokens)?);
-        let (placeholders, items) = (Vec::new(), Vec::new());
-        return Ok(Parsed { statement, placeholders, items, partition_by: None, rows });
+        let (placeholders, items, select_lists) = (Vec::new(), Vec::new(), Vec::new());
+        return Ok(Parsed { statement, placeholders, items, select_lists, partition_by: None, rows });
     }
     match &*first {
         "alter" => {
             check_comments(&tokens)?;
             known_keys(&mut tokens);
         }
-        "create" => known_comments(&mut tokens),
+        "create" => {
+            known_comments(&mut tokens);
+            rewrite::no_encryption(&mut tokens);
+        }
         "show" => match show::as_query(text, &tokens) {
             Some(query) => return parse(&query),
             None => known_create(&mut tokens),
         },
         "start" => known_snapshot(&mut tokens),
+        "set" => {
+            known_scope(&mut tokens)?;
+            rewrite::character_sets(&mut tokens);
+        }
+        "update" | "delete" => rewrite::check_modifiers(&tokens)?,
         _ => {}
     }
-    if first == "set" {
-        known_scope(&mut tokens)?;
-    }
+    rewrite::share_mode(&mut tokens);
     known_assignments(&mut tokens, first == "set")?;
     let partition_by = if first == "create" { take_partitioning(&mut tokens)? } else { None };
     check_queries(&tokens)?;
@@ -163,7 +183,12 @@ pub fn parse(text: &str) -> Result<Parsed, SqlError> {
         let text = "Prepared statement contains too many placeholders";
         return Err(SqlError::new(codes::TOO_MANY_PLACEHOLDERS, text));
     }
-    let items = items(text, &tokens);
+    let select_lists = label::select_lists(text, &tokens);
+    let items = select_lists
+        .first()
+        .filter(|_| first == "select")
+        .map(|(_, items)| items.clone())
+        .unwrap_or_default();
     joins::mark_cross_joins(&mut tokens);
     let mut parser = Parser::new(&dialect).with_recursion_limit(DEPTH_MAX).with_tokens_with_locations(tokens);
     let statement = parser.parse_statement().map_err(syntax)?;
@@ -172,7 +197,14 @@ pub fn parse(text: &str) -> Result<Parsed, SqlError> {
         let text = format!("Expected: end of statement, found: {}{}", next.token, next.span.start);
         return Err(syntax(ParserError::ParserError(text)));
     }
-    Ok(Parsed { statement: Syntax::Tree(Box::new(statement)), placeholders, items, partition_by, rows })
+    Ok(Parsed {
+        statement: Syntax::Tree(Box::new(statement)),
+        placeholders,
+        items,
+        select_lists,
+        partition_by,
+        rows,
+    })
 }
 
 fn syntax_error(detail: impl std::fmt::Display) -> SqlError {
@@ -181,8 +213,7 @@ fn syntax_error(detail: impl std::fmt::Display) -> SqlError {
 
 /// The parser does not know that a table's comment can be changed: that is where an alteration begins, or another one behind a comma.
 fn check_comments(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
-    let tokens = tokens.iter().map(|token| &token.token);
-    let tokens: Vec<&Token> = tokens.filter(|token| !matches!(token, Token::Whitespace(_))).collect();
+    let tokens: Vec<&Token> = tokens.iter().map(|token| &token.token).collect();
     let first = if tokens.get(3) == Some(&&Token::Period) { 5 } else { 3 };
     let is_comment = |(place, pair): (usize, &[&Token])| {
         let [Token::Word(word), next] = pair else { return false };
@@ -211,7 +242,6 @@ fn known_keys(tokens: &mut Vec<TokenWithSpan>) {
     let mut all_keys = None;
     for (index, token) in tokens.iter_mut().enumerate() {
         before = match &mut token.token {
-            Token::Whitespace(_) => continue,
             Token::Word(word) => {
                 if before == Keyword::DROP && word.keyword == Keyword::KEY {
                     (word.keyword, word.value) = (Keyword::INDEX, "INDEX".to_owned());
@@ -354,10 +384,9 @@ fn take_partitioning(tokens: &mut Vec<TokenWithSpan>) -> Result<Option<Vec<Strin
 fn check_queries(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
     // Of each parenthesis that is open: whether a query stands in it. The last ones may have opened just before this token.
     let (mut open, mut just_opened): (Vec<bool>, usize) = (Vec::new(), 0);
-    let (mut selects, mut sets) = (0, 0);
+    let (mut selects, mut sets, mut joins) = (0, 0, 0);
     for token in tokens {
         match &token.token {
-            Token::Whitespace(_) => continue,
             Token::LParen => {
                 open.push(false);
                 just_opened += 1;
@@ -374,12 +403,17 @@ fn check_queries(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
                         return Err(SqlError::new(codes::STACK_OVERRUN, text));
                     }
                 }
-                Keyword::UNION | Keyword::EXCEPT | Keyword::INTERSECT | Keyword::MINUS => sets += 1,
+                Keyword::UNION | Keyword::EXCEPT | Keyword::INTERSECT => sets += 1,
+                Keyword::JOIN | Keyword::STRAIGHT_JOIN => joins += 1,
                 _ => {}
             },
             _ => {}
         }
         just_opened = 0;
+    }
+    if joins > JOINS_MAX {
+        let text = format!("Too many tables; a statement has at most {JOINS_MAX} joins");
+        return Err(SqlError::new(codes::TOO_MANY_TABLES, text));
     }
     if selects > QUERIES_IN_ALL_MAX || sets > QUERIES_IN_ALL_MAX {
         let what = format!("a statement of more than {QUERIES_IN_ALL_MAX} queries");
@@ -388,45 +422,8 @@ fn check_queries(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
     Ok(())
 }
 
-/// The texts between SELECT, the commas that stand alone, and FROM: so are columns named that have no name.
-fn items(text: &str, tokens: &[TokenWithSpan]) -> Vec<String> {
-    let is_word = |token: &Token, word: &str| match token {
-        Token::Word(found) => found.quote_style.is_none() && found.value.eq_ignore_ascii_case(word),
-        _ => false,
-    };
-    let mut visible = tokens.iter().filter(|token| !matches!(token.token, Token::Whitespace(_)));
-    if !visible.next().is_some_and(|token| is_word(&token.token, "select")) {
-        return Vec::new();
-    }
-    let mut offset = offsets(text);
-    let (mut items, mut depth, mut from, mut to) = (Vec::new(), 0usize, None, 0);
-    let mut end = |from: &mut Option<usize>, to: usize| {
-        if let Some(from) = from.take() {
-            items.push(text.get(from..to).unwrap_or_default().to_owned());
-        }
-    };
-    for token in visible {
-        let ends = ["from", "where", "limit", "order", "for", "union", "group", "having"];
-        match &token.token {
-            Token::Comma if depth == 0 => {
-                end(&mut from, to);
-                continue;
-            }
-            Token::EOF => break,
-            word if depth == 0 && ends.into_iter().any(|end| is_word(word, end)) => break,
-            Token::LParen => depth += 1,
-            Token::RParen => depth = depth.saturating_sub(1),
-            _ => {}
-        }
-        from.get_or_insert(offset(token.span.start));
-        to = offset(token.span.end);
-    }
-    end(&mut from, to);
-    items
-}
-
 /// Byte offsets of places, which count lines and characters from 1, and are asked for one after the other.
-fn offsets(text: &str) -> impl FnMut(Location) -> usize + '_ {
+fn offsets(text: &str) -> impl FnMut(Location) -> usize + Clone + '_ {
     let mut chars = text.char_indices();
     let (mut line, mut column) = (1, 1);
     move |place| {
@@ -533,6 +530,35 @@ mod tests {
         let limited = |depth: usize| format!("{}SELECT 1{}", "(".repeat(depth), ") LIMIT 1".repeat(depth));
         assert_eq!((number(&limited(8)), number(&limited(9))), (0, 1436));
         assert_eq!(number("SELECT ((((((((((1))))))))))"), 0);
+    }
+
+    #[test]
+    fn expressions_are_bounded_in_height() {
+        let number =
+            |text: String| parse(&format!("SELECT {text}")).map_or_else(|error| error.number(), |_| 0);
+        for link in ["+1", "+(1", "+(1)", " DIV 1", " XOR 1", " IS NULL", " COLLATE x", " BETWEEN 1 AND 1"] {
+            assert_eq!(number(format!("1{}", link.repeat(300))), 1436, "{link}");
+        }
+        for prefix in [
+            "(",
+            "-",
+            "!",
+            "NOT ",
+            "BINARY ",
+            "f(",
+            "INTERVAL ",
+            "INTERVAL 1 DAY + ",
+            "POSITION(",
+            "CASE ",
+            "1 IN (",
+        ] {
+            assert_eq!(number(format!("{}1", prefix.repeat(5000))), 1436, "{prefix}");
+        }
+        assert_eq!(number(format!("f(f(1{0}){0}){0}", "+1".repeat(100))), 1436);
+        assert_eq!(number(format!("1{}", " OR a = 1".repeat(2000))), 1436);
+        assert_eq!(number(format!("1{}", " OR a = 1 + 2".repeat(1000))), 0);
+        assert_eq!(number(format!("1{}", ", 1 + 2 AND 1".repeat(1000))), 0);
+        assert_eq!(number(format!("CASE{} END", " WHEN a = 1 THEN 2".repeat(1000))), 0);
     }
 
     /// Threads of an API node have stacks of this size, as tests have.

@@ -8,6 +8,7 @@ use sqlparser::{
 };
 
 use super::lexer::{is_word, keyword};
+use crate::sql::charset;
 
 /// Functions that need no parentheses.
 const NILADIC: [&str; 9] = [
@@ -22,16 +23,9 @@ const NILADIC: [&str; 9] = [
     "utc_timestamp",
 ];
 
-/// The names of MySQL's character sets, supported or not.
-const CHARSETS: &str = "binary utf8mb4 utf8mb3 utf8 latin1 ascii armscii8 big5 cp1250 cp1251 cp1256 cp1257 cp850 cp852 cp866 \
-                        cp932 dec8 eucjpms euckr gb18030 gb2312 gbk geostd8 greek hebrew hp8 keybcs2 koi8r koi8u latin2 latin5 \
-                        latin7 macce macroman sjis swe7 tis620 ucs2 ujis utf16 utf16le utf32";
-
 /// Whether the word names the character set of the literal after it, as `_utf8mb4` does.
 pub(super) fn is_introducer(word: &[u8]) -> bool {
-    let is_charset =
-        |name: &[u8]| CHARSETS.split(' ').any(|known| known.as_bytes().eq_ignore_ascii_case(name));
-    word.strip_prefix(b"_").is_some_and(is_charset)
+    word.strip_prefix(b"_").is_some_and(charset::exists)
 }
 
 /// Whether the token is a function call by itself, as `CURRENT_DATE` is.
@@ -122,6 +116,12 @@ fn name(parser: &mut Parser<'_>) -> Result<Expr, ParserError> {
     let mut parts = vec![parser.parse_identifier()?];
     while parser.consume_token(&Token::Period) {
         parts.push(parser.parse_identifier()?);
+    }
+    if let [scope, name] = &parts[..]
+        && scope.quote_style.is_none()
+        && scope.value.starts_with("@@")
+    {
+        return Ok(Expr::Identifier(Ident::new(format!("{}.{}", scope.value, name.value))));
     }
     if parser.peek_token_ref().token == Token::LParen {
         return parser.parse_function(parts.into());

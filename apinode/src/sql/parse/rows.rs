@@ -3,9 +3,10 @@
 
 use std::sync::Arc;
 
-use super::text::unescaped;
+use super::lexer;
 use crate::sql::{
-    bind::number,
+    bind::{checked_number, number},
+    charset::Charset,
     expression::{convert::hex_number, function::unhex},
     types::SqlType,
     value::Datum,
@@ -18,6 +19,8 @@ pub struct PlainRows {
     count: usize,
     /// The types of the columns that receive the values, once the statement is bound.
     types: Vec<SqlType>,
+    /// The connection's character set, in which a string is stored in a binary column.
+    charset: Charset,
 }
 
 /// A value as it is written.
@@ -25,9 +28,14 @@ enum Literal<'t> {
     Null,
     Default,
     Number(&'t str),
-    /// What stands between the quotes.
+    /// A string with its quotes.
     Text(&'t str),
-    Digits(&'t str),
+    /// The same after `_binary`.
+    Bytes(&'t str),
+    /// Hexadecimal digits.
+    Digits(String),
+    /// The same after `_binary`, which are never a number.
+    BinaryDigits(String),
 }
 
 /// Takes the rows behind the first one out of an INSERT or REPLACE; `None` if there are none, or not of literals alone.
@@ -45,7 +53,7 @@ pub fn cut(text: &str) -> Option<(String, PlainRows)> {
         return None;
     }
     let rest = format!("{} {}", &text[..first], &text[scanner.at..]);
-    Some((rest, PlainRows { text: text[first..scanner.at].into(), count, types: Vec::new() }))
+    Some((rest, PlainRows { text: text[first..scanner.at].into(), count, ..PlainRows::default() }))
 }
 
 /// An INSERT or REPLACE of one row of literals with placeholders in their place, and what they were. Who writes values into the text
@@ -83,14 +91,17 @@ pub fn take_literals(text: &str) -> Option<(String, Vec<Datum>)> {
 
 impl PlainRows {
     /// Sets the types of the receiving columns, which decide whether a hexadecimal literal is a number.
-    pub(crate) fn set_column_types(&mut self, types: Vec<SqlType>) {
-        self.types = types;
+    pub(crate) fn set_column_types(&mut self, types: Vec<SqlType>, charset: Charset) {
+        (self.types, self.charset) = (types, charset);
     }
 
     fn value(&self, literal: &Literal<'_>, column: usize) -> Option<Datum> {
         let value = literal.datum()?;
         if matches!(literal, Literal::Digits(_)) && self.types.get(column).is_some_and(|to| to.is_number()) {
             return value.as_bytes().and_then(hex_number).or(Some(value));
+        }
+        if self.types.get(column).is_some_and(|to| to.is_binary()) {
+            return Some(self.charset.original_bytes(&value).map_or(value, Datum::Binary));
         }
         Some(value)
     }
@@ -118,33 +129,12 @@ impl Literal<'_> {
             Literal::Default => return None,
             Literal::Null => Datum::Null,
             Literal::Number(text) => number(text),
-            Literal::Digits(text) => Datum::Binary(unhex(text).unwrap_or_default()),
-            Literal::Text(text) if !text.contains(['\\', '\'']) => Datum::Text((*text).to_owned()),
+            Literal::Digits(text) | Literal::BinaryDigits(text) => {
+                Datum::Binary(unhex(text).unwrap_or_default())
+            }
+            Literal::Bytes(text) => Datum::Binary(lexer::unquote(text.as_bytes())),
             Literal::Text(text) => {
-                let mut plain = String::with_capacity(text.len());
-                let mut rest = text.chars();
-                while let Some(char) = rest.next() {
-                    match (char, rest.clone().next()) {
-                        ('\\', Some(wildcard @ ('%' | '_'))) => {
-                            plain.extend(['\\', wildcard]);
-                            rest.next();
-                        }
-                        ('\\', Some(escaped)) => {
-                            plain.push(u8::try_from(escaped).map_or(escaped, |byte| match byte {
-                                ..0x80 => unescaped(byte).into(),
-                                _ => escaped,
-                            }));
-                            rest.next();
-                        }
-                        // Two quotes are one.
-                        ('\'', _) => {
-                            plain.push('\'');
-                            rest.next();
-                        }
-                        _ => plain.push(char),
-                    }
-                }
-                Datum::Text(plain)
+                Datum::Text(String::from_utf8(lexer::unquote(text.as_bytes())).unwrap_or_default())
             }
         })
     }
@@ -177,26 +167,13 @@ impl<'t> Scanner<'t> {
 
     /// Steps over what stands in quotes, of which the first one is next.
     fn quoted(&mut self) -> Option<&'t str> {
-        let quote = self.byte(0)?;
-        let start = self.at + 1;
-        self.at = start;
-        loop {
-            self.while_is(|byte| byte != quote && (byte != b'\\' || quote == b'`'));
-            match self.byte(0)? {
-                b'\\' if quote != b'`' => self.at += 1 + self.text[self.at + 1..].chars().next()?.len_utf8(),
-                _ if self.byte(1) == Some(quote) => self.at += 2,
-                _ => {
-                    self.at += 1;
-                    return Some(&self.text[start..self.at - 1]);
-                }
-            }
-        }
+        let start = self.at;
+        self.at += lexer::quoted_length(&self.text.as_bytes()[start..])?;
+        Some(&self.text[start..self.at])
     }
 
     fn word(&mut self) -> &'t str {
-        self.while_is(|byte| {
-            byte.is_ascii_alphanumeric() || byte >= 0x80 || matches!(byte, b'_' | b'$' | b'@')
-        })
+        self.while_is(lexer::is_name_byte)
     }
 
     /// Goes behind the word VALUES.
@@ -248,45 +225,39 @@ impl<'t> Scanner<'t> {
 
     fn literal(&mut self) -> Option<Literal<'t>> {
         self.while_is(|byte| byte.is_ascii_whitespace());
-        let start = self.at;
-        match self.byte(0)? {
-            b'\'' => return self.quoted().map(Literal::Text),
-            b'x' | b'X' if self.byte(1) == Some(b'\'') => {
-                self.at += 1;
-                return self.quoted().filter(|text| is_hex(text)).map(Literal::Digits);
-            }
-            b'0' if self.byte(1) == Some(b'x') => {
-                self.at += 2;
-                return Some(self.word())
-                    .filter(|text| !text.is_empty() && is_hex(text))
-                    .map(Literal::Digits);
-            }
-            b'-' | b'.' | b'0'..=b'9' => {}
-            _ => {
-                return match self.word().to_ascii_lowercase().as_str() {
-                    "null" => Some(Literal::Null),
-                    "default" => Some(Literal::Default),
-                    _ => None,
-                };
-            }
+        let rest = &self.text[self.at..];
+        let sign = usize::from(rest.starts_with('-'));
+        if let Some(number) = lexer::number(&rest[sign..]) {
+            self.at += sign + number.len();
+            // The binder reports a number that is too large.
+            let fits = number.len() < 20 && !number.contains(['e', 'E']) || checked_number(number).is_some();
+            return fits.then(|| Literal::Number(&rest[..sign + number.len()]));
         }
-        self.at += usize::from(self.byte(0) == Some(b'-'));
-        let mut digits = self.while_is(|byte| byte.is_ascii_digit()).len();
-        if self.byte(0) == Some(b'.') {
-            self.at += 1;
-            digits += self.while_is(|byte| byte.is_ascii_digit()).len();
+        if let Some(string) = self.string() {
+            return Some(string);
         }
-        if matches!(self.byte(0), Some(b'e' | b'E')) {
-            self.at += 1 + usize::from(matches!(self.byte(1), Some(b'-' | b'+')));
-            digits *= self.while_is(|byte| byte.is_ascii_digit()).len();
+        match self.word().to_ascii_lowercase().as_str() {
+            "null" => Some(Literal::Null),
+            "default" => Some(Literal::Default),
+            "_binary" => match self.string()? {
+                Literal::Text(text) => Some(Literal::Bytes(text)),
+                Literal::Digits(digits) => Some(Literal::BinaryDigits(digits)),
+                _ => None,
+            },
+            _ => None,
         }
-        let ends = self.byte(0).is_some_and(|byte| byte.is_ascii_whitespace() || matches!(byte, b',' | b')'));
-        (digits > 0 && ends).then(|| Literal::Number(&self.text[start..self.at]))
     }
-}
 
-fn is_hex(text: &str) -> bool {
-    text.bytes().all(|byte| byte.is_ascii_hexdigit())
+    /// A quoted, hexadecimal or bit string.
+    fn string(&mut self) -> Option<Literal<'t>> {
+        self.while_is(|byte| byte.is_ascii_whitespace());
+        if matches!(self.byte(0)?, b'\'' | b'"') {
+            return self.quoted().map(Literal::Text);
+        }
+        let (digits, length) = lexer::bit_string(&self.text[self.at..])?;
+        self.at += length;
+        Some(Literal::Digits(digits))
+    }
 }
 
 #[cfg(test)]
@@ -328,7 +299,7 @@ mod tests {
     #[test]
     fn rows_behind_the_first_are_cut() {
         let (rest, rows) = rows(
-            "INSERT INTO `values (` (a, `value`) VALUES (f(')'), 1) , ( -5 ,'it''s\\n\\%\\\\') ,(NULL,x'0aF')\n,(1.50,DEFAULT),\
+            "INSERT INTO `values (` (a, `value`) VALUES (f(')'), 1) , ( -5 ,'it''s\\n\\%\\\\') ,(NULL,0x0aF)\n,(1.50,DEFAULT),\
              (1e2,0xff) ON DUPLICATE KEY UPDATE a = VALUES(a)",
         )
         .unwrap();
@@ -358,6 +329,7 @@ mod tests {
             "INSERT INTO t VALUES (1), (1a)",
             "INSERT INTO t VALUES (1), (-)",
             "INSERT INTO t VALUES (1), (1e)",
+            "INSERT INTO t VALUES (1), (x'0aF')",
             "INSERT INTO t VALUES (1), ('a)",
             "INSERT INTO t VALUES (1), ()",
             "INSERT INTO t VALUES (1),",

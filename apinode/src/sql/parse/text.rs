@@ -1,33 +1,109 @@
-//! The text of a query before it is parsed: cut into statements, without comments, with what the parser does not know
-//! written otherwise. Chains of operators are bounded here, since they become a tree as deep as they are long, and so are tokens,
-//! since the parser's take many times the memory of their text.
+//! The bytes of a query before it is parsed: cut into statements, stripped of comments and converted to UTF-8.
 
-use crate::sql::error::{SqlError, codes};
+use std::borrow::Cow;
 
-/// Words, literals and signs of a statement.
+use super::{
+    lexer::{self, is_name_byte, quoted_length, starts_line_comment},
+    operand::is_introducer,
+    syntax_error,
+};
+use crate::sql::{
+    charset::Charset,
+    error::{SqlError, codes},
+};
+
+/// Words, literals and signs of a statement. The parser's tokens take many times the memory of their text.
 pub const TOKENS_MAX: usize = 262_144;
-/// AND and OR in a chain; those of the parentheses around it count.
-const LOGIC_MAX: usize = 1024;
-/// Other operators in a chain.
-const OPERATORS_MAX: usize = 256;
-/// Parentheses that are open at once.
-const OPEN_MAX: usize = 4096;
-/// What BETWEEN counts for: its AND hides the operators before it.
-const BETWEEN_WEIGHT: usize = 16;
-/// Versions of comments that are read: `/*!80000 … */`.
-const COMMENT_VERSION: u32 = 80_000;
+/// The announced server version, up to which `/*!80036 … */` is executed.
+const COMMENT_VERSION: u32 = 80_036;
 
-/// Cuts a query into its statements; those of which nothing is left are left out.
+/// Cuts a query in UTF-8 into its statements: [`cut`], then [`decode`].
 ///
 /// # Errors
-/// 1300 for text that is not UTF-8, 1436 for too long chains, 1064 for what is not closed.
+/// 1300 for text that is not UTF-8, 1064 for an unclosed quote or comment.
 pub fn split(query: &[u8]) -> Result<Vec<String>, SqlError> {
-    let mut cutter = Cutter { query, at: 0, out: Vec::new(), statements: Vec::new(), ..Cutter::default() };
-    while cutter.at < query.len() {
-        cutter.step()?;
+    cut(query)?.iter().map(|statement| decode(statement, Charset::Utf8mb4).map(Cow::into_owned)).collect()
+}
+
+/// Cuts a query into its statements and removes comments and empty statements. This is the same in every supported character set.
+///
+/// # Errors
+/// 1064 for an unclosed quote or comment.
+pub fn cut(query: &[u8]) -> Result<Vec<Vec<u8>>, SqlError> {
+    let (mut statements, mut current) = (Vec::new(), Vec::with_capacity(query.len()));
+    let mut finish = |current: &mut Vec<u8>| {
+        statements.extend(Some(current.trim_ascii().to_vec()).filter(|statement| !statement.is_empty()));
+        current.clear();
+    };
+    let (mut rest, mut executable) = (query, false);
+    while let [first, tail @ ..] = rest {
+        let length = if let Some(length) = comment(rest, &mut executable)? {
+            // A space after `--` would start another comment.
+            current.extend_from_slice(if current.ends_with(b"--") { b"/**/" } else { b" " });
+            length
+        } else if *first == b';' {
+            // So would the end of the text.
+            if current.ends_with(b"--") {
+                return Err(syntax_error("expected an expression after '--'"));
+            }
+            finish(&mut current);
+            1
+        } else {
+            let is_special = |byte: &u8| is_quote(*byte) || matches!(byte, b'#' | b'-' | b'/' | b'*' | b';');
+            let length = match is_quote(*first) {
+                true => closed_quote(rest)?,
+                false => 1 + tail.iter().position(is_special).unwrap_or(tail.len()),
+            };
+            current.extend_from_slice(&rest[..length]);
+            length
+        };
+        rest = &rest[length..];
     }
-    cutter.finish()?;
-    Ok(cutter.statements)
+    if executable {
+        return Err(syntax_error("unclosed comment"));
+    }
+    finish(&mut current);
+    Ok(statements)
+}
+
+/// Converts one statement from the client's character set to UTF-8.
+///
+/// Strings that must keep their bytes become hexadecimal: those with an introducer such as `_binary`, and those that are not valid
+/// text, which is how many drivers send binary values.
+///
+/// # Errors
+/// 1300 for invalid text outside strings.
+pub fn decode(statement: &[u8], charset: Charset) -> Result<Cow<'_, str>, SqlError> {
+    if let Some(unchanged @ Cow::Borrowed(_)) = charset.decode(statement) {
+        return Ok(unchanged);
+    }
+    let strictly = |bytes| {
+        charset.decode(bytes).ok_or_else(|| {
+            let near = bytes[..bytes.len().min(40)].escape_ascii();
+            SqlError::new(codes::NOT_UTF8, format!("Invalid {} character string: '{near}'", charset.name()))
+        })
+    };
+    let (mut text, mut rest) = (String::with_capacity(statement.len()), statement);
+    while let Some(start) = rest.iter().position(|&byte| is_quote(byte)) {
+        let (before, string) = (&rest[..start], &rest[start..start + closed_quote(&rest[start..])?]);
+        rest = &rest[start + string.len()..];
+        text += &strictly(before)?;
+        let word = before.trim_ascii_end().rsplit(|&byte| !is_name_byte(byte)).next().unwrap_or_default();
+        let hex = || lexer::hex(lexer::unquote(string));
+        if string[0] == b'`' || string.is_ascii() {
+            text += &strictly(string)?;
+        } else if is_introducer(word) {
+            text += &format!(" X'{}'", hex());
+        } else {
+            // A client logs in with the bytes of its password, unconverted.
+            let sets_password =
+                text.get(..12).is_some_and(|start| start.eq_ignore_ascii_case("set password"));
+            let is_password = word.eq_ignore_ascii_case(b"by") || sets_password && before.contains(&b'=');
+            let decoded = if is_password { Charset::Binary } else { charset }.decode(string);
+            text += &decoded.unwrap_or_else(|| format!(" _binary X'{}'", hex()).into());
+        }
+    }
+    Ok((text + strictly(rest)?.as_ref()).into())
 }
 
 /// A name as statements have it, in backticks.
@@ -41,275 +117,59 @@ pub fn quoted(name: &str) -> String {
 /// 1235 for more than [`TOKENS_MAX`].
 pub fn check_tokens(statement: &str) -> Result<(), SqlError> {
     // No token is shorter than a byte.
-    if statement.len() <= TOKENS_MAX {
-        return Ok(());
-    }
-    let mut cutter = Cutter { query: statement.as_bytes(), ..Cutter::default() };
-    while cutter.at < cutter.query.len() {
-        cutter.step()?;
-        if cutter.tokens > TOKENS_MAX {
-            return Err(SqlError::not_supported(format_args!("statements of more than {TOKENS_MAX} tokens")));
-        }
-    }
-    Ok(())
+    if statement.len() <= TOKENS_MAX { Ok(()) } else { lexer::tokenize(statement).map(drop) }
 }
 
-#[derive(Default)]
-struct Cutter<'q> {
-    query: &'q [u8],
-    at: usize,
-    out: Vec<u8>,
-    statements: Vec<String>,
-    tokens: usize,
-    /// Of each parenthesis that is open, and of what is around them: how long its chain is.
-    chains: Vec<Chain>,
-    /// The sum of `chains`.
-    around: Chain,
-    chain: Chain,
-    /// In a comment that is read.
-    in_hint: bool,
-    /// Where in `out` the last word begins, if nothing but space has come since.
-    word: Option<usize>,
+fn is_quote(byte: u8) -> bool {
+    matches!(byte, b'\'' | b'"' | b'`')
 }
 
-#[derive(Clone, Copy, Default)]
-struct Chain {
-    logic: usize,
-    operators: usize,
+fn closed_quote(text: &[u8]) -> Result<usize, SqlError> {
+    quoted_length(text).ok_or_else(|| {
+        let near = String::from_utf8_lossy(&text[..text.len().min(40)]);
+        syntax_error(format_args!("unclosed quote near '{near}'"))
+    })
 }
 
-impl Cutter<'_> {
-    fn rest(&self) -> &[u8] {
-        &self.query[self.at..]
-    }
-
-    fn step(&mut self) -> Result<(), SqlError> {
-        let rest = self.rest();
-        let after = |count: usize| rest.get(count).copied();
-        match rest[0] {
-            b'\'' | b'"' | b'`' => self.quoted(rest[0]),
-            b'#' => self.skip_line(),
-            b'-' if after(1) == Some(b'-') && after(2).is_none_or(|byte| byte <= b' ') => self.skip_line(),
-            b'/' if after(1) == Some(b'*') => self.comment(),
-            b'*' if after(1) == Some(b'/') && self.in_hint => {
-                self.in_hint = false;
-                self.at += 2;
-                self.out.push(b' ');
-                Ok(())
-            }
-            b';' => {
-                self.at += 1;
-                self.finish()
-            }
-            byte if byte.is_ascii_alphanumeric() || byte >= 0x80 || matches!(byte, b'_' | b'$' | b'@') => {
-                self.word()
-            }
-            byte if byte.is_ascii_whitespace() => {
-                self.at += 1;
-                self.out.push(byte);
-                Ok(())
-            }
-            byte => self.sign(byte),
+/// The length of the comment at the start of the text. Of an executable comment only the two delimiters count; `executable` is true
+/// between them.
+fn comment(text: &[u8], executable: &mut bool) -> Result<Option<usize>, SqlError> {
+    Ok(Some(match text {
+        [b'*', b'/', ..] if *executable => {
+            *executable = false;
+            2
         }
-    }
-
-    fn sign(&mut self, byte: u8) -> Result<(), SqlError> {
-        self.tokens += 1;
-        self.word = None;
-        self.at += 1;
-        self.out.push(byte);
-        match byte {
-            b'(' => {
-                if self.chains.len() == OPEN_MAX {
-                    return Err(too_deep(OPEN_MAX, "open parentheses"));
-                }
-                self.around.logic += self.chain.logic;
-                self.around.operators += self.chain.operators;
-                self.chains.push(std::mem::take(&mut self.chain));
-            }
-            b')' => {
-                self.chain = self.chains.pop().unwrap_or_default();
-                self.around.logic -= self.chain.logic;
-                self.around.operators -= self.chain.operators;
-            }
-            b',' => self.chain = Chain::default(),
-            b'&' | b'|' if self.rest().first() == Some(&byte) => self.logic(1)?,
-            b'.' | b'?' | b':' | b'{' | b'}' | b'[' | b']' => {}
-            _ => {
-                self.chain.operators += 1;
-                if self.around.operators + self.chain.operators > OPERATORS_MAX {
-                    return Err(too_deep(OPERATORS_MAX, "operators"));
-                }
-            }
-        }
-        Ok(())
-    }
-
-    fn logic(&mut self, weight: usize) -> Result<(), SqlError> {
-        self.chain.logic += weight;
-        self.chain.operators = 0;
-        let all = self.around.logic + self.chain.logic;
-        if all > LOGIC_MAX { Err(too_deep(LOGIC_MAX, "AND and OR")) } else { Ok(()) }
-    }
-
-    fn word(&mut self) -> Result<(), SqlError> {
-        self.tokens += 1;
-        let is_part =
-            |byte: &u8| byte.is_ascii_alphanumeric() || *byte >= 0x80 || matches!(byte, b'_' | b'$' | b'@');
-        let length = self.rest().iter().take_while(|byte| is_part(byte)).count();
-        let word = &self.query[self.at..][..length];
-        self.word = Some(self.out.len());
-        self.out.extend_from_slice(word);
-        self.at += length;
-        let is = |name: &str| word.eq_ignore_ascii_case(name.as_bytes());
-        if is("and") || is("or") {
-            self.logic(1)
-        } else if is("between") {
-            self.logic(BETWEEN_WEIGHT)
-        } else if ["not", "xor", "div", "mod", "is", "in", "like", "regexp", "rlike", "collate", "escape"]
-            .into_iter()
-            .any(is)
-        {
-            self.chain.operators += 1;
-            Ok(())
-        } else {
-            Ok(())
-        }
-    }
-
-    /// Takes over what stands in quotes; bytes that are declared binary, or are no text, become digits.
-    fn quoted(&mut self, quote: u8) -> Result<(), SqlError> {
-        self.tokens += 1;
-        let (mut bytes, mut misread) = (Vec::new(), false);
-        let start = self.at;
-        self.at += 1;
-        loop {
-            let Some(&byte) = self.rest().first() else {
-                let text = String::from_utf8_lossy(&self.query[start..]).chars().take(40).collect::<String>();
-                return Err(SqlError::new(
-                    codes::SYNTAX,
-                    format!("You have an error in your SQL syntax: unclosed quote near '{text}'"),
-                ));
+        [b'/', b'*', b'!', body @ ..] => {
+            // A version has five digits, or six before white space. Any other digits are content.
+            let digits = match body.iter().take_while(|byte| byte.is_ascii_digit()).count() {
+                0..=4 => 0,
+                6 if body.get(6).is_some_and(u8::is_ascii_whitespace) => 6,
+                _ => 5,
             };
-            self.at += 1;
-            match byte {
-                b'\\' if quote != b'`' => {
-                    let Some(&escaped) = self.rest().first() else { continue };
-                    self.at += 1;
-                    misread |= is_misread(escaped);
-                    if matches!(escaped, b'%' | b'_') {
-                        bytes.push(b'\\');
-                    }
-                    bytes.push(unescaped(escaped));
-                }
-                _ if byte == quote && self.rest().first() == Some(&quote) => {
-                    self.at += 1;
-                    bytes.push(quote);
-                }
-                _ if byte == quote => break,
-                _ => bytes.push(byte),
-            }
-        }
-        let binary = self.word.filter(|&word| {
-            quote != b'`' && self.out[word..].trim_ascii_end().eq_ignore_ascii_case(b"_binary")
-        });
-        // Clients that do not declare it send binary so, too.
-        let undeclared = quote != b'`' && str::from_utf8(&bytes).is_err();
-        if binary.is_some() || undeclared {
-            self.out.truncate(binary.unwrap_or(self.out.len()));
-            let digits: String = bytes.iter().map(|byte| format!("{byte:02X}")).collect();
-            self.out.extend_from_slice(format!("X'{digits}'").as_bytes());
-        } else if misread {
-            let mut said = self.query[start..self.at].iter().copied().peekable();
-            while let Some(byte) = said.next() {
-                let escaped = said.next_if(|_| byte == b'\\');
-                self.out.extend((!escaped.is_some_and(is_misread)).then_some(byte));
-                self.out.extend(escaped);
-            }
-        } else {
-            self.out.extend_from_slice(&self.query[start..self.at]);
-        }
-        self.word = None;
-        Ok(())
-    }
-
-    fn skip_line(&mut self) -> Result<(), SqlError> {
-        let length = self.rest().iter().take_while(|&&byte| byte != b'\n').count();
-        self.at += length;
-        self.out.push(b' ');
-        Ok(())
-    }
-
-    /// Skips a comment, but for one that is meant to be read: `/*! … */`, `/*!80000 … */`.
-    fn comment(&mut self) -> Result<(), SqlError> {
-        if self.rest().get(2) == Some(&b'!') && !self.in_hint {
-            let digits = self.rest()[3..].iter().take_while(|byte| byte.is_ascii_digit()).count();
             let version =
-                str::from_utf8(&self.rest()[3..3 + digits]).unwrap_or_default().parse().unwrap_or(0);
-            if version <= COMMENT_VERSION {
-                self.in_hint = true;
-                self.at += 3 + digits;
-                self.out.push(b' ');
-                return Ok(());
+                body[..digits].iter().fold(0, |version, digit| version * 10 + u32::from(digit - b'0'));
+            if version > COMMENT_VERSION {
+                return block_comment(text, true).map(Some);
             }
+            *executable = true;
+            3 + digits
         }
-        let end = self.rest().windows(2).skip(2).position(|pair| pair == b"*/");
-        let Some(end) = end else {
-            return Err(SqlError::new(
-                codes::SYNTAX,
-                "You have an error in your SQL syntax: unclosed comment",
-            ));
+        [b'/', b'*', ..] => block_comment(text, false)?,
+        _ if starts_line_comment(text) => text.iter().take_while(|&&byte| byte != b'\n').count(),
+        _ => return Ok(None),
+    }))
+}
+
+/// The length of `/* … */`. Only a skipped version comment may contain other comments.
+fn block_comment(text: &[u8], nests: bool) -> Result<usize, SqlError> {
+    let mut at = 2;
+    loop {
+        at += match text[at..] {
+            [b'*', b'/', ..] => return Ok(at + 2),
+            [b'/', b'*', ..] if nests => block_comment(&text[at..], false)?,
+            [] => return Err(syntax_error("unclosed comment")),
+            _ => 1,
         };
-        self.at += end + 4;
-        self.out.push(b' ');
-        Ok(())
-    }
-
-    fn finish(&mut self) -> Result<(), SqlError> {
-        if self.in_hint && self.at >= self.query.len() {
-            return Err(SqlError::new(
-                codes::SYNTAX,
-                "You have an error in your SQL syntax: unclosed comment",
-            ));
-        }
-        let bytes = std::mem::take(&mut self.out);
-        (self.tokens, self.word) = (0, None);
-        (self.chain, self.around) = (Chain::default(), Chain::default());
-        self.chains.clear();
-        let text = String::from_utf8(bytes).map_err(|error| {
-            let near: String = error.as_bytes().escape_ascii().to_string().chars().take(40).collect();
-            SqlError::new(codes::NOT_UTF8, format!("Invalid utf8mb4 character string: '{near}'"))
-        })?;
-        let trimmed = text.trim();
-        if !trimmed.is_empty() {
-            self.statements.push(trimmed.to_owned());
-        }
-        Ok(())
-    }
-}
-
-fn too_deep(most: usize, what: &str) -> SqlError {
-    SqlError::new(
-        codes::STACK_OVERRUN,
-        format!("Thread stack overrun: an expression has more than {most} {what}"),
-    )
-}
-
-/// `\a` and `\f`: letters, of which the parser makes control characters.
-fn is_misread(escaped: u8) -> bool {
-    matches!(escaped, b'a' | b'f')
-}
-
-/// What a character behind a backslash means.
-pub(super) fn unescaped(escaped: u8) -> u8 {
-    match escaped {
-        b'0' => 0,
-        b'n' => b'\n',
-        b'r' => b'\r',
-        b't' => b'\t',
-        b'b' => 8,
-        b'Z' => 26,
-        other => other,
     }
 }
 
@@ -342,15 +202,20 @@ mod tests {
     }
 
     #[test]
-    fn binary_literals_become_digits() {
-        assert_eq!(
-            split(b"SELECT _binary 'a\\0\xff''', _BINARY\"b\"").unwrap(),
-            ["SELECT X'6100FF27', X'62'"]
-        );
-        assert_eq!(split(b"SELECT '\xff', \"\xe4\"").unwrap(), ["SELECT X'FF', X'E4'"]);
+    fn comments_are_executed_up_to_the_announced_version() {
+        let (major, minor, patch) =
+            (COMMENT_VERSION / 10_000, COMMENT_VERSION / 100 % 100, COMMENT_VERSION % 100);
+        assert!(crate::sql::session::VERSION.starts_with(&format!("{major}.{minor}.{patch}-")));
+        assert_eq!(cut("/*!80036a*//*!80037 b /* c */ d*//*!100100 e*//*!1+*/"), ["a    1+"]);
+    }
+
+    #[test]
+    fn binary_strings_keep_their_bytes() {
+        assert_eq!(split(b"_binary'a\\0\xff',\"\xe4\"").unwrap(), ["_binary X'6100FF', _binary X'E4'"]);
         assert_eq!(split(b"SELECT \xff").unwrap_err().number(), 1300);
         assert_eq!(split("SELECT 'ä', bär".as_bytes()).unwrap(), ["SELECT 'ä', bär"]);
-        assert_eq!(cut(r"SELECT 'C:\\a\a\foo\n', _binary 'a\a\%'"), [r"SELECT 'C:\\aafoo\n', X'61615C25'"]);
+        let latin1 = decode(b"\xe4 `\xe4` '\xe4' _binary'\xe4' BY '\xc3\xa4'", Charset::Latin1);
+        assert_eq!(latin1.unwrap(), "ä `ä` 'ä' _binary X'E4' BY 'ä'");
     }
 
     #[test]
@@ -362,14 +227,6 @@ mod tests {
         assert_eq!(number("/*! abc".into()), 1064);
         assert_eq!(check_tokens(&"1,".repeat(TOKENS_MAX)).unwrap_err().number(), 1235);
         assert_eq!(check_tokens(&format!("'{}'", "1,".repeat(TOKENS_MAX))), Ok(()));
-        assert_eq!(number(format!("SELECT 1{}", "+1".repeat(300))), 1436);
-        assert_eq!(number(format!("SELECT 1{}", "+(1".repeat(300))), 1436);
-        assert_eq!(number(format!("SELECT 1{}", "+(1)".repeat(300))), 1436);
-        assert_eq!(number("(".repeat(5000)), 1436);
-        assert_eq!(number(format!("SELECT 1{}", " BETWEEN 1 AND 1".repeat(100))), 1436);
-        assert_eq!(number(format!("SELECT 1{}", " OR a = 1".repeat(2000))), 1436);
-        assert_eq!(split(format!("SELECT 1{}", " OR a = 1 + 2".repeat(1000)).as_bytes()).unwrap().len(), 1);
-        assert_eq!(split(format!("SELECT 1{}", ", 1 + 2 AND 1".repeat(1000)).as_bytes()).unwrap().len(), 1);
     }
 
     proptest! {

@@ -5,9 +5,12 @@ use super::{
     result::Kind,
 };
 use crate::sql::{
+    charset::Charset,
+    decimal::Decimal,
     error::{SqlError, codes},
     temporal,
     value::Datum,
+    wide::Wide,
 };
 
 /// A command.
@@ -47,6 +50,20 @@ pub enum Command<'a> {
         /// The values.
         values: &'a [u8],
     },
+    /// The same, but the rows wait for [`Command::Fetch`].
+    OpenCursor {
+        /// The statement.
+        statement: u32,
+        /// The values.
+        values: &'a [u8],
+    },
+    /// Asks for the next rows of a statement's cursor.
+    Fetch {
+        /// The statement.
+        statement: u32,
+        /// How many at most.
+        rows: u32,
+    },
     /// Adds to the value of a placeholder.
     SendLongData {
         /// The statement.
@@ -84,9 +101,11 @@ impl<'a> Command<'a> {
             0x12 => return refused("COM_BINLOG_DUMP"),
             0x16 => Command::Prepare(rest.rest()),
             0x17 => {
-                // Who asks for a cursor takes all rows at once, where the answer has none.
-                let (statement, _cursor, _once) = (rest.u32()?, rest.u8()?, rest.u32()?);
-                Command::Execute { statement, values: rest.rest() }
+                let (statement, flags, _iterations) = (rest.u32()?, rest.u8()?, rest.u32()?);
+                match flags & 1 {
+                    0 => Command::Execute { statement, values: rest.rest() },
+                    _ => Command::OpenCursor { statement, values: rest.rest() },
+                }
             }
             0x18 => {
                 let (statement, parameter) = (rest.u32()?, rest.u16()?);
@@ -95,7 +114,7 @@ impl<'a> Command<'a> {
             0x19 => Command::CloseStatement(rest.u32()?),
             0x1a => Command::ResetStatement(rest.u32()?),
             0x1b => Command::SetOption(rest.u16()?),
-            0x1c => return refused("COM_STMT_FETCH"),
+            0x1c => Command::Fetch { statement: rest.u32()?, rows: rest.u32()? },
             0x1f => Command::ResetConnection,
             other => {
                 let text = format!("Unknown command 0x{other:02x}");
@@ -153,8 +172,16 @@ impl Parameters {
     /// Reads the values of an execution; those sent ahead are used up.
     ///
     /// # Errors
-    /// 1835 for bytes that make no sense, 1300 for text that is not UTF-8, 1210 where types were never sent.
+    /// 1835 for bytes that make no sense, 1292 for an invalid date, time or decimal, 1210 where types were never sent.
     pub fn read(&mut self, values: &[u8]) -> Result<Vec<Datum>, SqlError> {
+        self.read_in(values, Charset::Utf8mb4)
+    }
+
+    /// The same for a client that sends strings in this character set.
+    ///
+    /// # Errors
+    /// As [`Parameters::read`].
+    pub fn read_in(&mut self, values: &[u8], charset: Charset) -> Result<Vec<Datum>, SqlError> {
         let count = self.long.len();
         let long = std::mem::replace(&mut self.long, vec![None; count]);
         self.long_bytes = 0;
@@ -176,16 +203,16 @@ impl Parameters {
         for (index, (&(kind, unsigned), long)) in self.types.iter().zip(long).enumerate() {
             let null = nulls[index / 8] & 1 << (index % 8) != 0;
             datums.push(match long {
-                Some(bytes) => string(kind, &bytes)?,
+                Some(bytes) => string(kind, &bytes, charset)?,
                 None if null => Datum::Null,
-                None => value(kind, unsigned, &mut payload)?,
+                None => value(kind, unsigned, &mut payload, charset)?,
             });
         }
         Ok(datums)
     }
 }
 
-fn value(kind: u8, unsigned: bool, payload: &mut Payload<'_>) -> Result<Datum, SqlError> {
+fn value(kind: u8, unsigned: bool, payload: &mut Payload<'_>, charset: Charset) -> Result<Datum, SqlError> {
     let integer = |signed: i64, bits: u32| {
         let mask = u64::MAX >> (64 - bits);
         if unsigned { Datum::UInt(signed as u64 & mask) } else { Datum::Int(signed) }
@@ -200,7 +227,9 @@ fn value(kind: u8, unsigned: bool, payload: &mut Payload<'_>) -> Result<Datum, S
         Kind::Double => finite(f64::from_le_bytes(payload.array()?))?,
         Kind::Date | Kind::DateTime | Kind::Timestamp => date_time(kind, payload)?,
         Kind::Time => span(payload)?,
-        Kind::NewDecimal | Kind::VarString | Kind::String | Kind::Blob => string(kind, payload.string()?)?,
+        Kind::NewDecimal | Kind::VarString | Kind::String | Kind::Blob | Kind::Json => {
+            string(kind, payload.string()?, charset)?
+        }
     })
 }
 
@@ -228,6 +257,8 @@ fn span(payload: &mut Payload<'_>) -> Result<Datum, SqlError> {
     let (negative, days) = (parts.u8()? != 0, parts.u32()?);
     let (hours, minutes, seconds) = (parts.u8()?, parts.u8()?, parts.u8()?);
     let micros = if length == 12 { parts.u32()? } else { 0 };
+    // The C client leaves whole days in the hours.
+    let (days, hours) = (days.saturating_add((hours / 24).into()), hours % 24);
     let clock = temporal::micros_of_day(hours.into(), minutes.into(), seconds.into(), micros);
     let span = clock.map(|clock| temporal::date_time(days.min(100) as i32, clock));
     match span.filter(|span| *span <= temporal::SPAN_MAX) {
@@ -261,13 +292,41 @@ fn date_time(kind: u8, payload: &mut Payload<'_>) -> Result<Datum, SqlError> {
     }
 }
 
-fn string(kind: u8, bytes: &[u8]) -> Result<Datum, SqlError> {
-    // Clients send text and binary alike by the types of blobs and of strings: what is UTF-8 serves as both.
-    match str::from_utf8(bytes) {
-        Ok(text) => Ok(Datum::Text(text.to_owned())),
-        Err(_) if Kind::from_wire(kind) == Some(Kind::NewDecimal) => Err(malformed()),
-        Err(_) => Ok(Datum::Binary(bytes.to_vec())),
-    }
+fn string(kind: u8, bytes: &[u8], charset: Charset) -> Result<Datum, SqlError> {
+    // Clients send text and binary alike by the types of blobs and of strings: valid text serves as both. Blobs are never converted.
+    let charset = match Kind::from_wire(kind) {
+        Some(Kind::NewDecimal) => {
+            return decimal(str::from_utf8(bytes).map_err(|_| malformed())?);
+        }
+        Some(Kind::Blob) if charset == Charset::Latin1 => Charset::Ascii,
+        _ => charset,
+    };
+    Ok(charset
+        .decode(bytes)
+        .map_or_else(|| Datum::Binary(bytes.to_vec()), |text| Datum::Text(text.into_owned())))
+}
+
+/// Reads a decimal exactly. Drivers write some values with an exponent, such as `1E+3` and `0E-8`.
+fn decimal(text: &str) -> Result<Datum, SqlError> {
+    let significant = |number: &str| {
+        let digits: String = number
+            .chars()
+            .take_while(|sign| !matches!(sign, 'e' | 'E'))
+            .filter(char::is_ascii_digit)
+            .collect();
+        digits.trim_matches('0').to_owned()
+    };
+    let wide = || {
+        Wide::parse(text.trim())
+            .map(Datum::from)
+            .filter(|value| significant(&value.text()) == significant(text))
+    };
+    Decimal::parse(text).map(Datum::Decimal).or_else(wide).ok_or_else(|| {
+        let text = format!(
+            "Incorrect DECIMAL value in a placeholder: '{text:.100}' is not a number or has too many digits"
+        );
+        SqlError::new(codes::WRONG_VALUE, text)
+    })
 }
 
 #[cfg(test)]
@@ -323,10 +382,30 @@ mod tests {
         assert_eq!(read(10, &[0]).unwrap_err().number(), 1292, "there is no day 0");
         assert_eq!(read(10, &[4, 231, 7, 2, 29]).unwrap_err().number(), 1292);
         assert_eq!(read(10, &[5, 231, 7, 2, 29, 1]).unwrap_err().number(), 1835);
+        assert_eq!(read(11, &[8, 0, 0, 0, 0, 0, 30, 0, 0]), Ok(Datum::Time(108_000_000_000)));
         assert_eq!(read(11, &[0]), Ok(Datum::Time(0)));
         assert_eq!(read(11, &[8, 1, 1, 0, 0, 0, 2, 3, 4]), Ok(Datum::Time(-93_784_000_000)));
         assert_eq!(read(11, &[8, 0, 35, 0, 0, 0, 2, 3, 4]).unwrap_err().number(), 1292);
         assert_eq!(read(4, &[0, 0, 192, 127]).unwrap_err().number(), 1210);
+    }
+
+    #[test]
+    fn decimals_are_exact_or_refused() {
+        let read = |text: &str| {
+            let values =
+                Parameters::new(1).read(&[&[0, 1, 246, 0, text.len() as u8], text.as_bytes()].concat());
+            values.map(|values| values[0].clone()).map_err(|error| error.number())
+        };
+        let exact = |digits, scale| Ok(Datum::Decimal(Decimal { digits, scale }));
+        assert_eq!(read("-12345678901234567890.10"), exact(-1_234_567_890_123_456_789_010, 2));
+        assert_eq!(
+            [read("1.5E+3"), read("15e-8"), read("0E-30")],
+            [exact(1500, 0), exact(15, 8), exact(0, 30)]
+        );
+        let long = format!("{0}.{0}", "123".repeat(10));
+        assert_eq!(read(&long).unwrap().text(), long);
+        assert_eq!([read("1e90"), read("1e-90")], [Err(1292), Err(1292)]);
+        assert_eq!([read(""), read("NaN"), read("1e")], [Err(1292), Err(1292), Err(1292)]);
     }
 
     proptest! {

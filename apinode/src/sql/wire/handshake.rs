@@ -5,7 +5,10 @@ use super::{
     packet::{Packets, Payload, Put, malformed},
     password::{Method, NONCE},
 };
-use crate::sql::error::{SqlError, codes};
+use crate::sql::{
+    charset::Charset,
+    error::{SqlError, codes},
+};
 
 /// Bytes of a payload before the client is known.
 pub const PAYLOAD_MAX: usize = 16 << 10;
@@ -70,7 +73,7 @@ pub struct Login {
     pub database: String,
     /// How it answers; `None` for a method that the server does not know.
     pub method: Option<Method>,
-    /// The number of the collation that it wants, or a part of it.
+    /// The number of the collation that it wants. Higher numbers than 255 are all of utf8mb4, and read as 255.
     pub collation: u8,
 }
 
@@ -89,15 +92,16 @@ impl Login {
         let capabilities = said & capability::OFFERED;
         // The largest packet: ours is the bound.
         payload.bytes(4)?;
-        let collation = payload.u8()?;
-        payload.bytes(23)?;
-        let user = text(payload.until_zero())?;
+        // Some drivers continue the number in the filler.
+        let collation = payload.u16()?.try_into().unwrap_or(u8::MAX);
+        payload.bytes(22)?;
+        let user = text(payload.until_zero(), collation)?;
         let answer = match capabilities & capability::PLUGIN_AUTH_LENENC != 0 {
             true => payload.string()?,
             false => short_string(&mut payload)?,
         };
         let has_database = capabilities & capability::CONNECT_WITH_DB != 0;
-        let database = if has_database { text(payload.until_zero())? } else { String::new() };
+        let database = if has_database { text(payload.until_zero(), collation)? } else { String::new() };
         let method = method(capabilities, &mut payload);
         // What may follow are attributes of the client, which nobody needs.
         Ok(Login { capabilities, user, answer: answer.to_vec(), database, method, collation })
@@ -109,10 +113,11 @@ impl Login {
     /// 1835 if it makes no sense.
     pub fn parse_change(capabilities: u32, payload: &[u8]) -> Result<Login, SqlError> {
         let mut payload = Payload(payload);
-        let user = text(payload.until_zero())?;
+        let user = payload.until_zero();
         let answer = short_string(&mut payload)?.to_vec();
-        let database = text(payload.until_zero())?;
-        let collation = if payload.0.len() >= 2 { payload.u16()? as u8 } else { 0 };
+        let database = payload.until_zero();
+        let collation = if payload.0.len() >= 2 { payload.u16()?.try_into().unwrap_or(u8::MAX) } else { 0 };
+        let (user, database) = (text(user, collation)?, text(database, collation)?);
         let method = method(capabilities, &mut payload);
         Ok(Login { capabilities, user, answer, database, method, collation })
     }
@@ -123,8 +128,9 @@ impl Login {
     }
 }
 
-fn text(bytes: &[u8]) -> Result<String, SqlError> {
-    String::from_utf8(bytes.to_vec()).map_err(|_| malformed())
+fn text(bytes: &[u8], collation: u8) -> Result<String, SqlError> {
+    let charset = Charset::from_id(collation.into()).unwrap_or_default();
+    charset.decode(bytes).map(String::from).ok_or_else(malformed)
 }
 
 fn short_string<'a>(payload: &mut Payload<'a>) -> Result<&'a [u8], SqlError> {

@@ -60,6 +60,37 @@ pub mod status {
     pub const AUTOCOMMIT: u16 = 1 << 1;
     /// Another result follows.
     pub const MORE_RESULTS: u16 = 1 << 3;
+    /// The rows wait in a cursor for COM_STMT_FETCH.
+    pub const CURSOR_EXISTS: u16 = 1 << 6;
+    /// The cursor is exhausted and closed.
+    pub const LAST_ROW_SENT: u16 = 1 << 7;
+    /// The open transaction is read-only.
+    pub const IN_READ_ONLY_TRANSACTION: u16 = 1 << 13;
+}
+
+/// Flags of a column definition.
+pub(crate) mod flag {
+    pub const NOT_NULL: u16 = 1;
+    pub const PRIMARY_KEY: u16 = 1 << 1;
+    /// The only column of a unique index.
+    pub const UNIQUE_KEY: u16 = 1 << 2;
+    /// The first column of any other index.
+    pub const MULTIPLE_KEY: u16 = 1 << 3;
+    pub const BLOB: u16 = 1 << 4;
+    pub const UNSIGNED: u16 = 1 << 5;
+    pub const ZEROFILL: u16 = 1 << 6;
+    pub const BINARY: u16 = 1 << 7;
+    pub const ENUM: u16 = 1 << 8;
+    pub const AUTO_INCREMENT: u16 = 1 << 9;
+    /// A TIMESTAMP that is set automatically.
+    pub const TIMESTAMP: u16 = 1 << 10;
+    pub const NO_DEFAULT: u16 = 1 << 12;
+    pub const ON_UPDATE_NOW: u16 = 1 << 13;
+    pub const PART_OF_KEY: u16 = 1 << 14;
+
+    pub fn when(condition: bool, flags: u16) -> u16 {
+        if condition { flags } else { 0 }
+    }
 }
 
 /// Collations by their numbers on the wire.

@@ -2,7 +2,10 @@
 
 use std::borrow::Cow;
 
-use crate::sql::error::{SqlError, codes};
+use crate::sql::{
+    charset::{Charset, Encoding},
+    error::{SqlError, codes},
+};
 
 /// Bytes of a packet's payload that say that another one belongs to it.
 pub const PART_MAX: usize = 0xff_ffff;
@@ -24,6 +27,8 @@ pub struct Packets {
     most: usize,
     /// How often output was sent.
     times_sent: u64,
+    /// The character set of text in the output; `None` leaves it unconverted.
+    pub encoding: Option<Encoding>,
 }
 
 /// A place in the output.
@@ -45,7 +50,13 @@ impl Packets {
             sequence: 0,
             times_sent: 0,
             most,
+            encoding: Some(Encoding::default()),
         }
+    }
+
+    /// The character set to which text in the output is converted.
+    pub fn charset(&self) -> Charset {
+        self.encoding.map_or(Charset::Binary, |encoding| encoding.charset)
     }
 
     /// From now on no payload that comes may have more bytes.

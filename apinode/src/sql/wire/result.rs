@@ -1,11 +1,19 @@
 //! What a client is answered: OK, an error, or columns and rows.
 
+use twofold_proto::collation::Collation;
+
 use super::{
-    capability,
+    capability, flag,
     packet::{Packets, Put},
     status,
 };
-use crate::sql::{error::SqlError, temporal, types::SqlType, value::Datum};
+use crate::sql::{
+    charset::{Charset, Encoding},
+    error::SqlError,
+    temporal,
+    types::{NOT_FIXED, SqlType},
+    value::Datum,
+};
 
 /// Types of columns and placeholders on the wire.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -37,6 +45,8 @@ pub enum Kind {
     DateTime = 12,
     /// Years; two bytes on the wire.
     Year = 13,
+    /// JSON, as text.
+    Json = 245,
     /// Decimals, as text.
     NewDecimal = 246,
     /// Long text and binary.
@@ -77,10 +87,21 @@ pub struct ResultColumn {
     pub sql_type: SqlType,
     /// Whether it may be NULL.
     pub nullable: bool,
+    /// The rest of its definition.
+    pub details: Details,
+}
+
+/// The parts of a column definition that do not follow from its type.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Details {
+    /// The flags of a stored column's declaration and indexes; `None` for an expression.
+    pub(crate) flags: Option<u16>,
+    /// The collation of text; `None` if it is made of literals.
+    pub(crate) collation: Option<Collation>,
 }
 
 /// The column of a table that a result's column shows.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Origin {
     /// The database.
     pub database: String,
@@ -97,17 +118,16 @@ pub struct Origin {
 impl ResultColumn {
     /// One that shows no table's column.
     pub fn computed(name: impl Into<String>, sql_type: SqlType) -> ResultColumn {
-        ResultColumn { name: name.into(), origin: None, alias: String::new(), sql_type, nullable: true }
+        ResultColumn {
+            name: name.into(),
+            origin: None,
+            alias: String::new(),
+            sql_type,
+            nullable: true,
+            details: Details::default(),
+        }
     }
 }
-
-const NOT_NULL: u16 = 1;
-const PRIMARY_KEY: u16 = 1 << 1;
-const BLOB: u16 = 1 << 4;
-const UNSIGNED: u16 = 1 << 5;
-const BINARY: u16 = 1 << 7;
-const AUTO_INCREMENT: u16 = 1 << 9;
-const NUMBER: u16 = 1 << 15;
 
 /// What a statement that gives no rows has done.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -165,24 +185,23 @@ impl Answers {
 
     /// The columns of a result; rows follow.
     pub fn put_columns(&self, packets: &mut Packets, columns: &[ResultColumn]) {
-        packets.put(|out| out.put_number(columns.len() as u64));
-        self.put_definitions(packets, columns);
+        put_header(packets, columns);
+        self.put_separator(packets);
     }
 
-    fn put_definitions(&self, packets: &mut Packets, columns: &[ResultColumn]) {
-        for column in columns {
-            packets.put(|out| put_definition(out, column));
-        }
-        if !columns.is_empty() && !self.deprecates_eof() {
+    /// Ends a list of column definitions, for clients that expect that.
+    pub fn put_separator(&self, packets: &mut Packets) {
+        if !self.deprecates_eof() {
             self.put_eof(packets);
         }
     }
 
     /// The answer to COM_FIELD_LIST.
     pub fn put_fields(&self, packets: &mut Packets, columns: &[ResultColumn]) {
+        let encoding = packets.encoding;
         for column in columns {
             packets.put(|out| {
-                put_definition(out, column);
+                put_definition(out, column, encoding);
                 // The default value: NULL, as of columns that have none.
                 out.push(0xfb);
             });
@@ -217,8 +236,10 @@ impl Answers {
         let text = SqlType::Varchar(0);
         let placeholders: Vec<ResultColumn> =
             (0..parameters).map(|_| ResultColumn::computed("?", text)).collect();
-        self.put_definitions(packets, &placeholders);
-        self.put_definitions(packets, columns);
+        for list in [&placeholders[..], columns].into_iter().filter(|list| !list.is_empty()) {
+            put_definitions(packets, list);
+            self.put_separator(packets);
+        }
     }
 
     /// Whether another result follows.
@@ -229,13 +250,14 @@ impl Answers {
 
 /// It has failed.
 pub fn put_error(packets: &mut Packets, error: &SqlError) {
+    let charset = packets.charset();
     packets.put(|out| {
         out.push(0xff);
         out.put_u16(error.code.number);
         out.push(b'#');
         out.extend_from_slice(error.code.state.as_bytes());
         // MySQL's own messages are shorter, and clients have buffers for them.
-        out.extend_from_slice(excerpt(&error.text, 500).as_bytes());
+        out.extend_from_slice(&charset.encode(excerpt(&error.text, 500)));
     });
 }
 
@@ -245,67 +267,115 @@ fn excerpt(text: &str, most: usize) -> &str {
     &text[..end.unwrap_or(0)]
 }
 
-fn put_definition(out: &mut Vec<u8>, column: &ResultColumn) {
-    let origin = column.origin.as_ref();
-    let of = |part: fn(&Origin) -> &str| origin.map_or("", part);
-    out.put_string(b"def");
-    out.put_string(of(|origin| &origin.database).as_bytes());
-    out.put_string(column.alias.as_bytes());
-    out.put_string(of(|origin| &origin.table).as_bytes());
-    out.put_string(column.name.as_bytes());
-    out.put_string(of(|origin| &origin.column).as_bytes());
-    let sql_type = column.sql_type;
-    let flag = |set: bool, flag: u16| if set { flag } else { 0 };
-    let flags = flag(!column.nullable, NOT_NULL)
-        | flag(origin.is_some_and(|origin| origin.in_key), PRIMARY_KEY)
-        | flag(sql_type.is_long(), BLOB)
-        | flag(sql_type.is_unsigned(), UNSIGNED)
-        | flag(!sql_type.is_text(), BINARY)
-        | flag(origin.is_some_and(|origin| origin.auto_increment), AUTO_INCREMENT)
-        | flag(sql_type.is_number(), NUMBER);
+/// The number of columns and their definitions. [`Answers::put_separator`] and rows follow, or the end if a cursor holds the rows.
+pub fn put_header(packets: &mut Packets, columns: &[ResultColumn]) {
+    packets.put(|out| out.put_number(columns.len() as u64));
+    put_definitions(packets, columns);
+}
+
+fn put_definitions(packets: &mut Packets, columns: &[ResultColumn]) {
+    let encoding = packets.encoding;
+    for column in columns {
+        packets.put(|out| put_definition(out, column, encoding));
+    }
+}
+
+fn put_definition(out: &mut Vec<u8>, column: &ResultColumn, encoding: Option<Encoding>) {
+    let none = Origin::default();
+    let origin = column.origin.as_ref().unwrap_or(&none);
+    let charset = encoding.map_or(Charset::Binary, |encoding| encoding.charset);
+    for name in ["def", &origin.database, &column.alias, &origin.table, &column.name, &origin.column] {
+        out.put_string(&charset.encode(name));
+    }
+    let (sql_type, is_computed) = (column.sql_type, column.details.flags.is_none());
+    let (id, width) = if sql_type.is_text() && (sql_type != SqlType::Json || is_computed) {
+        let sent =
+            encoding.unwrap_or_else(|| column.details.collation.map(Encoding::from).unwrap_or_default());
+        let width = match sql_type {
+            SqlType::Text(bytes) => bytes.saturating_mul(charset.char_bytes()),
+            _ => sql_type.display_width() / 4 * sent.charset.char_bytes(),
+        };
+        (sent.id, width)
+    } else {
+        (super::collation::BINARY, sql_type.display_width())
+    };
+    let is_string = sql_type.is_text() || sql_type.is_binary();
     out.push(0x0c);
-    out.put_u16(if sql_type.is_text() { super::collation::UTF8MB4 } else { super::collation::BINARY });
-    out.put_u32(sql_type.display_width());
+    out.put_u16(id);
+    out.put_u32(width);
     out.push(sql_type.kind() as u8);
-    out.put_u16(flags);
-    out.push(sql_type.decimals());
+    out.put_u16(flags(column, origin));
+    out.push(if is_string && is_computed { NOT_FIXED } else { sql_type.decimals() });
     out.put_u16(0);
+}
+
+fn flags(column: &ResultColumn, origin: &Origin) -> u16 {
+    let (sql_type, is_stored) = (column.sql_type, column.details.flags.is_some());
+    let is_binary = match sql_type {
+        SqlType::Json => true,
+        // Connector/J returns a TINYINT(1) with this flag as bytes.
+        SqlType::Bool => false,
+        _ if sql_type.is_text() => column.details.collation.is_some_and(Collation::is_by_code_point),
+        _ => !(sql_type.is_number() && is_stored),
+    };
+    column.details.flags.unwrap_or(0)
+        | flag::when(!column.nullable, flag::NOT_NULL)
+        | flag::when(origin.in_key, flag::PRIMARY_KEY | flag::PART_OF_KEY)
+        | flag::when(origin.auto_increment, flag::AUTO_INCREMENT)
+        | flag::when(is_binary, flag::BINARY)
+        | flag::when(sql_type.is_unsigned(), flag::UNSIGNED)
+        | flag::when(is_stored && sql_type.is_long(), flag::BLOB)
+        | flag::when(is_stored && sql_type == SqlType::Year, flag::ZEROFILL)
+        | flag::when(is_stored && matches!(sql_type, SqlType::Enum(_)), flag::ENUM)
 }
 
 /// A row of a query's result.
 pub fn put_text_row(packets: &mut Packets, columns: &[ResultColumn], row: &[Datum]) {
+    let charset = packets.charset();
     packets.put(|out| {
         for (column, datum) in columns.iter().zip(row) {
-            match datum {
-                Datum::Null => out.push(0xfb),
-                Datum::Text(text) => out.put_string(text.as_bytes()),
-                Datum::Binary(bytes) => out.put_string(bytes),
-                other => out.put_string(other.render(column.sql_type).as_bytes()),
-            }
+            put_text(out, column, datum, charset);
         }
     });
+}
+
+fn put_text(out: &mut Vec<u8>, column: &ResultColumn, datum: &Datum, charset: Charset) {
+    let sql_type = column.sql_type;
+    // A utf8mb3 client gets its own literals back as it sent them.
+    let is_literal = charset == Charset::Utf8mb3 && column.details.collation.is_none();
+    match datum {
+        Datum::Null => out.push(0xfb),
+        Datum::Text(text) if is_literal || sql_type.is_binary() => out.put_string(text.as_bytes()),
+        Datum::Text(text) => out.put_string(&charset.encode(text)),
+        Datum::Binary(bytes) => out.put_string(bytes),
+        other => out.put_string(other.render(sql_type).as_bytes()),
+    }
 }
 
 /// A row of a prepared statement's result.
 pub fn put_binary_row(packets: &mut Packets, columns: &[ResultColumn], row: &[Datum]) {
-    packets.put(|out| {
-        out.push(0);
-        let nulls = out.len();
-        out.resize(nulls + (columns.len() + 2).div_ceil(8), 0);
-        for (index, (column, datum)) in columns.iter().zip(row).enumerate() {
-            if *datum == Datum::Null {
-                out[nulls + (index + 2) / 8] |= 1 << ((index + 2) % 8);
-            } else {
-                put_binary(out, column.sql_type, datum);
-            }
+    let charset = packets.charset();
+    packets.put(|out| binary_row(out, columns, row, charset));
+}
+
+/// Appends the payload of such a row.
+pub fn binary_row(out: &mut Vec<u8>, columns: &[ResultColumn], row: &[Datum], charset: Charset) {
+    out.push(0);
+    let nulls = out.len();
+    out.resize(nulls + (columns.len() + 2).div_ceil(8), 0);
+    for (index, (column, datum)) in columns.iter().zip(row).enumerate() {
+        if *datum == Datum::Null {
+            out[nulls + (index + 2) / 8] |= 1 << ((index + 2) % 8);
+        } else {
+            put_binary(out, column, datum, charset);
         }
-    });
+    }
 }
 
 /// What the column's type says, whatever the value is.
-fn put_binary(out: &mut Vec<u8>, sql_type: SqlType, datum: &Datum) {
+fn put_binary(out: &mut Vec<u8>, column: &ResultColumn, datum: &Datum, charset: Charset) {
     let integer = || datum.to_i128().unwrap_or(0) as u64;
-    match sql_type.kind() {
+    match column.sql_type.kind() {
         Kind::Tiny => out.push(integer() as u8),
         Kind::Short | Kind::Year => out.put_u16(integer() as u16),
         Kind::Long | Kind::Int24 => out.put_u32(integer() as u32),
@@ -313,11 +383,7 @@ fn put_binary(out: &mut Vec<u8>, sql_type: SqlType, datum: &Datum) {
         Kind::Float => out.extend_from_slice(&(datum.to_f64() as f32).to_le_bytes()),
         Kind::Double => out.extend_from_slice(&datum.to_f64().to_le_bytes()),
         Kind::Date | Kind::DateTime | Kind::Timestamp | Kind::Time => put_binary_time(out, datum),
-        _ => match datum {
-            Datum::Text(text) => out.put_string(text.as_bytes()),
-            Datum::Binary(bytes) => out.put_string(bytes),
-            other => out.put_string(other.render(sql_type).as_bytes()),
-        },
+        _ => put_text(out, column, datum, charset),
     }
 }
 

@@ -41,14 +41,21 @@ fn golden_columns() {
         auto_increment: false,
     };
     let sql_type = SqlType::Integer { bytes: 4, unsigned: true };
-    let id = ResultColumn { origin: Some(origin), alias: "a".into(), nullable: false, ..column(sql_type) };
-    let definition = b"\x03def\x01d\x01a\x01t\x01c\x02id\x0c\x3f\0\x0a\0\0\0\x03\xa3\x80\0\0\0".to_vec();
+    let details = Details { flags: Some(flag::NO_DEFAULT), collation: None };
+    let id = ResultColumn {
+        details,
+        origin: Some(origin),
+        alias: "a".into(),
+        nullable: false,
+        ..column(sql_type)
+    };
+    let definition = b"\x03def\x01d\x01a\x01t\x01c\x02id\x0c\x3f\0\x0a\0\0\0\x03\x23\x50\0\0\0".to_vec();
     let found = payloads(|out| NEW.put_columns(out, std::slice::from_ref(&id)));
     assert_eq!(found, [vec![1], definition.clone()]);
     let found = payloads(|out| OLD.put_columns(out, &[id]));
     assert_eq!(found, [vec![1], definition, b"\xfe\x01\0\x02\0".to_vec()]);
     let text = payloads(|out| NEW.put_columns(out, &[column(SqlType::Varchar(10))]));
-    assert_eq!(text[1], b"\x03def\0\0\0\x01c\0\x0c\xff\0\x28\0\0\0\xfd\0\0\0\0\0");
+    assert_eq!(text[1], b"\x03def\0\0\0\x01c\0\x0c\xff\0\x28\0\0\0\xfd\0\0\x1f\0\0");
 }
 
 #[test]

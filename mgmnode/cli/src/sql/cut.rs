@@ -51,6 +51,17 @@ impl Cutter {
                         length = 2;
                     }
                 }
+                // A byte order mark, or DOS's end-of-file mark. Concatenated files have them between statements.
+                Inside::Nothing if matches!(first, '\u{feff}' | '\x1a') && self.began.is_none() => {
+                    rest = &rest[length..];
+                    continue;
+                }
+                // The server ends comments at line feeds only.
+                Inside::Nothing if first == '\r' => {
+                    self.text.push('\n');
+                    rest = &rest[length..];
+                    continue;
+                }
                 Inside::Nothing => {
                     let end = [";", "\\g", "\\G"].into_iter().find(|end| rest.starts_with(end));
                     if let Some(end) = end {
@@ -61,7 +72,7 @@ impl Cutter {
                     let is_dashes =
                         rest.strip_prefix("--").is_some_and(|rest| !rest.starts_with(|next| next > ' '));
                     if first == '#' || is_dashes {
-                        length = rest.len();
+                        length = rest.find('\r').unwrap_or(rest.len());
                     } else if rest.starts_with("/*") {
                         self.inside = Inside::Comment;
                         length = 2;
@@ -86,7 +97,10 @@ impl Cutter {
 
     /// What has come since the last end, if it says anything.
     pub fn end(&mut self, listed: bool) -> Option<Statement> {
-        self.inside = Inside::Nothing;
+        // An unclosed comment may have swallowed statements: let the server report it.
+        if std::mem::take(&mut self.inside) == Inside::Comment {
+            self.began.get_or_insert(self.lines);
+        }
         let text = std::mem::take(&mut self.text).trim().to_owned();
         self.began.take().map(|line| Statement { text, line, listed })
     }
@@ -127,6 +141,12 @@ mod tests {
     }
 
     #[test]
+    fn marks_that_editors_add_are_skipped_between_statements() {
+        let found = cut("\u{feff}SELECT '\u{feff}';\r\n\u{feff}-- a\rSELECT 2;\x1a");
+        assert_eq!(found, [("SELECT '\u{feff}'".to_owned(), 1), ("-- a\nSELECT 2".to_owned(), 2)]);
+    }
+
+    #[test]
     fn whether_there_is_more_to_come_is_known() {
         for (text, is_whole) in [
             ("", true),
@@ -134,6 +154,7 @@ mod tests {
             ("SELECT 1;", true),
             ("SELECT 1; ", true),
             ("SELECT ';", false),
+            ("/* SELECT 1;", false),
             ("SELECT 1; SELECT", false),
             ("SELECT 1\\G", true),
             ("SELECT 1; -- done", true),

@@ -1,6 +1,7 @@
 //! `twofold sql`: SQL for people and scripts, over gRPC.
 
 mod cut;
+mod input;
 mod print;
 mod session;
 mod shell;
@@ -8,7 +9,7 @@ mod shell;
 use std::process::ExitCode;
 
 use clap::Args;
-use tokio::io::{AsyncBufReadExt, BufReader, stdin};
+use tokio::io::{BufReader, stdin};
 
 use crate::{client::Failure, data::Api, screen};
 
@@ -56,7 +57,8 @@ impl Sql {
             }
         }
         if self.execute.is_empty() {
-            let (mut cutter, mut lines, mut number) = (Cutter::default(), BufReader::new(stdin()).lines(), 0);
+            let (mut cutter, mut lines, mut number) =
+                (Cutter::default(), input::Lines::new(BufReader::new(stdin())).await?, 0);
             loop {
                 number += 1;
                 let line =
