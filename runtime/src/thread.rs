@@ -30,6 +30,10 @@ pub fn run<F: Future>(main: impl FnOnce() -> F) -> io::Result<F::Output> {
     Ok(output)
 }
 
+/// The stack of a thread. The deepest SQL statement that is accepted needs more than the default 2 MiB, above all in an unoptimized
+/// build. Pages that are never touched take no memory.
+const STACK_BYTES: usize = 32 << 20;
+
 /// Starts a thread and runs the future that `main` makes in it to its end, as [`run`] does.
 ///
 /// # Errors
@@ -42,7 +46,7 @@ where
     T: Send + 'static,
     F: Future<Output = T> + 'static,
 {
-    thread::Builder::new().name(name.into()).spawn(move || run(main))
+    thread::Builder::new().name(name.into()).stack_size(STACK_BYTES).spawn(move || run(main))
 }
 
 #[cfg(test)]

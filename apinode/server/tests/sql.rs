@@ -23,14 +23,12 @@ use twofold_storage::store::ScanLimit;
 /// Serves from a thread of its own, which ends with the test's process.
 fn serve(fake: Fake, connections_max: usize) -> SocketAddr {
     let (sender, receiver) = std::sync::mpsc::channel();
-    std::thread::spawn(move || {
-        let runtime = twofold_runtime::thread::runtime().unwrap();
-        runtime.block_on(async {
-            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-            sender.send(listener.local_addr().unwrap()).unwrap();
-            Server::new(1, connections_max, Settings::default()).serve(0, listener, fake.start()).await;
-        });
-    });
+    twofold_runtime::thread::spawn("sql", move || async move {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        sender.send(listener.local_addr().unwrap()).unwrap();
+        Server::new(1, connections_max, Settings::default()).serve(0, listener, fake.start()).await;
+    })
+    .unwrap();
     receiver.recv_timeout(Duration::from_secs(60)).unwrap()
 }
 
@@ -384,6 +382,21 @@ fn tables_are_joined() {
         "1499"
     );
     assert_eq!(client.query("SELECT (SELECT id FROM u)").number(), 1242);
+}
+
+#[test]
+fn the_deepest_expressions_and_joins_fit_the_stack() {
+    let (mut client, _) = client();
+    client.done("INSERT INTO t VALUES (1, 'a', 1)");
+    let chain = "+1".repeat(256);
+    let nested = format!("SELECT {}n{chain}{} FROM t", "ABS(".repeat(44), ")".repeat(44));
+    assert_eq!(rows(&mut client, &nested), "257");
+    // This error prints the expression.
+    assert_eq!(client.query(&format!("SELECT 1 LIMIT 1{chain}")).number(), 1064);
+    for count in [256, 257] {
+        let joins: String = (0..count).map(|number| format!(" LEFT JOIN t t{number}")).collect();
+        assert_eq!(client.query(&format!("SELECT 1 FROM t{joins}{}", " ON 1".repeat(count))).number(), 1116);
+    }
 }
 
 #[test]

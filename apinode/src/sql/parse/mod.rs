@@ -34,8 +34,8 @@ const DEPTH_MAX: usize = 48;
 const QUERIES_MAX: usize = 8;
 /// Queries of a statement, and sets of theirs: each is a step that the next one stands on.
 const QUERIES_IN_ALL_MAX: usize = 64;
-/// Joins of a statement, in all of its queries.
-const JOINS_MAX: usize = 1024;
+/// Joins of a statement, in all of its queries. The parser recurses for each one whose condition comes later.
+const JOINS_MAX: usize = 256;
 /// Placeholders of a statement: the protocol counts them with 16 bits.
 const PLACEHOLDERS_MAX: usize = u16::MAX as usize;
 
@@ -561,7 +561,6 @@ mod tests {
         assert_eq!(number(format!("CASE{} END", " WHEN a = 1 THEN 2".repeat(1000))), 0);
     }
 
-    /// Threads of an API node have stacks of this size, as tests have.
     #[test]
     fn long_chains_fit_the_stack() {
         for text in [format!("SELECT 1{}", " OR a = 1".repeat(1000)), format!("SELECT 1{}", "+1".repeat(255))]
