@@ -174,6 +174,8 @@ fn sign(text: &str) -> Option<(Token, usize)> {
         [b'&', b'&', ..] => (Token::Overlap, 2),
         [b'|', b'|', ..] => (Token::StringConcat, 2),
         [b':', b'=', ..] => (Token::Assignment, 2),
+        // MySQL reads `!!a` as `!a`; a double negation needs a space.
+        [b'!', b'!', ..] => (Token::ExclamationMark, 2),
         [b'<', ..] => (Token::Lt, 1),
         [b'>', ..] => (Token::Gt, 1),
         [b'=', ..] => (Token::Eq, 1),
