@@ -99,6 +99,13 @@ fn expressions_are_labelled_as_written() {
         let labels: Vec<&str> = found.iter().filter_map(|definition| definition.split('|').nth(3)).collect();
         assert_eq!(labels, ["n+1", "2", "NULL", "(true)", "a", "c", "ID", "n&&1"], "{query}");
     }
+    for (query, label) in [
+        ("SELECT table_name FROM information_schema.tables", "TABLE_NAME"),
+        ("SELECT ID FROM (SELECT * FROM t) q", "id"),
+        ("SELECT ID FROM (SELECT * FROM t LIMIT 1) q", "ID"),
+    ] {
+        assert_eq!(definitions(&mut client, query)[0].split('|').nth(3), Some(label));
+    }
 }
 
 #[test]

@@ -107,6 +107,27 @@ impl Select {
     }
 }
 
+impl Source {
+    /// The label of a column, if it does not depend on how the query spells it. That is so for views, and for the derived tables
+    /// that MySQL merges into the query.
+    pub(super) fn fixed_label(&self, column: usize) -> Option<String> {
+        let is_merged = |select: &Select| {
+            select.group.is_none()
+                && select.distinct.is_none()
+                && select.limit.is_none()
+                && !select.from.sources.is_empty()
+        };
+        let is_fixed = match &self.rows {
+            Rows::Table(_) => false,
+            Rows::Made(Made { what: What::Parts(parts), .. }) => {
+                matches!(&parts[..], [only] if is_merged(&only.select))
+            }
+            Rows::Made(_) => true,
+        };
+        is_fixed.then(|| self.name(column).to_owned())
+    }
+}
+
 fn holds_null(source: &Source, column: usize) -> bool {
     match &source.rows {
         Rows::Table(table) => table.schema.columns[column].nullable,

@@ -280,7 +280,8 @@ impl Binder<'_> {
                 Expr::Column(index, _) if *index < from.width() => Some(*index),
                 _ => None,
             };
-            let name = alias.unwrap_or_else(|| self.parsed.label(select, index, expr));
+            let declared = || from.source_of(column?).and_then(|(source, at)| source.fixed_label(at));
+            let name = alias.or_else(declared).unwrap_or_else(|| self.parsed.label(select, index, expr));
             let coercibility = names.coercibility(&bound)?;
             output.push(Output { name, expr: bound, column, coercibility });
         }
