@@ -1,5 +1,6 @@
 //! Real processes, sockets, signals and kills. Not run by a bare `cargo test`; `cargo test --test processes` does.
 
+mod auto_increment;
 mod bad_input;
 mod bench;
 mod client;
@@ -16,6 +17,7 @@ mod register;
 mod sql;
 mod tls;
 mod told;
+mod upgrade;
 
 use std::thread;
 
