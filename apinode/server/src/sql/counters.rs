@@ -128,21 +128,21 @@ impl Counters {
         Ok(())
     }
 
-    /// The next id of each of these tables that has a counter above 1.
+    /// The next id of each of these tables that has an AUTO_INCREMENT column.
     pub async fn next_ids(
         &self,
         handle: &Handle,
         tables: impl IntoIterator<Item = &Schema>,
     ) -> Result<BTreeMap<TableId, u64>, SqlError> {
-        let mut found = BTreeMap::new();
-        let Ok(schema) = handle.tables().newest().table(TABLE).cloned() else { return Ok(found) };
         let tables: Vec<_> = tables.into_iter().filter_map(|table| Some((table, id_max(table)?))).collect();
+        let mut found: BTreeMap<_, _> = tables.iter().map(|(table, _)| (table.id, 1)).collect();
+        let Ok(schema) = handle.tables().newest().table(TABLE).cloned() else { return Ok(found) };
         for tables in tables.chunks(KEYS_AT_ONCE) {
             let reads = tables.iter().map(|(table, _)| operation(&schema, OperationKind::Read, table, 0));
             let reads = reads.collect::<Result<Vec<_>, _>>()?;
             let (results, _held) = handle.execute(encoded(&reads), Options::default()).await;
             for (index, (table, max)) in tables.iter().enumerate() {
-                if let Some(value @ 2..) = returned_number(results.get(index)?)? {
+                if let Some(value) = returned_number(results.get(index)?)? {
                     found.insert(table.id, self.counter(handle, table).cache().next_id(value).min(*max));
                 }
             }

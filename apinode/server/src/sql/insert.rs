@@ -41,6 +41,8 @@ const REQUEST_BYTES: usize = TRANSACTION_BYTES_MAX / 4;
 const REQUEST_ROWS: usize = REQUEST_OPERATIONS_MAX / 4;
 /// How often a statement runs before it gives up finding free ids.
 const ATTEMPTS_MAX: u32 = 12;
+/// How many requests a failed batch spends on finding its first duplicate.
+const PROBES_MAX: u32 = 12;
 
 /// The values that a statement gives for a row; `None` is the column's default.
 type Given = Vec<Option<Datum>>;
@@ -205,6 +207,7 @@ impl<'i, 'c> Inserter<'i, 'c> {
         }
         self.entered.get_or_insert_with(|| self.runner.enter());
         self.flush(End::Stay).await?;
+        self.tally.attempted(insert, id);
         let (id, effect) = self.read_and_write(&values, id, number).await?;
         self.ids.advance(id.unsigned().filter(|_| matches!(effect, Effect::Inserted(_))));
         self.tally.count(id, effect);
@@ -214,9 +217,7 @@ impl<'i, 'c> Inserter<'i, 'c> {
     /// The id for the next row, in a column whose largest value is `max`.
     async fn generate(&mut self, max: u64) -> Result<u64, SqlError> {
         if self.ids.peek().is_none() {
-            if !self.pending_ids.iter().all(|id| id.is_generated()) {
-                self.flush(End::Stay).await?;
-            }
+            self.flush(End::Stay).await?;
             self.pass_explicit_ids().await?;
             let (thread, schema) = (&self.runner.thread, &self.insert.table.schema);
             let first = thread.server.counters.reserve(&thread.handle, schema, self.ids.wanted()).await?;
@@ -250,7 +251,10 @@ impl<'i, 'c> Inserter<'i, 'c> {
             Some(_) => self.runner.in_open(&operations, end).await,
             None => Ok(self.runner.alone(&operations).await),
         };
-        let (results, _held) = sent.map_err(|failure| self.batch_failed(&operations, &ids, failure))?;
+        let (results, _held) = match sent {
+            Ok(sent) => sent,
+            Err(failure) => return Err(self.batch_failed(&operations, &ids, end, failure).await),
+        };
         let table = &self.insert.table;
         for (index, (operation, &id)) in operations.iter().zip(&ids).enumerate() {
             let result = results.get(index).map_err(|failure| {
@@ -279,15 +283,38 @@ impl<'i, 'c> Inserter<'i, 'c> {
         Ok(())
     }
 
-    fn batch_failed(&mut self, operations: &[Operation], ids: &[RowId], failure: Failure) -> SqlError {
-        if let Some((before, [id, ..])) =
-            failure.operation.and_then(|index| ids.split_at_checked(index.into()))
-        {
-            // As in MySQL, the rows before the failing one leave their mark on the counter and on LAST_INSERT_ID().
-            before.iter().for_each(|&id| self.tally.count(id, Effect::Inserted(0)));
+    /// The error for a batch that failed. Partitions work in parallel, so `failure` may name any duplicate row. To find the
+    /// first, the rows before it are written again; they are undone with the rest of the statement.
+    async fn batch_failed(
+        &mut self,
+        operations: &[Operation],
+        ids: &[RowId],
+        end: End,
+        mut failure: Failure,
+    ) -> SqlError {
+        for probes_left in (0..=PROBES_MAX).rev() {
+            let is_duplicate =
+                matches!(failure.error.code, ErrorCode::DuplicateKey | ErrorCode::DuplicateEntry);
+            let Some(index) = failure.operation.map(usize::from).filter(|index| *index < ids.len()) else {
+                break;
+            };
             if failure.error.code == ErrorCode::DuplicateKey {
-                self.note_duplicate(*id);
+                self.note_duplicate(ids[index]);
             }
+            if is_duplicate && index > 0 && probes_left > 0 && self.taken_id.is_none() {
+                // A failed commit ends the statement's own transaction.
+                if end == End::Commit && self.runner.open.take_if(|open| open.has_ended()).is_some() {
+                    self.entered = Some(self.runner.enter());
+                }
+                if let Err(earlier) = self.runner.in_open(&operations[..index], End::Stay).await {
+                    failure = earlier;
+                    continue;
+                }
+            }
+            // As in MySQL, the rows before the failing one leave their mark on the counter and on LAST_INSERT_ID().
+            ids[..index].iter().for_each(|&id| self.tally.count(id, Effect::Inserted(0)));
+            self.tally.attempted(self.insert, ids[index]);
+            break;
         }
         failed(&self.insert.table, operations, failure)
     }

@@ -6,7 +6,7 @@ use twofold_apinode::{
     request::{self, CatalogVersion, Durability, End, Failure, Options, Results},
     sql::{
         account::AccountStatement,
-        bind::{Binder, BoundTable, PlaceholderTypes, Setting, Statement, Transaction},
+        bind::{Binder, BoundTable, Define, PlaceholderTypes, Setting, Statement, Transaction},
         budget::Kept,
         error::{SqlError, codes},
         expression::{Context, Expr, Level, Warnings},
@@ -234,8 +234,12 @@ impl Runner {
             Statement::Define(define) => {
                 self.check_writable()?;
                 self.commit().await?;
-                let affected = self.define(define, context).await?;
-                Ok(Outcome::Done(Done { affected, ..Done::default() }))
+                let mut done = Done { affected: self.define(define, context).await?, ..Done::default() };
+                if matches!(**define, Define::AlterTable { .. }) {
+                    done.info =
+                        format!("Records: 0  Duplicates: 0  Warnings: {}", context.warnings.borrow().count);
+                }
+                Ok(Outcome::Done(done))
             }
             Statement::Transaction(transaction) => {
                 self.transaction(transaction, context).await?;

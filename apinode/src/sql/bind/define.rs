@@ -216,6 +216,7 @@ impl Binder<'_> {
         }
         let primary_key = columns.primary_key()?;
         let indexes = columns.indexes()?;
+        check_first_id(&columns.list, counts_from.unwrap_or(1))?;
         let distribution_key = self.distribution_key(&columns.list, &primary_key)?;
         let table =
             Table { distribution_key, indexes, ..Table::new(name.catalog(), columns.list, primary_key) };
@@ -523,6 +524,14 @@ impl Columns {
 /// The value of the table option AUTO_INCREMENT.
 pub(super) fn first_id(value: &str) -> Result<u64, SqlError> {
     value.parse().map_err(|_| SqlError::not_supported(format_args!("AUTO_INCREMENT={value} of a table")))
+}
+
+/// Refuses an AUTO_INCREMENT option beyond the column's type. One past its end is how dumps describe a full table.
+pub(super) fn check_first_id(columns: &[Column], first: u64) -> Result<u64, SqlError> {
+    let counted = columns.iter().map(Declared::of_column).find(|declared| declared.auto_increment);
+    let range = counted.and_then(|declared| declared.sql_type.integer_range());
+    let beyond = range.is_some_and(|(_, max)| i128::from(first) > max + 1);
+    refuse([(beyond, "an AUTO_INCREMENT value beyond the range of its column")]).map(|()| first)
 }
 
 pub(super) fn auto_increment_error() -> SqlError {

@@ -9,7 +9,7 @@ use twofold_proto::{
 use super::{
     Binder, BoundTable,
     charset::default_collation,
-    define::{Define, PRIMARY, check_name, find_column, first_id},
+    define::{Define, PRIMARY, check_first_id, check_name, find_column, first_id},
     identifier, refuse,
 };
 use crate::sql::{
@@ -128,7 +128,7 @@ impl Binder<'_> {
                     TableChange::Keep
                 }
                 AlterTableOperation::AutoIncrement { value, .. } => {
-                    TableChange::AutoIncrement(first_id(&value.to_string())?)
+                    TableChange::AutoIncrement(check_first_id(&after.columns, first_id(&value.to_string())?)?)
                 }
                 AlterTableOperation::Algorithm { .. } | AlterTableOperation::Lock { .. } => {
                     check_online(operation)?;

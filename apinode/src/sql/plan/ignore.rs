@@ -33,7 +33,11 @@ pub(super) fn closest(
     if error.code == codes::DATA_TOO_LONG {
         error = SqlError::new(codes::DATA_TRUNCATED, error.text.replacen("too long", "truncated", 1));
     }
-    context.warnings.borrow_mut().push(Level::Warning, error);
+    // A missing value is reported once per column. Its message has no row number.
+    let mut warnings = context.warnings.borrow_mut();
+    if !datum.is_null() || warnings.kept.iter().all(|(_, earlier)| *earlier != error) {
+        warnings.push(Level::Warning, error);
+    }
     Ok(value)
 }
 
