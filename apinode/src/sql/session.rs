@@ -7,6 +7,7 @@ use twofold_proto::collation::Collation;
 use super::{
     account::{Account, Grants, LOCALHOST, ROOT},
     charset::{Charset, Encoding},
+    collation,
     error::{Code, SqlError, codes},
     expression::{Context, Level, Warnings},
     information,
@@ -112,6 +113,8 @@ pub struct Session {
     pub identity: Identity,
     /// The database that names without one mean.
     pub database: Option<String>,
+    /// The default collation of that database.
+    pub database_collation: Collation,
     /// Whether each statement is a transaction of its own unless one was begun.
     pub autocommit: bool,
     /// Of transactions to come.
@@ -246,6 +249,7 @@ impl Session {
             connection,
             identity,
             database: None,
+            database_collation: collation::DEFAULT,
             autocommit: true,
             isolation: Isolation::ReadCommitted,
             next_isolation: None,
@@ -337,6 +341,8 @@ impl Session {
                 self.charsets.results.map_or(Datum::Null, |results| results.charset.name().into())
             }
             "collation_connection" => self.charsets.connection.name.into(),
+            "character_set_database" => collation::charset(self.database_collation).name.into(),
+            "collation_database" => collation::name(self.database_collation).into(),
             "autocommit" => self.autocommit.into(),
             "transaction_isolation" | "tx_isolation" => self.isolation.name().into(),
             "transaction_read_only" | "tx_read_only" => self.read_only.into(),

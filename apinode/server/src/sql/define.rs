@@ -272,6 +272,7 @@ impl Runner {
                 on_database(&handle, name, OperationKind::Delete, collation::DEFAULT).await?;
                 if self.session.database.as_ref() == Some(name) {
                     self.session.database = None;
+                    self.session.database_collation = collation::DEFAULT;
                 }
                 Ok(count)
             }

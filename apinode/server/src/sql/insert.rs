@@ -68,17 +68,20 @@ impl Runner {
             NewRows::Rows(_) => KeptRows::new(context.keep()),
         };
         let (schema, in_transaction) = (&insert.table.schema, self.open.is_some());
-        let warnings = context.warnings.borrow().clone();
+        let (warnings, assigned_id) = (context.warnings.borrow().clone(), context.assigned_id());
         for attempt in 0..ATTEMPTS_MAX {
             let mut inserter = Inserter::new(self, insert, now, context);
             let result = inserter.run(&selected.rows).await;
             let Inserter { tally, taken_id, .. } = inserter;
             // A statement cannot run again in a transaction that has ended.
             let Some(taken_id) = taken_id.filter(|_| self.open.is_some() == in_transaction) else {
-                let done = tally.done(insert, self.found_rows, None, context.warnings.borrow().count);
-                if let Some(id) = tally.first_generated {
-                    self.session.last_insert_id = id;
-                }
+                let done = tally.done(
+                    insert,
+                    self.found_rows,
+                    context.assigned_id(),
+                    context.warnings.borrow().count,
+                );
+                context.assign_id(tally.first_generated.or(context.assigned_id()));
                 return result.map(|()| done);
             };
             // A growing margin outruns a client that keeps storing ascending ids.
@@ -86,6 +89,7 @@ impl Runner {
             let largest = largest_id(self.handle(), schema).await?.max(taken_id);
             self.thread.server.counters.pass(self.handle(), schema, largest.saturating_add(margin)).await?;
             context.warnings.replace(warnings.clone());
+            context.assign_id(assigned_id);
             self.breathe().await?;
         }
         let text = format!(

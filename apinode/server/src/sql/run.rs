@@ -1,6 +1,6 @@
 //! Runs statements: the session, its transaction, and the cluster.
 
-use std::{rc::Rc, sync::Arc, time::Instant};
+use std::{cell::Cell, rc::Rc, sync::Arc, time::Instant};
 
 use twofold_apinode::{
     request::{self, CatalogVersion, Durability, End, Failure, Options, Results},
@@ -176,7 +176,9 @@ impl Runner {
         output: &mut Output<'_>,
     ) -> Result<Outcome, Stop> {
         self.thread.server.statements.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        let insert_id = Cell::new(None);
         let mut context = Context::new(parameters, Kept::new(self.share.clone()));
+        context.insert_id = Some(&insert_id);
         context.no_auto_value_on_zero = self.session.no_auto_value_on_zero;
         let told = matches!(statement, Statement::Show(show) if **show == twofold_apinode::sql::bind::Show::Warnings);
         let entered = self.needs_transaction(statement, &context).then(|| self.enter());
@@ -188,6 +190,7 @@ impl Runner {
             // It was, or began, the transaction that SET TRANSACTION described.
             (self.session.next_isolation, self.session.next_read_only) = (None, None);
         }
+        self.session.last_insert_id = insert_id.get().unwrap_or(self.session.last_insert_id);
         let mut warnings = context.warnings.into_inner();
         if !self.session.records_notes() {
             warnings.count -= warnings.kept.extract_if(.., |(level, _)| *level == Level::Note).count();
@@ -280,7 +283,10 @@ impl Runner {
         self.learn_grants().await?;
         self.session.permit(name)?;
         match define::database_exists(self.handle(), name).await? {
-            true => self.session.database = Some(name.to_owned()),
+            true => {
+                self.session.database_collation = define::database_collation(self.handle(), name).await?;
+                self.session.database = Some(name.to_owned());
+            }
             false => {
                 return Err(SqlError::new(codes::UNKNOWN_DATABASE, format!("Unknown database '{name}'")));
             }

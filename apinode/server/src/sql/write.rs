@@ -73,6 +73,7 @@ impl Runner {
         Ok(Done {
             affected: if self.found_rows { found } else { changed },
             info: format!("Rows matched: {found}  Changed: {changed}  Warnings: {warnings}"),
+            insert_id: context.assigned_id().unwrap_or(0),
             ..Done::default()
         })
     }
@@ -346,8 +347,9 @@ pub(super) fn pushed_changes(
         return None;
     }
     // Errors and side effects of the values apply only if the row exists, which is not known yet.
-    let earlier = context.warnings.take();
+    let (earlier, id) = (context.warnings.take(), context.assigned_id());
     let changes = interpreted(table, assignments, new, context);
     let warned = context.warnings.replace(earlier).count > 0;
-    changes.ok().flatten().filter(|_| !warned)
+    let assigned = context.assign_id(id) != id;
+    changes.ok().flatten().filter(|_| !warned && !assigned)
 }

@@ -279,7 +279,13 @@ impl Binder<'_> {
             "current_user" => Datum::Text(session.identity.account.plain()),
             "version" => VERSION.into(),
             "connection_id" => Datum::UInt(session.connection.into()),
-            "last_insert_id" => Datum::UInt(session.last_insert_id),
+            "last_insert_id" => {
+                self.volatile.set(true);
+                return Ok(Some(Expr::Call(
+                    Function::InsertId,
+                    vec![constant(&Datum::UInt(session.last_insert_id))],
+                )));
+            }
             "row_count" => Datum::Int(session.row_count),
             "pi" => Datum::Double(std::f64::consts::PI),
             _ => return Ok(None),

@@ -104,17 +104,6 @@ impl Binder<'_> {
                     CharsetClauses { charset: default_charset.clone(), collation: default_collation.clone() };
                 self.create_database(identifier(db_name)?, *if_not_exists, clauses.resolve()?)
             }
-            Ast::CreateSchema {
-                schema_name: ast::SchemaName::Simple(name),
-                if_not_exists,
-                or_replace: false,
-                default_collate_spec,
-                ..
-            } => {
-                let collation = default_collate_spec.as_ref().map(ToString::to_string);
-                let clauses = CharsetClauses { charset: None, collation };
-                self.create_database(identifier(name)?, *if_not_exists, clauses.resolve()?)
-            }
             Ast::Drop { object_type, if_exists, names, temporary: false, table: None, .. } => {
                 match object_type {
                     ast::ObjectType::Table => {

@@ -153,6 +153,10 @@ functions! {
     Earlier = "- interval", 3, 3, [Any, Count, Any];
     /// EXTRACT, which keeps the sign of a negative TIME.
     SignedPart = "+ extract", 2, 2, [Any];
+    /// `LAST_INSERT_ID(expr)`: returns its argument and makes it the session's insert id.
+    SetInsertId = "last_insert_id", 1, 1, [Count];
+    /// `LAST_INSERT_ID()`. The argument is the session's insert id before the statement.
+    InsertId = "+ last_insert_id", 1, 1, [Any];
 }
 
 impl Function {
@@ -184,6 +188,7 @@ impl Function {
             Sign | Length | CharLength | Between | Part | SignedPart | DateDiff | Regexp | Field => {
                 SqlType::BIGINT
             }
+            SetInsertId | InsertId => SqlType::UNSIGNED,
             DateOf | LastDay => SqlType::Date,
             Later | Earlier | UnixTime | FromUnixTime | DateFormat => time::sql_type(self, types, arguments),
             Concat | ConcatWs | Upper | Lower | Substring | Left | Right | Trim | LTrim | RTrim | Replace
@@ -213,6 +218,8 @@ impl Function {
         use Function::*;
         let required = if matches!(self, NullIf | ConcatWs) { &values[..1] } else { values };
         match self {
+            SetInsertId => set_insert_id(&values[0], context),
+            InsertId => Ok(context.assigned_id().map_or_else(|| values[0].clone(), Datum::UInt)),
             _ if required.iter().any(Datum::is_null) => Ok(Datum::Null),
             Field => {
                 let place = values[1..].iter().position(|other| *other == values[0]);
@@ -244,4 +251,13 @@ fn extreme(values: &[Datum], largest: bool, context: &Context<'_>) -> Result<Dat
         }
     }
     Ok(best.clone())
+}
+
+fn set_insert_id(value: &Datum, context: &Context<'_>) -> Result<Datum, SqlError> {
+    // Failing outside a running statement keeps the binder from folding the call away.
+    let assigned =
+        context.insert_id.ok_or_else(|| SqlError::not_supported("LAST_INSERT_ID(expr) in this place"))?;
+    let id = if value.is_null() { None } else { Some(super::convert::to_integer(value, context)? as u64) };
+    assigned.set(Some(id.unwrap_or(0)));
+    Ok(id.map_or(Datum::Null, Datum::UInt))
 }

@@ -259,6 +259,8 @@ pub struct Context<'a> {
     pub no_auto_value_on_zero: bool,
     /// What was warned of.
     pub warnings: RefCell<Warnings>,
+    /// Where a running statement keeps the value that it has given to `LAST_INSERT_ID()`.
+    pub insert_id: Option<&'a Cell<Option<u64>>>,
     /// The values that are given, of all that the statement keeps.
     kept: Kept,
     /// The regular expression that was asked for last.
@@ -276,6 +278,7 @@ impl<'a> Context<'a> {
             collation: Cell::default(),
             no_auto_value_on_zero: false,
             warnings: RefCell::default(),
+            insert_id: None,
             kept,
             pattern: RefCell::default(),
         }
@@ -299,8 +302,19 @@ impl<'a> Context<'a> {
             strict,
             ignore: self.ignore.clone(),
             no_auto_value_on_zero,
+            insert_id: self.insert_id,
             ..Context::new(self.parameters, kept)
         })
+    }
+
+    /// The value that the statement has given to `LAST_INSERT_ID()`, if any.
+    pub fn assigned_id(&self) -> Option<u64> {
+        self.insert_id?.get()
+    }
+
+    /// Replaces [`Context::assigned_id`] and returns its previous value.
+    pub fn assign_id(&self, id: Option<u64>) -> Option<u64> {
+        self.insert_id?.replace(id)
     }
 
     /// For what else the statement keeps: nothing yet.

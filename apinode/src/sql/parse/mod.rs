@@ -153,10 +153,12 @@ pub fn parse(text: &str) -> Result<Parsed, SqlError> {
         "alter" => {
             check_comments(&tokens)?;
             known_keys(&mut tokens);
+            rewrite::definitions(&mut tokens)?;
         }
         "create" => {
             known_comments(&mut tokens);
             rewrite::no_encryption(&mut tokens);
+            rewrite::definitions(&mut tokens)?;
         }
         "show" => match show::as_query(text, &tokens) {
             Some(query) => return parse(&query),

@@ -60,6 +60,30 @@ pub(super) fn no_encryption(tokens: &mut Vec<TokenWithSpan>) {
     });
 }
 
+/// In CREATE and ALTER: replaces the synonyms SCHEMA and CHARSET, and refuses the column attributes that `sqlparser` lacks.
+pub(super) fn definitions(tokens: &mut Vec<TokenWithSpan>) -> Result<(), SqlError> {
+    const TEXT_TYPES: [&str; 5] = ["char", "tinytext", "text", "mediumtext", "longtext"];
+    for pair in tokens.windows(2) {
+        if is_word(&pair[1].token, "zerofill") {
+            return Err(SqlError::not_supported("ZEROFILL"));
+        }
+        if pair[0].token == Token::RParen && is_word(&pair[1].token, "binary") {
+            return Err(SqlError::not_supported("the column attribute BINARY: use COLLATE utf8mb4_bin"));
+        }
+    }
+    replace(tokens, |before, rest| {
+        if before.len() == 1 && starts_with(rest, &["schema"]) {
+            return Some((1, vec![Token::make_keyword("DATABASE")]));
+        }
+        // Elsewhere `charset` may be a name.
+        let last = &before.last()?.token;
+        let follows_type = *last == Token::RParen || TEXT_TYPES.iter().any(|name| is_word(last, name));
+        (follows_type && starts_with(rest, &["charset"]))
+            .then(|| (1, ["CHARACTER", "SET"].map(Token::make_keyword).into()))
+    });
+    Ok(())
+}
+
 /// `LOCK IN SHARE MODE` is `FOR SHARE`.
 pub(super) fn share_mode(tokens: &mut Vec<TokenWithSpan>) {
     if tokens.iter().any(|token| is_word(&token.token, "lock")) {
