@@ -66,6 +66,8 @@ codes! {
     ILLEGAL_REFERENCE = 1247, "42S22";
     /// The ORDER BY of a UNION names a table.
     TABLE_IN_UNION_ORDER = 1250, "42000";
+    /// The parts of a UNION have collations that do not mix.
+    UNION_COLLATIONS = 1271, "HY000";
     /// The ORDER BY of a UNION has an aggregate.
     AGGREGATE_IN_UNION_ORDER = 3028, "HY000";
     /// The only aggregate of a query without GROUP BY is in ORDER BY.

@@ -160,6 +160,11 @@ impl<'n> Names<'n> {
         Ok(named.find(|item| item.column.is_none()).map(|item| item.expr.clone()).or(column))
     }
 
+    /// Finds a column of the select list by its own name, whatever its label.
+    fn by_column(&self, qualifier: &[&str], name: &str) -> Found {
+        self.among(self.selected.iter().map(|item| &item.expr), qualifier, name)
+    }
+
     /// Finds a name in the enclosing queries, and makes its value an input of this one.
     fn in_outer(&self, qualifier: &[&str], name: &str) -> Found {
         let Some(frame @ Frame { parent: Some(parent), .. }) = self.frame else { return Ok(None) };
@@ -175,10 +180,7 @@ impl<'n> Names<'n> {
     }
 
     fn in_groups(&self, qualifier: &[&str], name: &str) -> Found {
-        let selected = match self.by_label(qualifier, name)? {
-            None => self.among(self.selected.iter().map(|item| &item.expr), qualifier, name)?,
-            labelled => labelled,
-        };
+        let selected = self.first_of(&[Names::by_label, Names::by_column], qualifier, name)?;
         Ok(self.among(self.keys.iter(), qualifier, name)?.or(selected))
     }
 
@@ -213,7 +215,11 @@ impl<'n> Names<'n> {
                 item.map(|item| Some(item.expr.clone())).ok_or_else(|| self.unknown(&[], text))
             }
             ast::Expr::Identifier(ident) if ident.quote_style != Some('"') => {
-                let item = self.by_label(&[], &ident.value)?;
+                let item = match self.by_label(&[], &ident.value)? {
+                    // Of two columns that USING merges, the selected one counts, even under another label.
+                    None if self.own(&[], &ident.value)?.is_some() => self.by_column(&[], &ident.value)?,
+                    labelled => labelled,
+                };
                 // GROUP BY prefers a column, unless several tables have it, even if USING merges them.
                 let has_column =
                     |source: &&Source| (0..source.width()).any(|at| same_name(source.name(at), &ident.value));

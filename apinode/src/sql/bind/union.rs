@@ -12,6 +12,7 @@ use super::{
     subquery::Frame,
 };
 use crate::sql::{
+    collation::Coercibility,
     error::{SqlError, codes},
     expression::{Expr, common_type},
     types::SqlType,
@@ -59,8 +60,16 @@ impl Binder<'_> {
             let text = "The used SELECT statements have a different number of columns";
             return Err(SqlError::new(codes::UNION_COLUMNS, text));
         }
+        let merges_rows = parts.iter().any(|part| !part.all);
         let lock = parts[0].select.lock;
         let made = self.with_common_types(made_of(parts));
+        let is_mixed = |column| matches!(made.coercibility(column), Coercibility::Mixed(..));
+        if merges_rows && (0..made.columns.len()).any(is_mixed) {
+            return Err(SqlError::new(
+                codes::UNION_COLLATIONS,
+                "Illegal mix of collations for operation 'UNION'",
+            ));
+        }
         let from = From::of_source(Source { alias: String::new(), offset: 0, rows: Rows::Made(made) });
         let output: Vec<Output> = from.sources[0]
             .range()
