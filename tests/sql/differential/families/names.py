@@ -38,7 +38,8 @@ def query(rng):
         clauses["HAVING"] = f"{reference(rng, names, grouped)} {rng.choice('<>')} {rng.randrange(4)}"
     elif rng.random() < 0.1:
         clauses["UNION"] = "SELECT " + ", ".join(rng.choices("ack", k=len(items))) + " FROM u"
-    if rng.random() < 0.6:
+    # In MySQL, adding ORDER BY to an outer join can change the rows that a subquery in HAVING keeps.
+    if rng.random() < 0.6 and "SELECT" not in clauses.get("HAVING", ""):
         first = reference(rng, names, grouped or rng.random() < 0.05)
         if rng.random() < 0.1:
             first = rng.choice(["0", "1", "2", "4", "(2)", "+2", "-1", "1.5", "'a'", "NULL", "1 + 1"])
