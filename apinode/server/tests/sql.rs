@@ -391,6 +391,21 @@ fn the_deepest_expressions_and_joins_fit_the_stack() {
     let chain = "+1".repeat(256);
     let nested = format!("SELECT {}n{chain}{} FROM t", "ABS(".repeat(44), ")".repeat(44));
     assert_eq!(rows(&mut client, &nested), "257");
+    for prefix in [
+        "(",
+        "-",
+        "!",
+        "NOT ",
+        "BINARY ",
+        "f(",
+        "INTERVAL ",
+        "INTERVAL 1 DAY + ",
+        "POSITION(",
+        "CASE ",
+        "1 IN (",
+    ] {
+        assert_eq!(client.query(&format!("SELECT {}1", prefix.repeat(5000))).number(), 1436, "{prefix}");
+    }
     // This error prints the expression.
     assert_eq!(client.query(&format!("SELECT 1 LIMIT 1{chain}")).number(), 1064);
     for count in [256, 257] {

@@ -105,7 +105,7 @@ fn what_is_not_supported_is_named() {
         ("SELECT EXTRACT(WEEK FROM at) FROM t", "EXTRACT(WEEK FROM …)"),
         ("SELECT @x := 1", "assigning to a variable in an expression, @a := 1"),
         ("SELECT (1, 2) + 1", "row values"),
-        ("SELECT 'a' || 'b'", "operator ||"),
+        ("SELECT b -> '$' FROM t", "operator ->"),
         ("SELECT b COLLATE utf8mb4_unicode_ci FROM t", "collation utf8mb4_unicode_ci"),
         ("SELECT GROUP_CONCAT(a) FROM t", "function GROUP_CONCAT"),
         ("INSERT INTO t VALUES (1) RETURNING a", "RETURNING"),

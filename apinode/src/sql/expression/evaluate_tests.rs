@@ -129,9 +129,9 @@ fn golden_logic_and_comparisons() {
         ("DATE '2024-02-29' > 20240228", "1"),
         ("TRUE", "1"),
         ("1 <> 2", "1"),
-        ("!0", "1235"),
+        ("!0", "1"),
         ("1 && 0", "0"),
-        ("1 || 0", "1235"),
+        ("1 || 0", "1"),
     ];
     for (expr, expected) in cases {
         assert_eq!(value(expr), expected, "{expr}");

@@ -541,21 +541,6 @@ mod tests {
         for link in ["+1", "+(1", "+(1)", " DIV 1", " XOR 1", " IS NULL", " COLLATE x", " BETWEEN 1 AND 1"] {
             assert_eq!(number(format!("1{}", link.repeat(300))), 1436, "{link}");
         }
-        for prefix in [
-            "(",
-            "-",
-            "!",
-            "NOT ",
-            "BINARY ",
-            "f(",
-            "INTERVAL ",
-            "INTERVAL 1 DAY + ",
-            "POSITION(",
-            "CASE ",
-            "1 IN (",
-        ] {
-            assert_eq!(number(format!("{}1", prefix.repeat(5000))), 1436, "{prefix}");
-        }
         assert_eq!(number(format!("f(f(1{0}){0}){0}", "+1".repeat(100))), 1436);
         assert_eq!(number(format!("1{}", " OR a = 1".repeat(2000))), 1436);
         assert_eq!(number(format!("1{}", " OR a = 1 + 2".repeat(1000))), 0);
