@@ -74,7 +74,6 @@ pub fn sql_status(error: &SqlError, statement: u16) -> Status {
 /// The status of a failed statement. Errors about the state of a session have no counterpart among the cluster's.
 fn sql_code(error: &SqlError, failure: &Failure) -> Code {
     match error.code {
-        codes::INTERRUPTED => Code::Cancelled,
         codes::IDLE_TIMEOUT => Code::DeadlineExceeded,
         codes::NO_SUCH_CONNECTION | codes::NO_SUCH_GRANT | codes::GRANT_TO_NOBODY => Code::NotFound,
         codes::READ_ONLY_TRANSACTION
@@ -201,7 +200,6 @@ mod tests {
             (codes::NOT_OWNER, Code::PermissionDenied),
             (codes::ACCESS_DENIED, Code::Unauthenticated),
             (codes::READ_ONLY_TRANSACTION, Code::FailedPrecondition),
-            (codes::INTERRUPTED, Code::Cancelled),
             (codes::SYNTAX, Code::InvalidArgument),
         ] {
             let error = SqlError::new(cause, "");
