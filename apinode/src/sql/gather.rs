@@ -12,8 +12,9 @@ use super::{
     budget::{Kept, KeptRows, size},
     decimal::Decimal,
     error::{SqlError, codes},
-    expression::{Binary, Context, Expr, arithmetic::calculate},
+    expression::{Binary, Context, Conversion, Expr, arithmetic::calculate, convert::as_type, json},
     plan::{Access, Groups, Wish, groups::Partial},
+    types::SqlType,
     value::Datum,
 };
 
@@ -215,7 +216,7 @@ impl<'s> Gather<'s> {
     /// A row of the source becomes one of the result, at once or after sorting.
     fn give(&mut self, mut row: Vec<Datum>) -> Result<Option<Vec<Datum>>, SqlError> {
         let order = if self.ordered { &[][..] } else { &self.select.order };
-        let keys = order.iter().map(|order| order.expr.evaluate(&row, self.context));
+        let keys = order.iter().map(|order| key_value(&order.expr, &row, self.context));
         let keys = self.context.together(keys)?;
         let output = match &self.columns {
             Some(columns) => {
@@ -224,7 +225,8 @@ impl<'s> Gather<'s> {
             }
             None => {
                 let outputs = self.select.output.iter();
-                self.context.together(outputs.map(|output| output.expr.evaluate(&row, self.context)))?
+                let value = if self.distinct.is_some() { key_value } else { Expr::evaluate };
+                self.context.together(outputs.map(|output| value(&output.expr, &row, self.context)))?
             }
         };
         if let Some(distinct) = &mut self.distinct
@@ -272,7 +274,7 @@ impl<'s> Gather<'s> {
     }
 
     fn add(&mut self, group: &Group, row: &[Datum], partials: Vec<Option<Partial>>) -> Result<(), SqlError> {
-        let keys = group.keys.iter().map(|key| key.evaluate(row, self.context));
+        let keys = group.keys.iter().map(|key| key_value(key, row, self.context));
         let keys = self.context.together(keys)?;
         let key = Key::new(&keys, &group.collations);
         let gathered = match self.groups.entry(key) {
@@ -339,6 +341,14 @@ impl<'s> Gather<'s> {
     }
 }
 
+/// A value to sort or group by. A quotient carries more digits than it shows, and those must not tell rows apart.
+fn key_value(expr: &Expr, row: &[Datum], context: &Context<'_>) -> Result<Datum, SqlError> {
+    match expr.evaluate(row, context)? {
+        exact @ (Datum::Decimal(_) | Datum::Wide(_)) => as_type(exact, expr.sql_type(context.parameters)),
+        other => Ok(other),
+    }
+}
+
 fn accumulators(group: &Group) -> Vec<Accumulator> {
     vec![Accumulator::default(); group.aggregates.len()]
 }
@@ -381,7 +391,11 @@ impl Accumulator {
             self.count += 1;
             return Ok(0);
         };
-        let value = argument.evaluate(row, context)?;
+        let value = if aggregate.distinct {
+            key_value(argument, row, context)?
+        } else {
+            argument.evaluate(row, context)?
+        };
         if value.is_null() {
             return Ok(0);
         }
@@ -414,6 +428,11 @@ impl Accumulator {
             }
             AggregateKind::Min | AggregateKind::Max => {
                 let order = self.best.as_ref().map(|best| match (&value, best) {
+                    _ if let Some(Expr::Convert(_, Conversion::Declare(of @ SqlType::Json))) =
+                        aggregate.argument =>
+                    {
+                        json::sort_key(&value, of).cmp(&json::sort_key(best, of))
+                    }
                     (Datum::Text(value), Datum::Text(best)) => aggregate.collation.compare(value, best),
                     _ => value.sort_order(best),
                 });

@@ -326,7 +326,12 @@ pub fn split_number(text: &str) -> (&str, bool) {
 
 /// As MySQL prints a DOUBLE: the shortest text that reads as the same number, with an exponent where it is far from 1.
 pub fn double_text(value: f64) -> String {
-    digits_text(&format!("{value:e}"))
+    let shortest = format!("{value:e}");
+    let digits = shortest.bytes().take_while(|byte| *byte != b'e').filter(u8::is_ascii_digit).count();
+    // Of two shortest texts that are equally close, MySQL prints the one with the even last digit.
+    let even =
+        (digits > 15).then(|| format!("{value:.*e}", digits - 1)).filter(|text| text.parse() == Ok(value));
+    digits_text(&even.unwrap_or(shortest))
 }
 
 /// As MySQL prints a FLOAT: six digits.

@@ -159,11 +159,9 @@ impl Wide {
         Wide { digits: a + b, scale }.bounded()
     }
 
-    /// The product, with at most one digit more than the largest scale; `None` on overflow.
+    /// The product; `None` on overflow.
     pub fn multiply(&self, other: &Wide) -> Option<Wide> {
-        let product = Wide { digits: &self.digits * &other.digits, scale: self.scale + other.scale };
-        let scale = product.scale.min(u32::from(decimal::SCALE_MAX) + 1);
-        product.round(scale as i32, Rounding::Truncate).bounded()
+        Wide { digits: &self.digits * &other.digits, scale: self.scale + other.scale }.bounded()
     }
 
     /// The truncated quotient; `None` on overflow or if `other` is zero.

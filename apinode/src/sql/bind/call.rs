@@ -130,9 +130,8 @@ impl Binder<'_> {
             match function.argument(index) {
                 Argument::Alternative => alternatives.push(argument),
                 Argument::Any => converted.push(argument),
-                Argument::Condition => converted.push(names.condition(argument)),
                 Argument::Real => converted.push(names.real(argument)),
-                Argument::Count => converted.push(names.number(argument)),
+                Argument::Condition | Argument::Count => converted.push(names.number(argument)),
                 Argument::NumberOrText if argument.bound_type().is_number() => converted.push(argument),
                 Argument::Text | Argument::NumberOrText => converted.push(argument.into_string()),
                 Argument::Date => converted.push(self.dated(argument)),
@@ -182,9 +181,17 @@ impl Binder<'_> {
         if !date.is_temporal() || !result.is_string() {
             return self.call(function, arguments, names);
         }
-        let dates =
-            arguments.into_iter().map(|argument| self.dated(argument).converted(Conversion::DateTime));
-        Ok(self.widened(Expr::Call(function, dates.collect()).converted(Conversion::Widen(date)), result))
+        arguments.iter().try_for_each(|argument| self.copied(argument))?;
+        let is_greatest = function == Function::Greatest;
+        let to_date = if is_greatest { Conversion::DateTimeOrZero } else { Conversion::DateTime };
+        let dates = arguments.iter().map(|argument| self.dated(argument.clone()).converted(to_date));
+        let as_dates =
+            self.widened(Expr::Call(function, dates.collect()).converted(Conversion::Widen(date)), result);
+        if is_greatest {
+            return Ok(as_dates);
+        }
+        // An invalid date would be the least. MySQL then compares all arguments as strings.
+        self.call(Function::Coalesce, vec![as_dates, self.call(function, arguments, names)?], names)
     }
 
     /// A time that is a span later, or earlier.
@@ -240,7 +247,8 @@ impl Binder<'_> {
             return Err(SqlError::not_supported(format_args!("EXTRACT({} FROM …)", name.to_uppercase())));
         }
         let at = self.expr(at, names)?;
-        let at = if Unit::from_name(&name).is_none_or(Unit::is_of_days) { self.dated(at) } else { at };
+        let of_days = Unit::from_name(&name).is_none_or(Unit::is_of_days);
+        let at = if of_days || at.bound_type() == SqlType::Json { self.dated(at) } else { at };
         Ok(Expr::Call(function, vec![constant(&Datum::Text(name)), at]))
     }
 
@@ -318,7 +326,14 @@ impl Binder<'_> {
             return Err(SqlError::new(codes::MISPLACED_AGGREGATE, "Invalid use of group function"));
         };
         let sums = matches!(kind, AggregateKind::Sum | AggregateKind::Avg);
-        let argument = argument.map(|argument| if sums { inner.term(argument) } else { argument });
+        let argument = argument.map(|argument| match argument.bound_type() {
+            _ if sums => inner.term(argument),
+            // Data nodes would compare the documents as text.
+            SqlType::Json if kind != AggregateKind::Count => {
+                argument.converted(Conversion::Declare(SqlType::Json))
+            }
+            _ => argument,
+        });
         let collation = match &argument {
             Some(argument) => self.collation(inner.coercibility(argument)?),
             None => Collation::Binary,

@@ -86,10 +86,11 @@ impl Names<'_> {
             SqlType::Enum(_) => enum_position(&expr, self.origin(&expr))
                 .map_or(expr, |position| position.converted(Conversion::Double)),
             SqlType::Json => expr.converted(Conversion::JsonScalar),
-            from if from.is_date_or_time() => expr.converted(Conversion::Widen(match from.decimals() {
-                0 => SqlType::BIGINT,
-                scale => typing::decimal_type(14, scale),
-            })),
+            from if from.is_date_or_time() => expr.converted(match from.decimals() {
+                0 => Conversion::Widen(SqlType::BIGINT),
+                // The value stays a time, so that rounding it to an integer carries into the minutes.
+                scale => Conversion::Declare(typing::decimal_type(14, scale)),
+            }),
             _ => expr,
         }
     }
@@ -163,7 +164,7 @@ impl Binder<'_> {
                 self.volatile.set(true);
                 expr.converted(Conversion::OnDay(temporal::split(self.now).0))
             }
-            SqlType::Json => expr.converted(Conversion::JsonScalar),
+            SqlType::Json => expr.converted(Conversion::JsonString).converted(Conversion::DateTime),
             _ => expr,
         }
     }
@@ -209,10 +210,13 @@ impl Binder<'_> {
     pub(super) fn assigned(&self, expr: Expr, to: SqlType, names: &Names<'_>) -> Expr {
         let expr = if to.is_binary() { self.client_bytes(expr) } else { expr };
         match (expr.bound_type(), to) {
-            _ if expr.placeholder().is_some() => self.untyped(expr),
+            // Only a TIME needs the binder's help, to become a date.
+            _ if expr.placeholder().is_some() && !to.is_temporal() && to != SqlType::Year => {
+                self.untyped(expr)
+            }
             (SqlType::Time(_), SqlType::Year) => self.dated(expr),
             (from, _) if to.is_number() && from.is_string() => names.number(expr),
-            (SqlType::Json, SqlType::Time(_)) => expr.converted(Conversion::JsonScalar),
+            (SqlType::Json, SqlType::Time(_)) => self.dated(expr),
             _ if to.is_temporal() => self.dated(expr),
             (SqlType::Float | SqlType::Year | SqlType::Decimal { .. }, SqlType::Enum(_)) => expr,
             (SqlType::Float | SqlType::Year, _) if to.is_string() => expr.into_string(),

@@ -11,6 +11,7 @@ use crate::sql::{
     collation::{Coercibility, illegal},
     error::SqlError,
     expression::{Expr, Function},
+    types::SqlType,
 };
 
 impl Names<'_> {
@@ -20,8 +21,12 @@ impl Names<'_> {
     /// 1267 where COLLATE says different things of it.
     pub fn coercibility(&self, expr: &Expr) -> Result<Coercibility, SqlError> {
         use Coercibility::*;
-        if !expr.sql_type(&[]).is_text() {
-            return Ok(Ignorable);
+        match expr.sql_type(&[]) {
+            SqlType::Json if !matches!(expr, Expr::Collated(..)) => {
+                return Ok(Implicit(Collation::PaddedBinary));
+            }
+            sql_type if !sql_type.is_text() => return Ok(Ignorable),
+            _ => {}
         }
         let made = match expr {
             Expr::Collated(inner, _) if inner.compares() => self.coercibility(inner)?,

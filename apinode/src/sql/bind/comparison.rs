@@ -15,6 +15,7 @@ use crate::sql::{
     error::SqlError,
     expression::{Binary, Conversion, Expr, Unary},
     types::SqlType,
+    value::Datum,
 };
 
 /// The construct that compares. MySQL converts constants differently in each.
@@ -51,28 +52,16 @@ fn constant_conversion(own: SqlType, other: Counterpart, construct: Construct) -
         _ if to.is_temporal() && own.is_string() => {
             return (construct == Construct::Operator).then_some(Conversion::DateConstant);
         }
+        SqlType::Time(_) => construct != Construct::Case || !own.is_date_or_time(),
         _ if construct == Construct::Case => false,
         SqlType::Decimal { .. } => {
             return (own.is_string() && !other.is_constant).then_some(Conversion::Exact);
         }
-        SqlType::Year => construct != Construct::In && !matches!(own, SqlType::Time(_)),
-        SqlType::Time(_) => true,
+        SqlType::Year => construct != Construct::In || !own.is_integer(),
         _ if to.is_integer() => own.is_string() || matches!(own, SqlType::Double | SqlType::Float),
         _ => to.is_temporal() && own.is_number(),
     };
     (converts && other.is_column).then_some(Conversion::ColumnConstant(to))
-}
-
-/// The conversion of a placeholder's value, which takes the type of any operand that it is compared with.
-fn placeholder_conversion(own: SqlType, to: SqlType) -> Option<Conversion> {
-    match to {
-        SqlType::Bool | SqlType::Integer { .. } | SqlType::Decimal { .. } if own.is_string() => {
-            Some(Conversion::Exact)
-        }
-        SqlType::Time(_) if !own.is_date_or_time() => Some(Conversion::ColumnConstant(SqlType::Time(6))),
-        _ if to.is_temporal() && !own.is_date_or_time() => Some(Conversion::DateTime),
-        _ => None,
-    }
 }
 
 fn is_condition(expr: &Expr) -> bool {
@@ -80,6 +69,7 @@ fn is_condition(expr: &Expr) -> bool {
         Expr::Collated(inner, _) => is_condition(inner),
         Expr::Binary(operator, ..) => !operator.is_arithmetic() && !operator.is_bitwise(),
         Expr::Unary(operator, _) => !matches!(operator, Unary::Negate | Unary::BitNot),
+        Expr::Constant(_, sql_type) => *sql_type == SqlType::Bool,
         Expr::All(_) | Expr::Any(_) | Expr::In(..) | Expr::Between(..) | Expr::Like(..) => true,
         _ => false,
     }
@@ -99,8 +89,24 @@ impl Binder<'_> {
         }
         let expr =
             if expr.is_hex_literal() && other.sql_type.is_number() { names.number(expr) } else { expr };
+        let expr = if other.sql_type == SqlType::Year && other.is_column && construct != Construct::Case {
+            self.dated(expr)
+        } else {
+            expr
+        };
+        let expr = if other.sql_type == SqlType::Year { expr } else { self.typed_like(expr, other.sql_type) };
         let conversion = match expr.placeholder() {
-            Some(_) => placeholder_conversion(expr.bound_type(), other.sql_type),
+            Some(_)
+                if other.sql_type.is_temporal() && expr.bound_type().is_string() && !other.is_constant =>
+            {
+                (construct != Construct::In).then_some(Conversion::DateTime)
+            }
+            // A placeholder takes the type of any expression that it is compared with.
+            Some(_) => constant_conversion(
+                expr.bound_type(),
+                Counterpart { is_column: !other.is_constant, ..other },
+                construct,
+            ),
             None => constant_conversion(expr.bound_type(), other, construct),
         };
         conversion.into_iter().fold(expr, Expr::converted)
@@ -116,6 +122,11 @@ impl Binder<'_> {
             }
             SqlType::Time(_) if other.is_temporal() => self.dated(expr),
             SqlType::Time(_) if other.is_string() => expr.into_string(),
+            // A year sorts just before its first day.
+            SqlType::Year if other.is_temporal() => {
+                let factor = if other == SqlType::Date { 10_000 } else { 10_000_000_000 };
+                Expr::binary(Binary::Multiply, expr, super::constant(&Datum::Int(factor)))
+            }
             own if own.is_string() && other.is_number() => names.number(expr),
             _ => expr,
         }
@@ -191,19 +202,20 @@ impl Binder<'_> {
         Ok((None, converted.into_iter().map(equal).collect::<Result<_, _>>()?))
     }
 
-    /// If the first operand is text, one binary string among the others makes all strings compare by their bytes.
+    /// If all operands are strings, one binary string among them makes all compare by their bytes.
     fn same_kind_of_string(&self, operands: Vec<Expr>, names: &Names<'_>) -> Result<Vec<Expr>, SqlError> {
-        let first = operands[0].bound_type();
-        if !first.is_text() || first == SqlType::Json {
+        if operands
+            .iter()
+            .map(Expr::bound_type)
+            .any(|one| one == SqlType::Json || !one.is_string() && one != SqlType::Null)
+        {
             return Ok(operands);
         }
         let operands = self.same_charset(operands, names)?;
-        let binary = operands.iter().map(Expr::bound_type).find(|sql_type| sql_type.is_binary());
-        let convert = |(index, expr): (usize, Expr)| match binary {
-            Some(binary) if index > 0 && expr.bound_type().is_text() => {
-                expr.converted(Conversion::Widen(binary))
-            }
-            _ => expr,
+        let binary = operands.iter().any(|operand| operand.bound_type().is_binary());
+        let convert = |(index, expr): (usize, Expr)| match binary && index > 0 {
+            true => Expr::Cast(Box::new(expr), SqlType::Varbinary(u32::MAX)),
+            false => expr,
         };
         Ok(operands.into_iter().enumerate().map(convert).collect())
     }
@@ -222,15 +234,26 @@ impl Binder<'_> {
 
     /// Binds `of BETWEEN low AND high`, which compares all three operands in one type.
     pub(super) fn between(&self, of: Expr, bounds: [Expr; 2], names: &Names<'_>) -> Result<Expr, SqlError> {
-        let of = match of.placeholder() {
-            Some(_) => self.adapted(of, names.counterpart(&bounds[0]), Construct::Between, names),
-            None => of,
-        };
-        let [low, high] =
-            bounds.map(|bound| self.adapted(bound, names.counterpart(&of), Construct::Between, names));
+        let other = names.counterpart(&of);
+        let [low, high] = bounds.clone().map(|bound| self.adapted(bound, other, Construct::Between, names));
         let types = [&of, &low, &high].map(Expr::bound_type);
         let any = |is: fn(SqlType) -> bool| types.into_iter().any(is);
         let approximate = any(|one| one.is_string() || matches!(one, SqlType::Float | SqlType::Double));
+        // A constant that has the type of its counterpart must not be converted again for the sake of the other bound.
+        if of.placeholder().is_some()
+            || approximate && any(SqlType::is_number) && (low != bounds[0] || high != bounds[1])
+        {
+            self.copied(&of)?;
+            let side = |operator, bound| {
+                self.collated_comparison(
+                    operator,
+                    self.pair(of.clone(), bound, Construct::Between, names)?,
+                    names,
+                )
+            };
+            let [low, high] = bounds;
+            return Ok(Expr::All(vec![side(Binary::GreaterOrEqual, low)?, side(Binary::LessOrEqual, high)?]));
+        }
         let convert = |expr: Expr| match expr.bound_type() {
             SqlType::Float | SqlType::Double | SqlType::Null => expr,
             _ if any(SqlType::is_number) && approximate => names.number(expr).converted(Conversion::Double),

@@ -162,7 +162,7 @@ impl Binder<'_> {
         let conditions = cases.iter().map(|case| bind(&case.condition)).collect::<Result<Vec<_>, _>>()?;
         let (operand, conditions) = match operand {
             Some(operand) => self.against_list(operand, conditions, Construct::Case, names)?,
-            None => (None, conditions.into_iter().map(|condition| names.condition(condition)).collect()),
+            None => (None, conditions.into_iter().map(|condition| names.number(condition)).collect()),
         };
         let collation = match &operand {
             Some(operand) => {
@@ -302,7 +302,7 @@ fn unary(operator: Unary, operand: Expr, names: &Names<'_>) -> Expr {
 
 fn negation(operand: Expr) -> Expr {
     // MySQL negates a constant integer as a DECIMAL if its sign bit is set. The smallest BIGINT is the exception.
-    let is_literal = matches!(operand, Expr::Constant(..));
+    let is_literal = matches!(&operand, Expr::Constant(value, _) if !value.is_null());
     let operand = match operand.literal_value() {
         Some(Datum::Int(..0) | Datum::UInt(0x8000_0000_0000_0001..)) => {
             operand.converted(Conversion::Widen(typing::decimal_type(20, 0)))

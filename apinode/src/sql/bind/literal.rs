@@ -35,7 +35,7 @@ impl Binder<'_> {
                     ));
                 }
             },
-            Boolean(value) => constant(&(*value).into()),
+            Boolean(value) => Expr::Constant((*value).into(), SqlType::Bool),
             Null => Expr::NULL,
             Placeholder(text) if text == "?" => match self.parsed.placeholder(value.span.start) {
                 Some(index) => self.placeholder(index, false),

@@ -106,6 +106,9 @@ impl<'n> Names<'n> {
             let Given::Outer(outer) = given.get(*index)? else { return None };
             return frame.parent?.origin(outer);
         }
+        if let (true, Expr::Column(column, _)) = (self.new_row, expr) {
+            return self.sources.first()?.origin(column % self.star.len());
+        }
         let (source, at) = self.source_of(expr)?;
         source.origin(at)
     }

@@ -12,14 +12,13 @@ use crate::sql::{
     value::Datum,
 };
 
-/// The types that a bound statement assumes for the values of its placeholders.
+/// The types that a bound statement assumes for the values of its placeholders; `None` if it was bound without values.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct PlaceholderTypes(BTreeMap<usize, Assumed>);
+pub struct PlaceholderTypes(BTreeMap<Use, Option<SqlType>>);
 
-#[derive(Clone, Copy, PartialEq, Debug)]
-struct Assumed {
-    /// `None` if the statement was bound without values.
-    sql_type: Option<SqlType>,
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct Use {
+    index: usize,
     /// Whether a string counts as the number in it.
     numeric: bool,
 }
@@ -27,9 +26,9 @@ struct Assumed {
 impl PlaceholderTypes {
     /// Whether the statement can run with these values.
     pub fn hold_for(&self, values: &[Datum]) -> bool {
-        self.0.iter().all(|(index, assumed)| {
-            values.get(*index).map(|value| type_of(value, assumed.numeric)) == assumed.sql_type
-        })
+        self.0
+            .iter()
+            .all(|(of, assumed)| values.get(of.index).map(|value| type_of(value, of.numeric)) == *assumed)
     }
 }
 
@@ -69,7 +68,7 @@ impl<'a> Binder<'a> {
 
     pub(super) fn placeholder(&self, index: usize, numeric: bool) -> Expr {
         let sql_type = self.values.get(index).map(|value| type_of(value, numeric));
-        self.placeholder_types.borrow_mut().0.insert(index, Assumed { sql_type, numeric });
+        self.placeholder_types.borrow_mut().0.insert(Use { index, numeric }, sql_type);
         let conversions = [numeric.then_some(Conversion::Exact), sql_type.map(Conversion::Declare)];
         conversions
             .into_iter()
@@ -87,7 +86,7 @@ impl<'a> Binder<'a> {
     /// Drops the type of a placeholder whose value is used as it is, so that another type does not need another plan.
     pub(super) fn untyped(&self, expr: Expr) -> Expr {
         let Some(index) = expr.placeholder() else { return expr };
-        self.placeholder_types.borrow_mut().0.remove(&index);
+        self.placeholder_types.borrow_mut().0.remove(&Use { index, numeric: false });
         Expr::Parameter(index)
     }
 

@@ -45,6 +45,8 @@ pub enum Conversion {
     ColumnConstant(SqlType),
     /// From a JSON document to the SQL value of the scalar in it.
     JsonScalar,
+    /// From a JSON document to the string in it; NULL, with a warning, if it holds anything else.
+    JsonString,
     /// From a value of this type to bytes that sort in the order of JSON values.
     JsonKey(SqlType),
 }
@@ -56,7 +58,7 @@ impl Conversion {
             Conversion::Declare(to) | Conversion::Widen(to) => to,
             Conversion::HexLiteral => from,
             Conversion::HexNumber => SqlType::UNSIGNED,
-            Conversion::Render(_) | Conversion::Decode | Conversion::JsonScalar => {
+            Conversion::Render(_) | Conversion::Decode | Conversion::JsonScalar | Conversion::JsonString => {
                 typing::string_type(typing::characters(from), false)
             }
             Conversion::Double => SqlType::Double,
@@ -107,6 +109,10 @@ impl Conversion {
                 column_constant(&value, column, context)?.unwrap_or(value)
             }
             (Conversion::JsonScalar, value) => json::scalar(value),
+            (Conversion::JsonString, value) => match json::scalar(value) {
+                text @ Datum::Text(_) => text,
+                other => warn_truncated("CHAR", &other, context).map(|()| Datum::Null)?,
+            },
             (Conversion::JsonKey(from), value) => Datum::Binary(json::sort_key(&value, from)),
             (_, value) => value,
         })
@@ -354,18 +360,22 @@ fn column_constant(value: &Datum, column: SqlType, context: &Context<'_>) -> Res
             })
         }
         _ => {
+            // A quoted integer stays exact even outside the column's range, or it could equal the largest key.
+            if let Some(exact) = exact_number(value).filter(|exact| typing::datum_type(exact).decimals() == 0)
+            {
+                return Ok(Some(exact));
+            }
             let approximate = to_float(value, context)?;
-            let number = match value {
+            let nearest = match value {
                 Datum::Double(value) => Some(*value as i128),
                 _ => Datum::parse_exact(split_number(&value.text()).0).and_then(|number| number.to_i128()),
             };
-            // An integer outside the column's range stays exact too, or it could equal the largest key.
-            let number = number.filter(|number| *number as f64 == approximate);
-            let exact = |number| {
-                Datum::integer(number, column.is_unsigned())
-                    .unwrap_or(Datum::Decimal(Decimal::integer(number)))
-            };
-            Some(number.map_or(Datum::Double(approximate), exact))
+            let equal = nearest.filter(|nearest| *nearest as f64 == approximate);
+            Some(
+                equal
+                    .and_then(|equal| Datum::integer(equal, column.is_unsigned()))
+                    .unwrap_or(Datum::Double(approximate)),
+            )
         }
     })
 }

@@ -1,7 +1,9 @@
 //! Functions of values.
 
 pub use super::string::unhex;
-use super::{Context, Expr, common_type, compare::compare, evaluate::alternative, numeric, string, time};
+use super::{
+    Context, Expr, common_type, compare::compare, evaluate::alternative, numeric, pattern, string, time,
+};
 use crate::sql::{error::SqlError, types::SqlType, value::Datum};
 
 /// What a function expects of an argument. The binder converts each argument accordingly.
@@ -230,7 +232,7 @@ impl Function {
                 Ok(if equal { Datum::Null } else { values[0].clone() })
             }
             Greatest | Least => extreme(values, self == Greatest, context),
-            Regexp => context.is_match(&values[0].text(), &values[1].text()).map(Datum::from),
+            Regexp => pattern::is_found(&values[0], &values[1], context).map(Datum::from),
             Abs | Ceiling | Floor | Round | Truncate | Sign => numeric::call(self, values, context),
             Later | Earlier | Between | Part | SignedPart | DateDiff | DateOf | LastDay | DateFormat
             | UnixTime | FromUnixTime => time::call(self, values, context),

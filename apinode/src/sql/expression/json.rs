@@ -37,7 +37,7 @@ pub(super) fn scalar(document: Datum) -> Datum {
 }
 
 /// Bytes that compare as the value does in a comparison with JSON. [`SqlType::Bool`] stands for a condition.
-pub(super) fn sort_key(value: &Datum, sql_type: SqlType) -> Vec<u8> {
+pub fn sort_key(value: &Datum, sql_type: SqlType) -> Vec<u8> {
     let mut key = Vec::new();
     match (value, (sql_type == SqlType::Json).then(|| parse(value)).flatten()) {
         (_, Some(document)) => put_value(&document, &mut key),

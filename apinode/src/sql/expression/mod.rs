@@ -6,7 +6,7 @@ pub mod compare;
 pub mod convert;
 pub mod evaluate;
 pub mod function;
-mod json;
+pub(super) mod json;
 mod numeric;
 mod pattern;
 pub mod set;

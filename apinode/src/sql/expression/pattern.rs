@@ -128,6 +128,19 @@ fn translate(pattern: &str) -> Result<String, SqlError> {
     Ok(translated)
 }
 
+/// The string with one character for each of its bytes.
+fn bytewise(value: &Datum) -> String {
+    value.clone().into_bytes().into_iter().map(char::from).collect()
+}
+
+/// Evaluates REGEXP for values that are not NULL. If either is binary, it matches byte by byte.
+pub(super) fn is_found(of: &Datum, pattern: &Datum, context: &Context<'_>) -> Result<bool, SqlError> {
+    match (of, pattern) {
+        (Datum::Binary(_), _) | (_, Datum::Binary(_)) => context.is_match(&bytewise(of), &bytewise(pattern)),
+        _ => context.is_match(&of.text(), &pattern.text()),
+    }
+}
+
 /// Evaluates LIKE for values that are not NULL. If either is binary, it matches byte by byte.
 pub(super) fn is_like(
     of: &Datum,
@@ -135,10 +148,9 @@ pub(super) fn is_like(
     escape: Option<char>,
     context: &Context<'_>,
 ) -> Result<bool, SqlError> {
-    let bytes = |value: &Datum| value.clone().into_bytes().into_iter().map(char::from).collect::<String>();
     let matched = match (of, pattern) {
         (Datum::Binary(_), _) | (_, Datum::Binary(_)) => {
-            like(&bytes(of), &bytes(pattern), escape, Collation::Binary)
+            like(&bytewise(of), &bytewise(pattern), escape, Collation::Binary)
         }
         _ => like(&of.text(), &pattern.text(), escape, context.collation.get()),
     };

@@ -32,8 +32,10 @@ pub(super) fn sql_type(function: Function, types: &[SqlType], arguments: &[Expr]
     let binary = match function {
         Hex => false,
         Unhex => true,
-        Concat | ConcatWs => types.iter().any(|sql_type| sql_type.is_binary()),
-        _ => types[0].is_binary(),
+        Concat | ConcatWs => {
+            types.iter().any(|one| one.is_binary()) || types.iter().all(|one| *one == SqlType::Null)
+        }
+        _ => types[0].is_binary() || types[0] == SqlType::Null,
     };
     let length =
         |sql_type: &SqlType| if binary { typing::bytes(*sql_type) } else { typing::characters(*sql_type) };

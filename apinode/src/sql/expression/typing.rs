@@ -34,6 +34,7 @@ impl Expr {
     fn infer(&self, parameters: &[Datum]) -> Inferred {
         let of = |expr: &Expr| expr.sql_type(parameters);
         let sql_type = match self {
+            Expr::Constant(_, SqlType::Bool) => return Inferred { sql_type: SqlType::BIGINT, digits: 1 },
             Expr::Constant(Datum::Int(value), sql_type) => {
                 return Inferred {
                     sql_type: *sql_type,
@@ -43,12 +44,16 @@ impl Expr {
             Expr::Binary(operator, left, right) if operator.is_arithmetic() => {
                 return arithmetic(*operator, left.infer(parameters), right.infer(parameters));
             }
-            Expr::Binary(operator, left, right) if operator.is_bitwise() => match of(left) {
-                left if left.is_binary() && (operator.is_shift() || of(right).is_binary()) => {
-                    string_type(characters(left), true)
+            Expr::Binary(operator, left, right) if operator.is_bitwise() => {
+                let (left, right) = (of(left), if operator.is_shift() { SqlType::Null } else { of(right) });
+                let is_bytes = |operand: SqlType| operand.is_binary() || operand == SqlType::Null;
+                match common_type(left, right) {
+                    both if both.is_binary() && is_bytes(left) && is_bytes(right) => {
+                        string_type(bytes(both), true)
+                    }
+                    _ => SqlType::UNSIGNED,
                 }
-                _ => SqlType::UNSIGNED,
-            },
+            }
             Expr::Cast(inner, SqlType::Varchar(u32::MAX)) => string_type(characters(of(inner)), false),
             Expr::Cast(inner, SqlType::Varbinary(u32::MAX)) => string_type(bytes(of(inner)), true),
             Expr::Constant(_, sql_type)
@@ -214,11 +219,8 @@ pub fn common_type(a: SqlType, b: SqlType) -> SqlType {
         (Enum(a), Enum(b)) => Varchar(a.max(b)),
         _ if a == b => a,
         _ if a.is_integer() && b.is_integer() => common_integer(a, b),
-        (Float, other) | (other, Float)
-            if other.is_integer() && !matches!(other, Integer { bytes: 4, .. }) =>
-        {
-            Float
-        }
+        (Float, Bool | Year | Integer { bytes: ..4 | 8, .. })
+        | (Bool | Year | Integer { bytes: ..4, .. }, Float) => Float,
         _ if a.is_number() && b.is_number() => match (integer_digits(a), integer_digits(b)) {
             (Some(a), Some(b)) => decimal_type(a.max(b), scale),
             _ => Double,
