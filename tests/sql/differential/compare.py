@@ -1,5 +1,6 @@
 """Finds the differences between two results. Each is (kind, actual, expected, context)."""
 
+import re
 from collections import Counter
 from itertools import zip_longest
 
@@ -27,6 +28,11 @@ def summary(case, result):
     return show(result.rows[0][: 1 if case.expression else None] if result.rows else None)
 
 
+def without_zeros(value):
+    """Drops the zeros that do not change a number or a time."""
+    return re.sub(r"^-?0+$", "0", re.sub(r"(\.\d*[1-9])0+$|\.0+$", r"\1", value))
+
+
 def outcomes(case, actual, expected):
     """Compares errors, rows, affected rows and insert ids."""
     if actual.error != expected.error:
@@ -41,10 +47,13 @@ def outcomes(case, actual, expected):
         yield "insert id", actual.insert_id, expected.insert_id, ""
     if case.expression:
         ours, theirs = (sorted(result.rows, key=lambda row: row[::-1]) for result in (actual, expected))
-        for a, b in zip(ours, theirs, strict=False):
-            if a != b and a[1:] == b[1:]:
-                yield "value", a[0], b[0], operand_values(expected, b)
-                return
+        if [row[1:] for row in ours] == [row[1:] for row in theirs]:
+            # Every row is reported, so that an accepted difference in one cannot hide another.
+            for a, b in zip(ours, theirs, strict=True):
+                if a != b:
+                    kind = "zeros" if without_zeros(a[0]) == without_zeros(b[0]) else "value"
+                    yield kind, a[0], b[0], operand_values(expected, b)
+            return
     yield from rows("rows", actual.rows, expected.rows, case.ordered)
 
 

@@ -43,9 +43,9 @@ class Report:
 
     def accepting_rule(self, difference):
         for name, rule in self.rules.items():
-            patterns = (item for item in rule.items() if item[0] != "reason")
-            if all(re.search(pattern, str(getattr(difference, field))) for field, pattern in patterns):
-                return name
+            for patterns in rule.get("when", []):
+                if all(re.search(pattern, str(getattr(difference, field))) for field, pattern in patterns.items()):
+                    return name
         return None
 
     def add(self, difference):
@@ -60,6 +60,13 @@ class Report:
         else:
             self.groups[difference.family, difference.feature, difference.kind].append(difference)
         return not rule
+
+    def explain(self, rewrite, sql, spelling):
+        """Counts a statement whose answer MySQL gives for another spelling."""
+        assert rewrite in self.rules, f"{rewrite} has no reason in {ACCEPTED.name}"
+        self.differences_seen += 1
+        self.accepted[rewrite] += 1
+        self.log({"kind": "spelling", "accepted": rewrite, "sql": sql, "spelling": spelling})
 
     def refuse(self, feature, sql):
         self.refusals[shorten(feature, 50)] += 1

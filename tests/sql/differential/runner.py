@@ -4,6 +4,7 @@ from dataclasses import replace
 
 from . import compare
 from .case import Setup
+from .equivalents import spellings
 from .report import Difference
 from .server import PARAMETER
 
@@ -68,13 +69,30 @@ class Runner:
             self.check_plans(case, prepared, actual, contents)
         if actual.error == expected.error:
             found += compare.rows("contents", contents, expected_contents)
+        if self.unexplained(case, prepared, found, expected.warnings) and not actual.refused_feature:
+            if self.agrees_with_other_spelling(case, prepared, actual, contents):
+                found = [difference for difference in found if difference[0] == "meta label"]
+            elif case.row_ids and any(kind == "value" for kind, *_ in found):
+                return self.check_rows(case, prepared, actual, expected)
         failed = self.record(case, prepared, found, expected.warnings)
         if sorted(contents) != sorted(expected_contents):
             self.set_up(Setup(case.reset))
         return failed
 
+    def agrees_with_other_spelling(self, case, prepared, actual, contents):
+        for name, sql in spellings(self.family, case):
+            other, other_contents = execute(self.mysql, replace(case, sql=sql), prepared)
+            found = [*compare.outcomes(case, actual, other), *compare.metadata(case, actual, other)]
+            found = [difference for difference in found if difference[0] != "meta label"]
+            if actual.error == other.error:
+                found += compare.rows("contents", contents, other_contents)
+            if not self.unexplained(replace(case, sql=sql), prepared, found, other.warnings):
+                self.report.explain(name, case.sql, sql)
+                return True
+        return False
+
     def check_rows(self, case, prepared, actual, expected):
-        """Finds the row that causes a different error."""
+        """Repeats a scan row by row, since each row can differ for another reason."""
         before = self.report.differences_seen
         for row in case.row_ids:
             if self.check(replace(case, sql=f"{case.sql} WHERE id = {row}", row_ids=range(0)), prepared):
@@ -93,9 +111,12 @@ class Runner:
             found = [*compare.outcomes(case, actual, expected), *compare.rows("contents", contents, expected_contents)]
             self.record(variant, prepared, [(f"plan {name}: {kind}", *rest) for kind, *rest in found[:1]])
 
+    def differences(self, case, prepared, found, warnings):
+        source = self.family, self.seed, case.feature, ",".join(case.operands), case.sql, prepared, warnings > 0
+        return [Difference(*source, *map(str, difference)) for difference in found]
+
+    def unexplained(self, case, prepared, found, warnings):
+        return not all(map(self.report.accepting_rule, self.differences(case, prepared, found, warnings)))
+
     def record(self, case, prepared, found, warnings=0):
-        failed = False
-        for difference in found:
-            source = self.family, self.seed, case.feature, ",".join(case.operands), case.sql, prepared, warnings > 0
-            failed |= self.report.add(Difference(*source, *map(str, difference)))
-        return failed
+        return sum(map(self.report.add, self.differences(case, prepared, found, warnings))) > 0

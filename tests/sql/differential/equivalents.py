@@ -1,0 +1,81 @@
+"""Other spellings of a statement.
+
+MySQL can answer two spellings of the same statement differently, where Twofold gives one answer. A difference is explained
+if MySQL gives Twofold's answer for another spelling. Each rewrite has its reason under the same name in accepted.toml.
+"""
+
+import re
+from decimal import Decimal
+from itertools import islice, product
+
+from .server import PARAMETER
+from .values import LITERALS, TYPES
+
+OPERAND = r"(\?\{[^}]*\}|(?:DATE |TIME |TIMESTAMP |\w*)'[^']*'|-?[\w.]+(?:(?<=\de)-\d+)?)"
+NUMBER = re.compile(r" *[-+]?(\d+\.?\d*|\.\d+)(e[-+]?\d+)? *")
+DEFINITIONS = [
+    (r"\(g, c\) IN \(\(0, @\), \(1, @\)\)", r"(g = 0 AND c = \1 OR g = 1 AND c = \2)"),
+    (r"@ (NOT |)IN \(@, @\)", r"(\2(\1 = \3 OR \1 = \4))"),
+    (r"@ (NOT |)BETWEEN @ AND @", r"(\2(\1 >= \3 AND \1 <= \4))"),
+    (r"CASE @ WHEN @ THEN 1 WHEN @ THEN", r"CASE WHEN \1 = \2 THEN 1 WHEN \1 = \3 THEN"),
+    (r"\(@, @\) (=|<=>) \(@, @\)", r"(\1 \3 \4 AND \2 \3 \5)"),
+    (r"\(@, @\) <> \(@, @\)", r"(\1 <> \3 OR \2 <> \4)"),
+    (r"\(@, @\) ([<>])(=?) \(@, @\)", r"(\1 \3 \5 OR \1 = \5 AND \2 \3\4 \6)"),
+    (r"NULLIF\(@, @\)", r"IF(\1 = \2, NULL, \1)"),
+]
+
+
+def literals(kind, value):
+    """Returns the literals that a parameter can stand for."""
+    if kind in ("datetime", "time") and "." in value:
+        value += "0" * (6 - len(value.partition(".")[2]))
+    if kind == "decimal" and "." not in value:
+        return [f"CAST({value} AS DECIMAL(65))"]
+    form = {"uint": "{}", "blob": "_binary X'{}'"}.get(kind) or LITERALS[kind]
+    text = bytes.fromhex(value).decode("latin1") if kind == "blob" else value
+    numeric = kind in ("text", "blob") and NUMBER.fullmatch(text)
+    return [form.format(value), *([f"{Decimal(text):f}"] if numeric else [])]
+
+
+def with_literals(sql):
+    parts = PARAMETER.split(sql)
+    for chosen in islice(product(*map(literals, parts[1::3], parts[2::3])), 16):
+        yield "".join(text + literal for text, literal in zip(parts[::3], [*chosen, ""], strict=True))
+
+
+def by_definition(sql):
+    for pattern, definition in DEFINITIONS:
+        sql = re.sub(pattern.replace("@", OPERAND), definition, sql)
+    return sql
+
+
+def as_expression(sql):
+    """Replaces the column at the end of an UPDATE by its value."""
+    if copy := re.fullmatch(r"(UPDATE s SET c_(\w+) = '?(.*?)'?, c_(\w+) = )c_\2", sql):
+        head, source, value, target = copy.groups()
+        if TYPES[target].form in ("text", "hex"):
+            yield f"{head}CONCAT(c_{source})"
+        if source not in ("enum", "json") and TYPES[source].form != "hex":
+            yield head + LITERALS[TYPES[source].form].format(value)
+        yield f"{head}COALESCE(c_{source})"
+
+
+def spellings(family, case):
+    """Returns the other spellings of a case, each with the name of the last rewrite that made it."""
+    found = {case.sql: None}
+
+    def rewrite(name, results):
+        for sql in list(found):
+            for result in results(sql):
+                found.setdefault(result, name)
+
+    if "no pushdown" in case.plans:
+        rewrite("unoptimized-condition", lambda _: [case.plans["no pushdown"].sql])
+    # The patterns know nothing of precedence, so they apply only where operands are single terms.
+    if family in ("compare", "functions", "plans"):
+        rewrite("defining-comparisons", lambda sql: [by_definition(sql)])
+    if family == "store":
+        rewrite("copied-column", as_expression)
+    if family in ("compare", "arithmetic", "cast", "functions", "store", "plans"):
+        rewrite("parameter-as-literal", with_literals)
+    return [(name, sql) for sql, name in found.items() if name]
