@@ -36,11 +36,21 @@ impl PartialOrd for Key {
 }
 
 impl Key {
-    /// Of values that compare by these collations.
-    fn new(values: &[Datum], collations: &[Collation]) -> Key {
-        let folded = |(value, &collation): (&Datum, &Collation)| value.folded(collation);
-        Key(values.iter().zip(collations).map(folded).collect())
+    /// Of values that compare by these collations. Those at the indexes in `documents` compare as JSON.
+    fn new(values: &[Datum], collations: &[Collation], documents: &[usize]) -> Key {
+        let folded = |(index, (value, &collation)): (usize, (&Datum, &Collation))| match value {
+            Datum::Text(_) if documents.contains(&index) => {
+                Datum::Binary(json::sort_key(value, SqlType::Json))
+            }
+            _ => value.folded(collation),
+        };
+        Key(values.iter().zip(collations).enumerate().map(folded).collect())
     }
+}
+
+/// The indexes of the JSON values among values of these types.
+fn documents(types: impl Iterator<Item = SqlType>) -> Vec<usize> {
+    types.enumerate().filter(|(_, sql_type)| *sql_type == SqlType::Json).map(|(index, _)| index).collect()
 }
 
 /// Rows that have been seen.
@@ -48,13 +58,20 @@ impl Key {
 pub struct Distinct {
     seen: BTreeSet<Key>,
     collations: Vec<Collation>,
+    documents: Vec<usize>,
     kept: Kept,
 }
 
 impl Distinct {
     /// None yet, of columns that compare so.
     pub fn new(collations: Vec<Collation>, kept: Kept) -> Distinct {
-        Distinct { seen: BTreeSet::new(), collations, kept }
+        Distinct { seen: BTreeSet::new(), collations, documents: Vec::new(), kept }
+    }
+
+    /// Sets the types of the columns, so that JSON compares by value.
+    #[must_use]
+    pub fn with_types(self, types: impl Iterator<Item = SqlType>) -> Distinct {
+        Distinct { documents: documents(types), ..self }
     }
 
     /// Whether none like it has been seen.
@@ -62,7 +79,7 @@ impl Distinct {
     /// # Errors
     /// As [`Kept::more`].
     pub fn is_new(&mut self, row: &[Datum]) -> Result<bool, SqlError> {
-        let key = Key::new(row, &self.collations);
+        let key = Key::new(row, &self.collations, &self.documents);
         let bytes = size(&key.0);
         let is_new = self.seen.insert(key);
         if is_new {
@@ -103,6 +120,8 @@ pub struct Gather<'s> {
     /// The columns that are the result, where it is made of columns alone, none of them twice.
     columns: Option<Vec<usize>>,
     groups: BTreeMap<Key, Gathered>,
+    /// The indexes of the keys of GROUP BY that are JSON.
+    json_keys: Vec<usize>,
     sorted: Vec<Sorted>,
     distinct: Option<Distinct>,
     /// Groups, and rows to be sorted.
@@ -129,13 +148,19 @@ impl<'s> Gather<'s> {
         };
         let columns: Option<Vec<usize>> = select.output.iter().map(column).collect();
         let once = |columns: &Vec<usize>| columns.iter().collect::<BTreeSet<_>>().len() == columns.len();
+        let sql_type = |expr: &Expr| expr.sql_type(context.parameters);
+        let output_types = select.output.iter().map(|output| sql_type(&output.expr));
         let mut gather = Gather {
             select,
             context,
             columns: columns.filter(once),
             groups: BTreeMap::new(),
+            json_keys: documents(select.group.iter().flat_map(|group| &group.keys).map(sql_type)),
             sorted: Vec::new(),
-            distinct: select.distinct.clone().map(|collations| Distinct::new(collations, context.keep())),
+            distinct: select
+                .distinct
+                .clone()
+                .map(|collations| Distinct::new(collations, context.keep()).with_types(output_types)),
             kept: context.keep(),
             skip,
             left,
@@ -276,7 +301,7 @@ impl<'s> Gather<'s> {
     fn add(&mut self, group: &Group, row: &[Datum], partials: Vec<Option<Partial>>) -> Result<(), SqlError> {
         let keys = group.keys.iter().map(|key| key_value(key, row, self.context));
         let keys = self.context.together(keys)?;
-        let key = Key::new(&keys, &group.collations);
+        let key = Key::new(&keys, &group.collations, &self.json_keys);
         let gathered = match self.groups.entry(key) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(place) => {

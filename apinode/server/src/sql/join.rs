@@ -341,14 +341,19 @@ impl Runner {
     async fn parts(&mut self, made: &Made, parts: &[Part], context: &Context<'_>) -> Result<KeptRows, Stop> {
         let mut all = KeptRows::new(context.keep());
         let last_distinct = parts.iter().rposition(|part| !part.all).unwrap_or(0);
-        let mut distinct = Distinct::new(made.collations(self.session.collation()), context.keep());
+        let mut distinct = Distinct::new(made.collations(self.session.collation()), context.keep())
+            .with_types(made.columns.iter().map(|(_, sql_type)| *sql_type));
+        // MySQL merges such a derived table into the query, so a quotient keeps the digits beyond its scale.
+        let is_merged = matches!(parts, [Part { select, .. }] if select.group.is_none() && select.limit.is_none() && !select.from.sources.is_empty());
         for (index, part) in parts.iter().enumerate() {
             let outer = outer_values(&part.select, &[], context)?;
             let KeptRows { rows, mut kept } = self.selected(&part.select, outer, context).await?;
             for row in rows {
                 kept.less(size(&row));
                 let values = row.into_iter().zip(&made.columns);
-                let row = values.map(|(value, (_, sql_type))| as_type(value, *sql_type));
+                let row = values.map(
+                    |(value, (_, sql_type))| if is_merged { Ok(value) } else { as_type(value, *sql_type) },
+                );
                 let row: Row = row.collect::<Result<_, SqlError>>()?;
                 if last_distinct > 0 && index <= last_distinct && !distinct.is_new(&row)? {
                     continue;

@@ -6,7 +6,7 @@
 
 use twofold_proto::collation::Collation;
 
-use super::{Binder, BoundTable, constant, names::Names, subquery::Given};
+use super::{Binder, BoundTable, constant, names::Names};
 use crate::sql::{
     collation::Coercibility,
     error::SqlError,
@@ -39,7 +39,7 @@ impl Expr {
     }
 
     pub(super) fn is_hex_literal(&self) -> bool {
-        matches!(self, Expr::Convert(_, Conversion::HexLiteral))
+        matches!(self, Expr::Convert(_, Conversion::HexLiteral { .. }))
     }
 
     /// A binary string as text.
@@ -69,20 +69,22 @@ pub(super) fn enum_position(value: &Expr, column: Option<(&BoundTable, usize)>) 
 impl Names<'_> {
     /// Whether an expression reads no column of this query or an enclosing one.
     pub(super) fn is_constant(&self, expr: &Expr) -> bool {
-        let mut constant = match (expr, self.frame) {
-            (Expr::Given(index, _), Some(frame)) => {
-                !matches!(frame.given.borrow().get(*index), Some(Given::Outer(_)))
-            }
-            _ => !matches!(expr, Expr::Column(..)),
-        };
-        expr.each_child(&mut |child| constant = constant && self.is_constant(child));
-        constant
+        expr.is_constant() && !self.reads_outer(expr)
     }
 
     /// The operand of a numeric operation. Ordinary strings stay strings, since each operation reads them in its own way.
     pub(super) fn number(&self, expr: Expr) -> Expr {
         match expr.bound_type() {
-            _ if expr.is_hex_literal() => expr.converted(Conversion::HexNumber),
+            _ if let Expr::Convert(_, Conversion::HexLiteral { unsigned }) = expr => Expr::Cast(
+                Box::new(expr.converted(Conversion::HexNumber)),
+                SqlType::Integer { bytes: 8, unsigned },
+            ),
+            from if from.is_string()
+                && from != SqlType::Json
+                && matches!(expr, Expr::Case(..) | Expr::Collated(..) | Expr::Call(Function::If, _)) =>
+            {
+                self.numeric_branches(expr)
+            }
             SqlType::Enum(_) => enum_position(&expr, self.origin(&expr))
                 .map_or(expr, |position| position.converted(Conversion::Double)),
             SqlType::Json => expr.converted(Conversion::JsonScalar),
@@ -93,6 +95,22 @@ impl Names<'_> {
             }),
             _ => expr,
         }
+    }
+
+    /// IF and CASE pass a numeric context on to the branch that they choose.
+    fn numeric_branches(&self, mut expr: Expr) -> Expr {
+        let branches: Vec<&mut Expr> = match &mut expr {
+            Expr::Collated(inner, _) if inner.compares() => vec![inner],
+            Expr::Case(_, cases, otherwise) => {
+                cases.iter_mut().map(|(_, result)| result).chain(otherwise.as_deref_mut()).collect()
+            }
+            Expr::Call(_, arguments) => arguments.iter_mut().skip(1).collect(),
+            _ => Vec::new(),
+        };
+        for branch in branches {
+            *branch = self.number(std::mem::replace(branch, Expr::NULL)).into_string();
+        }
+        expr
     }
 
     /// The operand as a DOUBLE, unless it already is a number.
@@ -179,7 +197,11 @@ impl Binder<'_> {
         match (expr.bound_type(), to) {
             // A quotient keeps the digits beyond its scale.
             (SqlType::Null, _) | (SqlType::Decimal { .. }, SqlType::Decimal { .. }) => expr,
-            (from, _) if from == to || from.is_text() && to.is_text() => expr,
+            (from, _)
+                if from == to || from.is_text() && to.is_text() || from.is_binary() && to.is_binary() =>
+            {
+                expr
+            }
             _ => expr.converted(Conversion::Widen(to)),
         }
     }

@@ -180,6 +180,8 @@ impl Binder<'_> {
             [name] if name.starts_with("@@") => &name[2..],
             [name] if name.starts_with('@') => {
                 let value = self.expr(value, &Names::none("field list"))?;
+                // A variable holds a date or a time as a string.
+                let value = if value.bound_type().is_date_or_time() { value.into_string() } else { value };
                 return Ok(Setting::User(name[1..].to_owned(), value));
             }
             [name] => name,

@@ -39,7 +39,7 @@ impl Names<'_> {
     pub(super) fn counterpart(&self, expr: &Expr) -> Counterpart {
         Counterpart {
             sql_type: expr.bound_type(),
-            is_column: self.origin(expr).is_some(),
+            is_column: self.source_of(expr).is_some() || self.origin(expr).is_some(),
             is_constant: self.is_constant(expr),
         }
     }

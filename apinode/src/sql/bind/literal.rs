@@ -24,10 +24,11 @@ impl Binder<'_> {
             SingleQuotedString(text) | DoubleQuotedString(text) | NationalStringLiteral(text) => {
                 constant(&Datum::Text(text.clone()))
             }
-            HexStringLiteral(digits) => match unhex(digits) {
-                Some(bytes) => {
-                    Expr::Convert(Box::new(constant(&Datum::Binary(bytes))), Conversion::HexLiteral)
-                }
+            HexStringLiteral(digits) | SingleQuotedByteStringLiteral(digits) => match unhex(digits) {
+                Some(bytes) => Expr::Convert(
+                    Box::new(constant(&Datum::Binary(bytes))),
+                    Conversion::HexLiteral { unsigned: matches!(value.value, HexStringLiteral(_)) },
+                ),
                 None => {
                     return Err(SqlError::new(
                         codes::SYNTAX,
@@ -47,7 +48,7 @@ impl Binder<'_> {
 
     pub(super) fn prefixed(&self, prefix: &str, value: &Ast, names: &Names<'_>) -> Result<Expr, SqlError> {
         let bound = match self.expr(value, names)? {
-            Expr::Convert(bytes, Conversion::HexLiteral) => *bytes,
+            Expr::Convert(bytes, Conversion::HexLiteral { .. }) => *bytes,
             other => other,
         };
         match (prefix.to_lowercase().as_str(), bound) {

@@ -92,7 +92,7 @@ impl<'n> Names<'n> {
         found.map(|(column, _)| column).ok_or_else(|| self.unknown(qualifier, name))
     }
 
-    fn source_of(&self, expr: &Expr) -> Option<(&'n Source, usize)> {
+    pub fn source_of(&self, expr: &Expr) -> Option<(&'n Source, usize)> {
         let Expr::Column(column, _) = expr else { return None };
         let source = self.sources.iter().find(|source| source.range().contains(column))?;
         Some((source, column - source.offset))

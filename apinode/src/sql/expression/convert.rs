@@ -20,7 +20,10 @@ pub enum Conversion {
     /// Leaves the value as it is, and declares its type.
     Declare(SqlType),
     /// Leaves the value as it is, and marks a hexadecimal or bit literal: a number in a numeric context.
-    HexLiteral,
+    HexLiteral {
+        /// Whether that number is unsigned. A bit literal is signed.
+        unsigned: bool,
+    },
     /// From the bytes of such a literal to a BIGINT UNSIGNED.
     HexNumber,
     /// To this type, which can represent the value.
@@ -56,7 +59,7 @@ impl Conversion {
     pub fn sql_type(self, from: SqlType) -> SqlType {
         match self {
             Conversion::Declare(to) | Conversion::Widen(to) => to,
-            Conversion::HexLiteral => from,
+            Conversion::HexLiteral { .. } => from,
             Conversion::HexNumber => SqlType::UNSIGNED,
             Conversion::Render(_) | Conversion::Decode | Conversion::JsonScalar | Conversion::JsonString => {
                 typing::string_type(typing::characters(from), false)

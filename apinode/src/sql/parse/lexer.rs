@@ -114,7 +114,10 @@ fn token(text: &str, adjacent: Option<&Token>) -> Option<(Token, usize)> {
         return Some((Token::Period, 1));
     }
     if let Some((digits, length)) = bit_string(text) {
-        return Some((Token::HexStringLiteral(digits), length));
+        // A bit literal carries hexadecimal digits too.
+        let is_bits = text.starts_with(['b', 'B']) || text.starts_with("0b");
+        let token = if is_bits { Token::SingleQuotedByteStringLiteral } else { Token::HexStringLiteral };
+        return Some((token(digits), length));
     }
     if let Some(number) = number(text) {
         return Some((Token::Number(number.to_owned(), false), number.len()));

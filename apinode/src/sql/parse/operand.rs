@@ -71,7 +71,11 @@ pub(super) fn operand(parser: &mut Parser<'_>) -> Result<Expr, ParserError> {
         }
         _ if word.quote_style.is_none()
             && is_introducer(word.value.as_bytes())
-            && (is_string(second) || matches!(second, Token::HexStringLiteral(_))) =>
+            && (is_string(second)
+                || matches!(
+                    second,
+                    Token::HexStringLiteral(_) | Token::SingleQuotedByteStringLiteral(_)
+                )) =>
         {
             Ok(Expr::Prefixed { prefix: parser.parse_identifier()?, value: Box::new(literal(parser)?) })
         }
@@ -94,6 +98,7 @@ fn literal(parser: &mut Parser<'_>) -> Result<Expr, ParserError> {
     let value = match token.token {
         Token::Number(text, long) => Value::Number(text, long),
         Token::Placeholder(text) => Value::Placeholder(text),
+        Token::SingleQuotedByteStringLiteral(digits) => Value::SingleQuotedByteStringLiteral(digits),
         Token::HexStringLiteral(digits) => Value::HexStringLiteral(digits),
         Token::SingleQuotedString(text) => Value::SingleQuotedString(joined(text)),
         Token::DoubleQuotedString(text) => Value::DoubleQuotedString(joined(text)),
