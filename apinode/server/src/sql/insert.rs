@@ -55,7 +55,8 @@ impl Runner {
         context: &Context<'_>,
     ) -> Result<Done, Stop> {
         self.touch(true)?;
-        context.strict.set(insert.conflict != Conflict::Ignore);
+        context.strict.set(true);
+        context.ignore.set(insert.conflict == Conflict::Ignore);
         let inner = context.within(self.given(&insert.given, Vec::new(), context).await?)?;
         let result = self.insert_given(insert, now, &inner).await;
         context.warnings.borrow_mut().append(inner.warnings.take());
@@ -187,8 +188,7 @@ impl<'i, 'c> Inserter<'i, 'c> {
     /// Queues or writes the row with this number in the statement.
     async fn add(&mut self, given: &Given, number: usize) -> Result<(), SqlError> {
         let (insert, table, context) = (self.insert, &self.insert.table, self.context);
-        let convert = if insert.conflict == Conflict::Ignore { rows::adjusted } else { rows::stored };
-        let mut values = convert(table, &insert.columns, given, number, self.now, context)?;
+        let mut values = rows::stored(table, &insert.columns, given, number, self.now, context)?;
         let id = match self.id_column {
             None => RowId::Absent,
             Some((column, max)) => match &values[column] {

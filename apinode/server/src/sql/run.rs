@@ -539,6 +539,7 @@ impl Runner {
                     ErrorCode::NoSuchRow => Ok((ResultCode::NotFound, false, false)),
                     ErrorCode::ConditionFalse => Ok((ResultCode::ConditionFalse, true, false)),
                     ErrorCode::DuplicateKey => Ok((ResultCode::AlreadyExists, true, false)),
+                    ErrorCode::BadValue => Ok((ResultCode::OutOfRange, true, false)),
                     _ => Err(failure.into()),
                 }
             }

@@ -184,7 +184,14 @@ impl Binder<'_> {
         arguments.iter().try_for_each(|argument| self.copied(argument))?;
         let is_greatest = function == Function::Greatest;
         let to_date = if is_greatest { Conversion::DateTimeOrZero } else { Conversion::DateTime };
-        let dates = arguments.iter().map(|argument| self.dated(argument.clone()).converted(to_date));
+        let dates = arguments.iter().map(|argument| {
+            self.dated(if argument.bound_type().is_number() {
+                argument.clone().into_string()
+            } else {
+                argument.clone()
+            })
+            .converted(to_date)
+        });
         let as_dates =
             self.widened(Expr::Call(function, dates.collect()).converted(Conversion::Widen(date)), result);
         if is_greatest {

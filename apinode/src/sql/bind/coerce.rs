@@ -182,7 +182,7 @@ impl Binder<'_> {
                 self.volatile.set(true);
                 expr.converted(Conversion::OnDay(temporal::split(self.now).0))
             }
-            SqlType::Json => expr.converted(Conversion::JsonString).converted(Conversion::DateTime),
+            SqlType::Json => expr.converted(Conversion::JsonString),
             _ => expr,
         }
     }

@@ -87,7 +87,10 @@ impl Select {
             | Expr::In(..)
             | Expr::Between(..)
             | Expr::Like(..)
-            | Expr::Convert(_, Conversion::HexLiteral | Conversion::Widen(_) | Conversion::Render(_))
+            | Expr::Convert(
+                _,
+                Conversion::HexLiteral { .. } | Conversion::Widen(_) | Conversion::Render(_),
+            )
             | Expr::Collated(..) => {
                 let mut any = false;
                 expr.each_child(&mut |child| any = any || nullable(child));

@@ -340,7 +340,12 @@ fn column_constant(value: &Datum, column: SqlType, context: &Context<'_>) -> Res
                 None => value.to_i128(),
             };
             to_float(value, context)?;
-            number.and_then(|number| to_year(value, number)).map(Datum::UInt)
+            match value {
+                Datum::Date(_) | Datum::DateTime(_) => {
+                    read_date(value).map(|read| Datum::Int(read.value.year))
+                }
+                _ => number.and_then(|number| to_year(value, number)).map(Datum::UInt),
+            }
         }
         SqlType::Time(digits) => match read_span(value).filter(|read| read.complete) {
             Some(read) => Some(Datum::Time(temporal::round_span(read.value, digits))),
@@ -363,21 +368,20 @@ fn column_constant(value: &Datum, column: SqlType, context: &Context<'_>) -> Res
             })
         }
         _ => {
-            // A quoted integer stays exact even outside the column's range, or it could equal the largest key.
-            if let Some(exact) = exact_number(value).filter(|exact| typing::datum_type(exact).decimals() == 0)
-            {
-                return Ok(Some(exact));
-            }
             let approximate = to_float(value, context)?;
             let nearest = match value {
                 Datum::Double(value) => Some(*value as i128),
                 _ => Datum::parse_exact(split_number(&value.text()).0).and_then(|number| number.to_i128()),
             };
-            let equal = nearest.filter(|nearest| *nearest as f64 == approximate);
+            // A number outside the column's range stays exact too. As a DOUBLE it could equal the largest keys.
+            let exact = |number| {
+                Datum::integer(number, column.is_unsigned())
+                    .unwrap_or(Datum::Decimal(Decimal::integer(number)))
+            };
             Some(
-                equal
-                    .and_then(|equal| Datum::integer(equal, column.is_unsigned()))
-                    .unwrap_or(Datum::Double(approximate)),
+                nearest
+                    .filter(|nearest| *nearest as f64 == approximate)
+                    .map_or(Datum::Double(approximate), exact),
             )
         }
     })

@@ -34,7 +34,11 @@ pub fn store(
 ) -> Result<Value, SqlError> {
     let target = Target { column, sql_type, row, context };
     match sql_type {
-        _ if datum.is_null() => target.null(),
+        _ if datum.is_null() && column.nullable => Ok(Value::Null),
+        _ if datum.is_null() => {
+            let error = SqlError::new(codes::NULL_VALUE, format!("Column '{}' cannot be null", column.name));
+            missing_value(error, column, sql_type, context)
+        }
         SqlType::Null => Ok(Value::Null),
         SqlType::Bool | SqlType::Integer { .. } | SqlType::Year => target.integer(datum),
         SqlType::Decimal { scale, .. } => target.decimal(datum, scale),
@@ -50,6 +54,30 @@ pub fn store(
         SqlType::Time(digits) => target.time(datum, digits),
         SqlType::Date | SqlType::DateTime(_) | SqlType::Timestamp(_) => target.date(datum),
     }
+}
+
+/// The value that IGNORE stores in a NOT NULL column for which a row has none. `error` becomes a warning, once per column.
+///
+/// # Errors
+/// `error` if the statement does not have IGNORE.
+pub fn missing_value(
+    error: SqlError,
+    column: &Column,
+    sql_type: SqlType,
+    context: &Context<'_>,
+) -> Result<Value, SqlError> {
+    if !context.ignore.get() {
+        return Err(error);
+    }
+    if context.warnings.borrow().kept.iter().all(|(_, earlier)| *earlier != error) {
+        context.warnings.borrow_mut().push(Level::Warning, error);
+    }
+    let implicit = match sql_type {
+        SqlType::Json => "null".into(),
+        string if string.is_string() => "".into(),
+        _ => Datum::Int(0),
+    };
+    store(&implicit, column, sql_type, 1, context)
 }
 
 struct Target<'a> {
@@ -85,29 +113,14 @@ impl Target<'_> {
         if !self.context.ignore.get() {
             return Err(error);
         }
-        self.context.warnings.borrow_mut().push(Level::Warning, error);
+        let warning = if error.code == codes::DATA_TOO_LONG { self.truncated() } else { error };
+        self.context.warnings.borrow_mut().push(Level::Warning, warning);
         Ok(())
     }
 
     /// Checks the storage limit, which is lower than the declared length of the long types.
     fn fitted(&self, value: Value) -> Result<Value, SqlError> {
         self.column.column_type.fit(value).map_err(|_| self.too_long())
-    }
-
-    fn null(&self) -> Result<Value, SqlError> {
-        if self.column.nullable {
-            return Ok(Value::Null);
-        }
-        self.misfit(SqlError::new(
-            codes::NULL_VALUE,
-            format!("Column '{}' cannot be null", self.column.name),
-        ))?;
-        let implicit = match self.sql_type {
-            SqlType::Json => "null".into(),
-            string if string.is_string() => "".into(),
-            _ => Datum::Int(0),
-        };
-        store(&implicit, self.column, self.sql_type, self.row, self.context)
     }
 
     fn integer(&self, datum: &Datum) -> Result<Value, SqlError> {
@@ -251,7 +264,9 @@ impl Target<'_> {
         if member.is_none() {
             self.misfit(self.truncated())?;
         }
-        Ok(member.cloned().unwrap_or_default().into())
+        member
+            .map(|member| member.clone().into())
+            .ok_or_else(|| SqlError::not_supported("IGNORE of an invalid ENUM value"))
     }
 
     fn json(&self, datum: &Datum) -> Result<Value, SqlError> {
@@ -291,8 +306,7 @@ impl Target<'_> {
                 datum,
             ))?;
         }
-        let at =
-            at.ok_or_else(|| SqlError::not_supported("zero dates, which IGNORE stores for an invalid date"))?;
+        let at = at.ok_or_else(|| SqlError::not_supported("IGNORE of an invalid date"))?;
         Ok(Value::Int(if is_date { temporal::split(at).0.into() } else { at }))
     }
 }

@@ -70,6 +70,8 @@ fn sum(
     let datum = number.evaluate(row, context)?;
     // Types that hold less than what they are kept as have to refuse what the data nodes would not.
     let scaled = match (table.sql_type(column), &datum) {
+        // The sum is unsigned then, and must not become negative.
+        (signed, Datum::UInt(_)) if !signed.is_unsigned() => None,
         (SqlType::Integer { .. } | SqlType::Bool, Datum::Int(_) | Datum::UInt(_)) => datum.to_i128(),
         _ => None,
     };

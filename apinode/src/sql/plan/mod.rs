@@ -5,7 +5,6 @@ pub mod access;
 pub mod change;
 pub mod filter;
 pub mod groups;
-mod ignore;
 pub mod join;
 pub mod range;
 pub mod rows;

@@ -7,11 +7,13 @@ use twofold_proto::{
     wire::Reader,
 };
 
-use super::ignore::closest;
 use crate::sql::{
     bind::{Apply, BoundTable, Select},
     error::{SqlError, codes},
-    expression::{Context, Expr, store::store},
+    expression::{
+        Context, Expr,
+        store::{missing_value, store},
+    },
     types::{SqlType, members},
     value::Datum,
 };
@@ -105,37 +107,11 @@ pub fn stored(
     now: i64,
     context: &Context<'_>,
 ) -> Result<Vec<Option<Value>>, SqlError> {
-    convert(table, columns, given, (number, now), context, |error, _, _| Err(error))
-}
-
-/// As [`stored`], for INSERT IGNORE: an invalid value is replaced by the closest valid one, with a warning.
-///
-/// # Errors
-/// For a value that has no substitute.
-pub fn adjusted(
-    table: &BoundTable,
-    columns: &[usize],
-    given: &[Option<Datum>],
-    number: usize,
-    now: i64,
-    context: &Context<'_>,
-) -> Result<Vec<Option<Value>>, SqlError> {
-    convert(table, columns, given, (number, now), context, |error, datum, column| {
-        closest(error, datum, &table.schema.columns[column], table.sql_type(column), context)
-    })
-}
-
-/// Converts the given values in their order, then fills in defaults. `recover` handles a value that a column refuses.
-fn convert(
-    table: &BoundTable,
-    columns: &[usize],
-    given: &[Option<Datum>],
-    (number, now): (usize, i64),
-    context: &Context<'_>,
-    recover: impl Fn(SqlError, &Datum, usize) -> Result<Value, SqlError>,
-) -> Result<Vec<Option<Value>>, SqlError> {
-    let default =
-        |column| default(table, column, now).or_else(|error| recover(error, &Datum::Null, column).map(Some));
+    let default = |column: usize| {
+        let (definition, sql_type) = (&table.schema.columns[column], table.sql_type(column));
+        default(table, column, now)
+            .or_else(|error| missing_value(error, definition, sql_type, context).map(Some))
+    };
     let mut values = vec![None; table.columns.len()];
     for (&column, datum) in columns.iter().zip(given) {
         let counts = table.columns[column].auto_increment;
@@ -145,8 +121,7 @@ fn convert(
             Some(Datum::Null) if counts => None,
             Some(datum) => {
                 let value =
-                    store(datum, &table.schema.columns[column], table.sql_type(column), number, context)
-                        .or_else(|error| recover(error, datum, column))?;
+                    store(datum, &table.schema.columns[column], table.sql_type(column), number, context)?;
                 let asks = counts && !context.no_auto_value_on_zero && value.as_integer() == Some(0);
                 (!asks).then_some(value)
             }
