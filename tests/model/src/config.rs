@@ -86,13 +86,17 @@ pub enum Mutation {
     SkipFence,
     /// A TC that has told another session that it has nothing of the transaction takes it when it comes.
     AcceptDisowned,
+    /// The reply to the client stays at the primary.
+    ReplicateWithoutReply,
+    /// A copy has outcomes without their replies.
+    CopyWithoutReply,
     /// A TC counts a confirmation from before the change of the primary. Not a fault: see docs/model.md.
     CountDeposedConfirmation,
 }
 
 impl Mutation {
     /// All of them.
-    pub const ALL: [Mutation; 24] = [
+    pub const ALL: [Mutation; 26] = [
         Mutation::ForgetBeforeMark,
         Mutation::ForgetBeforeComplete,
         Mutation::NotFoundIsAborted,
@@ -116,6 +120,8 @@ impl Mutation {
         Mutation::DecideAlone,
         Mutation::SkipFence,
         Mutation::AcceptDisowned,
+        Mutation::ReplicateWithoutReply,
+        Mutation::CopyWithoutReply,
         Mutation::CountDeposedConfirmation,
     ];
 }

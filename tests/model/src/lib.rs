@@ -273,6 +273,7 @@ impl Model {
             Action::Forget(party) => {
                 let record = &mut state.at_mut(party).record;
                 *record = Record::Forgotten(*record == Record::Committed);
+                state.at_mut(party).reply = false;
             }
         }
     }
@@ -287,7 +288,13 @@ impl Model {
                 (self.breaks(Mutation::AcknowledgeDropped), frame.message)
             {
                 let view = state.view_number(from);
-                state.push(Frame { from: to, to: from, view, message: Message::Acknowledge(number) });
+                state.push(Frame {
+                    from: to,
+                    to: from,
+                    view,
+                    message: Message::Acknowledge(number),
+                    reply: false,
+                });
             }
             return;
         }

@@ -15,6 +15,7 @@ pub fn all() -> Vec<Property<Model>> {
         Property::always("one outcome", |_: &Model, state: &State| state.seen != [true; 2]),
         Property::always("no contradiction", |_: &Model, state: &State| !state.contradiction),
         Property::always("a commit is on every replica that is up", committed_is_there),
+        Property::always("a commit has its reply", reply_is_there),
         Property::always("prepared is binding", prepared_binds),
         Property::always("a refusal is binding", refusal_binds),
         Property::always("one primary serves", one_primary),
@@ -48,6 +49,12 @@ pub fn all() -> Vec<Property<Model>> {
 fn committed_is_there(model: &Model, state: &State) -> bool {
     !state.seen[0]
         || up(model, state).all(|party| model.partition(party).is_none() || state.at(party).record.has_rows())
+}
+
+fn reply_is_there(model: &Model, state: &State) -> bool {
+    up(model, state)
+        .map(|party| state.at(party))
+        .all(|worker| worker.record != Record::Committed || worker.reply)
 }
 
 fn prepared_binds(model: &Model, state: &State) -> bool {

@@ -76,6 +76,8 @@ pub struct WorkerState {
     pub view: u8,
     /// What its replica has.
     pub record: Record,
+    /// Whether it has the reply to the client, with the write set or with the commit.
+    pub reply: bool,
     /// What it is for its partition.
     pub role: Role,
     /// The view under which its partition's primary changed last.
@@ -181,6 +183,8 @@ pub struct Frame {
     pub view: u8,
     /// What it says.
     pub message: Message,
+    /// Whether the reply to the client travels with this write set or copy.
+    pub reply: bool,
 }
 
 /// Everything.
@@ -247,7 +251,7 @@ impl State {
             if config.member(&config.first, party) == Member::Syncing {
                 let partition = config.partition(party).expect("only replicas start as syncing");
                 let to = config.primary(&config.first, partition);
-                state.push(Frame { from: party, to, view: 0, message: Message::CopyReq });
+                state.push(Frame { from: party, to, view: 0, message: Message::CopyReq, reply: false });
             }
         }
         state

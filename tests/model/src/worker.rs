@@ -19,13 +19,20 @@ impl Model {
         if self.breaks(Mutation::AcknowledgeWithoutView) && matches!(message, Message::Acknowledge(_)) {
             view = 0;
         }
-        let frame = Frame { from, to, view, message };
+        let reply = match message {
+            Message::Stream(Record::Prepared, _) => {
+                state.at(from).reply && !self.breaks(Mutation::ReplicateWithoutReply)
+            }
+            Message::Copy(..) => state.at(from).reply && !self.breaks(Mutation::CopyWithoutReply),
+            _ => false,
+        };
+        let frame = Frame { from, to, view, message, reply };
         if from == to { self.handle(state, frame) } else { state.push(frame) }
     }
 
     /// Handles a frame whose view has been adopted and whose sender is in it.
     pub(crate) fn handle(&self, state: &mut State, frame: Frame) {
-        let Frame { from, to, view, message } = frame;
+        let Frame { from, to, view, message, reply } = frame;
         let is_primary = state.workers.get(usize::from(to)).is_some_and(|worker| worker.role != Role::Backup);
         match message {
             Message::PrepareConf(partition) => self.prepare_conf(state, frame, partition),
@@ -34,13 +41,14 @@ impl Model {
             Message::StatusConf(commit) => self.learn(state, commit),
             Message::Stream(record, number) => {
                 if self.takes_stream(state, frame) {
-                    self.take_record(state, to, record);
+                    self.take_record(state, to, record, reply);
                 }
                 self.send(state, to, from, Message::Acknowledge(number));
             }
             Message::Copy(record, number) => {
                 if self.takes_stream(state, frame) {
                     state.at_mut(to).record = record;
+                    state.at_mut(to).reply = reply;
                     state.at_mut(to).copied = true;
                 }
                 self.send(state, to, from, Message::Acknowledge(number));
@@ -116,7 +124,7 @@ impl Model {
         self.primary(state.view(frame.to), partition) == frame.from && frame.view >= state.at(frame.to).since
     }
 
-    fn take_record(&self, state: &mut State, replica: Party, record: Record) {
+    fn take_record(&self, state: &mut State, replica: Party, record: Record, reply: bool) {
         let counted = self.member(state.view(replica), replica) >= Member::Ready;
         let own = state.at(replica).record;
         if own.is_decided() || matches!(own, Record::Forgotten(_)) {
@@ -125,7 +133,11 @@ impl Model {
         }
         // A decision holds no rows.
         state.contradiction |= counted && record == Record::Committed && own != Record::Prepared;
-        state.at_mut(replica).record = record;
+        let worker = state.at_mut(replica);
+        worker.record = record;
+        // A commit keeps the reply of its write set. Whatever precedes a copy is replaced by it.
+        worker.reply =
+            if record == Record::Committed { worker.reply } else { reply && (counted || worker.copied) };
     }
 
     /// Sends a record to every other replica in the view, `syncing` ones too.
@@ -238,6 +250,7 @@ impl Model {
         if self.member(state.view(party), party) == Member::Syncing {
             if changed || before != Member::Syncing {
                 state.at_mut(party).record = Record::None;
+                state.at_mut(party).reply = false;
                 state.at_mut(party).copied = false;
                 self.send(state, party, primary, Message::CopyReq);
             }
@@ -324,6 +337,7 @@ impl Model {
         let worker = state.at_mut(primary);
         if worker.prepare && worker.record == Record::Operations {
             worker.record = Record::Prepared;
+            worker.reply = true;
             self.stream(state, primary, Record::Prepared);
         }
         match state.at(primary).record {
@@ -476,6 +490,7 @@ impl Model {
         }
         let worker = state.at_mut(primary);
         worker.record = decision;
+        worker.reply &= commit;
         (worker.asked, worker.other_prepared) = (None, false);
         state.seen[usize::from(!commit)] = true;
         self.stream(state, primary, decision);

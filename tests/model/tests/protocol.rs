@@ -156,5 +156,7 @@ mutations! {
     commits_on_the_first_confirmation: CommitOnFirstConfirmation in Config::one_group() => "one outcome";
     decides_alone: DecideAlone in Config::one_group() => "one outcome";
     skips_the_fence: SkipFence in Config::one_group() => "one primary serves";
+    replicates_without_the_reply: ReplicateWithoutReply in Config::one_group() => "a commit has its reply";
+    copies_without_the_reply: CopyWithoutReply in Config::rejoin() => "a commit has its reply";
     accepts_what_it_disowned: AcceptDisowned in Config::one_group().questioned() => "one outcome";
 }
