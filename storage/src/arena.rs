@@ -328,6 +328,22 @@ impl Arena {
         self.free_cells[class] * class_bytes(class) >= bytes
     }
 
+    /// Whether `row` may replace `former` when ordinary writes have no memory left. It always may if it needs no more
+    /// memory. If it grows only by gaining an expiry time, it may use the reserve, of which writes in flight claim
+    /// `reserved` bytes: expiry is a way to free memory.
+    pub fn can_replace(&self, former: RowId, row: &NewRow<'_>, reserved: usize) -> bool {
+        if row.length() <= self.units(former) as usize * 8 {
+            return true;
+        }
+        let needed = if self.infos[former.page()].class == OBJECT { OBJECT_UNIT } else { reserved };
+        row.body.len() <= self.row(former).body().len() && self.has_reserve(needed)
+    }
+
+    /// Whether this many more bytes fit in `data_memory`, including the share that ordinary writes may not use.
+    fn has_reserve(&self, bytes: usize) -> bool {
+        !self.is_out_of_ids() && self.used_bytes() + bytes as u64 <= self.data_memory
+    }
+
     /// Stores a row for an ordinary write. `None` where that needs more memory and 95 % of it are in use: the
     /// table is full. Room that rows of this size left behind can be had beyond that.
     #[must_use]
@@ -357,12 +373,24 @@ impl Arena {
         Some(id)
     }
 
-    /// Puts a row in the place of another, without its flags, if it takes a cell of the same size. Returns whether it
-    /// does; if not, nothing has changed.
+    /// Puts a row in the place of another, without its flags, if it takes a cell of the same size, or a smaller one for
+    /// which there is no memory. Returns whether it does; if not, nothing has changed.
     #[must_use]
     pub fn overwrite(&mut self, id: RowId, row: &NewRow<'_>) -> bool {
         let length = row.length();
-        let fits = length <= CELL_MAX && usize::from(self.infos[id.page()].class) == class_of(length);
+        let class = self.infos[id.page()].class;
+        if length > CELL_MAX {
+            return false;
+        }
+        let needed = class_of(length);
+        let freed = if class == OBJECT { self.pages.get(id.page()).len() } else { 0 };
+        let fits = match needed.cmp(&class.into()) {
+            Ordering::Equal => true,
+            Ordering::Less => {
+                freed < PAGE_BYTES && self.free_cells[needed] == 0 && !self.has_reserve(PAGE_BYTES - freed)
+            }
+            Ordering::Greater => false,
+        };
         if fits {
             self.row_bytes(id);
             self.write(id, row);

@@ -267,6 +267,19 @@ impl Store {
         self.arena.reuses(&row, former, bytes)
     }
 
+    /// Whether a row may replace its stored version when memory is full; see [`Arena::can_replace`].
+    pub fn can_replace(
+        &self,
+        key: &LockKey<'_>,
+        (expiry, body): (ClusterTime, &[u8]),
+        reserved: usize,
+    ) -> bool {
+        let fragment = self.fragment(key.table, key.partition);
+        let former = fragment.and_then(|fragment| fragment.find(key.tag, key.key, &self.arena));
+        let row = NewRow { version: Version::default(), schema_version: 0, expiry, key: key.key, body };
+        former.is_some_and(|former| self.arena.can_replace(former, &row, reserved))
+    }
+
     /// Whether row ids run out, not memory.
     pub fn is_out_of_ids(&self) -> bool {
         self.arena.is_out_of_ids()
