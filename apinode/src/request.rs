@@ -56,7 +56,7 @@ pub struct Options {
     /// Coordinate where this distribution key lives; `None`: where the first operation's does.
     pub hint: Option<KeyHash>,
     /// Bytes that the results of [`Request::Independent`] may have; `None`: `TRANSACTION_BYTES_MAX`. Past them reads
-    /// fail as too large, and writes are answered without their rows.
+    /// fail as too large, and writes are applied but lose their results ([`Failure::is_applied`]).
     pub result_bytes: Option<usize>,
 }
 
@@ -279,6 +279,14 @@ pub struct Failure {
     pub token: Option<TransactionToken>,
     /// Of a transaction: its age, for [`Begin::timestamp`] of a retry; else 0.
     pub timestamp: u64,
+}
+
+impl Failure {
+    /// Whether the request was applied and only this result is missing. It must not be repeated. The state tells whether
+    /// its transaction is committed or still open.
+    pub fn is_applied(&self) -> bool {
+        self.error.code == ErrorCode::OutcomePending && self.state != TransactionState::Aborted
+    }
 }
 
 impl From<Error> for Failure {

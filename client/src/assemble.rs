@@ -1,7 +1,7 @@
 //! Operations by names: columns and values are checked against a table before anything is sent, so most mistakes are
 //! named without asking a data node.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use twofold_apinode::request::{Failure, Operations};
 use twofold_proto::{
@@ -228,6 +228,8 @@ pub struct Assembly {
     /// Bytes of what was added, about.
     bytes: usize,
     assigned: Vec<u16>,
+    /// Becomes the expiry time when the operation is sent.
+    pub(crate) time_to_live: Option<Duration>,
 }
 
 impl Assembly {
@@ -237,7 +239,13 @@ impl Assembly {
     /// If the key is none of the table's.
     pub fn new(kind: OperationKind, schema: &Arc<Schema>, key: Vec<u8>) -> Result<Assembly, Error> {
         let shape = Shape { schema: schema.clone(), kind, before: Vec::new(), after: Vec::new() };
-        Ok(Assembly { operation: Operation::new(kind, schema, key)?, bytes: 0, shape, assigned: Vec::new() })
+        Ok(Assembly {
+            operation: Operation::new(kind, schema, key)?,
+            bytes: 0,
+            shape,
+            assigned: Vec::new(),
+            time_to_live: None,
+        })
     }
 
     /// An insert or write of a row, by column; those not named take their default.

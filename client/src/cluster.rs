@@ -427,14 +427,15 @@ impl Cluster {
         &self,
         operations: impl IntoIterator<Item = Operation>,
     ) -> Result<Vec<Result<Outcome, Error>>, Error> {
-        let assembled = assembled(operations)?;
+        let handle = self.handle();
+        let assembled = assembled(operations, handle)?;
         if assembled.locks {
             let text = "a read that stands alone takes no lock; run it in a transaction";
             return Err(Error::new(ErrorCode::Malformed, text));
         }
         let shapes = assembled.shapes;
         let _permits = self.admit(shapes.len()).await;
-        let (results, _held) = self.handle().execute(assembled.operations, self.options()).await;
+        let (results, _held) = handle.execute(assembled.operations, self.options()).await;
         Ok(each(&shapes, &results).collect())
     }
 
@@ -564,9 +565,12 @@ impl Cluster {
     }
 }
 
-pub(crate) fn assembled(operations: impl IntoIterator<Item = Operation>) -> Result<Assembled, Error> {
+pub(crate) fn assembled(
+    operations: impl IntoIterator<Item = Operation>,
+    handle: &Handle,
+) -> Result<Assembled, Error> {
     let operations: Vec<Operation> = operations.into_iter().collect();
-    Ok(Assembled::new(operations.into_iter().map(|operation| operation.0))?)
+    Ok(Assembled::new(operations.into_iter().map(|operation| operation.resolve(|| handle.cluster_time())))?)
 }
 
 /// What each operation has done, or why it was not.

@@ -8,9 +8,10 @@ use tokio::{
 };
 use twofold_apinode::client::{Client, Effect, Input};
 use twofold_proto::{config::ClusterConfig, ids::Endpoint};
-use twofold_runtime::{Directory, Driver, Local, Mailbox, Owner, metrics::DriverMetrics};
+use twofold_runtime::{Directory, Driver, Local, Mailbox, Owner, clock::Clock, metrics::DriverMetrics};
 
 use crate::{
+    clock::SharedClock,
     find::setup,
     handle::{HandedOut, Handle, Reply, SharedTables, Submission, Tables},
 };
@@ -33,7 +34,18 @@ pub struct ClientOwner {
     directory: Directory,
     tables: SharedTables,
     serving: watch::Sender<bool>,
+    /// The last [`Effect::Serves`].
+    connected: bool,
+    clock: SharedClock,
     partitions: u16,
+}
+
+impl ClientOwner {
+    /// The client serves once it is connected and can compute expiry times.
+    fn publish_serving(&self) {
+        let serves = self.connected && self.clock.is_known();
+        self.serving.send_if_modified(|serving| std::mem::replace(serving, serves) != serves);
+    }
 }
 
 impl Owner<Client> for ClientOwner {
@@ -65,7 +77,14 @@ impl Owner<Client> for ClientOwner {
                 Ok(tables) => self.tables.publish(tables),
                 Err(error) => tracing::error!("catalog {} cannot be used: {error}", catalog.version),
             },
-            Effect::Serves(serves) => drop(self.serving.send_replace(serves)),
+            Effect::Serves(serves) => {
+                self.connected = serves;
+                self.publish_serving();
+            }
+            Effect::Clock(clock) => {
+                self.clock.publish(Clock.now(), clock);
+                self.publish_serving();
+            }
             Effect::Ended => self.mailbox.stop(),
             Effect::Replies(replies) => unreachable!("no single operations are submitted: {replies:?}"),
             Effect::Link(effect) => unreachable!("the driver carries out {effect:?}"),
@@ -101,6 +120,8 @@ pub fn connect(connect: Connect, metrics: DriverMetrics) -> (Driver<Client, Clie
         directory: directory.clone(),
         tables,
         serving: handle.serving().clone(),
+        connected: false,
+        clock: handle.clock.clone(),
         partitions: config.partitions,
     };
     let driver = Driver::new(client, owner, mailbox, directory, metrics);

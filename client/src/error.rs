@@ -48,6 +48,12 @@ impl Error {
         self.class() == ErrorClass::Temporary
     }
 
+    /// Whether the write or transaction was applied and only a result is missing, because it was too large to keep. It
+    /// must not be repeated. The class is [`ErrorClass::Unknown`].
+    pub fn is_applied(&self) -> bool {
+        self.0.is_applied()
+    }
+
     /// The place of the operation at fault, where it is one of several.
     pub fn operation(&self) -> Option<usize> {
         self.0.operation.map(usize::from)
@@ -58,7 +64,8 @@ impl Error {
         self.0.token.map(Token)
     }
 
-    /// Of an interactive transaction: whether it can go on, without the statement that failed.
+    /// Of an interactive transaction: whether it can go on, without the statement that failed unless that
+    /// [is applied](Error::is_applied).
     pub fn leaves_open(&self) -> bool {
         self.0.state == TransactionState::Open
     }

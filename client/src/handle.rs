@@ -26,8 +26,12 @@ use twofold_proto::{
     schema::Schema,
     time::ClusterTime,
 };
+use twofold_runtime::clock::Clock;
 
-use crate::admission::{self, Admission, Places};
+use crate::{
+    admission::{self, Admission, Places},
+    clock::SharedClock,
+};
 
 /// Requests that wait for the client's thread to take them; past these their senders wait.
 const WAITING_MAX: usize = 1024;
@@ -267,6 +271,7 @@ pub struct Handle {
     handed_out: HandedOut,
     serving: watch::Sender<bool>,
     admission: Option<Admission>,
+    pub(crate) clock: SharedClock,
 }
 
 impl Handle {
@@ -275,7 +280,8 @@ impl Handle {
     pub fn new(tables: SharedTables, handed_out: HandedOut) -> (Handle, mpsc::Receiver<Submission>) {
         let (submissions, receiver) = mpsc::channel(WAITING_MAX);
         let (transactions, serving) = (Arc::default(), watch::Sender::new(false));
-        (Handle { submissions, tables, transactions, handed_out, serving, admission: None }, receiver)
+        let clock = SharedClock::default();
+        (Handle { submissions, tables, transactions, handed_out, serving, admission: None, clock }, receiver)
     }
 
     /// Whether the thread's client reaches all of the cluster; `false` at first.
@@ -373,7 +379,13 @@ impl Handle {
         }
     }
 
-    /// Now, by this machine's wall clock, for expiries that are relative. What has expired is decided by cluster time.
+    /// Cluster time, by which rows expire. Relative expiry times count from it, so they hold even if this machine's
+    /// wall clock is wrong. Until a data node has reported the time, this is the wall clock.
+    pub fn cluster_time(&self) -> ClusterTime {
+        self.clock.read(Clock.now(), Handle::now())
+    }
+
+    /// Now, by this machine's wall clock.
     pub fn now() -> ClusterTime {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         ClusterTime(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))

@@ -58,6 +58,7 @@
 
 pub mod admission;
 pub mod assemble;
+mod clock;
 mod cluster;
 pub mod connect;
 pub mod embed;

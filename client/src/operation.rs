@@ -165,6 +165,16 @@ pub type Lock = LockMode;
 pub struct Operation(pub(crate) Result<Assembly, error::Error>);
 
 impl Operation {
+    /// The operation as it is sent. `now` supplies cluster time if the expiry time is relative.
+    pub(crate) fn resolve(self, now: impl FnOnce() -> ClusterTime) -> Result<Assembly, error::Error> {
+        let mut assembly = self.0?;
+        if let Some(time) = assembly.time_to_live {
+            let millis = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+            assembly.operation.expiry = Some(ClusterTime(now().0.saturating_add(millis)));
+        }
+        Ok(assembly)
+    }
+
     /// A part that operations of these kinds alone have.
     fn part(
         self,
@@ -255,15 +265,19 @@ impl Operation {
         self.assign(column, Change::Prepend(value.into()))
     }
 
-    /// Of a write: the row disappears in this time from now on, by the clock of this machine.
+    /// Of a write: the row disappears this long after the operation is run, by the cluster's clock.
     pub fn expire_in(self, time: Duration) -> Operation {
-        self.expire_at(SystemTime::now() + time)
+        self.part(&[Insert, Update, Write], "expiry", |assembly| {
+            assembly.time_to_live = Some(time);
+            Ok(())
+        })
     }
 
     /// Of a write: when the row disappears, by the cluster's clock.
     pub fn expire_at(self, at: SystemTime) -> Operation {
         let since = at.duration_since(UNIX_EPOCH).unwrap_or_default();
         self.part(&[Insert, Update, Write], "expiry", |assembly| {
+            assembly.time_to_live = None;
             assembly.operation.expiry =
                 Some(ClusterTime(u64::try_from(since.as_millis()).unwrap_or(u64::MAX)));
             Ok(())

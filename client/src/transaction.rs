@@ -145,7 +145,7 @@ impl Transaction {
         end: End,
         back_to: Option<Savepoint>,
     ) -> Result<Commit, Error> {
-        self.send(assembled(operations)?, end, back_to).await
+        self.send(assembled(operations, &self.handle)?, end, back_to).await
     }
 
     async fn send(
@@ -181,7 +181,7 @@ impl Transaction {
                 self.age = timestamp;
                 self.now(state);
                 let outcomes = each(&shapes, &results).collect::<Result<_, Error>>().map_err(|error| {
-                    if state != TransactionState::Committed || token.is_none() {
+                    if state != TransactionState::Committed || token.is_none() || error.is_applied() {
                         return error;
                     }
                     // To try it again would apply it twice.

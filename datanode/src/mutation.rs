@@ -65,6 +65,12 @@ pub enum Mutation {
     UpBeforeDurable,
     /// What is committed without a buddy does not wait until the disk knows that it is gone.
     CommitUnheardOf,
+    /// A backup keeps outcomes without their replies.
+    ForgetReplies,
+    /// A backup records every single write that returns no row as having created its row.
+    GuessReplies,
+    /// Cluster time follows the president's wall clock forward at any rate.
+    FollowClockJumps,
 }
 
 impl Mutation {
@@ -99,5 +105,8 @@ impl Mutation {
         Mutation::CheckpointTooNew,
         Mutation::UpBeforeDurable,
         Mutation::CommitUnheardOf,
+        Mutation::ForgetReplies,
+        Mutation::GuessReplies,
+        Mutation::FollowClockJumps,
     ];
 }

@@ -21,6 +21,7 @@ pub mod placement;
 pub mod prefetch;
 pub mod random;
 pub mod range_lock;
+pub mod reply;
 pub mod result;
 pub mod row;
 pub mod schema;

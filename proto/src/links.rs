@@ -383,9 +383,12 @@ mod tests {
             other => panic!("{other:?}"),
         };
         assert!(reason(&Hello { cluster: "other".into(), ..hello.clone() }).contains("«local», not «other»"));
-        for (version, is_neighbour) in
-            [(PROTOCOL_VERSION + 1, true), (PROTOCOL_VERSION - 1, true), (PROTOCOL_VERSION + 2, false)]
-        {
+        for (version, is_neighbour) in [
+            (PROTOCOL_VERSION + 1, true),
+            (PROTOCOL_VERSION - 1, true),
+            (PROTOCOL_VERSION + 2, false),
+            (1, false),
+        ] {
             let hello = Hello { version, ..hello.clone() };
             assert!(is_neighbour == links.objection(&hello).is_none(), "version {version}");
             assert!(is_neighbour || reason(&hello).contains("version"));

@@ -57,7 +57,8 @@ kinds! {
     /// Anyone to anyone, before the first message under a new view: a bincode [`View`].
     ViewOrd = 1;
 
-    /// Client to TC: a [`TransactionReq`] and its operations.
+    /// Client to TC: a [`TransactionReq`] and its operations. A commit may end with a u16 partition: the participant
+    /// that the client would ask for the outcome, which keeps the [reply](crate::reply).
     TransactionReq = 10;
     /// Client to primary: request number, then a Read operation without a transaction.
     ReadReq = 11;
@@ -89,7 +90,7 @@ kinds! {
     OperationRef = 23;
     /// Primary to client: a [`ScanConf`] and its rows.
     ScanConf = 24;
-    /// TC or primary to client: a bincode [`StatusConf`].
+    /// TC or primary to client: a bincode [`StatusConf`], then the [reply](crate::reply) if the commit is the session's own.
     StatusConf = 25;
     /// Primary to client, for an independent write: u32 request number, u64 epoch of the commit, then the result.
     WriteConf = 26;
@@ -97,6 +98,8 @@ kinds! {
     DurableConf = 27;
     /// Primary to client: a [`RangeConf`] and its rows.
     RangeConf = 28;
+    /// Worker to client, at the start of a link and periodically: u64 cluster time.
+    TimeOrd = 29;
 
     /// TC to primary: an [`ExecuteReq`] and its operations.
     ExecuteReq = 30;
@@ -110,7 +113,8 @@ kinds! {
     WoundOrd = 34;
     /// TC to primary: a bincode [`TransactionId`] that has ended without Prepare, or was refused.
     EndOrd = 35;
-    /// TC to primary: a bincode [`PrepareReq`].
+    /// TC to primary: a bincode [`PrepareReq`], then the [reply](crate::reply), if any, that the first of its
+    /// `partitions` keeps.
     PrepareReq = 36;
     /// Primary to TC: a bincode [`PrepareConf`].
     PrepareConf = 37;
@@ -121,7 +125,7 @@ kinds! {
     /// Primary to TC: a bincode [`DecideConf`].
     DecideConf = 40;
 
-    /// Primary to replica: a [`WriteSetHeader`] and its images.
+    /// Primary to replica: a [`WriteSetHeader`], its images, then the [reply](crate::reply) if the partition keeps it.
     WriteSetReq = 41;
     /// Primary to replica: a [`DecideOrd`].
     DecideOrd = 42;
@@ -135,7 +139,8 @@ kinds! {
     ReplicaStateOrd = 45;
     /// Syncing replica to primary: u16 partition, u64 the epoch up to which it has the rows.
     CopyReq = 46;
-    /// Primary to syncing replica: a bincode [`CopyBeginOrd`]; the open write sets and the rows follow.
+    /// Primary to syncing replica: a bincode [`CopyBeginOrd`], then a block with the [reply](crate::reply) of each
+    /// outcome; the open write sets and the rows follow.
     CopyBeginOrd = 47;
     /// Primary to syncing replica: u16 partition, a block of [`CopyRow`]s, u32 table and u64 tag of the first row that is not told
     /// of yet, then u64 fingerprints of rows that the replica has.
@@ -198,9 +203,15 @@ pub fn put_control<T: Serialize>(out: &mut Vec<u8>, value: &T) {
 
 /// Reads the bincode of a control message. Memory is bounded by the message's length.
 pub fn control<T: DeserializeOwned>(body: &[u8]) -> Result<T, Malformed> {
+    let (value, tail) = control_with_tail(body)?;
+    if tail.is_empty() { Ok(value) } else { Err(Malformed(std::any::type_name::<T>())) }
+}
+
+/// Reads the bincode at the start of a control message, and returns the bytes after it as well.
+pub fn control_with_tail<T: DeserializeOwned>(body: &[u8]) -> Result<(T, &[u8]), Malformed> {
     let (value, read) = bincode::serde::decode_from_slice(body, bincode::config::standard())
         .map_err(|_| Malformed(std::any::type_name::<T>()))?;
-    if read == body.len() { Ok(value) } else { Err(Malformed(std::any::type_name::<T>())) }
+    Ok((value, &body[read..]))
 }
 
 impl Link {
@@ -578,7 +589,7 @@ pub struct PrepareReq {
     pub epoch: Epoch,
     /// All participants, by partition.
     pub participants: Vec<Participant>,
-    /// Those that this message is for, by partition.
+    /// Those that this message is for.
     pub partitions: Vec<PartitionId>,
 }
 

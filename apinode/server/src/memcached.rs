@@ -255,7 +255,7 @@ impl Frontend for Thread {
         let mut ran = true;
         loop {
             let items = self.items(&known.identity);
-            let step = connection.step(Handle::now(), items.as_deref());
+            let step = connection.step(self.handle.cluster_time(), items.as_deref());
             // Only what is run needs them.
             let mut admitted = places.take().filter(|_| matches!(step, Step::Execute(_)));
             // What waits for its answer lets nothing that is answered wait. A client that does not read stays here.
@@ -469,7 +469,7 @@ impl Thread {
     async fn flush_all(self: &Rc<Thread>, identity: &Identity, at: ClusterTime) -> Result<(), Error> {
         let schema = self.items(identity)?.own().schema().clone();
         let flush = self.server.flushes().say();
-        let wait = at.0.saturating_sub(Handle::now().0);
+        let wait = at.0.saturating_sub(self.handle.cluster_time().0);
         if wait == 0 {
             return delete_all(&self.handle, schema).await;
         }

@@ -9,7 +9,7 @@ use twofold_proto::{
     links::{LinkEffect, LinkId, LinkInput},
     message::{self, Catalog, Kind, Life, put_control},
     placement::PartitionMap,
-    time::Duration,
+    time::{ClusterClock, ClusterTime, Duration},
     view::View,
     wire::{Malformed, Reader, Writer},
 };
@@ -202,7 +202,12 @@ impl Client {
                 self.on_inspect_conf(link, message::control(body)?, body.len());
                 Ok(())
             }
-            Kind::StatusConf => self.on_status_conf(link, &message::control(body)?),
+            Kind::StatusConf => self.on_status_conf(link, body),
+            Kind::TimeOrd => {
+                self.clock.observe(self.now, ClusterTime(Reader::new(body, "TimeOrd").u64()?));
+                self.effects.push(Effect::Clock(self.clock));
+                Ok(())
+            }
             Kind::ViewOrd => {
                 self.adopt_view(message::control(body)?);
                 Ok(())
@@ -261,6 +266,10 @@ impl Client {
         }
         self.counters.views += 1;
         let is_another = self.view.number.0 > 0 && !self.view.number.is_of_cluster_of(view.number);
+        if is_another || view.restart != self.view.restart {
+            // Cluster time may start again from an earlier value.
+            self.clock = ClusterClock::default();
+        }
         self.view = Arc::new(view);
         if is_another {
             self.forget_cluster();

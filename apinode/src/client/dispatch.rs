@@ -595,6 +595,9 @@ impl Call {
                 }
                 .encode(out);
                 out.put(&self.body);
+                if commits && statement.writes && statement.operations > 0 {
+                    out.put_u16(self.token.partition.0);
+                }
             }
             Work::Scan { table, schema_version, cursor, rows } => {
                 let (partition, program) = (self.partition, &self.body[..]);

@@ -142,10 +142,10 @@ impl Client {
 
     fn tell_held(&mut self, slot: u32, epoch: Epoch, results: Results) {
         match self.calls.get(slot).work {
-            Work::Write(_) => {
-                let result = results.get(0).expect("a committed write has a result");
-                self.tell_write(slot, epoch, result).expect("it was read when it came");
-            }
+            Work::Write(_) => match results.get(0) {
+                Ok(result) => self.deliver_write(slot, epoch, Some(result)),
+                Err(failure) => self.tell_write(slot, Err(failure.clone())),
+            },
             Work::Statement(_) => self.tell_statement(slot, TransactionState::Committed, epoch, results),
             work => panic!("{work:?} commits nothing"),
         }

@@ -17,9 +17,9 @@
 //!
 //! What fails without having been applied is tried again until the request's deadline, but for the statements
 //! of an interactive transaction after its first, which only its user can repeat. A transaction that is tried again has
-//! a new id and keeps its timestamp. If a commit's answer is lost with its TC, the client asks for the outcome. By
-//! then results are lost: a commit that is found so is answered with plain results (done, no rows, and whether
-//! there was a row only where the kind of operation says so), and its reads with failures of their own. An outcome
+//! a new id and keeps its timestamp. If a commit's answer is lost with its TC, the client asks for the outcome. The
+//! results come with it. A result that was too large to keep is reported as a failure that
+//! [is applied](crate::request::Failure::is_applied). An outcome
 //! that cannot be learned by the deadline is [`ErrorCode::OutcomePending`]; the client goes on asking for
 //! [`Request::Status`] and for the session's mark.
 //!
@@ -63,7 +63,7 @@ use twofold_proto::{
     operation::OperationRef,
     placement::PartitionMap,
     random::Random,
-    time::{Duration, Time},
+    time::{ClusterClock, Duration, Time},
     view::View,
 };
 
@@ -101,7 +101,7 @@ pub struct Bounds {
     /// Statements of one interactive transaction that wait for the one before.
     pub queued_statements: usize,
     /// Bytes of results that wait for the rest of their batch, or for frontends to write them. Past them reads fail, and
-    /// writes are answered without their rows.
+    /// writes are applied but lose their results.
     pub result_bytes: usize,
 }
 
@@ -200,6 +200,8 @@ pub enum Effect {
     Serves(bool),
     /// After [`Input::Stop`]: all is answered. The client may go once its links are written.
     Ended,
+    /// A worker has reported cluster time; this is the new estimate.
+    Clock(ClusterClock),
 }
 
 counters! {
@@ -223,6 +225,10 @@ counters! {
     pending;
     /// Commits whose outcome was learned after they had been reported as pending
     learned;
+    /// Commits whose answer was lost, and whose outcome was recovered in time
+    recovered;
+    /// Results of applied requests that could not be delivered
+    results_lost;
     /// Views adopted
     views;
     /// Links that a worker gave up, and that were made anew
@@ -256,6 +262,7 @@ pub struct Client {
     /// The newest that was seen in any frame.
     epoch: Epoch,
     now: Time,
+    clock: ClusterClock,
     random: Random,
     session: Session,
     calls: Calls,
@@ -315,6 +322,7 @@ impl Client {
             serves: false,
             epoch: Epoch::default(),
             now: Time::default(),
+            clock: ClusterClock::default(),
             random: Random::new(setup.seed),
             session: Session::default(),
             calls: Calls::default(),
@@ -363,6 +371,11 @@ impl Client {
     /// The newest epoch that it has heard of.
     pub fn epoch(&self) -> Epoch {
         self.epoch
+    }
+
+    /// Its estimate of cluster time.
+    pub fn clock(&self) -> ClusterClock {
+        self.clock
     }
 
     /// Whether it knows config, view and catalog, so that requests can be made.

@@ -11,9 +11,7 @@ use twofold_proto::{
     limits::{KEY_BYTES_MAX, REQUEST_OPERATIONS_MAX, TRANSACTION_BYTES_MAX},
     links::LinkId,
     message::{self, ScanConf, TransactionState},
-    operation::{
-        BodyRef, LockMode, OPERATION_BODY_MAX, OperationKind, OperationRef, ResultCode, ResultHead, ResultRef,
-    },
+    operation::{BodyRef, LockMode, OPERATION_BODY_MAX, OperationKind, OperationRef},
     time::Time,
     wire::{Malformed, Reader, Writer},
 };
@@ -153,22 +151,6 @@ fn size(operation: &OperationRef<'_>) -> usize {
 /// Results up to this many bytes are always kept.
 pub(super) const SMALL_RESULT: usize = 64;
 
-/// The result of a write for whose rows there is no room: all but those.
-pub(super) fn without_rows(result: &[u8], out: &mut Vec<u8>) -> Result<(), Malformed> {
-    let head = ResultRef::parse(&mut Reader::new(result, "result"))?.head;
-    ResultHead { before: false, after: false, key: None, ..head }.encode(out);
-    Ok(())
-}
-
-/// The result of a write that is known to be committed, but whose own result is lost. Whether there was a row is said
-/// where the kind of operation tells; rows that were asked for are missing.
-pub(super) fn plain_result(kind: OperationKind) -> [u8; 2] {
-    let existed = matches!(kind, OperationKind::Update | OperationKind::Delete);
-    let mut bytes = Vec::with_capacity(2);
-    ResultHead { existed, changed: true, ..ResultHead::new(ResultCode::Ok) }.encode(&mut bytes);
-    bytes.try_into().expect("a result without rows is two bytes")
-}
-
 impl Client {
     /// Starts an operation as a transaction of its own; returns its call. Its owner is told, unless it could not even
     /// begin.
@@ -296,13 +278,12 @@ impl Client {
             self.release(request);
             return Ok(());
         }
-        let writes = call.work != Work::Read;
         let (owner, sharers) = self.calls.take_owners(request);
         for &owner in &sharers {
-            self.tell_done(owner, writes, result)?;
+            self.tell_done(owner, result);
         }
         self.calls.put_back(request, sharers);
-        self.tell_done(owner, writes, result)?;
+        self.tell_done(owner, result);
         self.release(request);
         Ok(())
     }
@@ -320,49 +301,59 @@ impl Client {
             self.release(request);
             return Ok(());
         }
-        self.tell_write(request, epoch, reader.rest())
-    }
-
-    /// Answers a write that is committed, once that is durable enough.
-    #[inline]
-    pub(super) fn tell_write(&mut self, slot: u32, epoch: Epoch, result: &[u8]) -> Result<(), Malformed> {
-        let call = self.calls.get_mut(slot);
-        if call.durability == Durability::Disk {
-            let mut results = Results::new(1);
-            match self.room_for_results(result.len()) {
-                Err(_) if result.len() > SMALL_RESULT => {
-                    let mut short = Vec::new();
-                    without_rows(result, &mut short)?;
-                    results.set(0, &short);
-                }
-                _ => results.set(0, result),
-            }
-            self.hold(slot, epoch, results);
-            return Ok(());
-        }
-        let owner = std::mem::replace(&mut call.owner, Owner::Nobody);
-        self.tell_done(owner, true, result)?;
-        self.release(slot);
+        self.deliver_write(request, epoch, Some(reader.rest()));
         Ok(())
     }
 
-    /// Tells who submitted an operation what it has answered, if there is room for it.
+    /// Answers a committed write with its result, or reports that the result is lost.
     #[inline]
-    fn tell_done(&mut self, owner: Owner, writes: bool, result: &[u8]) -> Result<(), Malformed> {
-        let room = match owner {
+    pub(super) fn deliver_write(&mut self, slot: u32, epoch: Epoch, result: Option<&[u8]>) {
+        let &Call { owner, durability, .. } = self.calls.get(slot);
+        let room = match result {
+            Some(result) if durability == Durability::Disk && result.len() > SMALL_RESULT => {
+                self.room_for_results(result.len())
+            }
+            Some(result) => self.room_in_batch(owner, result),
+            None => Ok(()),
+        };
+        let result = result
+            .filter(|_| room.is_ok())
+            .ok_or_else(|| self.result_lost(slot, TransactionState::Committed, epoch, room.as_ref().err()));
+        if durability == Durability::Memory {
+            return self.tell_write(slot, result);
+        }
+        let mut results = Results::new(1);
+        match result {
+            Ok(result) => results.set(0, result),
+            Err(failure) => results.fail(0, failure),
+        }
+        self.hold(slot, epoch, results);
+    }
+
+    /// Answers a write that is committed and durable enough, and frees its call.
+    #[inline]
+    pub(super) fn tell_write(&mut self, slot: u32, result: Result<&[u8], Failure>) {
+        let owner = std::mem::replace(&mut self.calls.get_mut(slot).owner, Owner::Nobody);
+        self.tell_operation(owner, result);
+        self.release(slot);
+    }
+
+    /// Answers an operation that has written nothing. It fails if there is no room for its result.
+    #[inline]
+    fn tell_done(&mut self, owner: Owner, result: &[u8]) {
+        let result = self.room_in_batch(owner, result).map(|()| result).map_err(Failure::from);
+        self.tell_operation(owner, result);
+    }
+
+    /// Whether a result can be held until the rest of its batch, if any, is answered.
+    #[inline]
+    fn room_in_batch(&self, owner: Owner, result: &[u8]) -> Result<(), Error> {
+        match owner {
             Owner::Part { batch, .. } if result.len() > SMALL_RESULT => {
                 self.batches.room(batch, result.len()).and_then(|()| self.room_for_results(result.len()))
             }
             _ => Ok(()),
-        };
-        let mut short = Vec::new();
-        let result = match room {
-            Ok(()) => Ok(result),
-            Err(_) if writes => without_rows(result, &mut short).map(|()| Ok(&short[..]))?,
-            Err(error) => Err(error.into()),
-        };
-        self.tell_operation(owner, result);
-        Ok(())
+        }
     }
 
     /// Bytes of results that are in memory here.

@@ -3,18 +3,21 @@
 
 use twofold_proto::{
     error::{Error, ErrorCode},
+    ids::Epoch,
     links::LinkId,
-    message::{Kind, Outcome, Status, StatusConf, StatusReq, TransactionState, put_control},
+    message::{
+        Kind, Outcome, Status, StatusConf, StatusReq, TransactionState, control_with_tail, put_control,
+    },
+    reply,
     time::Duration,
     wire::Malformed,
 };
 
-use crate::request::{Answer, Results, TransactionToken};
+use crate::request::{Answer, Failure, Results, TransactionToken};
 
 use super::{
     Client,
     calls::{Call, Owner, Stage, Work},
-    operations::plain_result,
 };
 
 /// How soon a question is put again that could not be answered.
@@ -72,7 +75,8 @@ impl Client {
     }
 
     /// The answer (`StatusConf`).
-    pub(super) fn on_status_conf(&mut self, link: LinkId, conf: &StatusConf) -> Result<(), Malformed> {
+    pub(super) fn on_status_conf(&mut self, link: LinkId, body: &[u8]) -> Result<(), Malformed> {
+        let (conf, reply) = control_with_tail::<StatusConf>(body)?;
         let slot = conf.request;
         let call = self.calls.answered(slot, Stage::Asking(link))?;
         if conf.status == Status::Disowned {
@@ -104,7 +108,7 @@ impl Client {
                     self.learn(slot, outcome);
                     self.release(slot);
                 } else {
-                    self.found_committed(slot, epoch);
+                    self.found_committed(slot, epoch, reply)?;
                 }
             }
             // The cluster took this session for ended and has forgotten; nobody will ever know.
@@ -146,17 +150,47 @@ impl Client {
         }
     }
 
-    /// A commit is found to have succeeded; its results are lost.
-    fn found_committed(&mut self, slot: u32, epoch: twofold_proto::ids::Epoch) {
+    /// Answers a commit with the reply that was kept with its outcome.
+    fn found_committed(&mut self, slot: u32, epoch: Epoch, reply: &[u8]) -> Result<(), Malformed> {
+        self.counters.recovered += 1;
         match self.calls.get(slot).work {
-            Work::Write(kind) => {
-                self.tell_write(slot, epoch, &plain_result(kind)).expect("a plain result is well-formed");
-            }
-            Work::Statement(_) => {
-                let results = self.plain_results(slot, epoch);
-                self.tell_statement(slot, TransactionState::Committed, epoch, results);
+            Work::Write(_) => self.deliver_write(slot, epoch, reply::decode(reply, 1)?[0]),
+            Work::Statement(statement) => {
+                let results = reply::decode(reply, statement.operations.into())?;
+                self.deliver_statement(slot, TransactionState::Committed, epoch, &results);
             }
             work => panic!("{work:?} commits nothing"),
         }
+        Ok(())
+    }
+
+    /// The failure that replaces a result of an applied request. `overflow` is the limit of this client that the result
+    /// exceeds; without it, the replicas did not keep the result.
+    pub(super) fn result_lost(
+        &mut self,
+        slot: u32,
+        state: TransactionState,
+        epoch: Epoch,
+        overflow: Option<&Error>,
+    ) -> Failure {
+        self.counters.results_lost += 1;
+        let is_committed = state == TransactionState::Committed;
+        let call = self.calls.get(slot);
+        let applied = match call.work {
+            Work::Write(_) => "the write was applied",
+            _ if is_committed => "the transaction was applied",
+            _ => "the write was applied in the open transaction",
+        };
+        let cause = match overflow {
+            Some(error) => format!("exceeds a limit ({})", error.text),
+            None => format!("was lost with the connection to node {}", call.token.coordinator.endpoint.node),
+        };
+        let text = format!("{applied} and must not be repeated, but its result {cause}");
+        let token = is_committed.then(|| call.users_token());
+        if is_committed && !self.learned.contains_key(&call.token.transaction) {
+            // The data nodes forget the outcome once it is answered, and the caller may still ask with the token.
+            self.learn(slot, Outcome::Committed(epoch));
+        }
+        Failure { state, token, ..Error::new(ErrorCode::OutcomePending, text).into() }
     }
 }

@@ -22,7 +22,7 @@ use crate::request::{
 use super::{
     Client, DEFAULT_DEADLINE, NEVER,
     calls::{Owner, Stage, Statement, Work},
-    operations::{SMALL_RESULT, check_operations, plain_result, read_operations, without_rows},
+    operations::{SMALL_RESULT, check_operations, read_operations},
 };
 
 /// How far an attempt may lie back to which a retry refers.
@@ -426,28 +426,10 @@ impl Client {
         if conf.state != expected || conf.results != statement.operations {
             return Err(Malformed("TransactionConf: not what was asked for"));
         }
-        let room = self.room_for_results(body.len());
-        let mut operations = Reader::new(&call.body, "operations");
-        let mut results = Results::new(conf.results.into());
-        for index in 0..usize::from(conf.results) {
-            let result = reader.block()?;
-            let operation = OperationRef::parse(&mut operations).expect("operations were checked");
-            match &room {
-                Err(error) if result.len() > SMALL_RESULT => {
-                    if operation.writes() {
-                        let mut short = Vec::new();
-                        without_rows(result, &mut short)?;
-                        results.set(index, &short);
-                    } else {
-                        results.fail(index, error.clone().into());
-                    }
-                }
-                _ => results.set(index, result),
-            }
-        }
+        let results = (0..conf.results).map(|_| reader.block().map(Some)).collect::<Result<Vec<_>, _>>()?;
         reader.finish()?;
         if call.owner != Owner::Nobody {
-            self.tell_statement(slot, conf.state, conf.epoch, results);
+            self.deliver_statement(slot, conf.state, conf.epoch, &results);
             return Ok(());
         }
         match conf.state {
@@ -549,23 +531,35 @@ impl Client {
             locks(interactive.locked, &call.body, statement.operations, serializable, partitions);
     }
 
-    /// Results for a commit that was found to have succeeded. What was read is lost.
-    pub(super) fn plain_results(&self, slot: u32, epoch: Epoch) -> Results {
+    /// Answers a successful statement. A result that is missing, or for which there is no room, becomes a failure. That
+    /// failure is temporary only if repeating the operation, or the transaction, cannot apply a write twice.
+    pub(super) fn deliver_statement(
+        &mut self,
+        slot: u32,
+        state: TransactionState,
+        epoch: Epoch,
+        received: &[Option<&[u8]>],
+    ) {
+        let room = self.room_for_results(received.iter().flatten().map(|result| result.len()).sum());
         let call = self.calls.get(slot);
-        let Work::Statement(statement) = call.work else { panic!("{call:?} is no statement") };
-        let mut results = Results::new(statement.operations.into());
-        let mut reader = Reader::new(&call.body, "operations");
-        for index in 0..usize::from(statement.operations) {
-            let operation = OperationRef::parse(&mut reader).expect("operations were checked");
-            if operation.writes() {
-                results.set(index, &plain_result(operation.kind));
-            } else {
-                let node = call.token.coordinator.endpoint.node;
-                let text = format!("committed in epoch {epoch}, but what was read is lost with node {node}");
-                results.fail(index, Error::new(ErrorCode::Timeout, text).into());
+        let mut repeatable = Vec::new();
+        if room.is_err() {
+            let mut reader = Reader::new(&call.body, "operations");
+            let operations = std::iter::from_fn(|| OperationRef::parse(&mut reader).ok());
+            repeatable.extend(operations.map(|operation| !operation.writes() && !call.commits_writes()));
+        }
+        let mut results = Results::new(received.len());
+        for (index, result) in received.iter().enumerate() {
+            match (result, &room) {
+                (Some(result), Err(error)) if result.len() > SMALL_RESULT => match repeatable[index] {
+                    true => results.fail(index, error.clone().into()),
+                    false => results.fail(index, self.result_lost(slot, state, epoch, Some(error))),
+                },
+                (Some(result), _) => results.set(index, result),
+                (None, _) => results.fail(index, self.result_lost(slot, state, epoch, None)),
             }
         }
-        results
+        self.tell_statement(slot, state, epoch, results);
     }
 
     pub(super) fn check_transactions(&self) {

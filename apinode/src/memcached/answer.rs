@@ -47,6 +47,8 @@ pub(super) enum Entry {
     /// No operation: the get ends.
     EndOfGet,
     Store {
+        /// Where the key is in the input.
+        key: Range<usize>,
         verb: Verb,
         noreply: bool,
     },
@@ -60,7 +62,7 @@ pub(super) enum Entry {
     Touch {
         noreply: bool,
     },
-    /// What was there before a value that is too large.
+    /// What was there before a value that could not be stored.
     Discard,
     Meta(MetaEntry),
 }
@@ -73,6 +75,9 @@ impl Entry {
 }
 
 const TOO_LARGE: &str = "SERVER_ERROR object too large for cache";
+/// The reply to a write that took effect but whose true reply is not available.
+pub(super) const APPLIED: &str =
+    "SERVER_ERROR the write was applied, but its result was lost; do not repeat it";
 
 pub(super) type Outcome<'a> = Result<&'a [u8], &'a Failure>;
 
@@ -88,6 +93,8 @@ pub(super) struct Answers {
     failed: Option<String>,
     /// Answers that are not final yet. What stands behind the first of them is held back.
     pub held: Vec<Held>,
+    /// Keys whose new value did not fit in memory. Nothing is sent until their old values are deleted.
+    pub superseded: Vec<Box<[u8]>>,
     /// Where values of more than one column are put together.
     joined: Vec<u8>,
 }
@@ -104,6 +111,9 @@ impl Answers {
 
     /// What can be sent.
     pub(super) fn ready(&self) -> &[u8] {
+        if !self.superseded.is_empty() {
+            return &[];
+        }
         &self.out[..self.held.first().map_or(self.out.len(), |held| held.place.start)]
     }
 
@@ -166,7 +176,10 @@ impl Answers {
                 Ok(result) => self.touched(result.head.code == ResultCode::Ok),
                 Err(text) => self.fail_get(text),
             },
-            Entry::Store { verb, noreply } => {
+            Entry::Store { key, verb, noreply } => {
+                if *verb == Verb::Set && is_out_of_memory(outcome) {
+                    self.superseded.push(input[key.clone()].into());
+                }
                 let text = self.stored(*verb, outcome);
                 self.say(if *noreply { "" } else { &text });
             }
@@ -263,7 +276,7 @@ impl Answers {
         let result = match parse(outcome) {
             Ok(result) => result,
             Err(text) => {
-                let full = outcome.is_err_and(|failure| failure.error.code == ErrorCode::TableFull);
+                let full = is_out_of_memory(outcome);
                 self.counters.store_no_memory += u64::from(full);
                 return if full { "SERVER_ERROR out of memory storing object".into() } else { text };
             }
@@ -379,8 +392,15 @@ fn done(outcome: Outcome<'_>, texts: [&str; 2], hits: &mut u64, misses: &mut u64
     }
 }
 
+pub(super) fn is_out_of_memory(outcome: Outcome<'_>) -> bool {
+    outcome.is_err_and(|failure| failure.error.code == ErrorCode::TableFull)
+}
+
 pub(super) fn parse(outcome: Outcome<'_>) -> Result<ResultRef<'_>, String> {
-    let bytes = outcome.map_err(|failure| server_error(&failure.error))?;
+    let bytes = outcome.map_err(|failure| match failure.is_applied() {
+        true => APPLIED.into(),
+        false => server_error(&failure.error),
+    })?;
     ResultRef::parse(&mut Reader::new(bytes, "result")).map_err(|malformed| server_error(&malformed.into()))
 }
 

@@ -146,7 +146,8 @@ impl Batch {
                 };
                 let store =
                     |builder: &mut Builder, row: Row<'_>| builder.store(row, verb, item, only, Told::Nothing);
-                return self.classic(items, key, noreply, store, Entry::Store { verb, noreply });
+                let entry = Entry::Store { key: range_of(key, input), verb, noreply };
+                return self.classic(items, key, noreply, store, entry);
             }
             Command::Count { key, delta, down, noreply } => {
                 let count = |builder: &mut Builder, row: Row<'_>| {
@@ -168,6 +169,17 @@ impl Batch {
             Command::Meta { verb, line, value } => return self.meta(verb, line, value, input, now, items),
         }
         Taken::Yes
+    }
+
+    /// Deletes the old value of an item whose new value did not fit in memory. Returns whether that takes an operation.
+    /// A row of a table mapped by a prefix stays: it is not a cached copy, and other frontends rely on it.
+    pub(super) fn discard_superseded(&mut self, key: &[u8], items: &Keyspace) -> bool {
+        let is_item = items.items(key).is_ok_and(|table| table.schema().id == items.own().schema().id);
+        let discards = is_item && self.write(items, key, discard) == Some(Ok(()));
+        if discards {
+            self.entries.push(Entry::Discard);
+        }
+        discards
     }
 
     /// Takes a command that writes one row.

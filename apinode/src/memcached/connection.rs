@@ -158,13 +158,17 @@ impl Connection {
         let items = match items {
             Ok(items) => items,
             Err(error) => {
+                self.answers.superseded.clear();
                 self.answers.server_error(error);
                 self.closing = true;
                 return Step::Close;
             }
         };
         self.now = now;
-        self.resume(items);
+        self.answers.superseded.retain(|key| self.batch.discard_superseded(key, items));
+        if self.answers.superseded.is_empty() {
+            self.resume(items);
+        }
         if self.batch.builder.operations.count > 0 {
             self.waiting = Waiting::Results;
             return Step::Execute(std::mem::take(&mut self.batch.builder.operations));
@@ -209,6 +213,8 @@ impl Connection {
     pub fn executed(&mut self, results: &Results) {
         assert_eq!(self.waiting, Waiting::Results, "results of nothing");
         self.waiting = Waiting::Nothing;
+        // If there were any, this batch has deleted them.
+        self.answers.superseded.clear();
         let mut outcomes = results.iter();
         let mut next = || outcomes.next().expect("every operation has a result");
         if !self.answers.held.is_empty() {

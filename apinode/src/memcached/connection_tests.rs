@@ -3,6 +3,7 @@ use std::sync::Arc;
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{Epoch, Version},
+    message::TransactionState,
     operation::{OperationKind, OperationRef, ResultCode, ResultHead, ReturnedRow},
     schema::Schema,
     value::ValueRef,
@@ -202,7 +203,7 @@ fn results_become_memcacheds_answers() {
     let cases = [
         ("set k 0 0 1\r\nx\r\n", code(Ok), "STORED\r\n"),
         (
-            "set k 0 0 1\r\nx\r\n",
+            "replace k 0 0 1\r\nx\r\n",
             failure(ErrorCode::TableFull),
             "SERVER_ERROR out of memory storing object\r\n",
         ),
@@ -409,4 +410,35 @@ fn a_table_without_marks_does_without_what_needs_them() {
     let refused = "SERVER_ERROR table `memcached` has no marks, which N and R of mg, I and E need\r\n";
     let found = values(true, &[ValueRef::UInt(0), ValueRef::from(&b"x"[..])]);
     assert_eq!(client.answer(&[found]), format!("VA 1 c5242887\r\nx\r\n{refused}{refused}"));
+}
+
+#[test]
+fn a_set_without_memory_deletes_the_old_value_before_it_is_answered() {
+    let full = "SERVER_ERROR out of memory storing object\r\n";
+    for (set, expected) in [("set k 0 0 1", full), ("set k 0 0 1 noreply", ""), ("ms aw== 1 b", full)] {
+        let mut client = Client::new();
+        assert_eq!(client.batch(&format!("{set}\r\nx\r\nget k\r\n")).len(), 1);
+        assert_eq!(client.answer(&[failure(ErrorCode::TableFull)]), "");
+        assert_eq!((operations(client.step()), client.output()), (vec![on(Delete, "k")], String::new()));
+        assert_eq!(client.answer(&[code(ResultCode::Ok)]), expected);
+        assert_eq!(operations(client.step()), [on(Read, "k")]);
+    }
+}
+
+#[test]
+fn a_write_without_its_result_is_reported_as_applied() {
+    let applied = "SERVER_ERROR the write was applied, but its result was lost; do not repeat it\r\n";
+    let error = Error::new(ErrorCode::OutcomePending, "lost");
+    let lost = Failure { state: TransactionState::Committed, ..error.into() };
+    for command in ["incr k 1\r\n", "gat 9 k\r\n", "mg k v T9\r\n", "ma k v\r\n", "ms k 1 MA s\r\nx\r\n"] {
+        let mut client = Client::new();
+        client.batch(command);
+        assert_eq!(client.answer(&[Err(lost.clone())]), applied, "{command}");
+    }
+    // The CAS value is read after the write.
+    let mut client = Client::new();
+    client.batch("ms k 1 c\r\nx\r\n");
+    assert_eq!(client.answer(&[code(ResultCode::Ok)]), "");
+    assert_eq!(operations(client.step()), [on(Read, "k")]);
+    assert_eq!(client.answer(&[failure(ErrorCode::Timeout)]), applied);
 }

@@ -6,14 +6,13 @@
 use std::ops::Range;
 
 use twofold_proto::{
-    error::ErrorCode,
     ids::Version,
     operation::{ResultCode, ResultRef},
     time::ClusterTime,
 };
 
 use super::{
-    answer::{Answers, Found, Outcome, number, parse, refused},
+    answer::{APPLIED, Answers, Found, Outcome, is_out_of_memory, number, parse, refused},
     item::{Shape, expiry},
     mark::Mark,
     meta::{Meta, MetaVerb, Mode},
@@ -157,10 +156,13 @@ impl Answers {
         input: &[u8],
         now: ClusterTime,
     ) -> Then {
-        let full = outcome.is_err_and(|failure| failure.error.code == ErrorCode::TableFull);
         let result = match parse(outcome) {
             Ok(result) => result,
-            Err(_) if full => {
+            Err(_) if entry.phase == Phase::ReadBack => return self.last_word(APPLIED),
+            Err(_) if is_out_of_memory(outcome) => {
+                if entry.verb == MetaVerb::Set {
+                    self.superseded.push(entry.meta(input).plain_key(&mut Vec::new()).into());
+                }
                 self.counters.store_no_memory += 1;
                 return self.last_word("SERVER_ERROR out of memory storing object");
             }

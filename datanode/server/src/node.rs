@@ -238,7 +238,9 @@ impl Owner<Node> for NodeOwner {
 fn log(event: &Event) {
     match event {
         Event::Damaged(_) | Event::DiskFailed(_) => tracing::error!("{event}"),
-        Event::Malformed { .. } | Event::Hangs { .. } | Event::StopsServing => tracing::warn!("{event}"),
+        Event::Malformed { .. } | Event::Hangs { .. } | Event::StopsServing | Event::ClockDiffers { .. } => {
+            tracing::warn!("{event}")
+        }
         _ => tracing::info!("{event}"),
     }
 }

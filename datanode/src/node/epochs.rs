@@ -1,22 +1,16 @@
-//! Epochs, and cluster time.
+//! Epochs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use twofold_proto::{
     ids::{Epoch, NodeId, ViewNumber},
     message::{EpochDoneRep, EpochOrd, Kind, Life},
-    time::{ClusterTime, Duration, Time},
+    time::Time,
     view::{MemberState, View},
 };
 
-use super::{Effect, Node};
+use super::{Effect, Node, timekeeper::Timekeeper};
 use crate::local::ToWorker;
-
-/// How far cluster time may get ahead of what the president has measured, each time it stamps an epoch.
-const TIME_STEP_MAX: Duration = Duration::from_secs(1);
-
-/// How far former cluster time may be ahead of the clocks that there are now: past that they have been wrong, not these.
-const TIME_AHEAD_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// What a node knows of epochs.
 #[derive(Debug, Default)]
@@ -34,12 +28,7 @@ pub(super) struct Epochs {
     /// As president: up to which epoch the others know that they do, and the newest that was ended because of them.
     called_for: Epoch,
     hastened: Epoch,
-    /// Cluster time as last stamped, and when that was here; none before the first epoch.
-    stamped: Option<(ClusterTime, Time)>,
-    /// What cluster time had been, as far as the disk knows.
-    pub former_time: ClusterTime,
-    /// The wall clock in milliseconds since 1970, and when it showed that.
-    wall: Option<(u64, Time)>,
+    pub(super) time: Timekeeper,
     /// As president: what the members are done with, under the adopted view.
     done: BTreeMap<NodeId, Epoch>,
     /// As president: what the others have on disk, and whether that keeps up.
@@ -54,6 +43,8 @@ pub(super) struct Epochs {
     pub(super) ended: bool,
     /// What the president was last told.
     told: Option<EpochDoneRep>,
+    #[cfg(feature = "mutations")]
+    mutation: Option<crate::mutation::Mutation>,
 }
 
 impl Epochs {
@@ -67,10 +58,6 @@ impl Epochs {
         self.on_disk.clear();
         self.stopped.clear();
         self.last = false;
-    }
-
-    pub(super) fn set_wall_clock(&mut self, now: Time, millis: u64) {
-        self.wall = Some((millis, now));
     }
 
     fn is_done(&mut self, node: NodeId, epoch: Epoch) {
@@ -96,27 +83,6 @@ impl Epochs {
         Some((durable, said.iter().any(|(_, congested)| *congested)))
     }
 
-    /// Cluster time now: follows the wall clock, but never back, and never far ahead of what was measured here
-    /// since the last stamp. Where the wall clock is behind it goes on at half its speed until they meet.
-    pub(super) fn next_time(&self, now: Time) -> ClusterTime {
-        let wall = self.wall.map(|(millis, then)| millis.saturating_add(millis_of(now.since(then))));
-        let Some((last, then)) = self.stamped else {
-            let wall = wall.unwrap_or(0);
-            let is_known = self.former_time.0 <= wall.saturating_add(millis_of(TIME_AHEAD_MAX));
-            return ClusterTime(if is_known { self.former_time.0.max(wall) } else { wall });
-        };
-        let passed = now.since(then);
-        let earliest = last.0.saturating_add(millis_of(passed / 2));
-        let latest = last.0.saturating_add(millis_of(passed + TIME_STEP_MAX));
-        ClusterTime(wall.unwrap_or(last.0.saturating_add(millis_of(passed))).clamp(earliest, latest))
-    }
-
-    pub(super) fn stamp(&mut self, now: Time, time: ClusterTime) {
-        if time > self.stamped.unwrap_or_default().0 {
-            self.stamped = Some((time, now));
-        }
-    }
-
     pub(super) fn check(&self) {
         assert!(
             self.complete < self.epoch || self.complete == Epoch(0),
@@ -127,11 +93,13 @@ impl Epochs {
     }
 }
 
-fn millis_of(span: Duration) -> u64 {
-    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
-}
-
 impl Node {
+    /// Switches a deliberate fault on, for the tests of the checkers.
+    #[cfg(feature = "mutations")]
+    pub fn set_mutation(&mut self, mutation: Option<crate::mutation::Mutation>) {
+        self.epochs.mutation = mutation;
+    }
+
     pub(super) fn is_president(&self) -> bool {
         self.state() == Some(MemberState::Up) && self.view.president() == Some(self.life.node)
     }
@@ -190,12 +158,11 @@ impl Node {
 
     /// As president: tells all how far the epochs are.
     fn order_epoch(&mut self, now: Time, effects: &mut Vec<Effect>) {
-        // Not with each word: what is stamped may get ahead of what was measured each time.
-        if self.epochs.stamped.is_none_or(|(_, then)| now.since(then) >= self.config.epoch()) {
-            let time = self.epochs.next_time(now);
-            self.epochs.stamp(now, time);
+        #[cfg(feature = "mutations")]
+        if self.epochs.mutation == Some(crate::mutation::Mutation::FollowClockJumps) {
+            self.epochs.time.observe(now, self.epochs.time.wall(now).unwrap_or_default());
         }
-        let (time, _) = self.epochs.stamped.unwrap_or_default();
+        let time = self.epochs.time.stamp(now);
         self.epochs.called_for = self.epochs.wanted;
         let Epochs { epoch, complete, durable, wanted, congested, last, .. } = self.epochs;
         let view = self.view.number;
@@ -225,8 +192,8 @@ impl Node {
     fn pass_epoch(&mut self, now: Time, effects: &mut Vec<Effect>) {
         self.epochs.ended = true;
         self.epochs.ordered = self.view.number;
-        let Epochs { epoch, complete, durable, wanted, congested, stamped, .. } = self.epochs;
-        let (time, _) = stamped.unwrap_or_default();
+        let Epochs { epoch, complete, durable, wanted, congested, .. } = self.epochs;
+        let time = self.epochs.time.stamped();
         self.tell(&ToWorker::Epoch { epoch, complete, durable, wanted, congested, time }, effects);
         self.tell_durable(effects);
         self.refresh_lease(now, effects);
@@ -241,7 +208,7 @@ impl Node {
         self.epochs.durable = self.epochs.durable.max(order.durable);
         self.is_wanted(order.wanted);
         (self.epochs.congested, self.epochs.last) = (order.congested, order.last);
-        self.epochs.stamp(now, order.time);
+        self.epochs.time.observe(now, order.time);
         self.level = self.state() == Some(MemberState::Up);
         self.pass_epoch(now, effects);
         // Said again with each epoch, so that it does not matter if the link was down.

@@ -5,6 +5,7 @@ use std::fmt;
 use twofold_proto::{
     ids::{Endpoint, NodeId, ViewNumber, WorkerId},
     message::Life,
+    time::SLEW_PER_MILLE,
     view::MemberState,
 };
 
@@ -56,6 +57,13 @@ pub enum Event {
         /// Why.
         reason: String,
     },
+    /// The wall clock has jumped or drifted away from cluster time.
+    ClockDiffers {
+        /// Milliseconds by which the wall clock is ahead; negative if it is behind.
+        ahead_ms: i64,
+    },
+    /// The wall clock is close to cluster time again.
+    ClockAgrees,
 }
 
 impl fmt::Display for Event {
@@ -101,6 +109,14 @@ impl fmt::Display for Event {
             }
             Event::DiskFailed(text) => write!(f, "nothing can be written to disk: {text}"),
             Event::Leaves { reason } => write!(f, "this node leaves: {reason}"),
+            Event::ClockDiffers { ahead_ms } => write!(
+                f,
+                "the system clock has jumped or drifted: it is {:.1} s {} cluster time, which does not jump and \
+                 approaches the president's clock by at most {SLEW_PER_MILLE} ms per second",
+                ahead_ms.unsigned_abs() as f64 / 1000.0,
+                if *ahead_ms > 0 { "ahead of" } else { "behind" }
+            ),
+            Event::ClockAgrees => write!(f, "the system clock agrees with cluster time again"),
         }
     }
 }

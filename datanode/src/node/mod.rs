@@ -21,6 +21,7 @@ mod epochs;
 mod event;
 mod membership;
 mod storage;
+mod timekeeper;
 mod workers;
 
 use std::{
@@ -344,7 +345,9 @@ impl Machine for Node {
             Input::Link(input) => self.on_link(now, input, effects),
             Input::Worker(said) => self.on_worker(now, said, effects),
             Input::Disk(word) => self.on_disk(now, word, effects),
-            Input::WallClock(millis) => self.epochs.set_wall_clock(now, millis),
+            Input::WallClock(millis) => {
+                effects.extend(self.epochs.time.set_wall_clock(now, millis).map(Effect::Event));
+            }
             Input::Stop { graceful } => self.on_stop(now, graceful, effects),
             Input::Timer => self.on_timer(now, effects),
         }

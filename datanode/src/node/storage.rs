@@ -92,7 +92,7 @@ impl Node {
             Word::Found(found) => {
                 if let Some(found) = &found {
                     self.storage.remembered = (found.view.clone(), found.catalog.clone());
-                    self.epochs.former_time = found.time;
+                    self.epochs.time.restored = found.time;
                 }
                 self.storage.stage = Stage::Found(found);
                 self.restore(effects);

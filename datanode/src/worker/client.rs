@@ -399,7 +399,7 @@ impl Worker {
         let participants = [message::Participant { partition, operations }];
         let (coordinator, epoch, newest) = (self.coordinator_here(), self.epoch, self.newest_writes(slot));
         let of = (partition, &newest);
-        self.prepare_partition(slot, of, commit_number, coordinator, epoch, &participants);
+        self.prepare_partition(slot, of, (commit_number, &[]), coordinator, epoch, &participants);
     }
 
     /// Tells the client of an independent write that was decided.

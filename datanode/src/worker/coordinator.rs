@@ -13,7 +13,7 @@ use twofold_proto::{
         ALONE, BEGIN, COMMIT, DecideConf, DecideReq, ENTER, ExecuteConf, ExecuteRef, ExecuteReq,
         IndependentWrite, Kind, Outcome, Participant, PrepareConf, PrepareRef, PrepareReq, ROLLBACK,
         SERIALIZABLE, TransactionConf, TransactionReport, TransactionReq, TransactionStage, TransactionState,
-        UNDO, UndoOrd, WoundOrd, WriteSetHeader,
+        UNDO, UndoOrd, WoundOrd, WriteSetHeader, put_control,
     },
     operation::{OperationKind, OperationRef},
     placement::KeyHash,
@@ -23,6 +23,7 @@ use twofold_proto::{
     wire::{Malformed, Reader, Writer},
 };
 
+use self::answers::Reply;
 use super::{
     Task, Worker,
     client::check_statement_bytes,
@@ -117,6 +118,7 @@ pub(super) struct Coordinated {
     everywhere: bool,
     /// The request that asked for the commit, not answered yet.
     committing: Option<Committing>,
+    reply: Reply,
     commit_number: u64,
     /// The epoch in which Prepare was sent.
     prepared: Epoch,
@@ -216,6 +218,7 @@ impl Worker {
             wrote: false,
             everywhere: false,
             committing: None,
+            reply: Reply::default(),
             commit_number: 0,
             prepared: Epoch::default(),
             began: self.now,
@@ -254,7 +257,7 @@ impl Worker {
         alone: bool,
     ) -> Result<(), Malformed> {
         if usize::from(request.operations) > REQUEST_OPERATIONS_MAX
-            || operations.len() > TRANSACTION_BYTES_MAX
+            || operations.len() > TRANSACTION_BYTES_MAX + size_of::<PartitionId>()
         {
             return Err(Malformed("TransactionReq: too large"));
         }
@@ -296,6 +299,9 @@ impl Worker {
             self.counters.copies_read += u64::from(copy.is_some());
             let operation = copy.unwrap_or(operation);
             let own = operation.hash.partition(self.config.partitions);
+            if statement.alone {
+                coordinated.reply.partition.get_or_insert(own);
+            }
             let everywhere =
                 operation.kind == OperationKind::LockRange && LockedRange::of(&operation)?.everywhere;
             coordinated.everywhere |= everywhere;
@@ -323,6 +329,9 @@ impl Worker {
                     part.operations += 1;
                 }
             }
+        }
+        if statement.commit && !reader.is_empty() {
+            coordinated.reply.partition = Some(PartitionId(reader.u16()?));
         }
         reader.finish()?;
         if let Some(partition) = lost {
@@ -515,6 +524,10 @@ impl Worker {
             }
             _ => (LinkId::NONE, None),
         };
+        // The write set already carries the reply to the new primary.
+        let reply =
+            Reply { partition: None, bytes: committing.as_ref().map(Committing::reply).unwrap_or_default() };
+        self.statement_bytes += reply.bytes.len();
         let part = Part { operations: 1, endpoint: self.own, stamp: None, knows: false };
         let coordinated = Coordinated {
             client,
@@ -527,6 +540,7 @@ impl Worker {
             wrote: true,
             everywhere: false,
             committing,
+            reply,
             commit_number: header.commit_number,
             prepared: header.prepared,
             began: self.now,
@@ -542,6 +556,10 @@ impl Worker {
         let coordinated = self.coordinated.get_mut(&id).expect("it commits");
         coordinated.stage = Stage::Preparing;
         coordinated.prepared = self.epoch;
+        if let Some(committing) = coordinated.committing.as_ref().filter(|_| coordinated.wrote) {
+            coordinated.reply.bytes = committing.reply();
+            self.statement_bytes += coordinated.reply.bytes.len();
+        }
         *self.open_epochs.entry(self.epoch).or_default() += 1;
         if coordinated.parts.is_empty() {
             return self.conclude(id, Outcome::Committed(self.epoch));
@@ -559,7 +577,8 @@ impl Worker {
             .collect();
         let (commit_number, read_only, epoch) =
             (coordinated.commit_number, !coordinated.wrote, coordinated.prepared);
-        for (worker, partitions) in self.by_worker(id, partitions) {
+        for (worker, mut partitions) in self.by_worker(id, partitions) {
+            let reply = coordinated.reply.address(&mut partitions);
             let request = PrepareReq {
                 transaction: id,
                 commit_number,
@@ -569,9 +588,13 @@ impl Worker {
                 partitions,
             };
             if worker == self.own {
-                self.tasks.push_back(Task::Prepare(request));
-            } else if let Some(&link) = self.data_links.get(&worker) {
-                self.send_control(link, Kind::PrepareReq, &request);
+                self.tasks.push_back(Task::Prepare(request, reply.into()));
+            } else if let Some(link) = self.data_links.get(&worker).and_then(|&link| self.links.get_mut(link))
+            {
+                link.send(Kind::PrepareReq as u8, 0, |out| {
+                    put_control(out, &request);
+                    out.put(reply);
+                });
             }
         }
     }
@@ -700,6 +723,7 @@ impl Worker {
     /// Everybody knows: forgets the transaction.
     fn finish(&mut self, id: TransactionId) {
         let coordinated = self.coordinated.remove(&id).expect("it was decided");
+        self.statement_bytes -= coordinated.reply.bytes.len();
         self.ended(coordinated.client);
         self.less_open(coordinated.prepared);
     }
@@ -833,7 +857,9 @@ impl Worker {
                 Some(Committing::Transaction { held, .. }) => *held,
                 _ => 0,
             };
-            coordinated.statement.as_ref().map_or(0, Statement::held) + committing
+            coordinated.statement.as_ref().map_or(0, Statement::held)
+                + committing
+                + coordinated.reply.bytes.len()
         };
         self.coordinated.values().map(of).sum()
     }

@@ -6,7 +6,7 @@ use twofold_proto::{
     ids::{Endpoint, Epoch, PartitionId, TableId, Version, ViewNumber},
     limits::MESSAGE_BYTES_MAX,
     links::LinkId,
-    message::{CopyBeginOrd, CopyRow, Image, Kind, Life, put_control},
+    message::{CopyBeginOrd, CopyRow, Image, Kind, Life, control_with_tail, put_control},
     view::MemberState,
     wire::{Malformed, Reader, Writer, put_block_with},
 };
@@ -19,6 +19,8 @@ use super::{
     partition::{Parked, Part},
 };
 
+/// Bytes of the replies in one `CopyBeginOrd`.
+const REPLY_BYTES_IN_MESSAGE: usize = 4 << 20;
 /// Partitions that are pulled at once.
 const PULLED_AT_ONCE: usize = 4;
 /// Bytes of rows in one message.
@@ -91,10 +93,19 @@ impl Worker {
         let mut marks = self.outcomes.marks();
         let mut left = &outcomes[..];
         loop {
-            let (outcomes, later) = left.split_at(left.len().min(OUTCOMES_IN_MESSAGE));
-            let (outcomes, marks) = (outcomes.to_vec(), std::mem::take(&mut marks));
+            let mut bytes = 0;
+            let fitting = left.iter().take(OUTCOMES_IN_MESSAGE).take_while(|(_, reply)| {
+                bytes += reply.len();
+                bytes <= REPLY_BYTES_IN_MESSAGE
+            });
+            let (sent, later) = left.split_at(fitting.count());
+            let outcomes = sent.iter().map(|(outcome, _)| *outcome).collect();
+            let marks = std::mem::take(&mut marks);
             let begin = CopyBeginOrd { partition, number, outcomes, marks, forgotten };
-            out.send(Kind::CopyBeginOrd as u8, 0, |out| put_control(out, &begin));
+            out.send(Kind::CopyBeginOrd as u8, 0, |out| {
+                put_control(out, &begin);
+                sent.iter().for_each(|(_, reply)| out.put_block(reply));
+            });
             left = later;
             if left.is_empty() {
                 break;
@@ -250,7 +261,9 @@ impl Worker {
     }
 
     /// The primary begins to send a partition (`CopyBeginOrd`).
-    pub(super) fn on_copy_begin(&mut self, said: Said, begin: CopyBeginOrd) {
+    pub(super) fn on_copy_begin(&mut self, said: Said, body: &[u8]) -> Result<(), Malformed> {
+        let (begin, replies) = control_with_tail::<CopyBeginOrd>(body)?;
+        let mut replies = Reader::new(replies, "CopyBeginOrd");
         if self.is_word_of_primary(begin.partition, said) {
             let state = self.partition(begin.partition);
             state.number = state.number.max(begin.number);
@@ -259,9 +272,10 @@ impl Worker {
                 self.outcomes.learn_mark(session, mark, self.now);
             }
             for outcome in &begin.outcomes {
-                self.outcomes.learn(begin.partition, outcome);
+                self.outcomes.keep(begin.partition, outcome, replies.block()?);
             }
         }
+        Ok(())
     }
 
     /// Rows of a partition (`CopyRowsOrd`).

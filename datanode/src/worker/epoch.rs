@@ -62,6 +62,7 @@ impl Worker {
             self.log_epoch();
             self.seal_all = true;
         } else {
+            self.announce_time();
             self.tick();
         }
     }

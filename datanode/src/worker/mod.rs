@@ -11,6 +11,7 @@
 //! | `coordinator` | the TC: statements, Prepare, decision |
 //! | `local` | what a transaction has here |
 //! | `query` | the local handler: operations under locks, pending versions |
+//! | `memory` | whether a write fits in `data_memory` |
 //! | `ranges` | range locks |
 //! | `participant` | Prepare and decision at the primary of a partition |
 //! | `replication` | write sets and decisions on their way to the replicas, and there |
@@ -32,6 +33,7 @@ mod entries;
 mod epoch;
 mod inspect;
 mod local;
+mod memory;
 mod outcome;
 mod participant;
 mod partition;
@@ -202,8 +204,8 @@ enum Task {
     Undo(Coordinator, message::UndoOrd),
     /// For the local handler.
     End(Coordinator, TransactionId),
-    /// For the participants here.
-    Prepare(message::PrepareReq),
+    /// For the participants here, with the reply that the first of them keeps.
+    Prepare(message::PrepareReq, Box<[u8]>),
     /// For the participants here.
     Decide(message::DecideReq),
     /// Write sets that have nobody to wait for any more.
@@ -588,7 +590,7 @@ impl Worker {
                 }
                 Task::Undo(coordinator, undo) => self.on_undo(coordinator, undo),
                 Task::End(coordinator, transaction) => self.on_end(coordinator, transaction),
-                Task::Prepare(request) => self.on_prepare(self.coordinator_here(), request),
+                Task::Prepare(request, reply) => self.on_prepare(self.coordinator_here(), request, &reply),
                 Task::Decide(request) => self.on_decide(self.coordinator_here(), request),
                 Task::Done(action) => self.on_done(action),
                 Task::Outcome { link, request } => self.on_outcome_req(link, request),
@@ -659,6 +661,7 @@ impl Machine for Worker {
         gauge("range_locks", "Ranges of rows that are locked", self.ranges.len() as u64);
         gauge("waiting_reads", "Reads that wait for a decision", self.observers.len() as u64);
         gauge("outcomes", "Outcomes that somebody may yet ask for", self.outcomes.len() as u64);
+        gauge("reply_bytes", "Results that are kept with these outcomes", self.outcomes.reply_bytes() as u64);
         gauge("view", "Number of its view", self.view.number.counter());
         gauge("epoch", "Its epoch", self.epoch.counter());
         gauge("complete_epoch", "The newest complete epoch it knows", self.complete.counter());

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use smallvec::SmallVec;
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{Epoch, Incarnation, PartitionId, TransactionId},
@@ -10,6 +11,7 @@ use twofold_proto::{
         Coordinator, KeptOutcome, Kind, Known, Outcome, OutcomeConf, OutcomeReq, Participant, Status,
         StatusConf, StatusReq, WriteSetHeader, put_control,
     },
+    reply::REPLY_BYTES_MAX,
     time::{Duration, Time},
     wire::Malformed,
 };
@@ -33,6 +35,13 @@ const OUTCOMES_MAX: usize = 1 << 22;
 /// Outcomes in one message.
 pub(super) const OUTCOMES_IN_MESSAGE: usize = 1 << 16;
 
+/// Bytes of replies past which outcomes are kept without theirs.
+const REPLIES_BYTES_MAX: usize = 64 << 20;
+/// A reply of up to this many bytes, such as a counter's new value, is always kept. [`OUTCOMES_MAX`] bounds these.
+const SHORT_REPLY_BYTES: usize = 40;
+/// Capacity that the reply buffer of a complete epoch retains for reuse.
+const SPARE_REPLIES_BYTES: usize = 1 << 20;
+
 /// An outcome in one partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Record {
@@ -41,6 +50,30 @@ struct Record {
     transaction: TransactionId,
     commit_number: u64,
     outcome: Outcome,
+    /// The position of its reply in [`EpochRecords::replies`].
+    reply_start: u32,
+    reply_length: u16,
+}
+
+/// The outcomes of one epoch. Their replies share a buffer, so recording one does not allocate.
+#[derive(Debug, Default)]
+struct EpochRecords {
+    records: Vec<Record>,
+    replies: Vec<u8>,
+}
+
+impl EpochRecords {
+    fn reply(&self, record: &Record) -> &[u8] {
+        &self.replies[record.reply_start as usize..][..record.reply_length.into()]
+    }
+}
+
+/// An outcome of a complete epoch that its session has not confirmed.
+#[derive(Debug)]
+struct Unconfirmed {
+    prepared: Epoch,
+    record: Record,
+    reply: SmallVec<[u8; 16]>,
 }
 
 #[derive(Debug, Default)]
@@ -97,12 +130,14 @@ impl Disowned {
 /// answer. Nearly all have by the time that the epoch is complete, so the first list is a mere append by epoch.
 #[derive(Debug, Default)]
 pub(super) struct Outcomes {
-    by_epoch: BTreeMap<Epoch, Vec<Record>>,
+    by_epoch: BTreeMap<Epoch, EpochRecords>,
     /// In `by_epoch`.
     recent: usize,
-    spare: Vec<Vec<Record>>,
+    /// Bytes of the replies in `by_epoch` and `unconfirmed`.
+    reply_bytes: usize,
+    spare: Vec<EpochRecords>,
     /// Of complete epochs, but not confirmed by the session.
-    unconfirmed: BTreeMap<(TransactionId, PartitionId), (Epoch, Record)>,
+    unconfirmed: BTreeMap<(TransactionId, PartitionId), Unconfirmed>,
     sessions: BTreeMap<Incarnation, Session>,
     /// Sessions that ended, in order, until what they left is forgotten.
     gone: VecDeque<(Time, Incarnation)>,
@@ -111,41 +146,46 @@ pub(super) struct Outcomes {
 }
 
 impl Outcomes {
-    pub fn record(&mut self, header: &WriteSetHeader, outcome: Outcome) {
-        let record = Record {
-            partition: header.partition,
-            number: header.number,
-            transaction: header.transaction,
-            commit_number: header.commit_number,
-            outcome,
-        };
-        self.recent += 1;
-        let spare = &mut self.spare;
-        self.by_epoch.entry(header.prepared).or_insert_with(|| spare.pop().unwrap_or_default()).push(record);
+    pub fn record(&mut self, header: &WriteSetHeader, outcome: Outcome, reply: &[u8]) {
+        let &WriteSetHeader { partition, prepared, number, transaction, commit_number, .. } = header;
+        self.keep(partition, &KeptOutcome { prepared, number, transaction, commit_number, outcome }, reply);
     }
 
-    /// What a joining node has to know, of a partition.
-    pub fn kept(&self, partition: PartitionId) -> Vec<KeptOutcome> {
-        let recent =
-            self.by_epoch.iter().flat_map(|(epoch, records)| records.iter().map(|record| (*epoch, *record)));
-        let all = recent.chain(self.unconfirmed.values().copied());
-        all.filter(|(_, record)| record.partition == partition)
-            .map(|(prepared, Record { number, transaction, commit_number, outcome, .. })| KeptOutcome {
-                prepared,
-                number,
-                transaction,
-                commit_number,
-                outcome,
+    /// The outcomes and replies of a partition, for a joining node.
+    pub fn kept(&self, partition: PartitionId) -> Vec<(KeptOutcome, &[u8])> {
+        let recent = self.by_epoch.iter().flat_map(|(prepared, epoch)| {
+            let records = epoch.records.iter().filter(|record| record.partition == partition);
+            records.map(|record| (*prepared, *record, epoch.reply(record)))
+        });
+        let older = self.unconfirmed.values().filter(|kept| kept.record.partition == partition);
+        recent
+            .chain(older.map(|kept| (kept.prepared, kept.record, &kept.reply[..])))
+            .map(|(prepared, Record { number, transaction, commit_number, outcome, .. }, reply)| {
+                (KeptOutcome { prepared, number, transaction, commit_number, outcome }, reply)
             })
             .collect()
     }
 
-    /// Takes over what another replica keeps.
-    pub fn learn(&mut self, partition: PartitionId, kept: &KeptOutcome) {
+    /// Keeps an outcome, and the reply of a commit if there is memory for it.
+    #[inline]
+    pub fn keep(&mut self, partition: PartitionId, kept: &KeptOutcome, reply: &[u8]) {
         let &KeptOutcome { prepared, number, transaction, commit_number, outcome } = kept;
-        let record = Record { partition, number, transaction, commit_number, outcome };
+        let fits = reply.len() <= SHORT_REPLY_BYTES
+            || (reply.len() <= REPLY_BYTES_MAX && self.reply_bytes + reply.len() <= REPLIES_BYTES_MAX);
+        let reply = if fits && outcome != Outcome::Aborted { reply } else { &[] };
+        let epoch = self.by_epoch.entry(prepared).or_insert_with(|| self.spare.pop().unwrap_or_default());
+        let (reply_start, reply_length) = (epoch.replies.len() as u32, reply.len() as u16);
+        let record =
+            Record { partition, number, transaction, commit_number, outcome, reply_start, reply_length };
+        epoch.records.push(record);
+        epoch.replies.extend_from_slice(reply);
         self.recent += 1;
-        self.by_epoch.entry(prepared).or_default().push(record);
+        self.reply_bytes += reply.len();
+    }
+
+    /// Bytes of the replies that are kept.
+    pub fn reply_bytes(&self) -> usize {
+        self.reply_bytes
     }
 
     /// How many are kept.
@@ -155,17 +195,29 @@ impl Outcomes {
 
     /// What became of a transaction in a partition, if that is still known.
     pub fn find(&self, partition: PartitionId, transaction: TransactionId) -> Option<Outcome> {
+        self.find_with_reply(partition, transaction).map(|(outcome, _)| outcome)
+    }
+
+    /// The outcome and its reply, which is empty if none was kept.
+    pub fn find_with_reply(
+        &self,
+        partition: PartitionId,
+        transaction: TransactionId,
+    ) -> Option<(Outcome, &[u8])> {
         let is = |record: &&Record| record.transaction == transaction && record.partition == partition;
-        let recent = self.by_epoch.values().rev().flatten().find(is);
-        let record =
-            recent.or_else(|| self.unconfirmed.get(&(transaction, partition)).map(|(_, record)| record));
-        record.map(|record| record.outcome)
+        let recent = self.by_epoch.values().rev().find_map(|epoch| {
+            epoch.records.iter().find(is).map(|record| (record.outcome, epoch.reply(record)))
+        });
+        recent.or_else(|| {
+            let kept = self.unconfirmed.get(&(transaction, partition))?;
+            Some((kept.record.outcome, &kept.reply[..]))
+        })
     }
 
     /// What was decided in epochs that are not complete, by partition: others may have it open still.
     pub fn recent(&self) -> BTreeMap<PartitionId, Vec<(u64, TransactionId, Outcome)>> {
         let mut recent: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for record in self.by_epoch.values().flatten() {
+        for record in self.by_epoch.values().flat_map(|epoch| &epoch.records) {
             let decided = (record.number, record.transaction, record.outcome);
             recent.entry(record.partition).or_default().push(decided);
         }
@@ -205,14 +257,8 @@ impl Outcomes {
     fn forget(&mut self, session: Incarnation, done: impl Fn(&Record) -> bool) {
         let first = (TransactionId { session, number: 0 }, PartitionId(0));
         let last = (TransactionId { session, number: u64::MAX }, PartitionId(u16::MAX));
-        let done: Vec<_> = self
-            .unconfirmed
-            .range(first..=last)
-            .filter(|(_, (_, record))| done(record))
-            .map(|(k, _)| *k)
-            .collect();
-        for key in done {
-            self.unconfirmed.remove(&key);
+        for (_, kept) in self.unconfirmed.extract_if(first..=last, |_, kept| done(&kept.record)) {
+            self.reply_bytes -= kept.reply.len();
         }
     }
 
@@ -279,16 +325,25 @@ impl Outcomes {
         while let Some(entry) = self.by_epoch.first_entry()
             && *entry.key() <= complete
         {
-            let (epoch, mut records) = entry.remove_entry();
-            self.recent -= records.len();
-            for record in records.drain(..) {
+            let (prepared, mut epoch) = entry.remove_entry();
+            self.recent -= epoch.records.len();
+            self.reply_bytes -= epoch.replies.len();
+            for &record in &epoch.records {
                 let state = self.session(record.transaction.session, now);
                 if record.commit_number > state.mark.unwrap_or(0) {
-                    self.unconfirmed.insert((record.transaction, record.partition), (epoch, record));
+                    let kept =
+                        Unconfirmed { prepared, record, reply: SmallVec::from_slice(epoch.reply(&record)) };
+                    self.reply_bytes += kept.reply.len();
+                    // A partition that was copied twice has its outcomes twice.
+                    let replaced = self.unconfirmed.insert((record.transaction, record.partition), kept);
+                    self.reply_bytes -= replaced.map_or(0, |kept| kept.reply.len());
                 }
             }
             if self.spare.len() < 8 {
-                self.spare.push(records);
+                epoch.records.clear();
+                epoch.replies.clear();
+                epoch.replies.shrink_to(SPARE_REPLIES_BYTES);
+                self.spare.push(epoch);
             }
         }
         while let Some(&(since, session)) = self.gone.front()
@@ -298,8 +353,8 @@ impl Outcomes {
             if self.sessions.get(&session).is_some_and(|state| state.gone == Some(since)) {
                 let read = self.sessions.remove(&session).map(|state| state.read).unwrap_or_default();
                 let of_session =
-                    self.unconfirmed.values().filter(|(_, record)| record.transaction.session == session);
-                let written = of_session.map(|(epoch, _)| *epoch);
+                    self.unconfirmed.values().filter(|kept| kept.record.transaction.session == session);
+                let written = of_session.map(|kept| kept.prepared);
                 let unconfirmed = written.chain(read.into_values().map(|(_, epoch)| epoch)).max();
                 self.forgotten = unconfirmed.unwrap_or_default().max(self.forgotten);
                 self.forget(session, |_| true);
@@ -552,20 +607,26 @@ impl Worker {
         if usize::from(request.partition.0) >= self.partitions.len() {
             return Err(Malformed("StatusReq"));
         }
-        let status = self.status(client, request);
+        let id = request.transaction;
+        let (status, reply) = match self.outcomes.find_with_reply(request.partition, id) {
+            Some((outcome, reply)) => (Status::Decided(outcome), reply),
+            None => (self.status(client, request), self.committed_reply(id)),
+        };
+        // Only the session that sent the operations can use their results.
+        let reply = if self.session(client) == id.session { reply.to_vec() } else { Vec::new() };
         let conf = StatusConf { request: request.request, status };
         if let Some(link) = self.client_link(client) {
-            link.send(Kind::StatusConf as u8, 0, |out| put_control(out, &conf));
+            link.send(Kind::StatusConf as u8, 0, |out| {
+                put_control(out, &conf);
+                out.extend_from_slice(&reply);
+            });
         }
         Ok(())
     }
 
+    /// The status of a transaction whose outcome is not recorded in the partition here.
     fn status(&mut self, client: LinkId, request: &StatusReq) -> Status {
         let id = request.transaction;
-        let known = self.outcomes.find(request.partition, id);
-        if let Some(outcome) = known {
-            return Status::Decided(outcome);
-        }
         if !request.disowned && self.is_coordinator_alive(&request.coordinator) {
             if request.coordinator != self.coordinator_here() {
                 return Status::AskElsewhere;

@@ -9,6 +9,7 @@ use twofold_proto::{
         Coordinator, DecideConf, DecideReq, Kind, Outcome, Participant, PrepareConf, PrepareRef, PrepareReq,
         WriteSetHeader,
     },
+    reply,
 };
 use twofold_storage::{lock::LockKey, store::Place};
 
@@ -24,21 +25,23 @@ use super::{
 pub(super) type NewestWrites = SmallVec<[(PartitionId, u32); 2]>;
 
 impl Worker {
-    /// A TC wants the partitions named prepared (`PrepareReq`).
-    pub(super) fn on_prepare(&mut self, coordinator: Coordinator, request: PrepareReq) {
+    /// A TC wants the partitions named prepared (`PrepareReq`). The first of them keeps `reply`.
+    pub(super) fn on_prepare(&mut self, coordinator: Coordinator, request: PrepareReq, reply: &[u8]) {
         let mut newest = None;
         for place in 0..request.partitions.len() {
             let partition = request.partitions[place];
+            let reply = if place == 0 { reply } else { &[] };
             if !self.is_primary(partition) {
                 // The TC has yet to learn of the view; it will ask the new primary.
                 continue;
             }
             if !self.partition(partition).serving {
                 let request = PrepareReq { partitions: vec![partition], ..request.clone() };
-                self.partition(partition).handover.parked.push(Parked::Prepare(coordinator, request));
+                let parked = Parked::Prepare(coordinator, request, reply.to_vec());
+                self.partition(partition).handover.parked.push(parked);
                 continue;
             }
-            self.prepare(coordinator, &request, partition, &mut newest);
+            self.prepare(coordinator, &request, partition, reply, &mut newest);
         }
     }
 
@@ -57,6 +60,7 @@ impl Worker {
         coordinator: Coordinator,
         request: &PrepareReq,
         partition: PartitionId,
+        reply: &[u8],
         newest: &mut Option<NewestWrites>,
     ) {
         let id = request.transaction;
@@ -98,7 +102,7 @@ impl Worker {
         self.prepare_partition(
             slot,
             (partition, newest.get_or_insert_with(|| self.newest_writes(slot))),
-            request.commit_number,
+            (request.commit_number, reply),
             coordinator,
             request.epoch,
             &request.participants,
@@ -116,11 +120,12 @@ impl Worker {
     }
 
     /// Stamps and numbers the write set of a partition, and sends it to the replicas. The writes are those of all partitions.
+    /// `reply` comes from the TC; an independent write's reply is its own result.
     pub(super) fn prepare_partition(
         &mut self,
         slot: u32,
         (partition, newest): (PartitionId, &NewestWrites),
-        commit_number: u64,
+        (commit_number, reply): (u64, &[u8]),
         coordinator: Coordinator,
         prepared: Epoch,
         participants: &[Participant],
@@ -164,6 +169,12 @@ impl Worker {
             write_set.images = spare;
             writes.for_each(|write| write_set.images.extend_from_slice(&local.images[write.image()]));
         }
+        let reply_start = write_set.images.len();
+        match local.origin {
+            Origin::Independent { .. } => reply::encode([&local.result[..]], &mut write_set.images),
+            Origin::Coordinated(_) | Origin::Housekeeping => write_set.images.extend_from_slice(reply),
+        }
+        write_set.reply_length = (write_set.images.len() - reply_start) as u16;
         let write_set = self.open_write_set(write_set);
         let local = self.locals.get_mut(slot).expect("it is prepared");
         if let Some(here) = local.partitions.iter_mut().find(|here| here.partition == partition) {

@@ -78,7 +78,8 @@ pub(super) struct Handover {
 /// A message that waits until the partition is served.
 #[derive(Debug)]
 pub(super) enum Parked {
-    Prepare(Coordinator, PrepareReq),
+    /// With the reply that the partition is to keep.
+    Prepare(Coordinator, PrepareReq, Vec<u8>),
     Decide(Coordinator, DecideReq),
     Outcome(Option<LinkId>, OutcomeReq),
     Copy(LinkId, Epoch),

@@ -4,18 +4,22 @@ use std::sync::Arc;
 
 use twofold_proto::{
     ids::{Endpoint, Epoch, Incarnation, ViewNumber},
+    limits::CLIENT_LINK_BYTES_MAX,
     link::{FrameHeader, Hello, HelloReply, Messages, Received},
     links::{LinkEffect, LinkId, LinkInput},
     message::{self, Coordinator, Kind, Life},
-    time::Time,
+    time::{ClusterTime, Duration, Time},
     view::View,
-    wire::Malformed,
+    wire::{Malformed, Writer},
 };
 
 use super::{Task, Worker, ahead};
 
 /// How far a client's epoch may be ahead: some hours of epochs. A worker that slept that long has lost its role.
 const MAX_EPOCH_LEAD: u64 = 1 << 20;
+
+/// How often a client is sent cluster time.
+const ANNOUNCE_TIME_EVERY: Duration = Duration::from_millis(500);
 
 /// What is known of the other end of a link.
 #[derive(Debug)]
@@ -50,6 +54,8 @@ pub(super) struct ClientPeer {
     pub open: usize,
     /// Since when it has no connection.
     pub lost: Option<Time>,
+    /// When it is next sent cluster time.
+    pub time_due: Time,
 }
 
 impl Worker {
@@ -96,14 +102,34 @@ impl Worker {
         } else {
             let link = self.links.add(hello.from, hello.incarnation);
             let session = hello.incarnation;
-            let client = ClientPeer { session, wanted: Epoch::default(), open: 0, lost: None };
+            let client =
+                ClientPeer { session, wanted: Epoch::default(), open: 0, lost: None, time_due: self.now };
             self.peers.insert(link, Peer::Client(client));
             self.outcomes.session_known(session);
             self.announce_view(link);
             let reply = self.links.accept(link, hello);
+            self.announce_time();
             (Some(link), reply)
         };
         self.link_effect(LinkEffect::Answer { connection, link, reply });
+    }
+
+    /// Sends cluster time to the clients that are due for it. They count relative expiry times from it.
+    pub(super) fn announce_time(&mut self) {
+        if self.time == ClusterTime::default() {
+            return;
+        }
+        for (&link, peer) in &mut self.peers {
+            if let Peer::Client(client) = peer
+                && client.time_due <= self.now
+                && client.lost.is_none()
+                && let Some(link) = self.links.get_mut(link)
+                && link.kept_bytes() <= CLIENT_LINK_BYTES_MAX
+            {
+                client.time_due = self.now + ANNOUNCE_TIME_EVERY;
+                link.send(Kind::TimeOrd as u8, 0, |out| out.put_u64(self.time.0));
+            }
+        }
     }
 
     /// Ends a client's link and whatever it has open.
@@ -195,7 +221,10 @@ impl Worker {
             Kind::UndoOrd => self.tasks.push_back(Task::Undo(coordinator, message::control(body)?)),
             Kind::WoundOrd => self.tasks.push_back(Task::Wounded(message::control(body)?)),
             Kind::EndOrd => self.tasks.push_back(Task::End(coordinator, message::control(body)?)),
-            Kind::PrepareReq => self.on_prepare(coordinator, message::control(body)?),
+            Kind::PrepareReq => {
+                let (request, reply) = message::control_with_tail(body)?;
+                self.on_prepare(coordinator, request, reply);
+            }
             Kind::PrepareConf => self.on_prepare_conf(Some(sender), message::control(body)?),
             Kind::PrepareRef => self.on_prepare_ref(Some(sender), message::control(body)?),
             Kind::DecideReq => self.on_decide(coordinator, message::control(body)?),
@@ -207,9 +236,7 @@ impl Worker {
             Kind::OutcomeConf => self.on_outcome_conf(message::control(body)?),
             Kind::ReplicaStateOrd => self.on_replica_state(sender.node, message::control(body)?),
             Kind::CopyReq => self.on_copy_req(id, body)?,
-            Kind::CopyBeginOrd => {
-                self.on_copy_begin(Said { sender, under: said_under }, message::control(body)?);
-            }
+            Kind::CopyBeginOrd => self.on_copy_begin(Said { sender, under: said_under }, body)?,
             Kind::CopyRowsOrd => self.on_copy_rows(Said { sender, under: said_under }, body)?,
             Kind::CopyEndOrd => self.on_copy_end(Said { sender, under: said_under }, body)?,
             Kind::IncludeOrd => self.on_include(Said { sender, under: said_under }),

@@ -15,6 +15,7 @@ use twofold_proto::{
         SERIALIZABLE, UndoOrd, WoundOrd,
     },
     operation::{LockMode, OperationKind, OperationRef},
+    reply::PLAIN_RESULT_BYTES,
     result::{ResultCode, ResultHead},
     row::RowRef,
     schema::Schema,
@@ -402,7 +403,7 @@ impl Worker {
         row: Option<(ClusterTime, &[u8])>,
     ) -> Result<(), Error> {
         let key = self.locks.key(lock);
-        let local = self.locals.get_mut(slot).expect("it runs");
+        let local = self.locals.get(slot).expect("it runs");
         let bytes = Image::HEADER_BYTES + key.key.len() + row.map_or(0, |(_, body)| body.len());
         if local.bytes + bytes > TRANSACTION_BYTES_MAX {
             let text = format!("the transaction writes more than {TRANSACTION_BYTES_MAX} bytes");
@@ -417,25 +418,11 @@ impl Worker {
                 let text = format!("a replica of partition {} is {kept} bytes behind", key.partition);
                 return Err(Error::new(ErrorCode::Overloaded, text));
             }
-            // The buddies admit writes to their own partitions at the same time, and all come to be stored here.
-            let pending = (self.pending_bytes + bytes) * usize::from(self.config.replicas);
-            if !self.store.has_room(pending) && !self.store.reuses_room(&key, row, pending) {
-                let node = self.own.node;
-                if self.store.has_room(bytes * usize::from(self.config.replicas)) {
-                    let bytes = self.pending_bytes;
-                    let text =
-                        format!("open transactions have {bytes} bytes of node {node}'s memory reserved");
-                    return Err(Error::new(ErrorCode::Overloaded, text));
-                }
-                let text = match self.store.is_out_of_ids() {
-                    true => {
-                        format!("a worker of node {node} has as many rows as it can name: run more workers")
-                    }
-                    false => format!("data_memory of node {node} is used up"),
-                };
-                return Err(Error::new(ErrorCode::TableFull, text));
-            }
+            self.check_memory(&key, row, bytes, local.bytes)?;
         }
+        let local = self.locals.get_mut(slot).expect("it runs");
+        // The reply is appended to this buffer at Prepare, which should not copy a large row again.
+        local.images.reserve(bytes + PLAIN_RESULT_BYTES);
         let from = local.images.len();
         Image { table: key.table, schema_version, tag: key.tag, key: key.key, row }.encode(&mut local.images);
         let to = local.images.len();

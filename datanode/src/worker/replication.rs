@@ -40,8 +40,10 @@ pub(super) struct WriteSet {
     /// At the primary: the view whose replicas it waits for.
     awaits: ViewNumber,
     participants: SmallVec<[Participant; 2]>,
-    /// Its images, encoded.
+    /// Its images, encoded, followed by the reply to the client (`twofold_proto::reply`) if this partition keeps it.
     pub images: Vec<u8>,
+    /// Bytes of that reply.
+    pub reply_length: u16,
     /// Who is interested in it, if anybody is.
     interest: Option<Box<Interest>>,
 }
@@ -80,6 +82,7 @@ impl Default for WriteSet {
             awaits: ViewNumber::default(),
             participants: SmallVec::new(),
             images: Vec::new(),
+            reply_length: 0,
             interest: None,
         }
     }
@@ -95,6 +98,7 @@ impl WriteSet {
         self.participants.clear();
         self.participants.extend_from_slice(participants);
         self.images.clear();
+        self.reply_length = 0;
     }
 
     /// Has its cache lines brought into the cache; see [`super::ahead`].
@@ -129,7 +133,7 @@ impl WriteSet {
             let Image { table, tag, .. } = Image::parse(&mut reader)?;
             self.place.get_or_insert(Place { table, partition: header.partition, tag });
         }
-        reader.finish()?;
+        self.reply_length = reader.rest().len().try_into().map_err(|_| Malformed("WriteSetReq"))?;
         self.images.extend_from_slice(images);
         Ok(())
     }
@@ -378,7 +382,7 @@ impl Worker {
         let open = &mut self.partitions[usize::from(header.partition.0)].open;
         let place = open.iter().position(|&other| other == slot).expect("open write sets are listed");
         open.remove(place);
-        self.settle(&header, &write_set.images, outcome);
+        self.settle(&header, &write_set.images, write_set.reply_length.into(), outcome);
         if let Some(interest) = write_set.interest.take() {
             self.tasks.extend(interest.observers.into_iter().map(Task::Observer));
         }
@@ -387,8 +391,10 @@ impl Worker {
         self.write_sets.recycle(write_set);
     }
 
-    /// Applies a write set if it is committed, and keeps the outcome.
-    fn settle(&mut self, header: &WriteSetHeader, encoded: &[u8], outcome: Outcome) {
+    /// Applies a write set if it is committed, and keeps the outcome. `body` holds the images and then the reply, which
+    /// is not logged.
+    fn settle(&mut self, header: &WriteSetHeader, body: &[u8], reply_length: usize, outcome: Outcome) {
+        let (encoded, reply) = body.split_at(body.len() - reply_length);
         if let Outcome::Committed(epoch) = outcome {
             let version = Version { epoch, number: header.number };
             for image in images(header, encoded) {
@@ -402,7 +408,13 @@ impl Worker {
         if self.mutated(crate::mutation::Mutation::ForgetOutcomeEarly) {
             return;
         }
-        self.outcomes.record(header, outcome);
+        #[cfg(feature = "mutations")]
+        let reply: &[u8] = match self.mutation.filter(|_| !self.is_primary(header.partition)) {
+            Some(crate::mutation::Mutation::ForgetReplies) => &[],
+            Some(crate::mutation::Mutation::GuessReplies) if reply.len() == 2 => &[0, 2],
+            _ => reply,
+        };
+        self.outcomes.record(header, outcome, reply);
     }
 
     /// Whether a row laid out by this version is to be kept: its table may have been dropped since.
@@ -462,12 +474,11 @@ impl Worker {
         for _ in 0..header.images {
             Image::parse(&mut reader)?;
         }
-        reader.finish()?;
         if self.is_word_of_primary(header.partition, said) {
             self.counters.replicated += 1;
             let state = self.partition(header.partition);
             state.number = state.number.max(header.number);
-            self.settle(&header, encoded, Outcome::Committed(header.stamp));
+            self.settle(&header, encoded, reader.rest().len(), Outcome::Committed(header.stamp));
         }
         Ok(())
     }

@@ -462,9 +462,9 @@ impl Worker {
         for parked in std::mem::take(&mut self.partition(partition).handover.parked) {
             match parked {
                 // What a TC said that has left the view meanwhile does not count.
-                Parked::Prepare(coordinator, _) | Parked::Decide(coordinator, _)
+                Parked::Prepare(coordinator, ..) | Parked::Decide(coordinator, _)
                     if !self.is_coordinator_alive(&coordinator) => {}
-                Parked::Prepare(coordinator, request) => self.on_prepare(coordinator, request),
+                Parked::Prepare(coordinator, request, reply) => self.on_prepare(coordinator, request, &reply),
                 Parked::Decide(coordinator, request) => self.on_decide(coordinator, request),
                 Parked::Outcome(link, request) => self.tasks.push_back(Task::Outcome { link, request }),
                 Parked::Copy(link, since) => self.begin_copy(link, partition, since),

@@ -11,7 +11,7 @@ use twofold_proto::{
     machine::Machine,
     message::{
         BEGIN, COMMIT, Catalog, IndependentWrite, Kind, Outcome, Status, StatusConf, StatusReq,
-        TransactionReq, control, operation_ref, put_control,
+        TransactionReq, control, control_with_tail, operation_ref, put_control,
     },
     operation::{Change, Columns, LockMode, Operation, OperationKind, ResultCode, ResultRef},
     row::encode_row,
@@ -34,6 +34,7 @@ mod durable;
 mod enter;
 mod inspect;
 mod joining;
+mod memory;
 mod outcomes;
 mod ranges;
 mod unique;
@@ -378,7 +379,7 @@ impl Cluster {
         self.deliver(node, at, &bytes);
     }
 
-    /// What a node has sent to the client since the last time, views apart.
+    /// What a node has sent to the client since the last time, views and time apart.
     fn hear(&mut self, node: usize) -> Vec<Heard> {
         let at = self.link(node, Endpoint::new(NodeId(0), WorkerId(0))).unwrap();
         let out = self.nodes[node].worker.links.writing(at).unwrap();
@@ -396,7 +397,7 @@ impl Cluster {
             self.client[node].processed(&header);
             rest = behind;
         }
-        heard.retain(|(kind, _)| *kind != Kind::ViewOrd);
+        heard.retain(|(kind, _)| !matches!(kind, Kind::ViewOrd | Kind::TimeOrd));
         heard
     }
 
@@ -913,7 +914,7 @@ impl Cluster {
         put_control(&mut body, &request);
         self.send(node, Kind::StatusReq, &body);
         let heard = self.hear(node);
-        let conf: StatusConf = control(&heard[0].1).unwrap();
+        let (conf, _) = control_with_tail::<StatusConf>(&heard[0].1).unwrap();
         conf.status
     }
 

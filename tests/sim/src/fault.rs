@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use twofold_datanode::worker::Worker;
+use twofold_datanode::{node::Node, worker::Worker};
 use twofold_mgmnode::node::ManagementNode;
 use twofold_proto::{
     ids::{Incarnation, NodeId},
@@ -18,7 +18,10 @@ use twofold_proto::{
 };
 
 use crate::{
-    scenario::{Profile, Scenario, WALL_CLOCK_BACK_MAX, WALL_CLOCK_STEP_MAX, WALL_CLOCK_STEPS_MAX},
+    scenario::{
+        Profile, Scenario, WALL_CLOCK_BACK_MAX, WALL_CLOCK_JUMP_LASTS, WALL_CLOCK_STEP_MAX,
+        WALL_CLOCK_STEPS_MAX,
+    },
     world::{
         World,
         process::{Kind, Process, RARE_LONGER, State, Trigger},
@@ -656,6 +659,13 @@ impl Faults {
             return None;
         }
         self.clocks_set += 1;
+        // The first stamp can only trust the wall clock.
+        let has_started = |node: &Node| node.complete().counter() > 0;
+        let mut nodes = world.processes().iter().filter_map(Process::node_machine);
+        if nodes.all(has_started) && self.random.one_in(2) {
+            world.jump_wall_clocks(WALL_CLOCK_JUMP_LASTS);
+            return Some("wall clocks jump an hour ahead");
+        }
         let place = self.pick_data(world);
         // Cluster time never goes back, so it does not matter by how much a clock does.
         let back = self.random.one_in(2);

@@ -24,8 +24,8 @@ use crate::{
     fault::{Faults, are_all_up, newest_view},
     history::SystemRestart,
     inquiry::{self, Inquiry},
-    scenario::{FAULTS_MIN, Scenario, TRANSACTIONS_MIN},
-    workload::{Context, Step, WINDOW, Workload},
+    scenario::{CLOCKS_AHEAD, FAULTS_MIN, Scenario, TRANSACTIONS_MIN},
+    workload::{Context, Step, WINDOW, Workload, expiry},
     world::{
         Output, World,
         process::{Kind, Process, State},
@@ -618,7 +618,22 @@ impl Run<'_> {
         }
         self.check_copies();
         self.check_reports();
-        Ok(())
+        self.check_time()
+    }
+
+    /// The time from which clients count expiry times has stayed near true time, whatever the wall clocks did.
+    fn check_time(&self) -> Result<(), Violation> {
+        let now = self.world.now();
+        let (truth, elapsed) = (expiry::millis(now), now.since(Time(0)).as_millis() as u64);
+        let allowed = truth - elapsed / 10 - 1000..=truth + CLOCKS_AHEAD;
+        let times: Vec<u64> = self.world.client_times().collect();
+        if !times.is_empty() && times.iter().all(|time| allowed.contains(time)) {
+            return Ok(());
+        }
+        Err(Violation {
+            anomaly: "cluster time",
+            explanation: format!("clients have {times:?} at {truth} ms"),
+        })
     }
 
     /// Writes all that busy workers hold to the trace.
@@ -700,6 +715,7 @@ impl Run<'_> {
                 ("a TC had nothing of a transaction that it was asked about", counters.disowned),
                 ("an outcome was reported as pending", counters.pending),
                 ("an outcome was learned late", counters.learned),
+                ("a reply was recovered with its outcome", counters.recovered),
                 ("a read was sent again", counters.resent),
                 ("a link was given up by a worker", counters.links_renewed),
                 ("a transaction was tried again after a deadlock", retried(ErrorCode::Deadlock)),

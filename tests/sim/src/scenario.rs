@@ -12,7 +12,7 @@ use crate::{
     history::Isolation,
     workload::{
         Workload, bank::Banking, duties::Duties, expiry::Expiry, ids::Ids, lists::Lists,
-        registers::Registers, remade::Remade, scans::Scans, uniques::Uniques, users::Users,
+        registers::Registers, remade::Remade, replies::Replies, scans::Scans, uniques::Uniques, users::Users,
     },
 };
 
@@ -65,6 +65,8 @@ pub enum Mix {
     Uniques,
     /// [`Remade`].
     Remade,
+    /// [`Replies`].
+    Replies,
 }
 
 /// A scenario.
@@ -115,7 +117,7 @@ impl Scenario {
             22..28 => Profile::Everything,
             _ => Profile::Loss,
         };
-        Scenario::with(seed, profile, &mut random).with_remade()
+        Scenario::with(seed, profile, &mut random).with_extras()
     }
 
     /// The scenario of this seed with faults of this profile.
@@ -123,13 +125,16 @@ impl Scenario {
         let mut random = Random::new(seed);
         // As much as is drawn where the profile is.
         random.next_u64();
-        Scenario::with(seed, profile, &mut random).with_remade()
+        Scenario::with(seed, profile, &mut random).with_extras()
     }
 
-    /// With some seeds a table is dropped and made anew, whatever else is done.
-    fn with_remade(mut self) -> Scenario {
+    /// With some seeds a table is dropped and made anew, and with others replies are checked, whatever else is done.
+    fn with_extras(mut self) -> Scenario {
         if self.seed % 4 == 2 {
             self.mix.push((Mix::Remade, 3));
+        }
+        if self.seed.is_multiple_of(3) {
+            self.mix.push((Mix::Replies, 6));
         }
         self
     }
@@ -141,7 +146,10 @@ impl Scenario {
             Mutation::SkipFence => Profile::Network,
             Mutation::IgnoreLease => *random.pick(&[Profile::Pauses, Profile::Network]),
             Mutation::ConfirmBySlotAlone => Profile::Slow,
-            Mutation::CommitAtFirstReplica => Profile::Deaths,
+            Mutation::CommitAtFirstReplica | Mutation::ForgetReplies | Mutation::GuessReplies => {
+                Profile::Deaths
+            }
+            Mutation::FollowClockJumps => Profile::Pauses,
             Mutation::DurableBeforeFlush
             | Mutation::RestorePastCut
             | Mutation::CheckpointTooNew
@@ -165,6 +173,13 @@ impl Scenario {
         }
         if matches!(mutation, Mutation::ForgetOldEntries | Mutation::SkipOldRows) {
             scenario.mix = vec![(Mix::Uniques, 12)];
+        }
+        if matches!(mutation, Mutation::ForgetReplies | Mutation::GuessReplies) {
+            scenario.mix = vec![(Mix::Replies, 16)];
+            scenario.rest = Duration::from_millis(20);
+        }
+        if mutation == Mutation::FollowClockJumps {
+            scenario.mix = vec![(Mix::Expiry, 6)];
         }
         if mutation == Mutation::CommitAtFirstReplica {
             // A primary has to die when it has told one of several others.
@@ -315,6 +330,7 @@ impl Scenario {
             }
             Mix::Uniques => Box::new(Users::new(users, patience(3, 2, 60), Uniques::default())),
             Mix::Remade => Box::new(Users::new(users, None, Remade::new(self.config.partitions))),
+            Mix::Replies => Box::new(Users::new(users, patience(6, 2, 60), Replies::default())),
             Mix::Expiry => Box::new(Users::new(users, None, Expiry::new(CLOCKS_AHEAD))),
         }
     }
@@ -325,6 +341,9 @@ impl Scenario {
 pub const CLOCKS_AHEAD: u64 = 400 + WALL_CLOCK_STEP_MAX * WALL_CLOCK_STEPS_MAX + 500;
 /// Milliseconds by which a fault sets a wall clock forth.
 pub const WALL_CLOCK_STEP_MAX: u64 = 300;
+/// How long a fault keeps all data nodes' wall clocks an hour ahead. Cluster time gains less than
+/// [`WALL_CLOCK_STEP_MAX`] meanwhile.
+pub const WALL_CLOCK_JUMP_LASTS: Duration = Duration::from_secs(5);
 /// Milliseconds by which a fault sets a wall clock back.
 pub const WALL_CLOCK_BACK_MAX: u64 = 20_000;
 /// How often wall clocks are set in a run.

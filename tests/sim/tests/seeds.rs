@@ -55,6 +55,8 @@ const RARE: &[&str] = &[
     "an outcome was asked for",
     "an outcome was reported as pending",
     "an outcome was learned late",
+    "a reply was recovered with its outcome",
+    "wall clocks jump an hour ahead",
     "a read was sent again",
     "a link was given up by a worker",
     "a transaction was tried again after a deadlock",

@@ -180,7 +180,7 @@ impl Twofold {
             return Err(Error::new(ErrorCode::Malformed, "the request has no operations").into());
         }
         let admitted = self.calls.admit(request.operations.len(), &self.handle).await?;
-        let now = Handle::now();
+        let now = self.handle.cluster_time();
         match pb::Mode::try_from(request.mode) {
             Ok(pb::Mode::Transaction) => {
                 let converted = convert::operations(&tables, now, &request.operations)?;

@@ -180,7 +180,7 @@ impl Session {
         let tables = self.handle.tables().newest();
         let tables = Permitted { tables: &tables, identity: &self.known.identity };
         let (options, isolation) = convert::options(&tables, request.options.as_ref(), None)?;
-        let converted = convert::operations(&tables, Handle::now(), &request.operations)?;
+        let converted = convert::operations(&tables, self.handle.cluster_time(), &request.operations)?;
         let end = match pb::End::try_from(request.end) {
             Ok(pb::End::StayOpen) => End::Stay,
             Ok(pb::End::Commit) => End::Commit,

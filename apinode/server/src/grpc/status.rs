@@ -155,6 +155,7 @@ pub fn error_message(failure: &Failure) -> pb::Error {
         message: error.to_string(),
         temporary: error.code.class() == ErrorClass::Temporary,
         unknown: error.code.class() == ErrorClass::Unknown,
+        applied: failure.is_applied(),
         operation: failure.operation.map(u32::from),
         retry_delay_ms: retry_delay(error.code).map_or(0, |delay| delay.as_millis() as u32),
         ..pb::Error::default()

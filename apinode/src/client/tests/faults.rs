@@ -391,6 +391,7 @@ impl World {
     fn say(&mut self, key: u64, result: Result<(), Failure>) {
         let said = match result {
             Ok(()) => Said::Committed,
+            Err(failure) if failure.is_applied() => Said::Committed,
             Err(failure) => match failure.error.code.class() {
                 ErrorClass::Unknown => Said::Pending(failure.token.expect("it says what to ask with")),
                 _ => Said::NotApplied,

@@ -330,6 +330,23 @@ impl Net {
         });
     }
 
+    fn confirm_write(&mut self, node: u16, request: u32, result: &[u8]) {
+        self.tell(worker(node), Kind::WriteConf, |out| {
+            out.put_u32(request);
+            out.put_u64(9);
+            out.put(result);
+        });
+    }
+
+    /// Answers a question: committed in epoch 9, with these results.
+    fn recover(&mut self, node: u16, request: u32, results: &[&[u8]]) {
+        use twofold_proto::message::{Status, StatusConf};
+        self.tell(worker(node), Kind::StatusConf, |out| {
+            put_control(out, &StatusConf { request, status: Status::Decided(Outcome::Committed(Epoch(9))) });
+            twofold_proto::reply::encode(results.iter().copied(), out);
+        });
+    }
+
     fn refuse(&mut self, node: u16, request: u32, code: ErrorCode) {
         self.tell(worker(node), Kind::OperationRef, |out| {
             put_operation_ref(out, request, &Error::new(code, "so"))

@@ -2,7 +2,7 @@
 
 use twofold_proto::{
     message::{ScanConf, ScanReq},
-    operation::{ResultCode, ResultHead, ResultRef},
+    operation::{ResultCode, ResultHead},
     result::ReturnedRow,
 };
 
@@ -242,11 +242,6 @@ fn read_of(key: &[u8]) -> OperationRef<'_> {
 }
 
 /// What a write is answered without its row.
-fn is_without_row(result: Result<&[u8], &Failure>) -> bool {
-    let result = ResultRef::parse(&mut Reader::new(result.unwrap(), "test")).unwrap();
-    result.head.code == ResultCode::Ok && result.head.changed && result.after.is_none()
-}
-
 #[test]
 fn the_results_of_a_batch_are_bounded() {
     let mut net = Net::ready(1);
@@ -257,12 +252,12 @@ fn the_results_of_a_batch_are_bounded() {
     net.arrived(11, 0);
     net.confirm(11, 0, &first);
     net.confirm(11, 1, &second);
-    net.confirm(11, 2, &second);
+    net.confirm_write(11, 2, &second);
     net.confirm(11, 3, b"small");
     let Answer::Operations(results) = net.answer() else { panic!() };
     assert_eq!(results.get(0), Ok(&first[..]));
     assert_eq!(error_code(results.get(1)), ErrorCode::TooLarge);
-    assert!(is_without_row(results.get(2)));
+    assert!(results.get(2).unwrap_err().is_applied());
     assert_eq!(results.get(3), Ok(&b"small"[..]));
     // That batch has gone.
     net.submit(6, independent(&[read(0)]));
@@ -307,10 +302,10 @@ fn results_that_are_not_written_yet_are_bounded() {
     net.confirm(11, 0, &with_row(80));
     // Those of a batch that is not complete count, too.
     net.client.count_handed_out(Box::new(Held(915)));
-    net.confirm(11, 1, &with_row(80));
+    net.confirm_write(11, 1, &with_row(80));
     net.confirm(11, 2, &with_row(80));
     let Answer::Operations(results) = net.answer() else { panic!() };
-    assert!(results.get(0).is_ok() && is_without_row(results.get(1)));
+    assert!(results.get(0).is_ok() && results.get(1).unwrap_err().is_applied());
     assert_eq!(error_code(results.get(2)), ErrorCode::Overloaded);
     net.tell(worker(11), Kind::ScanConf, |out| {
         ScanConf { request: 3, cursor: None, rows: 1 }.encode(out);

@@ -55,11 +55,8 @@ fn a_lost_write_that_is_committed_is_done() {
         net.pass(2);
         assert_eq!(net.one_question(12), question);
     }
-    status(&mut net, 12, question.request, Status::Decided(Outcome::Committed(Epoch(9))));
-    let replies = net.replies();
-    let [(1, Ok(result))] = &replies[..] else { panic!("{replies:?}") };
-    let result = twofold_proto::result::ResultRef::parse(&mut Reader::new(result, "test")).unwrap();
-    assert!(result.head.code == twofold_proto::result::ResultCode::Ok && result.head.changed);
+    net.recover(12, question.request, &[&[0, 1]]);
+    assert_eq!(net.replies(), [(1, Ok(vec![0, 1]))]);
     assert_eq!((net.client.is_idle(), net.client.session.mark()), (true, 1));
 }
 
@@ -98,7 +95,7 @@ fn whoever_is_asked_may_go_away_too() {
     net.lives.insert(NodeId(11), life(11, 2));
     net.see_view(vec![member(11, life(11, 2), 1)]);
     assert_eq!(net.one_question(11), question);
-    status(&mut net, 11, question.request, Status::Decided(Outcome::Committed(Epoch(9))));
+    net.recover(11, question.request, &[&[0, 2]]);
     assert!(matches!(net.replies()[..], [(1, Ok(_))]));
 }
 
@@ -291,5 +288,21 @@ fn what_only_read_has_nothing_to_ask_for() {
         });
         let Answer::Statement { token, .. } = net.answer() else { panic!("it is committed") };
         assert_eq!(token.is_some(), writes);
+    }
+}
+
+#[test]
+fn a_result_that_was_not_kept_is_reported_as_applied() {
+    for results in [&[][..], &[&[0; 20_000][..]]] {
+        let (mut net, question) = lost_write();
+        net.recover(12, question.request, results);
+        let failure = net.replies().remove(0).1.unwrap_err();
+        assert!(
+            failure.is_applied() && failure.error.text.starts_with("the write was applied"),
+            "{failure:?}"
+        );
+        net.submit(2, Request::Status(failure.token.unwrap()));
+        assert_eq!(net.answer(), Answer::Status(Status::Decided(Outcome::Committed(Epoch(9)))));
+        assert!(net.client.is_idle());
     }
 }

@@ -68,6 +68,8 @@ fn a_transaction_in_one_request_goes_to_its_first_operations_primary() {
     }
     .encode(&mut expected);
     expected.extend(operations(&[read(1), write(2)]).bytes);
+    // The partition that keeps the reply.
+    expected.put_u16(2);
     assert_eq!(body, expected);
     conf(&mut net, 12, 0, Committed, &[b"a", b"b"]);
     let Answer::Statement { state: Committed, epoch, token: Some(token), results: got, .. } = net.answer()
@@ -125,19 +127,19 @@ fn a_lost_transaction_that_wrote_nothing_is_simply_made_again() {
 }
 
 #[test]
-fn a_lost_transaction_that_is_committed_has_lost_what_it_read() {
+fn a_lost_transaction_that_is_committed_loses_only_large_results() {
     let mut net = Net::ready(1);
     net.submit(3, transaction(&[read(0), operation(OperationKind::Delete, 1, b"k")]));
     net.one_statement(11);
     net.drop_node(11);
     let question = net.one_question(12);
     assert_eq!(question.partition, PartitionId(1));
-    status(&mut net, 12, question.request, Status::Decided(Outcome::Committed(Epoch(9))));
+    net.recover(12, question.request, &[&[0; 20_000], &[0, 3]]);
     let Answer::Statement { state: Committed, epoch: Epoch(9), token: Some(_), results, .. } = net.answer()
     else {
         panic!()
     };
-    assert_eq!(results.get(0).unwrap_err().error.code, ErrorCode::Timeout);
+    assert!(results.get(0).unwrap_err().is_applied());
     assert_eq!(results.get(1), Ok(&[0, 3][..]), "done; there was a row, and it changed");
 }
 
@@ -547,8 +549,8 @@ fn a_transaction_is_committed_though_there_is_no_room_for_what_it_read() {
     long.extend([0; 100]);
     conf(&mut net, 11, sent.request, Committed, &[&long, b"short", &long]);
     let Answer::Statement { state: Committed, results, .. } = net.answer() else { panic!() };
-    assert_eq!(results.get(0).unwrap_err().error.code, ErrorCode::Overloaded);
-    assert_eq!((results.get(1), results.get(2)), (Ok(&b"short"[..]), Ok(&[0, 2][..])));
+    assert!(results.get(0).unwrap_err().is_applied() && results.get(2).unwrap_err().is_applied());
+    assert_eq!(results.get(1), Ok(&b"short"[..]));
 }
 
 #[test]

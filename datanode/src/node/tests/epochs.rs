@@ -70,21 +70,6 @@ fn a_node_is_done_when_all_its_workers_are() {
 }
 
 #[test]
-fn cluster_time_goes_on_from_what_the_disk_knows_where_the_clock_is_behind() {
-    let mut epochs = Epochs::default();
-    epochs.former_time = ClusterTime(WALL + 600_000);
-    epochs.set_wall_clock(ms(0), WALL);
-    let first = epochs.next_time(ms(10));
-    assert_eq!(first, ClusterTime(WALL + 600_000));
-    epochs.stamp(ms(10), first);
-    assert_eq!(epochs.next_time(ms(1010)), ClusterTime(WALL + 600_500));
-    let mut epochs = Epochs::default();
-    epochs.former_time = ClusterTime(WALL * 2);
-    epochs.set_wall_clock(ms(0), WALL);
-    assert_eq!(epochs.next_time(ms(0)), ClusterTime(WALL), "clocks were wrong then");
-}
-
-#[test]
 fn another_president_goes_on_where_the_last_one_was() {
     let mut net = running();
     net.run(1000);
@@ -156,38 +141,6 @@ fn the_word_of_a_former_president_is_not_heard() {
     net.blocked.remove(&(NodeId(11), NodeId(12)));
     net.run(320);
     assert!(net.workers(12).epochs.is_sorted());
-}
-
-fn stamped(steps: &[(u64, Option<u64>)]) -> Vec<u64> {
-    let mut epochs = Epochs::default();
-    let mut stamps = Vec::new();
-    for &(now, wall) in steps {
-        if let Some(wall) = wall {
-            epochs.set_wall_clock(ms(now), wall);
-        }
-        let time = epochs.next_time(ms(now));
-        epochs.stamp(ms(now), time);
-        stamps.push(time.0);
-    }
-    stamps
-}
-
-#[test]
-fn cluster_time_follows_the_wall_in_bounded_steps_and_never_runs_back() {
-    // It starts with the wall, and goes on with the own clock between two readings of it.
-    assert_eq!(stamped(&[(0, Some(WALL)), (20, None), (1000, None)]), [WALL, WALL + 20, WALL + 1000]);
-    // A wall that jumps ahead is followed by a second at a time.
-    assert_eq!(
-        stamped(&[(0, Some(WALL)), (20, Some(WALL + 9_000_000)), (40, None)]),
-        [WALL, WALL + 1020, WALL + 2040]
-    );
-    // One that jumps back is waited for at half speed.
-    assert_eq!(
-        stamped(&[(0, Some(WALL)), (20, Some(WALL - 500)), (40, None), (2000, None)]),
-        [WALL, WALL + 10, WALL + 20, WALL + 1480]
-    );
-    // Before the wall is known there is no time.
-    assert_eq!(stamped(&[(0, None), (20, Some(WALL))]), [0, WALL]);
 }
 
 #[test]

@@ -63,7 +63,7 @@ fn only_higher_members_of_the_view_may_connect() {
     turn(&mut node, ms(1), says(0, Word::View(Arc::new(view(1, &[(11, Up), (12, Up), (13, Up)])))));
     let mut refusal = |from: Endpoint, incarnation| {
         let hello = Hello {
-            version: 1,
+            version: twofold_proto::link::PROTOCOL_VERSION,
             cluster: "test".into(),
             from,
             incarnation,

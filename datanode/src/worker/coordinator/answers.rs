@@ -2,17 +2,60 @@
 
 use twofold_proto::{
     error::Error,
+    ids::{PartitionId, TransactionId},
     links::LinkId,
-    message::{Kind, TransactionConf, TransactionRef, TransactionState, put_control},
+    message::{Kind, Outcome, TransactionConf, TransactionRef, TransactionState, put_control},
+    reply,
     wire::Writer,
 };
 
 use super::{
     super::{Peer, Worker},
-    Statement,
+    Committing, Stage, Statement,
 };
 
+/// The reply to a commit, for a client that does not receive the TC's answer.
+#[derive(Debug, Default)]
+pub(super) struct Reply {
+    /// The participant that the client would ask for the outcome.
+    pub partition: Option<PartitionId>,
+    /// Encoded by [`reply::encode`]; empty before Prepare.
+    pub bytes: Vec<u8>,
+}
+
+impl Reply {
+    /// Returns the bytes to append to a Prepare for these partitions, and moves the one that keeps them to the front.
+    pub fn address(&self, partitions: &mut [PartitionId]) -> &[u8] {
+        let Some(index) = partitions.iter().position(|&partition| Some(partition) == self.partition) else {
+            return &[];
+        };
+        partitions.swap(0, index);
+        &self.bytes
+    }
+}
+
+impl Committing {
+    pub(super) fn reply(&self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        match self {
+            Committing::Transaction { results, .. } => {
+                reply::encode(results.iter().map(|result| result.as_deref().unwrap_or_default()), &mut bytes);
+            }
+            Committing::Operation { result, .. } => reply::encode([&result[..]], &mut bytes),
+        }
+        bytes
+    }
+}
+
 impl Worker {
+    /// The reply of a transaction that this TC has committed and not yet finished; empty for any other.
+    pub(in super::super) fn committed_reply(&self, id: TransactionId) -> &[u8] {
+        match self.coordinated.get(&id) {
+            Some(known) if matches!(known.stage, Stage::Decided(Outcome::Committed(_))) => &known.reply.bytes,
+            _ => &[],
+        }
+    }
+
     pub(super) fn answer_transaction(
         &mut self,
         client: LinkId,

@@ -209,7 +209,7 @@ fn what_others_have_pending_counts_against_the_memory() {
         assert_eq!(kinds(&cluster.hear(0)), [Kind::TransactionConf]);
         cluster.transaction(0, request(2, BEGIN), &writes(&names[4..]));
         cluster.settle();
-        assert_eq!(cluster.refusal(0).error.code, ErrorCode::Overloaded);
+        assert_eq!(cluster.refusal(0).error.code, ErrorCode::TableFull);
         assert_eq!(cluster.nodes[0].worker.store.rows(), 0);
         cluster.transaction(0, statement(1, 2, twofold_proto::message::ROLLBACK), &[]);
         cluster.settle();
@@ -220,6 +220,20 @@ fn what_others_have_pending_counts_against_the_memory() {
         assert_eq!(kinds(&cluster.hear(0)), [Kind::TransactionConf]);
         assert_eq!(cluster.nodes[0].worker.store.rows(), 4);
     }
+}
+
+#[test]
+fn memory_reserved_by_a_commit_in_flight_is_worth_a_retry() {
+    let mut cluster = Cluster::with_memory(2, 4 << 20);
+    let writes: Vec<_> =
+        cluster.names_at(0).take(2).map(|name| blob(OperationKind::Write, &name, MIB)).collect();
+    cluster.transaction(0, request(1, BEGIN | COMMIT), &writes[..1]);
+    cluster.transaction(0, request(2, BEGIN | COMMIT), &writes[1..]);
+    assert_eq!(cluster.refusal(0).error.code, ErrorCode::Overloaded);
+    cluster.settle();
+    cluster.transaction(0, request(3, BEGIN | COMMIT), &writes[1..]);
+    cluster.settle();
+    assert_eq!(kinds(&cluster.hear(0)), [Kind::TransactionConf; 2]);
 }
 
 #[test]
@@ -419,7 +433,7 @@ fn what_was_disowned_is_forgotten() {
     };
     put_control(&mut body, &request);
     cluster.send(0, Kind::StatusReq, &body);
-    let conf: StatusConf = control(&cluster.hear(0)[0].1).unwrap();
+    let (conf, _) = control_with_tail::<StatusConf>(&cluster.hear(0)[0].1).unwrap();
     assert_eq!(conf.status, Status::Disowned);
     assert!(cluster.nodes[0].worker.disowned.contains(request.transaction));
     cluster.now = cluster.now + Duration::from_secs(59);
@@ -449,7 +463,7 @@ fn refusals_for_questions_about_nothing_do_not_pile_up() {
             put_control(&mut body, &request);
             cluster.send(node, Kind::StatusReq, &body);
             cluster.settle();
-            let conf: StatusConf = control(&cluster.hear(node)[0].1).unwrap();
+            let (conf, _) = control_with_tail::<StatusConf>(&cluster.hear(node)[0].1).unwrap();
             assert_eq!(conf.status, expected);
         }
     }

@@ -1,6 +1,6 @@
 //! What becomes of outcomes that somebody may yet ask for.
 
-use twofold_proto::time::Duration;
+use twofold_proto::{message::KeptOutcome, time::Duration};
 
 use super::*;
 
@@ -90,4 +90,44 @@ fn what_one_session_reads_does_not_end_the_outcomes_of_others() {
     assert_eq!(cluster.status(0, 1, id), Status::Disowned, "it never came");
     assert_eq!(cluster.status_of(0, read(1), id), Status::Finished, "forgotten");
     assert_eq!(cluster.status_of(0, read(2), id), Status::Decided(Outcome::Committed(Epoch::new(1, 1))));
+}
+
+#[test]
+fn a_joining_node_receives_replies_and_frees_them_once_confirmed() {
+    for epoch in [2, 8] {
+        let mut cluster = Cluster::new(2);
+        let id = keys_at(&cluster, &[0])[0];
+        let mut operation = write(id, 41);
+        operation.after = Columns::All;
+        cluster.write(1, &operation);
+        cluster.settle();
+        let answer = cluster.hear(0).remove(0).1;
+        cluster.epoch(epoch);
+        cluster.settle();
+        cluster.rejoin();
+        let transaction = TransactionId { session: SESSION, number: 1 };
+        let kept = cluster.nodes[0].worker.outcomes.find_with_reply(operation.hash.partition(4), transaction);
+        assert_eq!(kept.unwrap().1, &answer[12..]);
+        cluster.epoch(9);
+        cluster.connect_client_again(0);
+        cluster.mark(0, 1);
+        assert_eq!(cluster.nodes[0].worker.outcomes.reply_bytes(), 0);
+    }
+}
+
+#[test]
+fn past_the_memory_bound_only_short_replies_are_kept() {
+    let mut outcomes = Outcomes::default();
+    let mut keep = |number, bytes| {
+        let (transaction, outcome) =
+            (TransactionId { session: SESSION, number }, Outcome::Committed(Epoch(1)));
+        let kept = KeptOutcome { prepared: Epoch(1), number, transaction, commit_number: number, outcome };
+        outcomes.keep(PartitionId(0), &kept, &vec![0; bytes]);
+        outcomes.find_with_reply(PartitionId(0), transaction).unwrap().1.len()
+    };
+    assert_eq!((1..=5000).map(|number| keep(number, 16 << 10)).sum::<usize>(), 64 << 20);
+    assert_eq!((keep(5001, 41), keep(5002, 40)), (0, 40));
+    outcomes.complete(Epoch(1), Time(0));
+    outcomes.complete(Epoch(1), Time::from_millis(10_000));
+    assert_eq!((outcomes.len(), outcomes.reply_bytes()), (0, 0), "the session never connected");
 }

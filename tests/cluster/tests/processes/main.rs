@@ -14,6 +14,7 @@ mod metrics;
 mod network;
 mod operate;
 mod register;
+mod replies;
 mod sql;
 mod tls;
 mod told;

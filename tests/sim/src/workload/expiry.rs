@@ -85,7 +85,7 @@ impl Expiry {
 }
 
 /// Milliseconds since 1970.
-fn millis(now: Time) -> u64 {
+pub(crate) fn millis(now: Time) -> u64 {
     WALL + now.0 / 1_000_000
 }
 

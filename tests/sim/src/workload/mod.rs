@@ -21,6 +21,7 @@ pub mod ids;
 pub mod lists;
 pub mod registers;
 pub mod remade;
+pub mod replies;
 pub mod rows;
 pub mod scans;
 pub mod uniques;

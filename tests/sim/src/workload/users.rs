@@ -363,7 +363,7 @@ impl<W> User<'_, W> {
         self.record.history.transaction(handle)
     }
 
-    /// Notes what operations of its transaction have returned, from this one on. What was read may be lost with the TC.
+    /// Notes what operations of its transaction have returned, from this one on. A large result may be lost with the TC.
     pub fn note(&mut self, first: usize, answer: &Answer, schema: &Schema) {
         let Answer::Statement { results, .. } = answer else { return };
         let operations = &mut self.transaction().operations[first..];

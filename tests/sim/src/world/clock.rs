@@ -19,6 +19,8 @@ pub struct Clock {
     speed: u64,
     /// Milliseconds since 1970 at true time 0.
     wall: u64,
+    /// Until this true time the wall clock is an hour ahead.
+    pub jumped_until: Time,
 }
 
 impl Clock {
@@ -31,7 +33,7 @@ impl Clock {
         };
         let local = random.between(0, 3_600_000_000_000);
         let wall = 1_700_000_000_000 + random.below(400);
-        Clock { since: now, local, speed, wall }
+        Clock { since: now, local, speed, wall, jumped_until: Time(0) }
     }
 
     /// What the host's CLOCK_BOOTTIME shows.
@@ -52,7 +54,7 @@ impl Clock {
 
     /// The host's wall clock, in milliseconds since 1970.
     pub fn wall(&self, now: Time) -> u64 {
-        self.wall + now.0 / 1_000_000
+        self.wall + now.0 / 1_000_000 + if now < self.jumped_until { 3_600_000 } else { 0 }
     }
 
     /// Microseconds since 1970 at the host's own time 0, as transactions are stamped.

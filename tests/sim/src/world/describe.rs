@@ -25,7 +25,8 @@ fn operations(reader: &mut Reader<'_>, count: u16) -> String {
 /// A message in words.
 pub(super) fn describe(message: &Message<'_>) -> String {
     fn show<T: DeserializeOwned + fmt::Debug>(body: &[u8]) -> String {
-        message::control::<T>(body).map_or_else(|error| error.to_string(), |value| format!("{value:?}"))
+        message::control_with_tail::<T>(body)
+            .map_or_else(|error| error.to_string(), |(value, _)| format!("{value:?}"))
     }
     let Ok(kind) = K::from_number(message.kind) else { return format!("kind {}", message.kind) };
     let body = message.body;

@@ -325,6 +325,7 @@ fn of_client(effect: client::Effect, effects: &mut Vec<Effect>) {
         client::Effect::Config(_)
         | client::Effect::Catalog { .. }
         | client::Effect::Serves(_)
+        | client::Effect::Clock(_)
         | client::Effect::Ended => {}
     }
 }

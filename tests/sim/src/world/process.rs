@@ -223,7 +223,9 @@ impl World {
             }
             Kind::Data => {
                 let settings = Settings { config: config.clone(), id: node, incarnation, workers };
-                let mut actors = vec![Actor::Node(Box::new(Node::new(local, settings)))];
+                let mut machine = Node::new(local, settings);
+                machine.set_mutation(self.mutation);
+                let mut actors = vec![Actor::Node(Box::new(machine))];
                 for number in 0..workers {
                     let own = Endpoint::new(node, WorkerId(number));
                     let memory = config.data_memory / u64::from(workers);
@@ -584,6 +586,20 @@ impl World {
     /// Someone sets the wall clock of a host.
     pub fn set_wall_clock(&mut self, place: usize, back: bool, by: Duration) {
         self.processes[place].clock.set_wall(back, by);
+    }
+
+    /// The wall clocks of all data nodes are an hour ahead for a while.
+    pub fn jump_wall_clocks(&mut self, lasting: Duration) {
+        for place in self.places(Kind::Data) {
+            self.processes[place].clock.jumped_until = self.now + lasting;
+        }
+    }
+
+    /// Cluster time in milliseconds, as estimated by each client that has been told it.
+    pub fn client_times(&self) -> impl Iterator<Item = u64> {
+        self.processes.iter().filter_map(|process| {
+            Some(process.client_machine()?.clock().read(process.clock.local(self.now))?.0)
+        })
     }
 
     /// An attempt to connect goes out.
