@@ -186,7 +186,8 @@ impl Scenario {
             while scenario.config.replicas < 3 {
                 scenario = Scenario::with(seed, profile, &mut random);
             }
-            scenario.mix = vec![(Mix::Registers(200), 24)];
+            // With many rows, a later write rarely hides the difference.
+            scenario.mix = vec![(Mix::Registers(100_000), 24)];
             (scenario.rest, scenario.fault_every) = (Duration::from_millis(20), Duration::from_millis(150));
         }
         if mutation == Mutation::SkipCopiesAtUpdate {
