@@ -30,10 +30,12 @@ const MUTATION_SEEDS: u64 = 100;
 /// Those that take many seeds, and the first that found them: it is tried first, and the others if it does so no more.
 const RARELY_FOUND: &[(Mutation, u64)] = &[
     (Mutation::CommitAtFirstReplica, 353),
-    (Mutation::SkipFence, 5),
-    (Mutation::SkipOperationCount, 66),
-    (Mutation::ConfirmBySlotAlone, 12),
+    (Mutation::SkipFence, 8),
+    (Mutation::SkipOperationCount, 2),
+    (Mutation::ConfirmBySlotAlone, 6),
     (Mutation::UpBeforeDurable, 4),
+    (Mutation::ForgetReplies, 8),
+    (Mutation::GuessReplies, 8),
 ];
 
 /// Rare paths: the fixed set has to take each of them.
