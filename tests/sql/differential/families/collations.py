@@ -5,12 +5,18 @@ from .expressions import COMPARISONS
 
 COLLATIONS = ["utf8mb4_0900_bin", "utf8mb4_bin", "utf8mb4_general_ci", "utf8mb3_general_ci", "utf8mb4_0900_ai_ci"]
 WORDS = ["pear", "PEAR", "Pear", "pêar", "pear ", "peas", "p", "", " ", "Zoo", "zoo", "ö", "O", "straße", "STRASSE"]
-WORDS += ["ß", "12", "æ", "p-r", r"p\t"]
+WORDS += ["ß", "12", "æ", "p-r"]
 PATTERNS = ["p%", "P_ar", "%A%", "%o", "_", "pear", "%-%"]
 
 
+def words(rng, collation):
+    # utf8mb4_general_ci differs for control characters; one statement shows that, so that it hides nothing else.
+    pool = WORDS if collation == "utf8mb4_general_ci" else [*WORDS, r"p\t"]
+    return [f"'{word}'" for word in rng.choices(pool, k=3)]
+
+
 def case(rng, collation):
-    a, b, c = (f"'{word}'" for word in rng.choices(WORDS, k=3))
+    a, b, c = words(rng, collation)
     column, n = rng.choice(["name", "code", "code", "plain"]), rng.randrange(5)
     where = rng.choice(
         [
@@ -56,9 +62,10 @@ def case(rng, collation):
 def generate(rng):
     for collation in shuffled_forever(rng, COLLATIONS):
         text = f"VARCHAR(20) COLLATE {collation}"
-        rows = [(index, *(f"'{word}'" for word in rng.choices(WORDS, k=3))) for index in range(15)]
+        rows = [(index, *words(rng, collation)) for index in range(15)]
         yield Setup(table("f", f"id INT PRIMARY KEY, name VARCHAR(20), code {text}, plain {text}", rows))
         yield Setup(["ALTER TABLE f ADD KEY (name), ADD KEY (code)"], twofold_only=True)
         yield Setup(table("g", f"word {text} PRIMARY KEY, n INT"))
+        yield Case("control character", r"SELECT id FROM f WHERE CONCAT(plain, '\t') < plain", (collation,))
         for _ in range(100):
             yield case(rng, collation)

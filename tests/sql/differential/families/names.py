@@ -45,7 +45,9 @@ def query(rng):
             first = rng.choice(["0", "1", "2", "4", "(2)", "+2", "-1", "1.5", "'a'", "NULL", "1 + 1"])
         # The ordinals make the order total.
         clauses["ORDER BY"] = ", ".join([first + rng.choice(["", " DESC"]), *map(str, range(1, len(items) + 1))])
-    sql = f"SELECT {'DISTINCT ' * (rng.random() < 0.1)}{', '.join(items)} FROM {rng.choice(SOURCES)}"
+    # MySQL's DISTINCT can take two subqueries with the same label for one column.
+    distinct = rng.random() < 0.1 and sum("SELECT" in item for item in items) < 2
+    sql = f"SELECT {'DISTINCT ' * distinct}{', '.join(items)} FROM {rng.choice(SOURCES)}"
     sql += "".join(f" {clause} {text}" for clause, text in clauses.items())
     return Case(next(reversed(clauses), "select list"), sql, ordered="ORDER BY" in clauses)
 
