@@ -60,6 +60,22 @@ def as_expression(sql):
         yield f"{head}COALESCE(c_{source})"
 
 
+def exact_constants(sql):
+    """Writes the quoted and floating-point numbers beside a wide exact column as exact literals."""
+    if re.search(r"(c_|\* )(u?big|wide|whole)\b", sql):
+        number = r"(?<![\w{.'])(?<!double )(?<!double -)(\d[\d.]*e-?\d+)\b"
+        as_decimal = re.sub(number, lambda match: f"{Decimal(str(float(match[1]))):f}", sql)
+        as_binary = re.sub(number, lambda match: f"{Decimal(float(match[1])):f}", sql)
+        for text in (as_decimal, as_binary):
+            yield re.sub(r"(?<!\w)'(-?\d[\d.]*)'", r"\1", text)
+
+
+def as_cast(match):
+    kind, value = match[1].replace("TIMESTAMP", "DATETIME"), match[2]
+    digits = "" if kind == "DATE" else f"({len(value.partition('.')[2])})"
+    return f"CAST('{value}' AS {kind}{digits})"
+
+
 def spellings(family, case):
     """Returns the other spellings of a case, each with the name of the last rewrite that made it."""
     found = {case.sql: None}
@@ -78,4 +94,8 @@ def spellings(family, case):
         rewrite("copied-column", as_expression)
     if family in ("compare", "arithmetic", "cast", "functions", "store", "plans"):
         rewrite("parameter-as-literal", with_literals)
+    if family in ("compare", "plans") or case.feature == "NULLIF":
+        rewrite("exact-constant", exact_constants)
+    if family == "functions":
+        rewrite("mysql-defect", lambda sql: [re.sub(r"\b(DATE|TIME|TIMESTAMP) '([^']*)'", as_cast, sql)])
     return [(name, sql) for sql, name in found.items() if name]

@@ -17,7 +17,7 @@ class Difference(NamedTuple):
     operands: str
     sql: str
     prepared: bool
-    mysql_warned: bool
+    mysql_warned: str
     kind: str
     actual: str
     expected: str

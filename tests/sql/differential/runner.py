@@ -9,11 +9,13 @@ from .report import Difference
 from .server import PARAMETER
 
 
-def execute(server, case, prepared):
+def execute(server, case, prepared, read_warnings=False):
     """Returns the result of a case and the table contents after it."""
     if case.rollback:
         server.require("BEGIN")
     result, contents = server.run(case.sql, prepared), []
+    if read_warnings and result.warnings:
+        result.message = server.warning_texts()
     if case.row_by_id and result.insert_id:
         result.insert_id = f"id of {server.run(case.row_by_id.format(result.insert_id)).rows}"
     if case.contents:
@@ -61,7 +63,7 @@ class Runner:
             expected, found = actual, []
             expected_contents = self.mysql.run(case.contents).rows if case.contents else []
         else:
-            expected, expected_contents = execute(self.mysql, case, prepared)
+            expected, expected_contents = execute(self.mysql, case, prepared, read_warnings=True)
             if actual.error != expected.error and case.row_ids:
                 return self.check_rows(case, prepared, actual, expected)
             found = [*compare.outcomes(case, actual, expected), *compare.metadata(case, actual, expected)]
@@ -69,24 +71,24 @@ class Runner:
             self.check_plans(case, prepared, actual, contents)
         if actual.error == expected.error:
             found += compare.rows("contents", contents, expected_contents)
-        if self.unexplained(case, prepared, found, expected.warnings) and not actual.refused_feature:
+        if self.unexplained(case, prepared, found, expected.message) and not actual.refused_feature:
             if self.agrees_with_other_spelling(case, prepared, actual, contents):
                 found = [difference for difference in found if difference[0] == "meta label"]
             elif case.row_ids and any(kind == "value" for kind, *_ in found):
                 return self.check_rows(case, prepared, actual, expected)
-        failed = self.record(case, prepared, found, expected.warnings)
+        failed = self.record(case, prepared, found, expected.message)
         if sorted(contents) != sorted(expected_contents):
             self.set_up(Setup(case.reset))
         return failed
 
     def agrees_with_other_spelling(self, case, prepared, actual, contents):
         for name, sql in spellings(self.family, case):
-            other, other_contents = execute(self.mysql, replace(case, sql=sql), prepared)
+            other, other_contents = execute(self.mysql, replace(case, sql=sql), prepared, read_warnings=True)
             found = [*compare.outcomes(case, actual, other), *compare.metadata(case, actual, other)]
             found = [difference for difference in found if difference[0] != "meta label"]
             if actual.error == other.error:
                 found += compare.rows("contents", contents, other_contents)
-            if not self.unexplained(replace(case, sql=sql), prepared, found, other.warnings):
+            if not self.unexplained(replace(case, sql=sql), prepared, found, other.message):
                 self.report.explain(name, case.sql, sql)
                 return True
         return False
@@ -112,11 +114,11 @@ class Runner:
             self.record(variant, prepared, [(f"plan {name}: {kind}", *rest) for kind, *rest in found[:1]])
 
     def differences(self, case, prepared, found, warnings):
-        source = self.family, self.seed, case.feature, ",".join(case.operands), case.sql, prepared, warnings > 0
+        source = self.family, self.seed, case.feature, ",".join(case.operands), case.sql, prepared, warnings
         return [Difference(*source, *map(str, difference)) for difference in found]
 
     def unexplained(self, case, prepared, found, warnings):
         return not all(map(self.report.accepting_rule, self.differences(case, prepared, found, warnings)))
 
-    def record(self, case, prepared, found, warnings=0):
+    def record(self, case, prepared, found, warnings=""):
         return sum(map(self.report.add, self.differences(case, prepared, found, warnings))) > 0

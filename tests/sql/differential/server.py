@@ -102,6 +102,10 @@ class Server:
         rows, end = self.connection.get_rows(binary=binary, columns=columns, raw=True)
         return Result(columns, [tuple(map(printable, row)) for row in rows], warnings=end["warning_count"])
 
+    def warning_texts(self):
+        """Returns the warnings of the last statement."""
+        return "; ".join(dict.fromkeys(row[2] for row in self.run("SHOW WARNINGS").rows))
+
     def require(self, *statements):
         for sql in statements:
             result = self.run(sql)

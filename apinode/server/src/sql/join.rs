@@ -344,7 +344,7 @@ impl Runner {
         let mut distinct = Distinct::new(made.collations(self.session.collation()), context.keep())
             .with_types(made.columns.iter().map(|(_, sql_type)| *sql_type));
         // MySQL merges such a derived table into the query, so a quotient keeps the digits beyond its scale.
-        let is_merged = matches!(parts, [Part { select, .. }] if select.group.is_none() && select.limit.is_none() && !select.from.sources.is_empty());
+        let is_merged = matches!(parts, [only] if only.select.is_mergeable());
         for (index, part) in parts.iter().enumerate() {
             let outer = outer_values(&part.select, &[], context)?;
             let KeptRows { rows, mut kept } = self.selected(&part.select, outer, context).await?;

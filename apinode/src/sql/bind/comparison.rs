@@ -4,7 +4,7 @@
 //! |---|---|
 //! | JSON and anything | JSON values |
 //! | an integer, YEAR, date or time column and a constant | the column's type, if the constant converts to it |
-//! | a DECIMAL and a string constant | exact numbers |
+//! | a DECIMAL and a string constant, or a DECIMAL column and a DOUBLE constant | exact numbers |
 //! | a date and a string or a TIME | DATETIME |
 //! | a TIME and a string | strings |
 //! | a number and anything | exact numbers if both are exact or temporal, otherwise DOUBLE |
@@ -55,7 +55,8 @@ fn constant_conversion(own: SqlType, other: Counterpart, construct: Construct) -
         SqlType::Time(_) => construct != Construct::Case || !own.is_date_or_time(),
         _ if construct == Construct::Case => false,
         SqlType::Decimal { .. } => {
-            return (own.is_string() && !other.is_constant).then_some(Conversion::Exact);
+            return (own.is_string() && !other.is_constant || own == SqlType::Double && other.is_column)
+                .then_some(Conversion::Exact);
         }
         SqlType::Year => construct != Construct::In || !own.is_integer(),
         _ if to.is_integer() => own.is_string() || matches!(own, SqlType::Double | SqlType::Float),

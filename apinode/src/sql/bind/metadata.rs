@@ -100,6 +100,14 @@ impl Select {
         }
     }
 
+    /// Whether MySQL would merge this query into the enclosing one, if it were a derived table.
+    pub fn is_mergeable(&self) -> bool {
+        self.group.is_none()
+            && self.distinct.is_none()
+            && self.limit.is_none()
+            && !self.from.sources.is_empty()
+    }
+
     /// Whether an outer join can fill the source's columns with NULL.
     fn is_outer(&self, source: &Source) -> bool {
         let mut found = false;
@@ -114,16 +122,10 @@ impl Source {
     /// The label of a column, if it does not depend on how the query spells it. That is so for views, and for the derived tables
     /// that MySQL merges into the query.
     pub(super) fn fixed_label(&self, column: usize) -> Option<String> {
-        let is_merged = |select: &Select| {
-            select.group.is_none()
-                && select.distinct.is_none()
-                && select.limit.is_none()
-                && !select.from.sources.is_empty()
-        };
         let is_fixed = match &self.rows {
             Rows::Table(_) => false,
             Rows::Made(Made { what: What::Parts(parts), .. }) => {
-                matches!(&parts[..], [only] if is_merged(&only.select))
+                matches!(&parts[..], [only] if only.select.is_mergeable())
             }
             Rows::Made(_) => true,
         };

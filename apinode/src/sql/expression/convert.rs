@@ -34,7 +34,7 @@ pub enum Conversion {
     Decode,
     /// To DOUBLE.
     Double,
-    /// From a string to an exact number.
+    /// From a string or a DOUBLE to an exact number.
     Exact,
     /// From a string or a number to a DATETIME; NULL if it is none.
     DateTime,
@@ -94,6 +94,9 @@ impl Conversion {
                 })?)
             }
             (Conversion::Double, value) => Datum::Double(to_float(&value, context)?),
+            (Conversion::Exact, Datum::Double(value)) => Wide::from_f64(value)
+                .filter(|exact| exact.to_f64() == value)
+                .map_or(Datum::Double(value), Datum::from),
             (Conversion::Exact, value) if value.is_string() => match exact_number(&value) {
                 Some(number) => number,
                 None => to_exact(&value, context)?.into(),
@@ -305,6 +308,7 @@ pub(super) fn to_span(datum: &Datum, context: &Context<'_>) -> Result<Option<i64
 pub(super) fn to_year(datum: &Datum, number: i128) -> Option<u64> {
     let number = match datum {
         Datum::Date(_) | Datum::DateTime(_) => read_date(datum)?.value.year.into(),
+        Datum::Decimal(value) if value.digits < 0 => return None,
         Datum::Double(value) if !(0.0..=2155.0).contains(value) => return None,
         Datum::Double(value) => *value as i128,
         _ => number,
@@ -349,7 +353,6 @@ fn column_constant(value: &Datum, column: SqlType, context: &Context<'_>) -> Res
         }
         SqlType::Time(digits) => match read_span(value).filter(|read| read.complete) {
             Some(read) => Some(Datum::Time(temporal::round_span(read.value, digits))),
-            None if value.as_bytes().is_some_and(<[u8]>::is_empty) => Some(Datum::Time(0)),
             None => warn_truncated("time", value, context).map(|()| None)?,
         },
         _ if column.is_temporal() => {

@@ -293,17 +293,13 @@ fn date_time(kind: u8, payload: &mut Payload<'_>) -> Result<Datum, SqlError> {
 }
 
 fn string(kind: u8, bytes: &[u8], charset: Charset) -> Result<Datum, SqlError> {
-    // Clients send text and binary alike by the types of blobs and of strings: valid text serves as both. Blobs are never converted.
-    let charset = match Kind::from_wire(kind) {
-        Some(Kind::NewDecimal) => {
-            return decimal(str::from_utf8(bytes).map_err(|_| malformed())?);
-        }
-        Some(Kind::Blob) if charset == Charset::Latin1 => Charset::Ascii,
-        _ => charset,
-    };
-    Ok(charset
-        .decode(bytes)
-        .map_or_else(|| Datum::Binary(bytes.to_vec()), |text| Datum::Text(text.into_owned())))
+    let binary = || Datum::Binary(bytes.to_vec());
+    match Kind::from_wire(kind) {
+        Some(Kind::NewDecimal) => decimal(str::from_utf8(bytes).map_err(|_| malformed())?),
+        Some(Kind::Blob) => Ok(binary()),
+        // Clients also send binary data as strings. Valid text serves as both.
+        _ => Ok(charset.decode(bytes).map_or_else(binary, |text| Datum::Text(text.into_owned()))),
+    }
 }
 
 /// Reads a decimal exactly. Drivers write some values with an exponent, such as `1E+3` and `0E-8`.
