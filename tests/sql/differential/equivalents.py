@@ -34,7 +34,9 @@ def literals(kind, value):
     form = {"uint": "{}", "blob": "_binary X'{}'"}.get(kind) or LITERALS[kind]
     text = bytes.fromhex(value).decode("latin1") if kind == "blob" else value
     numeric = kind in ("text", "blob") and NUMBER.fullmatch(text)
-    return [form.format(value), *([f"{Decimal(text):f}"] if numeric else [])]
+    if not numeric:
+        return [form.format(value)]
+    return [form.format(value), *literals("decimal" if numeric[2] else "int", f"{Decimal(text):f}")]
 
 
 def with_literals(sql):

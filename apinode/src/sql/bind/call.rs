@@ -178,6 +178,9 @@ impl Binder<'_> {
         let result = typing::merged_type(&arguments);
         let date =
             typing::merged_type(arguments.iter().filter(|argument| argument.bound_type().is_date_or_time()));
+        if result == SqlType::Json {
+            return Ok(self.call(function, arguments, names)?.converted(Conversion::Render(result)));
+        }
         if !date.is_temporal() || !result.is_string() {
             return self.call(function, arguments, names);
         }
@@ -334,6 +337,8 @@ impl Binder<'_> {
         };
         let sums = matches!(kind, AggregateKind::Sum | AggregateKind::Avg);
         let argument = argument.map(|argument| match argument.bound_type() {
+            // Different strings can be the same number.
+            of if sums && distinct && of.is_string() => inner.real(argument),
             _ if sums => inner.term(argument),
             // Data nodes would compare the documents as text.
             SqlType::Json if kind != AggregateKind::Count => {

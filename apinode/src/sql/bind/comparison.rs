@@ -22,6 +22,8 @@ use crate::sql::{
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Construct {
     Operator,
+    /// `<=>` with a placeholder.
+    NullSafe,
     Between,
     In,
     Case,
@@ -88,8 +90,9 @@ impl Binder<'_> {
         if !names.is_constant(&expr) || matches!(expr.bound_type(), SqlType::Null | SqlType::Json) {
             return expr;
         }
-        let expr =
-            if expr.is_hex_literal() && other.sql_type.is_number() { names.number(expr) } else { expr };
+        if expr.is_hex_literal() && other.sql_type.is_number() {
+            return self.adapted(names.number(expr), other, Construct::Operator, names);
+        }
         let expr = if other.sql_type == SqlType::Year && other.is_column && construct != Construct::Case {
             self.dated(expr)
         } else {
@@ -100,7 +103,7 @@ impl Binder<'_> {
             Some(_)
                 if other.sql_type.is_temporal() && expr.bound_type().is_string() && !other.is_constant =>
             {
-                (construct != Construct::In).then_some(Conversion::DateTime)
+                (!matches!(construct, Construct::In | Construct::NullSafe)).then_some(Conversion::DateTime)
             }
             // A placeholder takes the type of any expression that it is compared with.
             Some(_) => constant_conversion(
@@ -142,9 +145,21 @@ impl Binder<'_> {
         names: &Names<'_>,
     ) -> Result<(Expr, Expr), SqlError> {
         let (a, b) = (names.counterpart(&left), names.counterpart(&right));
-        let is_symmetric = construct == Construct::Operator || left.placeholder().is_some();
+        let is_symmetric =
+            matches!(construct, Construct::Operator | Construct::NullSafe) || left.placeholder().is_some();
         let left = if is_symmetric { self.adapted(left, b, construct, names) } else { left };
-        let right = self.adapted(right, a, construct, names);
+        let right = match self.adapted(right, a, construct, names) {
+            // Unlike the operators, IN and CASE read every string beside a TIME as a time.
+            item if matches!(
+                (construct, a.sql_type),
+                (Construct::In | Construct::Case, SqlType::Time(_))
+            ) && item.bound_type().is_string()
+                && b.sql_type != SqlType::Json =>
+            {
+                item.converted(Conversion::ColumnConstant(SqlType::Time(6)))
+            }
+            other => other,
+        };
         let (a, b) = (left.bound_type(), right.bound_type());
         let both = self
             .same_charset(vec![self.comparable(left, b, names), self.comparable(right, a, names)], names)?;
@@ -160,7 +175,11 @@ impl Binder<'_> {
         right: Expr,
         names: &Names<'_>,
     ) -> Result<Expr, SqlError> {
-        self.collated_comparison(operator, self.pair(left, right, Construct::Operator, names)?, names)
+        // Elsewhere an invalid date in a placeholder becomes NULL, which `<=>` would match.
+        let keeps_value =
+            operator == Binary::NullSafeEqual && left.placeholder().or(right.placeholder()).is_some();
+        let construct = if keeps_value { Construct::NullSafe } else { Construct::Operator };
+        self.collated_comparison(operator, self.pair(left, right, construct, names)?, names)
     }
 
     fn collated_comparison(
