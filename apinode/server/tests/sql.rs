@@ -626,6 +626,28 @@ fn numbers_count_by_themselves() {
 }
 
 #[test]
+fn the_insert_id_names_the_row_that_was_written() {
+    let (mut client, _) = client();
+    client.done("CREATE TABLE a (id INT AUTO_INCREMENT PRIMARY KEY, s CHAR UNIQUE, n INT DEFAULT 0)");
+    for (statement, expected) in [
+        ("INSERT INTO a (s) VALUES ('a'), ('b')", (2, 1)),
+        ("INSERT INTO a (s) VALUES ('b') ON DUPLICATE KEY UPDATE n = n + 1", (2, 2)),
+        ("INSERT INTO a (s) VALUES ('b') ON DUPLICATE KEY UPDATE n = n", (0, 0)),
+        ("INSERT INTO a (s) VALUES ('b') ON DUPLICATE KEY UPDATE id = LAST_INSERT_ID(id)", (0, 2)),
+        ("INSERT IGNORE INTO a (s) VALUES ('b')", (0, 0)),
+        ("INSERT IGNORE INTO a (s) VALUES ('b'), ('c')", (1, 7)),
+        ("INSERT INTO a (id, s) VALUES (100, 'a') ON DUPLICATE KEY UPDATE n = 5", (2, 1)),
+        ("REPLACE INTO a (s) VALUES ('a')", (2, 9)),
+        ("INSERT INTO a (id) VALUES (30), (20)", (2, 20)),
+        ("UPDATE a SET n = LAST_INSERT_ID(n + 41) WHERE id = 2", (1, 42)),
+        ("UPDATE a SET n = LAST_INSERT_ID(5) WHERE id = 3", (0, 0)),
+    ] {
+        let Heard::Done { affected, insert_id, .. } = client.done(statement) else { panic!("{statement}") };
+        assert_eq!((affected, insert_id), expected, "{statement}");
+    }
+}
+
+#[test]
 fn a_cluster_that_is_begun_anew_has_its_own_tables() {
     let fake = Fake::new();
     let begin_anew = fake.begin_anew();

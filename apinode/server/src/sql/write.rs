@@ -74,7 +74,6 @@ impl Runner {
             affected: if self.found_rows { found } else { changed },
             info: format!("Rows matched: {found}  Changed: {changed}  Warnings: {warnings}"),
             insert_id: context.assigned_id().unwrap_or(0),
-            ..Done::default()
         })
     }
 

@@ -70,7 +70,7 @@ impl Dialect for MySql {
         explicit
             || !is_operator
                 && !is_literal
-                && *keyword != FOR
+                && !matches!(keyword, FOR | ON)
                 && MySqlDialect {}.is_column_alias(keyword, parser)
     }
 
