@@ -84,12 +84,13 @@ impl IdCache {
     }
 }
 
-/// The ids of one INSERT. It reserves the same amounts as InnoDB, so gaps appear in the same places.
+/// The ids of one INSERT. Like InnoDB, it first reserves one for every row of a VALUES list, whether or not all need one.
 #[derive(Clone, Debug, Default)]
 pub struct StatementIds {
     ids: Range<u64>,
     /// The statement's row count; `None` for `INSERT … SELECT`, which reserves blocks of doubling size.
     rows: Option<u64>,
+    rows_done: u64,
     reservations: u32,
     /// Rows that the last reservation was made for and that are still to come.
     expected: u64,
@@ -109,9 +110,10 @@ impl StatementIds {
     /// How many ids to reserve.
     pub fn wanted(&self) -> u64 {
         match (self.expected, self.rows) {
-            (0, Some(rows)) => rows,
+            (_, Some(rows)) if self.reservations == 0 => rows,
+            (_, Some(rows)) => rows - self.rows_done,
             (0, None) => 2u64.saturating_pow(self.reservations).min(BLOCK_MAX),
-            (expected, _) => expected,
+            (expected, None) => expected,
         }
     }
 
@@ -124,6 +126,7 @@ impl StatementIds {
 
     /// Moves to the next row. `inserted` is the id of the row if it was inserted; otherwise its id is used again.
     pub fn advance(&mut self, inserted: Option<u64>) {
+        self.rows_done += 1;
         self.expected = self.expected.saturating_sub(1);
         if let Some(id) = inserted {
             self.ids.start = self.ids.start.max(id.saturating_add(1));

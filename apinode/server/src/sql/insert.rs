@@ -4,12 +4,14 @@
 //! node has cached. So a row with a generated id is only ever inserted, whatever the statement says about duplicates. If the
 //! id is taken, the statement is undone and runs again with ids above the table's largest.
 
+use std::borrow::Cow;
+
 use twofold_apinode::{
     request::{End, Failure},
     sql::{
         auto_increment::StatementIds,
         bind::{Conflict, Insert, NewRows, value_count},
-        budget::KeptRows,
+        budget::{Kept, KeptRows},
         error::{SqlError, codes},
         expression::{Context, Expr, Level, store::store},
         plan::{
@@ -64,15 +66,21 @@ impl Runner {
     }
 
     async fn insert_given(&mut self, insert: &Insert, now: i64, context: &Context<'_>) -> Result<Done, Stop> {
-        let selected = match &insert.source {
-            NewRows::Select(select) => self.selected(select, Vec::new(), context).await?,
-            NewRows::Rows(_) => KeptRows::new(context.keep()),
+        let (source, _kept): (Vec<Given>, Kept) = match &insert.source {
+            NewRows::Select(select) => {
+                let KeptRows { rows, kept } = self.selected(select, Vec::new(), context).await?;
+                (rows.into_iter().map(|row| row.into_iter().map(Some).collect()).collect(), kept)
+            }
+            NewRows::Rows(rows) => {
+                let mut kept = context.keep();
+                (rows.iter().map(|row| evaluate(row, &mut kept, context)).collect::<Result<_, _>>()?, kept)
+            }
         };
         let (schema, in_transaction) = (&insert.table.schema, self.open.is_some());
         let (warnings, assigned_id) = (context.warnings.borrow().clone(), context.assigned_id());
         for attempt in 0..ATTEMPTS_MAX {
             let mut inserter = Inserter::new(self, insert, now, context);
-            let result = inserter.run(&selected.rows).await;
+            let result = inserter.run(&source).await;
             let Inserter { tally, taken_id, .. } = inserter;
             // A statement cannot run again in a transaction that has ended.
             let Some(taken_id) = taken_id.filter(|_| self.open.is_some() == in_transaction) else {
@@ -145,8 +153,8 @@ impl<'i, 'c> Inserter<'i, 'c> {
     }
 
     /// Writes all of the statement's rows, or none.
-    async fn run(&mut self, selected: &[Vec<Datum>]) -> Result<(), Stop> {
-        let added = self.add_all(selected).await;
+    async fn run(&mut self, source: &[Given]) -> Result<(), Stop> {
+        let added = self.add_all(source).await;
         let end = match (&added, &self.entered) {
             (Ok(()), Some(entered)) => self.runner.end_of(entered),
             _ => End::Stay,
@@ -163,18 +171,11 @@ impl<'i, 'c> Inserter<'i, 'c> {
         result
     }
 
-    async fn add_all(&mut self, selected: &[Vec<Datum>]) -> Result<(), SqlError> {
-        let (insert, context) = (self.insert, self.context);
-        let listed = match &insert.source {
-            NewRows::Rows(rows) => &rows[..],
-            NewRows::Select(_) => &[],
-        };
-        let listed = listed.iter().map(|row| evaluate(row, context));
-        let selected = selected.iter().map(|row| Ok(row.iter().cloned().map(Some).collect()));
-        let bound = listed.len() + selected.len();
-        for (given, number) in listed.chain(selected).chain(insert.more.iter().map(Ok)).zip(1..) {
-            let given = given?;
-            if number > bound && given.len() != insert.columns.len() {
+    async fn add_all(&mut self, source: &[Given]) -> Result<(), SqlError> {
+        let insert = self.insert;
+        let rows = source.iter().map(Cow::Borrowed).chain(insert.more.iter().map(Cow::Owned));
+        for (given, number) in rows.zip(1..) {
+            if number > source.len() && given.len() != insert.columns.len() {
                 return Err(value_count(number));
             }
             if self.pending.len() == REQUEST_ROWS || self.pending_bytes > REQUEST_BYTES {
@@ -353,8 +354,7 @@ impl<'i, 'c> Inserter<'i, 'c> {
 }
 
 /// Evaluates a row of a VALUES list.
-fn evaluate(row: &[Option<Expr>], context: &Context<'_>) -> Result<Given, SqlError> {
-    let mut kept = context.keep();
+fn evaluate(row: &[Option<Expr>], kept: &mut Kept, context: &Context<'_>) -> Result<Given, SqlError> {
     let value = |expr: &Option<Expr>| {
         let Some(expr) = expr else { return Ok(None) };
         let value = expr.evaluate(&[], context)?;
