@@ -412,6 +412,11 @@ impl Worker {
         &self.view
     }
 
+    /// The version of the catalog that it has adopted. For the simulator.
+    pub fn catalog_version(&self) -> u64 {
+        self.catalog_version
+    }
+
     /// The newest epoch that it knows to be complete.
     pub fn complete_epoch(&self) -> Epoch {
         self.complete

@@ -595,6 +595,13 @@ impl Run<'_> {
         catalogs.all(|catalog| catalog.tables.iter().flat_map(|table| &table.indexes).all(Index::is_public))
     }
 
+    /// Replicas can only be compared under one catalog: a worker that lags still has the entries of a dropped index.
+    fn workers_share_catalog(&self) -> bool {
+        let workers = self.world.processes().iter().flat_map(Process::worker_machines);
+        let versions: Vec<u64> = workers.map(|worker| worker.catalog_version()).collect();
+        versions.windows(2).all(|pair| pair[0] == pair[1])
+    }
+
     fn is_idle(&self) -> bool {
         let processes = self.world.processes();
         processes.iter().flat_map(Process::worker_machines).all(|worker| worker.is_idle())
@@ -607,7 +614,7 @@ impl Run<'_> {
         self.settle();
         self.ask_late();
         // Expired rows are freed at any time.
-        self.until("all is quiet", PATIENCE, |run| run.is_settled());
+        self.until("all is quiet", PATIENCE, |run| run.is_settled() && run.workers_share_catalog());
         self.inquiry.judge()?;
         checkers::replicas::check(&self.replicas())?;
         self.check_stores();

@@ -34,6 +34,7 @@ const RARELY_FOUND: &[(Mutation, u64)] = &[
     (Mutation::SkipOperationCount, 2),
     (Mutation::ConfirmBySlotAlone, 6),
     (Mutation::UpBeforeDurable, 4),
+    (Mutation::CommitUnheardOf, 17),
     (Mutation::ForgetReplies, 8),
     (Mutation::GuessReplies, 8),
 ];
