@@ -18,6 +18,9 @@ use crate::sql::{
     value::Datum,
 };
 
+/// The size of an operand whose temporary copies, one for each item of a list, need no limit.
+const CHEAP_COPY_MAX: usize = 64;
+
 /// The construct that compares. MySQL converts constants differently in each.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Construct {
@@ -205,8 +208,11 @@ impl Binder<'_> {
         let of = items.remove(0);
         // There are few distinct conversions of the operand, however long the list is.
         let (mut forms, mut converted) = (Vec::new(), Vec::with_capacity(items.len()));
+        let is_large = of.size() > CHEAP_COPY_MAX;
         for item in items {
-            self.copied(&of)?;
+            if is_large {
+                self.copied(&of)?;
+            }
             let (form, item) = self.pair(of.clone(), item, construct, names)?;
             let index = forms.iter().position(|known| *known == form).unwrap_or(forms.len());
             forms.extend((index == forms.len()).then_some(form));

@@ -502,3 +502,22 @@ fn indexes_are_checked_against_the_table_as_it_becomes() {
         assert_eq!(number(query), expected, "{query}");
     }
 }
+
+#[test]
+fn copies_of_a_long_literal_are_bounded() {
+    let list = format!("SELECT 0x{} IN (1{})", "61".repeat(1 << 20), ", 'a', 1".repeat(10_000));
+    assert_eq!(number(&list), 1436);
+}
+
+#[test]
+fn a_plan_holds_only_for_the_types_of_its_placeholders() {
+    let parsed = parse("SELECT 1.5 + ? LIMIT ?").unwrap();
+    let (session, values) = (Session::new(1, Identity::root()), ["0.10".into(), Datum::Int(1)]);
+    let binder = Binder::new(&|_| None, &session, 0, &parsed).with_values(&values);
+    binder.bind().unwrap();
+    let types = binder.placeholder_types();
+    assert!(types.hold_for(&["1234.56".into(), Datum::UInt(7)]));
+    for other in ["0.125".into(), "abc".into(), Datum::Double(0.1), Datum::Null] {
+        assert!(!types.hold_for(&[other, Datum::Int(1)]));
+    }
+}

@@ -499,9 +499,10 @@ impl Expr {
         })
     }
 
-    /// How many expressions it consists of.
+    /// How many expressions it consists of. A long string counts as many as would take the same memory.
     pub fn size(&self) -> usize {
-        let mut size = 1;
+        let mut size =
+            if let Expr::Constant(value, _) = self { 1 + value.bytes() / size_of::<Expr>() } else { 1 };
         self.each_child(&mut |child| size += child.size());
         size
     }
@@ -553,11 +554,13 @@ impl Expr {
         }
     }
 
-    /// Its value, if it consists of literals alone and can be computed.
+    /// Its value, if it consists of literals and operators alone and can be computed.
     pub fn literal_value(&self) -> Option<Datum> {
         fn is_literal(expr: &Expr) -> bool {
-            let mut literal =
-                !matches!(expr, Expr::Parameter(_) | Expr::Column(..) | Expr::Given(..) | Expr::Among(..));
+            let mut literal = !matches!(
+                expr,
+                Expr::Parameter(_) | Expr::Column(..) | Expr::Given(..) | Expr::Among(..) | Expr::Call(..)
+            );
             expr.each_child(&mut |child| literal = literal && is_literal(child));
             literal
         }

@@ -128,7 +128,7 @@ fn golden_plans() {
         ),
         // Many texts are equal to a number, and each compares with a warning.
         ("SELECT * FROM t WHERE a = 1 AND b = 5", "PRIMARY [80000001..80000002] | #0 Equal 1 Part | "),
-        ("SELECT * FROM t WHERE a = '1' AND b = 'x'", "(1, \"x\") | #1 Equal \"x\" Part | "),
+        ("SELECT * FROM t WHERE a = '1' AND b = 'x'", "(1, \"x\") | #0 Equal 1, #1 Equal \"x\" All | "),
         ("DELETE FROM t WHERE a = 1 AND b = 'x'", "(1, \"x\") | #0 Equal 1, #1 Equal \"x\" All | "),
         (
             "UPDATE t SET c = c + 1, p = 2 WHERE a = 1 AND b = 'x'",
@@ -150,7 +150,8 @@ fn golden_plans() {
             "bin (\"A\") (\"a\") | any(#1 Equal \"A\", #1 Equal \"a\") All | ",
         ),
         ("SELECT * FROM f WHERE ci = 'A' COLLATE utf8mb4_bin", "scan |  Nothing | "),
-        ("SELECT * FROM f WHERE ci = X'41'", "(\"a\") |  Nothing | "),
+        ("SELECT * FROM f WHERE ci = X'41'", "(\"a\") | #0 Equal \"A\" All | "),
+        ("SELECT * FROM f WHERE ci = BINARY 'A'", "(\"a\") |  Nothing | "),
         // Longer texts may be equal to shorter ones.
         (
             "SELECT * FROM f WHERE ci = 'strassenbahn'",
