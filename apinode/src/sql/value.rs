@@ -327,16 +327,35 @@ pub fn split_number(text: &str) -> (&str, bool) {
 /// As MySQL prints a DOUBLE: the shortest text that reads as the same number, with an exponent where it is far from 1.
 pub fn double_text(value: f64) -> String {
     let shortest = format!("{value:e}");
-    let digits = shortest.bytes().take_while(|byte| *byte != b'e').filter(u8::is_ascii_digit).count();
+    let digits = significant_digits(&shortest);
     // Of two shortest texts that are equally close, MySQL prints the one with the even last digit.
     let even =
         (digits > 15).then(|| format!("{value:.*e}", digits - 1)).filter(|text| text.parse() == Ok(value));
     digits_text(&even.unwrap_or(shortest))
 }
 
+/// The text of a DOUBLE for a column of `length` characters: rounded if that makes it fit, otherwise in full.
+pub fn double_text_within(value: f64, length: usize) -> String {
+    let full = double_text(value);
+    if full.len() <= length {
+        return full;
+    }
+    let forms = |digits: usize| {
+        let scientific = format!("{value:.digits$e}");
+        let (mantissa, exponent) = scientific.split_once('e').unwrap_or_default();
+        [digits_text(&scientific), format!("{}e{exponent}", digits_text(mantissa))]
+    };
+    let digits = significant_digits(&format!("{value:e}"));
+    (0..digits).rev().flat_map(forms).find(|text| text.len() <= length).unwrap_or(full)
+}
+
 /// As MySQL prints a FLOAT: six digits.
 pub fn float_text(value: f32) -> String {
     digits_text(&format!("{value:.5e}"))
+}
+
+fn significant_digits(scientific: &str) -> usize {
+    scientific.bytes().take_while(|byte| *byte != b'e').filter(u8::is_ascii_digit).count()
 }
 
 /// From `-1.5e3`.

@@ -31,6 +31,12 @@ pub(super) fn is_like(name: &str, pattern: &Option<String>) -> bool {
     pattern.as_ref().is_none_or(|pattern| like(name, pattern, Some('\\'), collation::DEFAULT) == Some(true))
 }
 
+/// Matches the name of a database or a table, in which case counts.
+fn is_named(name: &str, pattern: &Option<String>) -> bool {
+    let exact = twofold_proto::collation::Collation::Binary;
+    pattern.as_ref().is_none_or(|pattern| like(name, pattern, Some('\\'), exact) == Some(true))
+}
+
 /// What SHOW FULL COLUMNS tells, from the view `COLUMNS`: name, type, collation, NULL, key, default, extra, privileges, comment.
 fn full_column_rows(name: &TableName, schema: &Schema) -> Vec<Vec<Datum>> {
     const PLACES: [usize; 9] = [3, 15, 14, 6, 16, 5, 17, 18, 19];
@@ -81,7 +87,7 @@ impl Runner {
             Show::Databases(pattern) => {
                 let names = self.databases().await?;
                 let names =
-                    names.iter().filter(|(name, _)| is_like(name, pattern)).map(|(name, _)| one(name));
+                    names.iter().filter(|(name, _)| is_named(name, pattern)).map(|(name, _)| one(name));
                 output.rows(&text_columns(["Database"]), names).await
             }
             Show::Tables(database, pattern, full) => {
@@ -91,7 +97,7 @@ impl Runner {
                 }
                 let tables = self.handle().tables().newest();
                 let names = tables.names().map(TableName::from_catalog);
-                let names = names.filter(|name| name.database == *database && is_like(&name.table, pattern));
+                let names = names.filter(|name| name.database == *database && is_named(&name.table, pattern));
                 let mut rows: Vec<Vec<Datum>> = names.map(|name| one(&name.table)).collect();
                 let of_views = database == information::DATABASE;
                 if of_views {
@@ -110,7 +116,7 @@ impl Runner {
             Show::Columns(name, pattern, full) => {
                 let schema = self.schema(name)?;
                 let rows = if *full { full_column_rows(name, &schema) } else { describe(&schema) };
-                let rows = rows.into_iter().filter(|row| is_like(&row[0].text(), pattern));
+                let rows = rows.into_iter().filter(|row| is_named(&row[0].text(), pattern));
                 output.rows(&column_titles(*full), rows).await
             }
             Show::ViewColumns(columns, pattern, full) => {

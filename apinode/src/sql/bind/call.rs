@@ -90,6 +90,13 @@ impl Binder<'_> {
             ("timestampadd", [unit, count, at]) => {
                 return self.shifted(Function::Later, at, count, &unit.to_string(), names);
             }
+            ("from_unixtime", [seconds, format]) => {
+                let at = self.call_with(Function::FromUnixTime, &[seconds], names)?;
+                return self.call(Function::DateFormat, vec![at, self.expr(format, names)?], names);
+            }
+            ("regexp_like", [_, _, _]) => {
+                return Err(SqlError::not_supported("the match type of REGEXP_LIKE"));
+            }
             ("adddate", [at, days]) => return self.shifted(Function::Later, at, days, "day", names),
             ("subdate", [at, days]) => return self.shifted(Function::Earlier, at, days, "day", names),
             (part, [at]) if interval::part(part, 0).is_some() => {

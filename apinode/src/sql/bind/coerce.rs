@@ -42,6 +42,14 @@ impl Expr {
         matches!(self, Expr::Convert(_, Conversion::HexLiteral { .. }))
     }
 
+    /// Whether it is IF or CASE.
+    fn chooses_branch(&self) -> bool {
+        match self {
+            Expr::Collated(inner, _) => inner.chooses_branch(),
+            _ => matches!(self, Expr::Case(..) | Expr::Call(Function::If, _)),
+        }
+    }
+
     /// A binary string as text.
     pub(super) fn decoded(self) -> Expr {
         if self.bound_type().is_binary() { self.converted(Conversion::Decode) } else { self }
@@ -51,6 +59,9 @@ impl Expr {
     pub(super) fn into_string(self) -> Expr {
         match self.bound_type() {
             from if from.is_string() || from == SqlType::Null => self,
+            SqlType::Decimal { scale, .. } if self.chooses_branch() => {
+                self.converted(Conversion::RenderUnpadded(scale))
+            }
             from => self.converted(Conversion::Render(from)),
         }
     }
@@ -79,10 +90,7 @@ impl Names<'_> {
                 Box::new(expr.converted(Conversion::HexNumber)),
                 SqlType::Integer { bytes: 8, unsigned },
             ),
-            from if from.is_string()
-                && from != SqlType::Json
-                && matches!(expr, Expr::Case(..) | Expr::Collated(..) | Expr::Call(Function::If, _)) =>
-            {
+            from if from.is_string() && from != SqlType::Json && expr.chooses_branch() => {
                 self.numeric_branches(expr)
             }
             SqlType::Enum(_) => enum_position(&expr, self.origin(&expr))
@@ -195,6 +203,9 @@ impl Binder<'_> {
             _ => expr,
         };
         match (expr.bound_type(), to) {
+            (from, SqlType::Decimal { precision, scale }) if from.is_integer() => {
+                expr.converted(Conversion::Widen(typing::decimal_type(precision.saturating_sub(scale), 0)))
+            }
             // A quotient keeps the digits beyond its scale.
             (SqlType::Null, _) | (SqlType::Decimal { .. }, SqlType::Decimal { .. }) => expr,
             (from, _)
@@ -240,8 +251,9 @@ impl Binder<'_> {
             (from, _) if to.is_number() && from.is_string() => names.number(expr),
             (SqlType::Json, SqlType::Time(_)) => self.dated(expr),
             _ if to.is_temporal() => self.dated(expr),
-            (SqlType::Float | SqlType::Year | SqlType::Decimal { .. }, SqlType::Enum(_)) => expr,
-            (SqlType::Float | SqlType::Year, _) if to.is_string() => expr.into_string(),
+            (SqlType::Year, SqlType::Enum(_)) => expr,
+            (SqlType::Float, _) if to.is_long() => expr.into_string(),
+            (SqlType::Year, _) if to.is_string() => expr.into_string(),
             (from, _) if to.is_string() && from.is_date_or_time() => expr.into_string(),
             _ => expr,
         }

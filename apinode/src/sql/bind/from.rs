@@ -45,7 +45,15 @@ pub struct Made {
 impl Made {
     /// Why a column compares as it does.
     pub fn coercibility(&self, column: usize) -> Coercibility {
-        let What::Parts(parts) = &self.what else { return Coercibility::Coercible };
+        let is_name = |suffix: &&str| self.columns[column].0.ends_with(suffix);
+        let parts = match &self.what {
+            What::Parts(parts) => parts,
+            // Names of databases and tables are case-sensitive.
+            What::View(_) if ["_SCHEMA", "SCHEMA_NAME", "TABLE_NAME"].iter().any(is_name) => {
+                return Coercibility::Implicit(Collation::Mb3Binary);
+            }
+            _ => return Coercibility::Coercible,
+        };
         let all = parts.iter().map(|part| part.select.output[column].coercibility);
         // COLLATE in one part holds for the others; where two disagree the first one decides.
         all.reduce(|a, b| a.and(b).unwrap_or(a)).unwrap_or(Coercibility::Ignorable)

@@ -178,7 +178,17 @@ impl Binder<'_> {
             Some(_) if *ignore => return Err(SqlError::not_supported("IGNORE with ON DUPLICATE KEY UPDATE")),
             Some(ast::OnInsert::DuplicateKeyUpdate(list)) => {
                 let names = Names { new_row: true, frame: None, ..names };
-                Conflict::Update(self.assignments(list, &names)?)
+                Conflict::Update(self.assignments(list, &names).map_err(|error| match &source {
+                    NewRows::Select(select)
+                        if error.code == codes::UNKNOWN_COLUMN && !select.from.sources.is_empty() =>
+                    {
+                        SqlError::not_supported(format_args!(
+                            "columns of the SELECT in ON DUPLICATE KEY UPDATE; use VALUES() ({})",
+                            error.text
+                        ))
+                    }
+                    _ => error,
+                })?)
             }
             Some(_) => return Err(SqlError::not_supported("ON CONFLICT")),
         };

@@ -30,6 +30,8 @@ pub enum Conversion {
     Widen(SqlType),
     /// To the text that a value of this type is displayed as.
     Render(SqlType),
+    /// From an exact number to text with at most this many fractional digits.
+    RenderUnpadded(u8),
     /// From bytes to characters.
     Decode,
     /// To DOUBLE.
@@ -61,9 +63,11 @@ impl Conversion {
             Conversion::Declare(to) | Conversion::Widen(to) => to,
             Conversion::HexLiteral { .. } => from,
             Conversion::HexNumber => SqlType::UNSIGNED,
-            Conversion::Render(_) | Conversion::Decode | Conversion::JsonScalar | Conversion::JsonString => {
-                typing::string_type(typing::characters(from), false)
-            }
+            Conversion::Render(_)
+            | Conversion::RenderUnpadded(_)
+            | Conversion::Decode
+            | Conversion::JsonScalar
+            | Conversion::JsonString => typing::string_type(typing::characters(from), false),
             Conversion::Double => SqlType::Double,
             Conversion::Exact => SqlType::Decimal { precision: PRECISION_MAX, scale: 30 },
             Conversion::OnDay(_) => SqlType::DateTime(from.decimals()),
@@ -84,6 +88,10 @@ impl Conversion {
             (_, Datum::Null) => Datum::Null,
             (Conversion::Widen(to), value) => as_type(value, to)?,
             (Conversion::Render(from), value) => Datum::Text(value.render(from)),
+            (Conversion::RenderUnpadded(most), value) => {
+                let scale = typing::datum_type(&value).decimals().min(most);
+                Datum::Text(value.rescaled(scale).unwrap_or(value).text())
+            }
             (Conversion::Decode, Datum::Binary(bytes)) => {
                 Datum::Text(String::from_utf8(bytes).map_err(|error| {
                     let text = format!(

@@ -16,7 +16,7 @@ use crate::sql::{
     error::{Code, SqlError, codes},
     temporal,
     types::{SqlType, members},
-    value::{Datum, split_number},
+    value::{Datum, double_text_within, split_number},
     wide::Wide,
 };
 
@@ -219,6 +219,7 @@ impl Target<'_> {
                 }
                 valid.to_owned()
             }
+            Datum::Double(value) => double_text_within(*value, length),
             other => other.text(),
         };
         if let Err(error) = crate::sql::collation::check_repertoire(&text, self.column, self.row) {
@@ -241,7 +242,10 @@ impl Target<'_> {
     }
 
     fn binary(&self, datum: &Datum, length: usize) -> Result<Value, SqlError> {
-        let mut bytes = datum.clone().into_bytes();
+        let mut bytes = match datum {
+            Datum::Double(value) => double_text_within(*value, length).into_bytes(),
+            other => other.clone().into_bytes(),
+        };
         if bytes.len() > length {
             self.misfit(self.too_long())?;
         }

@@ -10,6 +10,7 @@ from .expressions import over_boundary_rows, select
 CALLS = {
     "ABS CEILING CEIL FLOOR SIGN ROUND FROM_UNIXTIME": ["<number>"],
     "ROUND TRUNCATE": ["<number>, <count>"],
+    "FROM_UNIXTIME": ["<number>, <format>"],
     "MOD": ["<number>, <number>"],
     "COALESCE IFNULL NULLIF GREATEST LEAST": ["<any>, <any>", "<number>, <number>", "<time>, <time>", "<text>, <text>"],
     "COALESCE GREATEST LEAST CONCAT_WS IF": ["<any>, <any>, <any>"],
