@@ -316,7 +316,7 @@ mod tests {
         );
         assert_eq!(
             shown("0x1 0X1 0x1g 0x 0b2 0b100000001 b'' B'11'"),
-            "X'01' [0X1] [0x1g] [0x] [0b2] X'0101' X'' X'03'"
+            "X'01' [0X1] [0x1g] [0x] [0b2] B'0101' B'' B'03'"
         );
         assert_eq!(shown("select@@a, @'b c', t.from, top"), "select [@@a] , [@b c] , [t] . [from] , [top]");
         assert_eq!(shown(r"'\a\%\\\é''' `a\``b`"), r"'a\%\é'' [a\`b]");
