@@ -182,6 +182,7 @@ impl Binder<'_> {
 
     /// GREATEST and LEAST compare as dates if any argument is a date, even if the result is a string.
     fn extreme(&self, function: Function, arguments: Vec<Expr>, names: &Names<'_>) -> Result<Expr, SqlError> {
+        let arguments = self.same_charset(arguments, names)?;
         let result = typing::merged_type(&arguments);
         let date =
             typing::merged_type(arguments.iter().filter(|argument| argument.bound_type().is_date_or_time()));
@@ -192,6 +193,10 @@ impl Binder<'_> {
             return self.call(function, arguments, names);
         }
         arguments.iter().try_for_each(|argument| self.copied(argument))?;
+        let digits = arguments
+            .iter()
+            .map(|argument| typing::written_second_digits(Some(argument), argument.bound_type()));
+        let date = if date == SqlType::Date { date } else { SqlType::DateTime(digits.max().unwrap_or(0)) };
         let is_greatest = function == Function::Greatest;
         let to_date = if is_greatest { Conversion::DateTimeOrZero } else { Conversion::DateTime };
         let dates = arguments.iter().map(|argument| {

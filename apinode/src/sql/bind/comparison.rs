@@ -25,7 +25,7 @@ const CHEAP_COPY_MAX: usize = 64;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Construct {
     Operator,
-    /// `<=>` with a placeholder.
+    /// `<=>` with a string placeholder.
     NullSafe,
     Between,
     In,
@@ -108,6 +108,11 @@ impl Binder<'_> {
             {
                 (!matches!(construct, Construct::In | Construct::NullSafe)).then_some(Conversion::DateTime)
             }
+            Some(_)
+                if matches!((expr.bound_type(), other.sql_type), (SqlType::Time(_), SqlType::Time(_))) =>
+            {
+                None
+            }
             // A placeholder takes the type of any expression that it is compared with.
             Some(_) => constant_conversion(
                 expr.bound_type(),
@@ -179,8 +184,10 @@ impl Binder<'_> {
         names: &Names<'_>,
     ) -> Result<Expr, SqlError> {
         // Elsewhere an invalid date in a placeholder becomes NULL, which `<=>` would match.
-        let keeps_value =
-            operator == Binary::NullSafeEqual && left.placeholder().or(right.placeholder()).is_some();
+        let keeps_value = operator == Binary::NullSafeEqual
+            && [&left, &right]
+                .iter()
+                .any(|side| side.placeholder().is_some() && side.bound_type().is_string());
         let construct = if keeps_value { Construct::NullSafe } else { Construct::Operator };
         self.collated_comparison(operator, self.pair(left, right, construct, names)?, names)
     }

@@ -4,7 +4,7 @@ use super::{
     Context, Expr, Function,
     convert::{read_date, to_exact, to_integer, to_span, to_time, warn_no_date},
     string::check_length,
-    typing::{characters, decimal_type, second_digits, string_type},
+    typing::{characters, decimal_type, second_digits, string_type, written_second_digits},
 };
 use crate::sql::{
     decimal::Decimal,
@@ -35,17 +35,10 @@ pub(super) fn sql_type(function: Function, types: &[SqlType], arguments: &[Expr]
     match function {
         Function::DateFormat => string_type(characters(types[1]).saturating_mul(10), false),
         Function::FromUnixTime => SqlType::DateTime(second_digits(types[0])),
-        Function::UnixTime => {
-            let literal = arguments.first().filter(|_| types[0].is_string()).and_then(Expr::literal_value);
-            match literal
-                .as_ref()
-                .and_then(read_date)
-                .map_or(second_digits(types[0]), |read| read.value.precision)
-            {
-                0 => SqlType::BIGINT,
-                digits => decimal_type(11, digits),
-            }
-        }
+        Function::UnixTime => match written_second_digits(arguments.first(), types[0]) {
+            0 => SqlType::BIGINT,
+            digits => decimal_type(11, digits),
+        },
         _ => {
             let unit = arguments.get(2).and_then(Expr::literal_value).and_then(|unit| unit_of(&unit).ok());
             let digits = match unit {

@@ -1,6 +1,6 @@
 //! Result types of expressions.
 
-use super::{Binary, Conversion, Expr, Function, Unary};
+use super::{Binary, Conversion, Expr, Function, Unary, convert::read_date};
 use crate::sql::{
     decimal::{self, SCALE_MAX},
     types::SqlType,
@@ -191,6 +191,12 @@ pub fn second_digits(sql_type: SqlType) -> u8 {
         exact if integer_digits(exact).is_some() => exact.decimals().min(6),
         _ => 6,
     }
+}
+
+/// Fractional digits when `expr`, of type `of`, is read as a DATETIME. A string literal has as many as were written.
+pub fn written_second_digits(expr: Option<&Expr>, of: SqlType) -> u8 {
+    let literal = expr.filter(|_| of.is_string()).and_then(Expr::literal_value);
+    literal.as_ref().and_then(read_date).map_or(second_digits(of), |read| read.value.precision)
 }
 
 fn arithmetic(operator: Binary, left: Inferred, right: Inferred) -> Inferred {

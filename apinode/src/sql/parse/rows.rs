@@ -68,9 +68,9 @@ pub fn take_literals(text: &str) -> Option<(String, Vec<Datum>)> {
     scanner.row(&mut |literal| match literal.datum() {
         // The binder decides whether a short hexadecimal literal is a number.
         _ if let Literal::Digits(digits) = &literal
-            && (1..=16).contains(&digits.len()) =>
+            && digits.len() <= 16 =>
         {
-            template.extend(["0x", digits, ","]);
+            template.extend(["X'", digits, "',"]);
         }
         Some(value) => {
             template.push_str("?,");

@@ -83,6 +83,8 @@ def case(rng, name, indexes):
 
 
 def generate(rng):
+    # A materialized subquery converts values of mixed types to the type of its key.
+    yield Setup(["SET optimizer_switch = 'materialization=off,semijoin=off'"], mysql_only=True)
     yield Setup(table("v", ALL_COLUMNS, boundary_rows(rng)))
     for name in shuffled_forever(rng, TYPES):
         unique = rng.random() < 0.5
