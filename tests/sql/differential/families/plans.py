@@ -3,7 +3,7 @@
 MySQL runs only the unindexed form, because its own results can depend on the index.
 """
 
-from ..case import Case, Setup, shuffled_forever, table
+from ..case import NO_REWRITES, Case, Setup, shuffled_forever, table
 from ..values import ALL_COLUMNS, CONSTANTS, TYPES, boundary_rows, near, operand, stored_values
 from .expressions import COMPARISONS
 
@@ -83,8 +83,7 @@ def case(rng, name, indexes):
 
 
 def generate(rng):
-    # A materialized subquery converts values of mixed types to the type of its key.
-    yield Setup(["SET optimizer_switch = 'materialization=off,semijoin=off'"], mysql_only=True)
+    yield NO_REWRITES
     yield Setup(table("v", ALL_COLUMNS, boundary_rows(rng)))
     for name in shuffled_forever(rng, TYPES):
         unique = rng.random() < 0.5
