@@ -59,6 +59,8 @@ def as_expression(sql):
             yield f"{head}CONCAT(c_{source})"
         if source not in ("enum", "json") and TYPES[source].form != "hex":
             yield head + LITERALS[TYPES[source].form].format(value)
+        if source == "json" and target == "year":
+            yield f"{head}c_json + 0"
         yield f"{head}COALESCE(c_{source})"
 
 
@@ -100,4 +102,7 @@ def spellings(family, case):
         rewrite("exact-constant", exact_constants)
     if family == "functions":
         rewrite("mysql-defect", lambda sql: [re.sub(r"\b(DATE|TIME|TIMESTAMP) '([^']*)'", as_cast, sql)])
+    if family == "names":
+        same_label = r"(\(SELECT [^,]*\) AS (\w), .*\(SELECT [^,]*\) AS )\2\b"
+        rewrite("mysql-defect", lambda sql: [re.sub(same_label, r"\1renamed", sql)])
     return [(name, sql) for sql, name in found.items() if name]
