@@ -128,7 +128,7 @@ impl Scenario {
         Scenario::with(seed, profile, &mut random).with_extras()
     }
 
-    /// With some seeds a table is dropped and made anew, and with others replies are checked, whatever else is done.
+    /// Adds workloads by seed, whatever the profile: one drops and recreates a table, and one checks replies.
     fn with_extras(mut self) -> Scenario {
         if self.seed % 4 == 2 {
             self.mix.push((Mix::Remade, 3));
