@@ -1,5 +1,5 @@
-# What people should know of, and what to do then. `critical` is worth waking somebody; `warning` can wait for the morning.
-# docs/operations.md says more.
+# Alerts and recommended actions. `critical` should page someone; `warning` can wait until morning.
+# See docs/operations.md for details.
 groups:
   - name: twofold
     rules:
@@ -9,9 +9,9 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: No management node leads
-          description: The cluster serves on, but no data node can fail or come back, and no table can change.
-          action: Start management nodes until most of them run. Their logs name whom they wait for.
+          summary: No management leader
+          description: The cluster keeps serving, but data node failover, rejoins and schema changes are not possible.
+          action: Start management nodes until a majority is running. Their logs show which nodes they are waiting for.
 
       - alert: TwofoldGroupAtRisk
         expr: twofold_register_groups_at_risk > 0 and twofold_register_leads == 1
@@ -20,8 +20,8 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $value }} node groups are down to their last data node"
-          description: If that one ends, the whole cluster stops until one of the group is back.
-          action: "`twofold status` names who is missing: bring it back. Restart nothing else meanwhile."
+          description: If that node fails, the whole cluster stops until a node of the group is back.
+          action: "Find the missing node with `twofold status` and start it. Do not restart other nodes until it is up."
 
       - alert: TwofoldDataNodeMissing
         expr: twofold_register_data_nodes - twofold_register_members_up > 0 and twofold_register_leads == 1
@@ -29,9 +29,9 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} data nodes do not serve"
-          description: Its buddies serve its share. One that is copying comes back by itself.
-          action: "`twofold show` tells the state of each. Where one is down, its log says why it ended or is not let in."
+          summary: "{{ $value }} data nodes are not serving"
+          description: Their buddies serve their partitions. A node that is syncing returns to service automatically.
+          action: "Check node states with `twofold show`. If a node is down, its log shows why it exited or cannot join."
 
       - alert: TwofoldNodeDown
         expr: up{job="twofold"} == 0
@@ -39,9 +39,9 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
-          description: The process has ended or hangs, or its machine cannot be reached.
-          action: "Look at the machine, then at `systemctl status 'twofold-*'` and the node's log there."
+          summary: "{{ $labels.instance }} is not responding"
+          description: The process has exited or is hung, or its host is unreachable.
+          action: "Check the host, then `systemctl status 'twofold-*'` and the node's log there."
 
       - alert: TwofoldEpochsStandStill
         expr: max by (cluster) (changes(twofold_node_complete_epoch[1m])) == 0
@@ -49,9 +49,9 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: No epoch becomes complete
-          description: Nothing becomes durable, and writes are refused after 2 s. Some data node holds all others up.
-          action: "`twofold status` and `twofold doctor` tell who is silent, or whose disk is; restart that one."
+          summary: Epochs are not completing
+          description: Commits are not becoming durable, and writes are refused after 2 s. A data node is stalling all the others.
+          action: "Find the unresponsive node or disk with `twofold status` and `twofold doctor`, and restart that node."
 
       - alert: TwofoldWritesRefused
         expr: sum by (cluster, instance) (rate(twofold_worker_disk_busy_total[2m]) + rate(twofold_worker_not_durable_total[2m])) > 0
@@ -59,9 +59,9 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} refuses writes because a disk does not keep up"
-          description: Clients get temporary errors. The disk may be that of any data node.
-          action: "Find the slow or full disk by `twofold doctor` on each machine. Write less until it keeps up."
+          summary: "{{ $labels.instance }} refuses writes because a disk cannot keep up"
+          description: Clients get temporary errors. The disk may be on any data node.
+          action: "Find the slow or full disk by running `twofold doctor` on each host. Reduce the write load until it catches up."
 
       - alert: TwofoldRedoNearlyFull
         expr: twofold_disk_redo_bytes / twofold_disk_redo_bytes_max > 0.85
@@ -70,8 +70,8 @@ groups:
           severity: critical
         annotations:
           summary: "The redo log of {{ $labels.instance }} is {{ $value | humanizePercentage }} full"
-          description: At 90 % the whole cluster refuses writes. Checkpoints do not keep pace with them.
-          action: Write less, or take a faster disk. Where loads come in bursts, give redo_bytes more.
+          description: At 90 % the whole cluster refuses writes. Checkpoints are not keeping up with the write load.
+          action: Reduce the write load or use a faster disk. For bursty loads, increase redo_bytes.
 
       - alert: TwofoldMemoryNearlyFull
         expr: max by (cluster, instance) (twofold_worker_used_bytes / twofold_worker_data_memory_bytes) > 0.85
@@ -80,8 +80,8 @@ groups:
           severity: warning
         annotations:
           summary: "A worker of {{ $labels.instance }} has used {{ $value | humanizePercentage }} of its data_memory"
-          description: When it is full, inserts and updates that need more fail with «table full»; reads and deletes go on.
-          action: Delete what is not needed, or raise it with `twofold config set data_memory`.
+          description: When it is full, inserts and updates that need more memory fail with 'table full'; reads and deletes still work.
+          action: Delete unneeded data, or raise the limit with `twofold config set data_memory`.
 
       - alert: TwofoldDiskNearlyFull
         expr: twofold_disk_free_bytes / twofold_disk_size_bytes < 0.1
@@ -90,8 +90,8 @@ groups:
           severity: critical
         annotations:
           summary: "The disk of {{ $labels.instance }} has {{ $value | humanizePercentage }} left"
-          description: A node that cannot write leaves the cluster. It needs room for its rows twice, and for redo_bytes.
-          action: Remove what is not Twofold's, or enlarge the file system. Never remove files of the node's directory.
+          description: A node that cannot write leaves the cluster. It needs disk space for twice its data size, plus redo_bytes.
+          action: Remove unrelated files, or enlarge the file system. Never remove files from the node's directory.
 
       - alert: TwofoldLongTransaction
         expr: max by (cluster, instance) (twofold_worker_longest_transaction_ms) > 300000
@@ -100,8 +100,8 @@ groups:
           severity: warning
         annotations:
           summary: "A transaction has been open for {{ $value | humanize }} ms"
-          description: It holds its locks, and others wait for them.
-          action: "Find its client by SHOW PROCESSLIST at each API node, and end it by KILL."
+          description: It holds its locks, which can block other transactions.
+          action: "Find its client with SHOW PROCESSLIST on each API node, and terminate it with KILL."
 
       - alert: TwofoldOverloaded
         expr: sum by (cluster, instance) (rate(twofold_admission_refused_total[5m])) > 1
@@ -110,8 +110,8 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} refuses {{ $value | humanize }} requests per second"
-          description: More is asked for than the cluster serves.
-          action: "`twofold top` tells whose CPU is busy: add API nodes, or give data nodes more cores. The slow log names dear statements."
+          description: The load exceeds the cluster's capacity.
+          action: "Find the CPU-bound nodes with `twofold top`, then add API nodes, or give data nodes more cores. The slow log lists expensive statements."
 
       - alert: TwofoldConnectionsRefused
         expr: rate(twofold_sql_connections_refused_total[5m]) + rate(twofold_memcached_connections_refused_total[5m]) > 0
@@ -119,9 +119,9 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} turns connections away"
-          description: As many clients are connected as --max-connections allows.
-          action: Have clients share connections in pools, raise --max-connections, or add API nodes.
+          summary: "{{ $labels.instance }} is refusing connections"
+          description: The --max-connections limit has been reached.
+          action: Use connection pooling, raise --max-connections, or add API nodes.
 
       - alert: TwofoldCertificateEndsSoon
         expr: twofold_certificate_expiry_timestamp_seconds - time() < 14 * 86400
@@ -129,6 +129,6 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.path }} of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}"
-          description: After that nobody connects to this node by TLS any more.
-          action: "Renew it: by `twofold certs init`, where it was made, or, if it is that of --tls-cert, where you have it from. Put it in the place of the old one: the node reads it anew by itself."
+          summary: "{{ $labels.path }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          description: Once the certificate expires, new TLS connections to this node fail.
+          action: "Renew it with `twofold certs init` where it was created, or from its issuer if it is the --tls-cert certificate. Replace the old file; the node reloads it automatically."

@@ -1,4 +1,4 @@
-# An example: Prometheus for a cluster of two data nodes. Ports are those of twofold.toml: web_port of management nodes, port of
+# Example Prometheus configuration for two data nodes. Ports come from twofold.toml: web_port of management nodes, port of
 # data nodes, metrics_port of API nodes.
 global:
   scrape_interval: 15s
@@ -9,7 +9,7 @@ rule_files:
 
 scrape_configs:
   - job_name: twofold
-    # Where nodes have certificates (docs/security.md):
+    # If the nodes use TLS (docs/security.md):
     # scheme: https
     # tls_config: {ca_file: client/ca.pem, cert_file: client/cert.pem, key_file: client/key.pem}
     static_configs:
@@ -18,6 +18,6 @@ scrape_configs:
           - data1:2202
           - data2:2202
           - api1:9464
-        # Alerts and dashboard tell clusters apart by it.
+        # The alerts and the dashboard use this label to distinguish clusters.
         labels:
           cluster: local

@@ -43,37 +43,37 @@ macro_rules! settings {
 }
 
 settings! {
-    "cluster": "name" = "\"local\"", "name of the cluster, 1 to 63 letters, digits, '-', '_', '.'; nodes of another are refused";
-    "cluster": "replicas" = "2", "copies of each row, 1 to 4; the number of data nodes is a multiple of it";
+    "cluster": "name" = "\"local\"", "cluster name, 1 to 63 letters, digits, '-', '_', '.'; nodes with another cluster name are rejected";
+    "cluster": "replicas" = "2", "copies of each row, 1 to 4; the number of data nodes must be a multiple of it";
     "cluster": "data_memory" = "\"1GiB\"", "memory for rows and indexes of each data node, 16MiB or more";
-    "cluster": "redo_bytes" = "\"1GiB\"", "redo log of each data node, 256MiB or more; when it is full writes are refused";
-    "cluster": "flush_ms" = "100", "within what time commits are on disk, 1 to 1000";
-    "cluster": "heartbeat_ms" = "50", "how often data nodes tell each other and the management nodes that they live, 1 to 10000";
-    "cluster": "lease_ms" = "250", "how long an acknowledged heartbeat lets a node serve, at least 3 heartbeats, to 60000";
-    "cluster": "failure_ms" = "500", "after how much silence a node is given up, at least the lease, to 600000";
-    "cluster": "epoch_ms" = "20", "how often an epoch ends, 1 to 10000";
+    "cluster": "redo_bytes" = "\"1GiB\"", "redo log size per data node, 256MiB or more; writes are rejected when it is full";
+    "cluster": "flush_ms" = "100", "time within which commits are flushed to disk, 1 to 1000";
+    "cluster": "heartbeat_ms" = "50", "interval between a data node's heartbeats to other data nodes and management nodes, 1 to 10000";
+    "cluster": "lease_ms" = "250", "how long an acknowledged heartbeat lets a node serve, from 3 times heartbeat_ms to 60000";
+    "cluster": "failure_ms" = "500", "time without a heartbeat after which a node is declared failed, from lease_ms to 600000";
+    "cluster": "epoch_ms" = "20", "duration of an epoch, 1 to 10000";
     "cluster": "lock_wait_timeout_ms" = "5000", "how long an operation waits for a lock, 1 to 3600000";
-    "cluster": "idle_transaction_ms" = "60000", "after how much idleness a transaction is rolled back, 1 to 86400000";
-    "mgm": "id" = "1", "id of the management node, 1 to 255; without any [[mgm]] section there is node 1";
-    "mgm": "host" = "\"127.0.0.1\"", "name or address that the others reach it at";
+    "cluster": "idle_transaction_ms" = "60000", "idle time after which a transaction is rolled back, 1 to 86400000";
+    "mgm": "id" = "1", "management node ID, 1 to 255; without any [[mgm]] section, node 1 is implied";
+    "mgm": "host" = "\"127.0.0.1\"", "host name or address at which other nodes reach this node";
     "mgm": "port" = "1186", "port for nodes, the command line and gRPC";
     "mgm": "web_port" = "1188", "port of the web console and the Prometheus metrics";
-    "data": "id" = "", "id of the data node, 1 to 255; groups are taken in the order of ids";
-    "data": "host" = "", "name or address that the others reach it at";
-    "data": "port" = "2202 + place", "its port; the place counts the data nodes by id, from 0";
-    "data": "workers" = "0", "its worker threads, to 64; 0: one for each core";
-    "api": "id" = "21", "id of the API node, 1 to 255; without any [[api]] section there is node 21";
+    "data": "id" = "", "data node ID, 1 to 255; node groups are formed in ID order";
+    "data": "host" = "", "host name or address at which other nodes reach this node";
+    "data": "port" = "2202 + index", "port to listen on; index is the data node's position in ID order, from 0";
+    "data": "workers" = "0", "number of worker threads, up to 64; 0: one per core";
+    "api": "id" = "21", "API node ID, 1 to 255; without any [[api]] section, node 21 is implied";
     "api": "host" = "\"127.0.0.1\"", "address that its frontends listen on";
-    "api": "grpc_port" = "50051", "port of gRPC";
+    "api": "grpc_port" = "50051", "gRPC port";
     "api": "memcached_port" = "11211", "port of the memcached protocol";
-    "api": "sql_port" = "3306", "port of SQL, by the MySQL protocol";
+    "api": "sql_port" = "3306", "SQL port (MySQL protocol)";
     "api": "metrics_port" = "9464", "port of the Prometheus metrics";
-    "api": "threads" = "0", "its threads, to 64; 0: one for each core";
-    "memcached": "prefix" = "", "memcached keys that begin with this, 1 to 100 printable characters, live in another table";
-    "memcached": "table" = "", "that table; it is looked for when such a key is used";
-    "memcached": "key" = "", "its primary key, one column: takes what follows the prefix";
-    "memcached": "value" = "", "the column of the value; or several with | between them, as between their values";
-    "memcached": "flags" = "\"\"", "the column of the flags; none: they have to be 0";
+    "api": "threads" = "0", "number of threads, up to 64; 0: one per core";
+    "memcached": "prefix" = "", "memcached keys with this prefix, 1 to 100 printable characters, are stored in a separate table";
+    "memcached": "table" = "", "table for these keys; looked up when such a key is used";
+    "memcached": "key" = "", "the table's single primary key column; holds the part of the key after the prefix";
+    "memcached": "value" = "", "value column, or several columns separated by |; their values are then separated by | too";
+    "memcached": "flags" = "\"\"", "flags column; if omitted, flags must be 0";
 }
 
 /// A line of text for each setting, grouped by section.
@@ -91,7 +91,8 @@ pub fn explain() -> String {
         }
         text += &explained(setting);
     }
-    text += "\nAll of [cluster] but name and replicas can be changed while it runs: `twofold config set KEY VALUE`; `config unset KEY` undoes it\n";
+    text += "\nAll [cluster] settings except name and replicas can be changed online with `twofold config set \
+     KEY VALUE`; `config unset KEY` reverts the change\n";
     text
 }
 
@@ -111,23 +112,23 @@ pub fn explain_one(key: &str) -> Result<String, String> {
         .collect();
     if text.is_empty() {
         let keys = SETTINGS.iter().map(|setting| setting.key);
-        let all = "`twofold config explain` tells all";
-        return Err(format!("there is no setting `{key}`; {}", suggestion(key, keys, all)));
+        let all = "`twofold config explain` lists all settings";
+        return Err(format!("unknown setting `{key}`; {}", suggestion(key, keys, all)));
     }
     Ok(text)
 }
 
 /// What stays as it is once there is data, and why.
 const FIXED: [(&str, &str); 7] = [
-    ("name", "all nodes know the cluster by it, and so do their disks"),
-    ("replicas", "it says which nodes have which rows"),
-    ("partitions", "each key belongs to one of them for good"),
+    ("name", "it identifies the cluster to all nodes and in their data directories"),
+    ("replicas", "it determines which nodes hold which rows"),
+    ("partitions", "each key is permanently assigned to one partition"),
     ("id", NODES),
     ("mgm", NODES),
     ("data", NODES),
     ("nodes", NODES),
 ];
-const NODES: &str = "which management and data nodes there are is settled at the first start";
+const NODES: &str = "the set of management and data nodes is fixed at the first start";
 const LONGEST_VALUE: usize = 100;
 
 /// The settings of `[cluster]`, and their values as a file has them.
@@ -168,7 +169,8 @@ pub fn differences(
 pub fn changeable(key: &str) -> Result<&'static str, String> {
     if let Some((_, why)) = FIXED.iter().find(|(fixed, _)| *fixed == key) {
         return Err(format!(
-            "`{key}` cannot be changed: {why}. A new cluster can have another, and be given the tables"
+            "`{key}` cannot be changed: {why}. To use another value, create a new cluster and copy \
+             the tables to it"
         ));
     }
     let is_fixed = |key: &str| FIXED.iter().any(|(fixed, _)| *fixed == key);
@@ -179,12 +181,12 @@ pub fn changeable(key: &str) -> Result<&'static str, String> {
     }
     if SETTINGS.iter().any(|setting| setting.key == key) {
         return Err(format!(
-            "`{key}` does not belong to [cluster]: change it in the twofold.toml of all management nodes, start these anew, \
-             and then the nodes that it is about"
+            "`{key}` is not a [cluster] setting: change it in the twofold.toml of all management \
+             nodes, restart them, and then restart the affected nodes"
         ));
     }
     let all = format!("these can be changed: {}", keys.join(", "));
-    Err(format!("there is no setting `{key}`; {}", suggestion(key, keys.into_iter(), &all)))
+    Err(format!("unknown setting `{key}`; {}", suggestion(key, keys.into_iter(), &all)))
 }
 
 /// The config with other values of some settings of `[cluster]`, as a file has them.
@@ -216,7 +218,7 @@ pub fn quoted(value: &str) -> Result<String, String> {
     let value = value.trim().trim_matches('"');
     if value.len() > LONGEST_VALUE || !value.chars().all(|c| c.is_ascii_alphanumeric() || " _.+-".contains(c))
     {
-        return Err("a value is a number, or a size such as 1GiB".into());
+        return Err("the value must be a number, or a size such as 1GiB".into());
     }
     let is_number = value.bytes().all(|c| c.is_ascii_digit()) && !value.is_empty();
     Ok(if is_number { value.into() } else { format!("\"{value}\"") })
@@ -264,7 +266,7 @@ pub fn read(file: &str, text: &str) -> Result<ClusterConfig, ConfigError> {
         Err(error) => {
             let line = error.span().map_or(1, |span| reader.line_at(span.start));
             let message = error.message().lines().collect::<Vec<_>>().join(", ");
-            reader.fault(line, format!("this is not TOML: {message}"));
+            reader.fault(line, format!("invalid TOML: {message}"));
             None
         }
     };
@@ -410,7 +412,7 @@ impl<'a> Reader<'a> {
             }
         }
         if data.is_empty() && self.problems.is_empty() {
-            self.fault(1, "there is no data node; add a [[data]] section with id and host".into());
+            self.fault(1, "no data node is defined; add a [[data]] section with id and host".into());
         }
         let management_nodes = self.management_nodes(&mgm, &mut lines);
         let data_nodes = self.data_nodes(&data, &mut lines);
@@ -456,7 +458,7 @@ impl<'a> Reader<'a> {
             section.line = self.line_at(value.span().start);
             match value.get_ref() {
                 DeValue::Table(table) => section.table = Some(table),
-                _ => self.fault(section.line, "`cluster` is one section; write [cluster]".into()),
+                _ => self.fault(section.line, "`cluster` must be a single section; write [cluster]".into()),
             }
         }
         self.unknown_keys(&section);
@@ -467,7 +469,7 @@ impl<'a> Reader<'a> {
         let Some(value) = root.get(kind) else { return Vec::new() };
         let line = self.line_at(value.span().start);
         let DeValue::Array(array) = value.get_ref() else {
-            self.fault(line, format!("`{kind}` may be there many times; write [[{kind}]]"));
+            self.fault(line, format!("`{kind}` is a repeatable section; write [[{kind}]]"));
             return Vec::new();
         };
         let mut sections = Vec::new();
@@ -479,7 +481,7 @@ impl<'a> Reader<'a> {
                     self.unknown_keys(&section);
                     sections.push(section);
                 }
-                _ => self.fault(line, format!("`{kind}` holds sections; write [[{kind}]]")),
+                _ => self.fault(line, format!("`{kind}` must be a list of sections; write [[{kind}]]")),
             }
         }
         sections
@@ -493,7 +495,7 @@ impl<'a> Reader<'a> {
                 continue;
             }
             let line = self.line_at(key.span().start);
-            let all = format!("{section} knows {}", known.clone().collect::<Vec<_>>().join(", "));
+            let all = format!("{section} accepts {}", known.clone().collect::<Vec<_>>().join(", "));
             let wanted = suggestion(key.get_ref(), known, &all);
             self.fault(line, format!("unknown key `{}` in {section}; {wanted}", key.get_ref()));
         }
@@ -536,7 +538,7 @@ impl<'a> Reader<'a> {
             _ => {
                 self.fault(
                     line,
-                    format!("`{key}` is {}; it has to be a number from {low} to {high}", shown(value)),
+                    format!("`{key}` is {}; it must be a number from {low} to {high}", shown(value)),
                 );
                 low
             }
@@ -552,7 +554,7 @@ impl<'a> Reader<'a> {
             return default.map(|text| (text.into(), section.line));
         };
         if value.as_str().is_none() {
-            self.fault(line, format!("`{key}` is {}; it has to be text in quotes", shown(value)));
+            self.fault(line, format!("`{key}` is {}; it must be a quoted string", shown(value)));
         }
         Some((value.as_str()?.into(), line))
     }
@@ -563,7 +565,7 @@ impl<'a> Reader<'a> {
         if name.is_empty() || name.len() > 63 || !name.chars().all(fits) {
             self.fault(
                 line,
-                format!("`name` is \"{name}\"; it has to be 1 to 63 letters, digits, '-', '_' or '.'"),
+                format!("`name` is \"{name}\"; it must be 1 to 63 letters, digits, '-', '_' or '.'"),
             );
         }
         name
@@ -576,7 +578,7 @@ impl<'a> Reader<'a> {
         if !address && (host.is_empty() || host.len() > 253 || !host.chars().all(fits)) {
             self.fault(
                 line,
-                format!("`host` is \"{host}\"; it has to be a name or an IP address, without port"),
+                format!("`host` is \"{host}\"; it must be a name or an IP address, without port"),
             );
         }
         host
@@ -588,7 +590,7 @@ impl<'a> Reader<'a> {
             Some(size) if size >= least => return size,
             Some(_) => {
                 let least = size_text(least);
-                self.fault(line, format!("`{key}` is {}; the least is \"{least}\"", shown(value)));
+                self.fault(line, format!("`{key}` is {}; the minimum is \"{least}\"", shown(value)));
             }
             None => self.fault(
                 line,
@@ -610,7 +612,7 @@ impl<'a> Reader<'a> {
         {
             self.fault(
                 section.line,
-                format!("id {id} is taken by the node at line {other}; each node has its own"),
+                format!("id {id} is already used by the node at line {other}; node IDs must be unique"),
             );
         }
         id
@@ -682,10 +684,13 @@ impl<'a> Reader<'a> {
             let (prefix, line) = self.string(section, "prefix", None).unwrap_or_default();
             if line > 0 && !(1..=100).contains(&prefix.len()) || !prefix.bytes().all(|b| b.is_ascii_graphic())
             {
-                let wanted = "it has to be 1 to 100 printable ASCII characters, without spaces";
+                let wanted = "it must be 1 to 100 printable ASCII characters, without spaces";
                 self.fault(line, format!("`prefix` is {prefix:?}; {wanted}"));
             } else if let Some(other) = taken.insert(prefix.clone(), line).filter(|_| line > 0) {
-                self.fault(line, format!("`prefix` is {prefix:?}, as at line {other}; each has its own"));
+                self.fault(
+                    line,
+                    format!("`prefix` {prefix:?} is already used at line {other}; prefixes must be unique"),
+                );
             }
             let (table, key) = (self.name(section, "table"), self.name(section, "key"));
             let flags = section.table.is_some_and(|table| table.contains_key("flags"));
@@ -696,15 +701,16 @@ impl<'a> Reader<'a> {
             seen.extend(&flags);
             for value in values.iter().filter(|_| line > 0) {
                 if value.is_empty() || value.len() > NAME_BYTES_MAX {
-                    let wanted =
-                        "it has to be the names of columns, with | between them, as in \"name|city\"";
+                    let wanted = "it must be column names separated by |, as in \"name|city\"";
                     self.fault(line, format!("`value` is {:?}; {wanted}", values.join("|")));
                     break;
                 }
                 if seen.contains(&value) {
                     self.fault(
                         line,
-                        format!("`value` has column `{value}`, which is there already; name it once"),
+                        format!(
+                            "`value` has column `{value}`, which is already mapped; use each column once"
+                        ),
                     );
                     break;
                 }
@@ -719,7 +725,7 @@ impl<'a> Reader<'a> {
     fn name(&mut self, section: &Section<'a>, key: &str) -> String {
         let (name, line) = self.string(section, key, None).unwrap_or_default();
         if line > 0 && !(1..=NAME_BYTES_MAX).contains(&name.len()) {
-            self.fault(line, format!("`{key}` is {name:?}; a name has 1 to {NAME_BYTES_MAX} bytes"));
+            self.fault(line, format!("`{key}` is {name:?}; a name must be 1 to {NAME_BYTES_MAX} bytes"));
         }
         name
     }
@@ -729,34 +735,37 @@ impl<'a> Reader<'a> {
         let line = |key: &str| lines.cluster.get(key).copied().unwrap_or(1);
         let (count, replicas) = (config.data_nodes.len(), usize::from(config.replicas));
         if count > DATA_NODES_MAX {
-            self.fault(lines.data, format!("there are {count} data nodes; the most is {DATA_NODES_MAX}"));
+            self.fault(lines.data, format!("there are {count} data nodes; the maximum is {DATA_NODES_MAX}"));
         } else if count % replicas != 0 {
             let (fewer, more) = (count / replicas * replicas, count.next_multiple_of(replicas));
             let right = if fewer == 0 { more.to_string() } else { format!("{fewer} or {more}") };
             self.fault(
                 line("replicas"),
-                format!("{count} data nodes cannot keep {replicas} replicas each in groups of {replicas}; have {right} data nodes, or other replicas"),
+                format!(
+                    "{count} data nodes cannot form node groups of {replicas} replicas; configure {right} \
+                 data nodes, or change `replicas`"
+                ),
             );
         }
         let count = config.management_nodes.len();
         if ![1, 3, 5].contains(&count) {
             self.fault(
                 lines.mgm,
-                format!("there are {count} management nodes; have 1, 3 or 5, so that one side of a split has the majority"),
+                format!("there are {count} management nodes; use 1, 3 or 5, so that one side of a network split has a majority"),
             );
         }
         if config.lease_ms < 3 * config.heartbeat_ms {
             let (lease, heartbeat) = (config.lease_ms, config.heartbeat_ms);
             self.fault(
                 line("lease_ms"),
-                format!("`lease_ms` is {lease}; it has to be at least 3 times heartbeat_ms = {heartbeat}: {} or more", 3 * heartbeat),
+                format!("`lease_ms` is {lease}; it must be at least 3 times heartbeat_ms = {heartbeat}: {} or more", 3 * heartbeat),
             );
         }
         if config.failure_ms < config.lease_ms {
             let (failure, lease) = (config.failure_ms, config.lease_ms);
             self.fault(
                 line("failure_ms"),
-                format!("`failure_ms` is {failure}; it has to be at least lease_ms = {lease}"),
+                format!("`failure_ms` is {failure}; it must be at least lease_ms = {lease}"),
             );
         }
     }
@@ -774,7 +783,7 @@ impl<'a> Reader<'a> {
             let line = lines.nodes.get(&node).copied().unwrap_or(1);
             self.fault(
                 line,
-                format!("`{key}` of node {node} and `{other_key}` of node {other} are both {host}:{port}; give one of them another"),
+                format!("`{key}` of node {node} and `{other_key}` of node {other} are both {host}:{port}; change one of the ports"),
             );
         };
         for node in &config.management_nodes {

@@ -139,16 +139,16 @@ fn unknown_names_are_refused_with_the_nearest_known_one() {
         &format!("[cluster]\nreplicsa = 2\nfoo = 1\n[cluser]\n[other]\n{TWO}prt = 1\n"),
         &[
             "2: unknown key `replicsa` in [cluster]; did you mean `replicas`?",
-            "3: unknown key `foo` in [cluster]; [cluster] knows name, replicas, data_memory, redo_bytes, flush_ms, heartbeat_ms, lease_ms, \
+            "3: unknown key `foo` in [cluster]; [cluster] accepts name, replicas, data_memory, redo_bytes, flush_ms, heartbeat_ms, lease_ms, \
              failure_ms, epoch_ms, lock_wait_timeout_ms, idle_transaction_ms",
             "4: unknown section `cluser`; did you mean `cluster`?",
             "5: unknown section `other`; the sections are [cluster], [[mgm]], [[data]], [[api]], [[memcached]]",
             "12: unknown key `prt` in [[data]]; did you mean `port`?",
         ],
     );
-    check(&format!("[mgm]\nid = 1\n{TWO}"), &["1: `mgm` may be there many times; write [[mgm]]"]);
-    check(&format!("[[cluster]]\n{TWO}"), &["1: `cluster` is one section; write [cluster]"]);
-    check("data = [1]\n", &["1: `data` holds sections; write [[data]]"]);
+    check(&format!("[mgm]\nid = 1\n{TWO}"), &["1: `mgm` is a repeatable section; write [[mgm]]"]);
+    check(&format!("[[cluster]]\n{TWO}"), &["1: `cluster` must be a single section; write [cluster]"]);
+    check("data = [1]\n", &["1: `data` must be a list of sections; write [[data]]"]);
 }
 
 #[test]
@@ -159,53 +159,53 @@ fn values_of_the_wrong_kind_or_size_are_refused() {
              failure_ms = 1.5\nepoch_ms = 0\nlock_wait_timeout_ms = true\nidle_transaction_ms = 99999999999999999999\n{TWO}"
         ),
         &[
-            "2: `name` is \"a b\"; it has to be 1 to 63 letters, digits, '-', '_' or '.'",
-            "3: `replicas` is 5; it has to be a number from 1 to 4",
+            "2: `name` is \"a b\"; it must be 1 to 63 letters, digits, '-', '_' or '.'",
+            "3: `replicas` is 5; it must be a number from 1 to 4",
             "4: `data_memory` is \"1GB\"; write a number and one of KiB, MiB, GiB, TiB, as in \"1GiB\"",
-            "5: `heartbeat_ms` is -1; it has to be a number from 1 to 10000",
-            "6: `lease_ms` is \"250\"; it has to be a number from 3 to 60000",
-            "7: `failure_ms` is 1.5; it has to be a number from 3 to 600000",
-            "8: `epoch_ms` is 0; it has to be a number from 1 to 10000",
-            "9: `lock_wait_timeout_ms` is true; it has to be a number from 1 to 3600000",
-            "10: `idle_transaction_ms` is 99999999999999999999; it has to be a number from 1 to 86400000",
+            "5: `heartbeat_ms` is -1; it must be a number from 1 to 10000",
+            "6: `lease_ms` is \"250\"; it must be a number from 3 to 60000",
+            "7: `failure_ms` is 1.5; it must be a number from 3 to 600000",
+            "8: `epoch_ms` is 0; it must be a number from 1 to 10000",
+            "9: `lock_wait_timeout_ms` is true; it must be a number from 1 to 3600000",
+            "10: `idle_transaction_ms` is 99999999999999999999; it must be a number from 1 to 86400000",
         ],
     );
     check(
         &format!("[cluster]\nname = 1\ndata_memory = \"15MiB\"\n{TWO}"),
         &[
-            "2: `name` is 1; it has to be text in quotes",
-            "3: `data_memory` is \"15MiB\"; the least is \"16MiB\"",
+            "2: `name` is 1; it must be a quoted string",
+            "3: `data_memory` is \"15MiB\"; the minimum is \"16MiB\"",
         ],
     );
     check(
         "[[data]]\nid = 0\nhost = \"a:1\"\n[[data]]\nid = 256\n[[data]]\nhost = \"a\"\nport = 65536\nworkers = 65\n",
         &[
-            "2: `id` is 0; it has to be a number from 1 to 255",
-            "3: `host` is \"a:1\"; it has to be a name or an IP address, without port",
+            "2: `id` is 0; it must be a number from 1 to 255",
+            "3: `host` is \"a:1\"; it must be a name or an IP address, without port",
             "4: [[data]] lacks `host`",
-            "5: `id` is 256; it has to be a number from 1 to 255",
+            "5: `id` is 256; it must be a number from 1 to 255",
             "6: [[data]] lacks `id`",
-            "8: `port` is 65536; it has to be a number from 1 to 65535",
-            "9: `workers` is 65; it has to be a number from 0 to 64",
+            "8: `port` is 65536; it must be a number from 1 to 65535",
+            "9: `workers` is 65; it must be a number from 0 to 64",
         ],
     );
 }
 
 #[test]
 fn settings_that_contradict_each_other_are_refused() {
-    check("", &["1: there is no data node; add a [[data]] section with id and host"]);
+    check("", &["1: no data node is defined; add a [[data]] section with id and host"]);
     check(
         &format!("[cluster]\nreplicas = 3\nlease_ms = 149\nfailure_ms = 148\n{TWO}"),
         &[
-            "2: 2 data nodes cannot keep 3 replicas each in groups of 3; have 3 data nodes, or other replicas",
-            "3: `lease_ms` is 149; it has to be at least 3 times heartbeat_ms = 50: 150 or more",
-            "4: `failure_ms` is 148; it has to be at least lease_ms = 149",
+            "2: 2 data nodes cannot form node groups of 3 replicas; configure 3 data nodes, or change `replicas`",
+            "3: `lease_ms` is 149; it must be at least 3 times heartbeat_ms = 50: 150 or more",
+            "4: `failure_ms` is 148; it must be at least lease_ms = 149",
         ],
     );
     check(
         &format!("{TWO}[[data]]\nid = 13\nhost = \"a\"\n"),
         &[
-            "1: 3 data nodes cannot keep 2 replicas each in groups of 2; have 2 or 4 data nodes, or other replicas",
+            "1: 3 data nodes cannot form node groups of 2 replicas; configure 2 or 4 data nodes, or change `replicas`",
         ],
     );
     for count in [2, 4] {
@@ -213,14 +213,14 @@ fn settings_that_contradict_each_other_are_refused() {
         check(
             &format!("{TWO}{mgm}"),
             &[&format!(
-                "7: there are {count} management nodes; have 1, 3 or 5, so that one side of a split has the majority"
+                "7: there are {count} management nodes; use 1, 3 or 5, so that one side of a network split has a majority"
             )],
         );
     }
     let many: String = (1..=146).map(|id| format!("[[data]]\nid = {id}\nhost = \"h\"\n")).collect();
     check(
         &format!("[[mgm]]\nid = 200\n[[api]]\nid = 201\n{many}"),
-        &["5: there are 146 data nodes; the most is 144"],
+        &["5: there are 146 data nodes; the maximum is 144"],
     );
 }
 
@@ -229,15 +229,15 @@ fn ids_and_addresses_are_unique() {
     check(
         &format!("{TWO}[[api]]\nid = 12\n[[mgm]]\nid = 11\n"),
         &[
-            "1: id 11 is taken by the node at line 9; each node has its own",
-            "7: id 12 is taken by the node at line 4; each node has its own",
+            "1: id 11 is already used by the node at line 9; node IDs must be unique",
+            "7: id 12 is already used by the node at line 4; node IDs must be unique",
         ],
     );
     check(
         &format!("{TWO}port = 2202\n[[mgm]]\nid = 1\nhost = \"localhost\"\nport = 11211\n"),
         &[
-            "1: `memcached_port` of node 21 and `port` of node 1 are both 127.0.0.1:11211; give one of them another",
-            "4: `port` of node 12 and `port` of node 11 are both 127.0.0.1:2202; give one of them another",
+            "1: `memcached_port` of node 21 and `port` of node 1 are both 127.0.0.1:11211; change one of the ports",
+            "4: `port` of node 12 and `port` of node 11 are both 127.0.0.1:2202; change one of the ports",
         ],
     );
     let three =
@@ -245,7 +245,7 @@ fn ids_and_addresses_are_unique() {
     check(
         &format!("{TWO}{three}"),
         &[
-            "9: `web_port` of node 2 and `web_port` of node 1 are both 127.0.0.1:1188; give one of them another",
+            "9: `web_port` of node 2 and `web_port` of node 1 are both 127.0.0.1:1188; change one of the ports",
         ],
     );
 }
@@ -285,9 +285,9 @@ fn prefixes_that_make_no_sense_are_refused() {
             section("a:", "value = \"k\"\nflags = \"\"\n")
         ),
         &[
-            "13: `prefix` is \"a:\", as at line 8; each has its own",
-            "16: `value` has column `k`, which is there already; name it once",
-            "17: `flags` is \"\"; a name has 1 to 255 bytes",
+            "13: `prefix` \"a:\" is already used at line 8; prefixes must be unique",
+            "16: `value` has column `k`, which is already mapped; use each column once",
+            "17: `flags` is \"\"; a name must be 1 to 255 bytes",
         ],
     );
     check(
@@ -297,11 +297,11 @@ fn prefixes_that_make_no_sense_are_refused() {
             section("a b", "value = \"v|f\"\nflags = \"f\"\nfoo = 1\n")
         ),
         &[
-            "8: `prefix` is \"\"; it has to be 1 to 100 printable ASCII characters, without spaces",
-            "11: `value` is \"v|\"; it has to be the names of columns, with | between them, as in \"name|city\"",
-            "13: `prefix` is \"a b\"; it has to be 1 to 100 printable ASCII characters, without spaces",
-            "16: `value` has column `f`, which is there already; name it once",
-            "18: unknown key `foo` in [[memcached]]; [[memcached]] knows prefix, table, key, value, flags",
+            "8: `prefix` is \"\"; it must be 1 to 100 printable ASCII characters, without spaces",
+            "11: `value` is \"v|\"; it must be column names separated by |, as in \"name|city\"",
+            "13: `prefix` is \"a b\"; it must be 1 to 100 printable ASCII characters, without spaces",
+            "16: `value` has column `f`, which is already mapped; use each column once",
+            "18: unknown key `foo` in [[memcached]]; [[memcached]] accepts prefix, table, key, value, flags",
         ],
     );
     check(
@@ -320,13 +320,13 @@ fn prefixes_that_make_no_sense_are_refused() {
 fn what_is_no_toml_is_refused_with_its_line() {
     check(
         "[cluster]\nname = local\n",
-        &["2: this is not TOML: string values must be quoted, expected literal string"],
+        &["2: invalid TOML: string values must be quoted, expected literal string"],
     );
-    check("[cluster]\nname = 'a'\nname = 'b'\n", &["3: this is not TOML: duplicate key"]);
+    check("[cluster]\nname = 'a'\nname = 'b'\n", &["3: invalid TOML: duplicate key"]);
     let error = read("dir/twofold.toml", "").unwrap_err();
     assert_eq!(
         error.to_string(),
-        "dir/twofold.toml:1: there is no data node; add a [[data]] section with id and host"
+        "dir/twofold.toml:1: no data node is defined; add a [[data]] section with id and host"
     );
 }
 
@@ -363,30 +363,30 @@ fn settings_are_changed_by_the_rules_of_the_file() {
         assert_eq!(set("data_memory", size), Ok(ClusterConfig { data_memory: 2 << 30, ..config.clone() }));
     }
     for (key, value, refusal) in [
-        ("lese_ms", "400", "there is no setting `lese_ms`; did you mean `lease_ms`?"),
+        ("lese_ms", "400", "unknown setting `lese_ms`; did you mean `lease_ms`?"),
         (
             "colour",
             "red",
-            "there is no setting `colour`; these can be changed: data_memory, redo_bytes, flush_ms,",
+            "unknown setting `colour`; these can be changed: data_memory, redo_bytes, flush_ms,",
         ),
-        ("replicas", "3", "`replicas` cannot be changed: it says which nodes have which rows"),
-        ("name", "x", "`name` cannot be changed: all nodes know the cluster by it"),
+        ("replicas", "3", "`replicas` cannot be changed: it determines which nodes hold which rows"),
+        ("name", "x", "`name` cannot be changed: it identifies the cluster to all nodes"),
         ("partitions", "9", "`partitions` cannot be changed: each key"),
-        ("data", "9", "`data` cannot be changed: which management and data nodes there are is settled"),
-        ("grpc_port", "9", "`grpc_port` does not belong to [cluster]: change it in the twofold.toml of all"),
-        ("flush_ms", "0", "`flush_ms` is 0; it has to be a number from 1 to 1000"),
-        ("flush_ms", "soon", "`flush_ms` is \"soon\"; it has to be a number from 1 to 1000"),
-        ("flush_ms", "-5", "`flush_ms` is \"-5\"; it has to be a number"),
-        ("flush_ms", "", "`flush_ms` is \"\"; it has to be a number"),
+        ("data", "9", "`data` cannot be changed: the set of management and data nodes is fixed"),
+        ("grpc_port", "9", "`grpc_port` is not a [cluster] setting: change it in the twofold.toml of all"),
+        ("flush_ms", "0", "`flush_ms` is 0; it must be a number from 1 to 1000"),
+        ("flush_ms", "soon", "`flush_ms` is \"soon\"; it must be a number from 1 to 1000"),
+        ("flush_ms", "-5", "`flush_ms` is \"-5\"; it must be a number"),
+        ("flush_ms", "", "`flush_ms` is \"\"; it must be a number"),
         ("data_memory", "5", "`data_memory` is 5; write a number and one of KiB, MiB, GiB, TiB"),
-        ("data_memory", "1MiB", "`data_memory` is \"1MiB\"; the least is \"16MiB\""),
+        ("data_memory", "1MiB", "`data_memory` is \"1MiB\"; the minimum is \"16MiB\""),
         (
             "heartbeat_ms",
             "100",
-            "`lease_ms` is 250; it has to be at least 3 times heartbeat_ms = 100: 300 or more",
+            "`lease_ms` is 250; it must be at least 3 times heartbeat_ms = 100: 300 or more",
         ),
-        ("lease_ms", "501", "`failure_ms` is 500; it has to be at least lease_ms = 501"),
-        ("flush_ms", "1\nname = 'x'", "a value is a number, or a size such as 1GiB"),
+        ("lease_ms", "501", "`failure_ms` is 500; it must be at least lease_ms = 501"),
+        ("flush_ms", "1\nname = 'x'", "the value must be a number, or a size such as 1GiB"),
     ] {
         let refused = set(key, value).unwrap_err();
         assert!(refused.starts_with(refusal), "{key} = {value}: {refused}");

@@ -169,7 +169,7 @@ impl ManagementNode {
     ) -> Result<ManagementNode, Error> {
         let voters: Vec<NodeId> = config.management_nodes.iter().map(|node| node.id).collect();
         if !voters.contains(&id) {
-            let text = format!("node {id} is no management node; the config has {voters:?}");
+            let text = format!("node {id} is not a management node; the configuration has {voters:?}");
             return Err(Error::new(ErrorCode::NoSuchNode, text));
         }
         let present = stored_config(stored);
@@ -177,8 +177,9 @@ impl ManagementNode {
             present.as_ref().filter(|present| present.name != config.name)
         {
             let text = format!(
-                "the config says name = \"{}\", but the directory of this node is that of cluster «{name}», which keeps its name: put \
-                 it back into twofold.toml; or, for a new cluster, give the node an empty directory",
+                "the configuration has name = \"{}\", but this node's directory belongs to cluster \
+                 '{name}', which cannot be renamed: restore the name in twofold.toml, or use an empty \
+                 directory to create a new cluster",
                 config.name
             );
             return Err(Error::new(ErrorCode::BadConfig, text));
@@ -191,8 +192,9 @@ impl ManagementNode {
         if let Some(present) = present.map(|present| ids(&present)).filter(|present| *present != ids(&config))
         {
             let text = format!(
-                "the config has the management nodes {}, but the directory of this node is that of a cluster with {present}, which \
-                 keeps these: put them back into twofold.toml; or, for a new cluster, give the node an empty directory",
+                "the configuration has management nodes {}, but this node's directory belongs to a \
+                 cluster with {present}, which cannot be changed: restore them in twofold.toml, or \
+                 use an empty directory to create a new cluster",
                 ids(&config)
             );
             return Err(Error::new(ErrorCode::BadConfig, text));
@@ -381,7 +383,7 @@ impl ManagementNode {
                 self.remembered = self.remembered.max(control::<View>(message.body)?.number);
                 Ok(())
             }
-            _ => Err(Malformed("message: management nodes do not take this kind")),
+            _ => Err(Malformed("message: management nodes do not accept this kind")),
         }
     }
 
@@ -464,7 +466,7 @@ impl ManagementNode {
     }
 
     fn refuse_file(&mut self, reason: &str) {
-        let text = format!("the twofold.toml of {} is not taken: {reason}", self.name(self.id));
+        let text = format!("the twofold.toml of {} was rejected: {reason}", self.name(self.id));
         self.tell(Event::warning(text));
     }
 
@@ -497,7 +499,7 @@ impl ManagementNode {
             self.fail_setting(effects);
             if leads.is_some() {
                 self.tell(Event::news(format!(
-                    "{} leads the management nodes, in term {term}",
+                    "{} is the management leader in term {term}",
                     self.name(self.id)
                 )));
             }
@@ -603,16 +605,16 @@ impl Machine for ManagementNode {
 
     fn figures(&self, tell: &mut dyn FnMut(Figure)) {
         let mut gauge = |name, help, value| tell(Figure::gauge("register", name, help, value));
-        gauge("leads", "1: leads the Raft group", u64::from(self.replica.leads()));
-        gauge("has_leader", "1: knows a leader", u64::from(self.replica.leader().is_some()));
-        gauge("term", "Raft's term", self.replica.term());
+        gauge("leads", "1 if this node is the Raft leader", u64::from(self.replica.leads()));
+        gauge("has_leader", "1 if this node knows of a leader", u64::from(self.replica.leader().is_some()));
+        gauge("term", "Current Raft term", self.replica.term());
         let (view, catalog) = (self.register.view(), self.register.catalog());
-        gauge("view", "Number of the newest view", view.number.counter());
-        gauge("restart", "How many system restarts there were", view.restart.into());
+        gauge("view", "Number of the latest membership view", view.number.counter());
+        gauge("restart", "Number of system restarts", view.restart.into());
         for (name, help, state) in [
-            ("members_up", "Data nodes that serve", MemberState::Up),
+            ("members_up", "Data nodes that are up", MemberState::Up),
             ("members_ready", "Data nodes that are about to serve", MemberState::Ready),
-            ("members_syncing", "Data nodes that are being copied to", MemberState::Syncing),
+            ("members_syncing", "Data nodes that are copying data from their buddies", MemberState::Syncing),
         ] {
             gauge(name, help, view.members.iter().filter(|member| member.state == state).count() as u64);
         }
@@ -621,16 +623,16 @@ impl Machine for ManagementNode {
                 config.group_nodes(GroupId(group as u16)).filter(|&node| view.is_up(node)).count()
             };
             let at_risk = (0..config.groups()).filter(|&group| config.replicas > 1 && serving(group) <= 1);
-            gauge("data_nodes", "Data nodes that there are to be", config.data_nodes.len() as u64);
+            gauge("data_nodes", "Configured data nodes", config.data_nodes.len() as u64);
             gauge(
                 "groups_at_risk",
-                "Node groups with one data node that serves or none, where there are to be more",
+                "Node groups with at most one data node up, if more than one replica is configured",
                 at_risk.count() as u64,
             );
         }
         gauge("catalog", "Version of the catalog", catalog.version);
         gauge("tables", "Tables", catalog.tables.len() as u64);
-        gauge("peers", "Processes that are connected to it", self.peers.len() as u64);
+        gauge("peers", "Processes connected to this node", self.peers.len() as u64);
     }
 
     fn check(&self) {

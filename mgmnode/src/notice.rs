@@ -79,18 +79,19 @@ impl fmt::Display for Notice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Notice::Leader { term, leader: Some(leader) } => {
-                write!(f, "node {leader} leads the management nodes in term {term}")
+                write!(f, "node {leader} is the management leader in term {term}")
             }
             Notice::Leader { term, leader: None } => {
-                write!(f, "no leader of the management nodes is known in term {term}")
+                write!(f, "no management leader is known in term {term}")
             }
             Notice::Logged(entry) => f.write_str(&entry.event.text),
             Notice::FileDiffers(what) => write!(
                 f,
-                "the cluster does not go by all that the twofold.toml of this node says: {what}. `twofold config set` changes it"
+                "the cluster's settings differ from this node's twofold.toml: {what}. Use `twofold \
+                 config set` to change them"
             ),
             Notice::Recalled { view, tables } => {
-                write!(f, "the register was read: view {}, restart {}", view.number, view.restart)?;
+                write!(f, "loaded the metadata store: view {}, restart {}", view.number, view.restart)?;
                 for member in &view.members {
                     write!(f, ", node {} is {}", member.node, member.state.name())?;
                 }
@@ -100,26 +101,29 @@ impl fmt::Display for Notice {
                 let nodes: Vec<String> = awaited.iter().map(NodeId::to_string).collect();
                 write!(
                     f,
-                    "the directory of this node is empty: it takes no part before all other management nodes have said \
-                     what they know; it waits for {}",
+                    "the directory of this node is empty: it cannot participate until all other \
+                     management nodes have reported their state; waiting for {}",
                     nodes.join(", ")
                 )
             }
             Notice::SeveralLogs => f.write_str(
-                "the directory of this node is empty, and the other management nodes do not keep the same register: one of \
-                 them has a directory from before the register was lost; empty that one, or put this node's back",
+                "the directory of this node is empty, and the other management nodes have different \
+                 metadata stores: one of them has a directory from before the store was lost; empty \
+                 that directory, or restore this node's",
             ),
             Notice::OtherLog { node } => write!(
                 f,
-                "management node {node} does not keep the same register as this one: one of the two has a directory from \
-                 before the register was lost. Stop the one that has no leader, empty its directory, and start it again"
+                "management node {node} has a different metadata store than this node: one of the two \
+                 has a directory from before the store was lost. Stop the one that has no leader, \
+                 empty its directory, and start it again"
             ),
             Notice::CatchesUp => f.write_str(
-                "the directory of this node was empty: it takes part again once it has the register as it is now",
+                "the directory of this node was empty: it will participate again once its metadata \
+                 store has caught up",
             ),
-            Notice::Gone { life, how } if how.is_empty() => write!(f, "node {} has ended", life.node),
-            Notice::Gone { life, how } => write!(f, "node {} has ended: {how}", life.node),
-            Notice::Nonsense { node, what } => write!(f, "node {node} is cut off: {what}"),
+            Notice::Gone { life, how } if how.is_empty() => write!(f, "node {} has exited", life.node),
+            Notice::Gone { life, how } => write!(f, "node {} has exited: {how}", life.node),
+            Notice::Nonsense { node, what } => write!(f, "disconnected node {node}: {what}"),
         }
     }
 }

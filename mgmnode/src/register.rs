@@ -188,10 +188,10 @@ impl fmt::Display for SystemRestart {
         match self.epoch {
             Some(epoch) => write!(
                 f,
-                "went back to epoch {epoch}, the last that every node group had on disk. Whatever was committed after that \
-                 epoch, if anything, was undone at this restart"
+                "went back to epoch {epoch}, the last that every node group had on disk. Any \
+                 transactions committed after that epoch were undone by this restart"
             ),
-            None => f.write_str("began with its tables and without rows"),
+            None => f.write_str("started with its tables but without rows"),
         }
     }
 }
@@ -313,7 +313,7 @@ impl Register {
         let set = self.set.iter().map(|(key, value)| (&**key, &**value));
         config::change(file, set).map_err(|problem| {
             let keys: Vec<&str> = self.set.keys().map(|key| &**key).collect();
-            format!("with what was set by `twofold config set` ({}) {problem}", keys.join(", "))
+            format!("conflict with settings made by `twofold config set` ({}): {problem}", keys.join(", "))
         })
     }
 
@@ -331,7 +331,7 @@ impl Register {
         };
         if config.name != present.name {
             return Some(format!(
-                "the cluster's name is «{}»; it cannot become «{}»",
+                "the cluster's name is '{}'; it cannot be changed to '{}'",
                 present.name, config.name
             ));
         }
@@ -378,15 +378,12 @@ impl Register {
         }
         check(&table)?;
         if self.catalog.table(&table.name).is_some() {
-            return Err(Error::new(
-                ErrorCode::TableExists,
-                format!("table `{}` is there already", table.name),
-            ));
+            return Err(Error::new(ErrorCode::TableExists, format!("table `{}` already exists", table.name)));
         }
         if self.catalog.tables.len() >= TABLES_MAX {
             return Err(Error::new(
                 ErrorCode::TooMany,
-                format!("there are {TABLES_MAX} tables, as many as can be"),
+                format!("too many tables (the limit is {TABLES_MAX})"),
             ));
         }
         let name = table.name.clone();
@@ -404,8 +401,10 @@ impl Register {
         if bytes.len() <= CATALOG_BYTES_MAX {
             return Ok(());
         }
-        let text =
-            format!("with {what} the catalog has {} bytes; {CATALOG_BYTES_MAX} are allowed", bytes.len());
+        let text = format!(
+            "with {what} the catalog would be {} bytes; the limit is {CATALOG_BYTES_MAX}",
+            bytes.len()
+        );
         Err(Error::new(ErrorCode::TooMany, text))
     }
 
@@ -423,7 +422,7 @@ impl Register {
         let place = self.place(table)?;
         let mut changed = self.catalog.tables[place].clone();
         if changed.index_named(&index.name).is_some() {
-            let text = format!("table `{table}` has an index `{}` already", index.name);
+            let text = format!("table `{table}` already has an index `{}`", index.name);
             return Err(Error::new(ErrorCode::IndexExists, text));
         }
         let what = format!("index `{}`", index.name);
@@ -457,14 +456,14 @@ impl Register {
         let place = self.place(table)?;
         let mut changed = self.catalog.tables[place].clone();
         if let Some(twice) = columns.iter().find(|new| changed.column_index(&new.name).is_some()) {
-            let text = format!("table `{table}` has a column `{}` already", twice.name);
+            let text = format!("table `{table}` already has a column `{}`", twice.name);
             return Err(Error::new(ErrorCode::ColumnExists, text));
         }
         let since = changed.version + 1;
         changed.columns.extend(columns.into_iter().map(|column| Column { since, ..column }));
         check(&changed)?;
         let before = std::mem::replace(&mut self.catalog.tables[place], changed);
-        let what = format!("more columns of table `{table}`");
+        let what = format!("the new columns of table `{table}`");
         self.check_size(&what).inspect_err(|_| self.catalog.tables[place] = before)?;
         Ok(self.changed())
     }
@@ -472,7 +471,10 @@ impl Register {
     /// Whoever joined or was told of more since the leader asked might not know what is to come.
     fn advance(&mut self, view: ViewNumber, catalog: u64) -> Result<u64, Error> {
         if (view, catalog) != (self.view().number, self.catalog.version) {
-            return Err(Error::new(ErrorCode::StaleSchema, "the view or the catalog has changed meanwhile"));
+            return Err(Error::new(
+                ErrorCode::StaleSchema,
+                "the membership view or the catalog changed concurrently",
+            ));
         }
         for table in &mut self.catalog.tables {
             table.version = table.newest_version();
@@ -492,7 +494,7 @@ impl Register {
     /// Whoever joined since the leader asked might not know that all writes are entered.
     fn end_build(&mut self, id: IndexId, view: ViewNumber, failure: Option<Error>) -> Result<u64, Error> {
         if view != self.view().number {
-            return Err(Error::new(ErrorCode::StaleSchema, "the view has changed meanwhile"));
+            return Err(Error::new(ErrorCode::StaleSchema, "the membership view changed concurrently"));
         }
         let is_meant = |index: &Index| index.id == id && !index.is_public() && !index.state.is_going();
         let tables = &mut self.catalog.tables;
@@ -638,7 +640,7 @@ mod tests {
         let before = register.clone();
         assert_eq!(
             refusal(change(&mut register, CatalogChange::CreateTable(table("x")))),
-            "TF-1009: table `x` is there already; use another name, or drop the table first"
+            "TF-1009: table `x` already exists; use another name, or drop the table first"
         );
         assert_eq!(register, before);
     }
@@ -675,7 +677,7 @@ mod tests {
         for (refused, text) in [
             (
                 create("X", vec![0]),
-                "TF-1015: table `t` has an index `X` already; use another name, or drop the index first",
+                "TF-1015: table `t` already has an index `X`; use another name, or drop the index first",
             ),
             (create("z", vec![9]), "TF-1010: table `t`: index `z`: it names column 9 of "),
             (end(2, false), "TF-1016: no index number 2 is being built"),
@@ -818,7 +820,7 @@ mod tests {
         for (config, what) in [
             (config(2, &[11, 13]), "the ids of the data nodes"),
             (config(1, &[11, 12]), "the number of replicas"),
-            (ClusterConfig { name: "b".into(), ..first.clone() }, "the cluster's name is «local»"),
+            (ClusterConfig { name: "b".into(), ..first.clone() }, "the cluster's name is 'local'"),
         ] {
             let refusal = apply(&mut register, &config).unwrap_err();
             assert!(refusal.starts_with(what), "{refusal}");
@@ -855,7 +857,7 @@ mod tests {
         let Applied::Config(Err(reason)) = register.apply(Command::Config(Box::new(shorter))) else {
             panic!()
         };
-        let expected = "with what was set by `twofold config set` (lease_ms) `failure_ms` is 300; it has to be at least lease_ms = 400";
+        let expected = "conflict with settings made by `twofold config set` (lease_ms): `failure_ms` is 300; it must be at least lease_ms = 400";
         assert_eq!(reason, expected);
     }
 

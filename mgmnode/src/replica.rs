@@ -115,7 +115,7 @@ impl Replica {
         let states =
             ConfState::from((voters.iter().map(|voter| voter.0.into()).collect::<Vec<u64>>(), Vec::new()));
         let log = Log::new(states, stored).map_err(|fault| {
-            Error::new(ErrorCode::Internal, format!("the register of node {id} on disk: {fault}"))
+            Error::new(ErrorCode::Internal, format!("cannot load the metadata store of node {id}: {fault}"))
         })?;
         let blank = voters.len() > 1 && *stored == Stored::default();
         let data = log.snapshot_data().map(<[u8]>::to_vec);

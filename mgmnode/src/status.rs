@@ -134,7 +134,7 @@ pub fn find(config: &ClusterConfig, text: &str) -> Result<NodeId, Error> {
         let names: Vec<String> = nodes(config).map(|(id, _, name)| format!("{name} ({id})")).collect();
         Error::new(
             ErrorCode::NoSuchNode,
-            format!("there is no node «{text}»; there are {}", names.join(", ")),
+            format!("there is no node '{text}'; the nodes are {}", names.join(", ")),
         )
     })
 }
@@ -155,7 +155,9 @@ mod tests {
             assert_eq!(error.code, ErrorCode::NoSuchNode);
             assert_eq!(
                 error.text,
-                format!("there is no node «{text}»; there are mgm1 (1), data1 (11), data2 (15), api1 (21)")
+                format!(
+                    "there is no node '{text}'; the nodes are mgm1 (1), data1 (11), data2 (15), api1 (21)"
+                )
             );
         }
     }

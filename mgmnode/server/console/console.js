@@ -121,8 +121,8 @@ function showWorkers(nodes, threadsOf) {
     used: cell(worker, "used", bytes),
     operations: cell(worker, "operations"),
   }));
-  write($("skew"), `${count(sum(column("primaries")))} partitions are served. The busiest worker does ` +
-    `${skew("operations")} times the mean, the fullest holds ${skew("used")} times the mean.`);
+  write($("skew"), `${count(sum(column("primaries")))} partitions are served. The busiest worker handles ` +
+    `${skew("operations")} times the average load; the fullest holds ${skew("used")} times the average data.`);
 }
 
 /** The name of the management node that this page came from, if it was lost and this one goes on. */
@@ -139,11 +139,11 @@ function show() {
 
   document.title = `${cluster.health === "good" ? "" : "⚠ "}${cluster.cluster} – Twofold`;
   write($("name"), cluster.cluster);
-  write($("about"), `view ${cluster.view} · ${leader ? `${leader} leads` : "nobody leads"} · ${counted(cluster.tables, "table")} · ` +
+  write($("about"), `view ${cluster.view} · ${leader ? `leader ${leader}` : "no leader"} · ${counted(cluster.tables, "table")} · ` +
     `${counted(cluster.replicas, "replica")} · version ${cluster.version}`);
   write($("health"), cluster.text[0].toUpperCase() + cluster.text.slice(1));
   $("health").dataset.state = cluster.health;
-  const notes = [former && `${former} has not answered; ${node} goes on.`, cluster.trouble, cluster.system_restart?.text];
+  const notes = [former && `${former} did not respond; switched to ${node}.`, cluster.trouble, cluster.system_restart?.text];
   write($("notes"), notes.filter(Boolean).join("\n"));
   $("notes").hidden = !$("notes").textContent;
 
@@ -181,8 +181,8 @@ function askToRestart({ name, group }) {
   const serve = buddies.map((node) => node.name).join(" and ");
   write($("restart-title"), `Restart ${name}?`);
   write($("restart-text"), serve
-    ? `${serve} will serve its partitions until it is back and has copied what it has missed.`
-    : `Nobody else serves its partitions: it will be refused.`);
+    ? `${serve} will serve its partitions until it has restarted and caught up.`
+    : `No other node can serve its partitions, so the restart will be refused.`);
   write($("restart-refused"), "");
   $("restart").returnValue = "";
   $("restart").showModal();
@@ -205,7 +205,7 @@ async function restart(name) {
     const answer = await fetch(`restart?node=${encodeURIComponent(name)}`, { method: "POST" });
     return answer.ok ? "" : await answer.text();
   } catch {
-    return "The management node does not answer.";
+    return "The management node is not responding.";
   }
 }
 
@@ -230,8 +230,8 @@ function found(isFound) {
   $("connection").dataset.state = isFound ? "live" : "lost";
   write($("connection"), isFound ? `live from ${name}` : "not connected");
   if (!isFound) {
-    write($("lost"), `Nothing has come from ${name} since ${time(heard)}: what is shown here is from then. ` +
-      "It goes on as soon as a management node answers.");
+    write($("lost"), `No update from ${name} since ${time(heard)}: the data shown is from that time. ` +
+      "Updates resume as soon as a management node responds.");
   }
 }
 

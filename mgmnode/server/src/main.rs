@@ -34,34 +34,34 @@ use crate::{
     store::Store,
 };
 
-/// A management node of Twofold: keeps the cluster's config, views and catalog, and decides who is in.
+/// Twofold management node: stores the cluster's configuration and catalog, and decides membership.
 ///
-/// Run 1, 3 or 5 of them, each with the same config file and a directory of its own, which has to survive restarts.
-/// The first start needs all of them.
+/// Run 1, 3 or 5 of them, each with the same config file and its own persistent directory.
+/// All of them must be running for the first start.
 /// Data nodes, API nodes and the `twofold` command find the cluster by their addresses.
 #[derive(Parser)]
 #[command(name = "twofold-mgmnode", version)]
 struct Arguments {
-    /// The config of the cluster; `twofold config explain` tells what it can say.
+    /// Cluster configuration file; `twofold config explain` describes the settings.
     #[arg(long, env = "TWOFOLD_CONFIG", default_value = "twofold.toml")]
     config: PathBuf,
-    /// Which of the config's management nodes this is.
+    /// ID of this management node in the configuration file.
     #[arg(long, env = "TWOFOLD_ID", default_value_t = 1)]
     id: u16,
-    /// Where it keeps the register. Never let two nodes share it. A node that had another and is given an
-    /// empty one takes no part before all other management nodes have told it what it may have promised.
+    /// Directory of the metadata store. Never share it between nodes. A node restarted with an empty
+    /// directory does not participate until all other management nodes have reported their Raft state.
     #[arg(long, env = "TWOFOLD_DIR")]
     dir: PathBuf,
-    /// This node's certificate: a directory made by `twofold certs`. All nodes of a cluster have one, or none.
+    /// This node's certificate directory, created by `twofold certs`. Use it on all nodes or on none.
     #[arg(long, env = "TWOFOLD_TLS", value_name = "DIR")]
     tls: Option<PathBuf>,
-    /// Listens beyond this machine without a certificate: whoever reaches the node may read and change everything.
+    /// Allow non-loopback addresses without TLS: anyone who can reach the node can read and change everything.
     #[arg(long, env = "TWOFOLD_INSECURE")]
     insecure: bool,
-    /// How log lines look: text or json.
+    /// Log format: text or json.
     #[arg(long, env = "TWOFOLD_LOG_FORMAT", default_value_t)]
     log_format: logging::Format,
-    /// What is logged: error, warn, info, debug, trace, or levels per module.
+    /// Log level: error, warn, info, debug, trace, or levels per module.
     #[arg(long, env = "TWOFOLD_LOG", default_value = "info")]
     log: String,
 }
@@ -172,7 +172,7 @@ fn run(arguments: &Arguments) -> Result<(), Failure> {
     mailbox.stop();
     match machine.join() {
         Ok(ended) => ended.map_err(failure),
-        Err(_) => Err(failure("the machine of the register has panicked")),
+        Err(_) => Err(failure("the metadata store thread panicked")),
     }
 }
 
@@ -206,9 +206,9 @@ async fn serve(
         .add_service(InterceptedService::new(ManagementServer::from_arc(service), only_grpc))
         .serve_with_incoming(others);
     tokio::select! {
-        () = listener.serve(socket) => Err(failure("the listener has ended")),
-        ended = people => Err(failure(format!("the gRPC server has ended: {ended:?}"))),
-        () = beside => Err(failure("the web server or the clock has ended")),
+        () = listener.serve(socket) => Err(failure("the listener stopped unexpectedly")),
+        ended = people => Err(failure(format!("the gRPC server stopped unexpectedly: {ended:?}"))),
+        () = beside => Err(failure("the web server or the clock task stopped unexpectedly")),
         () = stop.next() => Ok(()),
     }
 }

@@ -105,7 +105,7 @@ fn serve_disk(mut store: Store, writes: &mpsc::Receiver<(u64, LogWrite)>, mailbo
     while let Ok(first) = writes.recv() {
         let (ids, batch): (Vec<u64>, Vec<LogWrite>) = std::iter::once(first).chain(writes.try_iter()).unzip();
         if let Err(error) = store.write(&batch) {
-            tracing::error!("cannot write the register, ending: {error}");
+            tracing::error!("cannot write the metadata store, exiting: {error}");
             std::process::exit(1);
         }
         if let Some(&last) = ids.last() {

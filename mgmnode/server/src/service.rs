@@ -73,14 +73,14 @@ impl Service {
     async fn status(&self) -> Result<status::Status, Status> {
         match self.ask(AdminCommand::Status).await? {
             AdminReply::Status(status) => Ok(*status),
-            other => Err(Status::internal(format!("asked for the status, the machine said {other:?}"))),
+            other => Err(Status::internal(format!("unexpected reply to a status request: {other:?}"))),
         }
     }
 
     async fn leader(&self) -> Result<Option<NodeId>, Status> {
         match self.ask(AdminCommand::Leader).await? {
             AdminReply::Leader(leader) => Ok(leader),
-            other => Err(Status::internal(format!("asked for the leader, the machine said {other:?}"))),
+            other => Err(Status::internal(format!("unexpected reply to a leader request: {other:?}"))),
         }
     }
 
@@ -96,7 +96,7 @@ impl Service {
     pub async fn entries(&self, after_ms: u64, most: usize) -> Result<Vec<Entry>, Status> {
         match self.ask(AdminCommand::Log { after_ms, most }).await? {
             AdminReply::Log(entries) => Ok(entries),
-            other => Err(Status::internal(format!("asked for the log, the machine said {other:?}"))),
+            other => Err(Status::internal(format!("unexpected reply to a log request: {other:?}"))),
         }
     }
 
@@ -165,7 +165,7 @@ impl Service {
                 }
                 Err(refusal)
             }
-            other => Err(Status::internal(format!("told to do something, the machine said {other:?}"))),
+            other => Err(Status::internal(format!("unexpected reply to a command: {other:?}"))),
         }
     }
 }

@@ -45,7 +45,7 @@ fn index_of(key: &[u8]) -> io::Result<u64> {
     let index = key[ENTRY.len()..].first_chunk();
     index
         .map(|index| u64::from_be_bytes(*index))
-        .ok_or_else(|| io::Error::other("a key of the register is no index"))
+        .ok_or_else(|| io::Error::other("invalid log entry key in the metadata store"))
 }
 
 fn named(path: &Path) -> impl Fn(io::Error) -> io::Error + use<> {
@@ -106,12 +106,12 @@ impl Store {
             Stored { hard_state: value(HARD_STATE)?, snapshot: value(SNAPSHOT)?, ..Stored::default() };
         if let Some(bytes) = value(JOIN_POINT)? {
             let (term, index) = bytes.split_at_checked(8).unwrap_or_default();
-            let malformed = |_| io::Error::other("the join point of the register is none");
+            let malformed = |_| io::Error::other("invalid join point in the metadata store");
             stored.join_point = Some((number(term).map_err(malformed)?, number(index).map_err(malformed)?));
         }
         if let Some(bytes) = value(LOG_ID)? {
             stored.id =
-                number(&bytes).map_err(|_| io::Error::other("the name of the register's log is none"))?;
+                number(&bytes).map_err(|_| io::Error::other("invalid log ID in the metadata store"))?;
         }
         for item in self.sled.scan_prefix(ENTRY) {
             let (key, piece) = item?;

@@ -17,7 +17,7 @@ pub fn events(config: &ClusterConfig, membership: &Membership, facts: &Facts, ne
     events.extend(choice.arrivals(next));
     let leases = next.leases;
     if leases != choice.view.leases && leases == Leases::of(leases.held_ms) && choice.view.number.0 > 0 {
-        events.push(Event::news(format!("a lease lasts {} ms from now on", leases.held_ms)));
+        events.push(Event::news(format!("lease duration is now {} ms", leases.held_ms)));
     }
     for event in &mut events {
         event.text = format!("view {}: {}", next.number, event.text);
@@ -40,18 +40,18 @@ impl Choice<'_> {
                 })
                 .collect();
             return vec![Event::warning(format!(
-                "all data nodes of a group have ended, and the cluster restarts from what its nodes have on disk. {}",
+                "all data nodes of a node group have exited; the cluster is restarting from disk. {}",
                 why.join("; ")
             ))];
         }
         let told = gone.map(|member| {
             let successors = self.config.buddies(member.node).filter(|&buddy| next.is_up(buddy));
             let takeover = match member.state {
-                MemberState::Up => format!("; what it served is taken over by {}", self.names(successors)),
+                MemberState::Up => format!("; its partitions are taken over by {}", self.names(successors)),
                 _ => String::new(),
             };
             let (name, why) = (name(self.config, member.node), self.why_dropped(member, next));
-            Event::warning(format!("{name} is dropped: {why}{takeover}"))
+            Event::warning(format!("{name} was dropped: {why}{takeover}"))
         });
         told.collect()
     }
@@ -60,22 +60,22 @@ impl Choice<'_> {
         let life = life(member);
         let heard = self.facts.heard.get(&life);
         if let Some(how) = self.facts.gone.get(&life) {
-            return if how.is_empty() { "it has ended".into() } else { how.clone() };
+            return if how.is_empty() { "its process exited".into() } else { how.clone() };
         }
         if self.has_successor(member) {
-            return "it has ended, and was started anew".into();
+            return "its process exited and was restarted".into();
         }
         if self.fresh(life).is_none() {
             let silence = heard.map_or(self.facts.listening, |heard| heard.age);
-            return format!("it has not been heard for {} ms{}", silence.as_millis(), self.witnesses(life));
+            return format!("no heartbeat for {} ms{}", silence.as_millis(), self.witnesses(life));
         }
         if let Some(reason) = heard.and_then(|heard| heard.report.leaving.as_ref()) {
-            return format!("it leaves: {reason}");
+            return format!("it is leaving: {reason}");
         }
         let separated = next.members.iter().filter(|other| self.are_separated(member, other));
         match self.names(separated.map(|other| other.node)) {
-            none if none.is_empty() => "the others go on without it".into(),
-            others => format!("it and {others} do not hear each other"),
+            none if none.is_empty() => "the other nodes continue without it".into(),
+            others => format!("it lost contact with {others}"),
         }
     }
 
@@ -85,7 +85,7 @@ impl Choice<'_> {
         let deaf = others.filter(|heard| !heard.report.hears.contains(&silent));
         match self.names(deaf.map(|heard| heard.report.life.node)) {
             none if none.is_empty() => none,
-            names => format!("; {names} said so, too"),
+            names => format!("; confirmed by {names}"),
         }
     }
 
@@ -100,14 +100,14 @@ impl Choice<'_> {
             let what = match (before, member.state) {
                 (before, state) if before == Some(state) => return None,
                 (None, MemberState::Up) => "is up",
-                (None, _) if is_first => "copies what others have",
-                (None, _) => "has joined, and copies what it lacks",
-                (_, MemberState::Ready) => "has copied all, and is about to serve",
-                (_, MemberState::Up) => "is up, and serves its share again",
+                (None, _) if is_first => "is copying data from its buddies",
+                (None, _) => "has joined and is copying missing data",
+                (_, MemberState::Ready) => "has finished copying and is about to serve",
+                (_, MemberState::Up) => "is up and serves its partitions again",
                 (_, MemberState::Syncing) if lost_a_source(member) => {
-                    "copies once more: a node that it copied from was dropped"
+                    "is copying again: a source node was dropped"
                 }
-                (_, MemberState::Syncing) => "copies once more: primaries of its partitions have moved",
+                (_, MemberState::Syncing) => "is copying again: the primaries of its partitions have moved",
             };
             Some(Event::news(format!("{name} {what}")))
         });

@@ -133,7 +133,7 @@ impl ManagementNode {
     ) -> Result<(), Malformed> {
         let VoterReq { round } = control(body)?;
         if !self.is_management(from) {
-            return Err(Malformed("question to a voter"));
+            return Err(Malformed("voter request"));
         }
         self.empty.insert(from);
         // What its former life has sent and is still on the way is of one that knew more.
@@ -158,7 +158,7 @@ impl ManagementNode {
     ) -> Result<(), Malformed> {
         let answer: VoterConf = control(body)?;
         if !self.others().any(|other| other == from) {
-            return Err(Malformed("answer of a voter"));
+            return Err(Malformed("voter response"));
         }
         if answer.standing.log != 0 {
             self.empty.remove(&from);

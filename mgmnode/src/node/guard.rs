@@ -76,8 +76,9 @@ impl ManagementNode {
         let certain = self.behind.is_some_and(|behind| now.since(behind.since) >= CERTAIN);
         certain.then(|| {
             let text = format!(
-                "the management nodes have lost their register: node {} knows view {view} and catalog {catalog}, the \
-                 register ends with view {} and catalog {}; the data nodes serve on, no view and no table can change",
+                "the management nodes have lost their metadata store: node {} has view {view} and \
+                 catalog {catalog}, but the store ends at view {} and catalog {}; the data nodes keep \
+                 serving, but membership and schema cannot change",
                 node,
                 self.register.view().number,
                 self.register.catalog().version
@@ -94,11 +95,11 @@ impl ManagementNode {
         }
         let not_yet = |text: String| Some(Error::new(ErrorCode::NoLeader, text));
         if let Some((.., node)) = self.ahead() {
-            return not_yet(format!("node {node} knows a view or catalog that this leader lacks"));
+            return not_yet(format!("node {node} has a newer membership view or catalog than this leader"));
         }
         let view = self.register.view();
         if view.members.is_empty() {
-            return not_yet("the data nodes have not formed a view yet".into());
+            return not_yet("the data nodes have not formed a membership view yet".into());
         }
         let up = view.up_members();
         let mut lives = up.map(|member| Life { node: member.node, incarnation: member.incarnation });

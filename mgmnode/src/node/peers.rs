@@ -82,8 +82,10 @@ impl ManagementNode {
         let Endpoint { node, worker } = hello.from;
         let config = self.config();
         if self.is_management(node) && (worker != WorkerId::NODE || node <= self.id) {
-            let reason =
-                format!("of two management nodes the one with the higher id connects: node {}", self.id);
+            let reason = format!(
+                "between two management nodes, only the one with the higher id connects; this is node {}",
+                self.id
+            );
             return Some(refusal(false, reason));
         }
         let is_api = config.api_nodes.iter().any(|api| api.id == node);
@@ -94,7 +96,8 @@ impl ManagementNode {
             return running.next().map(|_| {
                 let kind = if is_api { "API" } else { "management" };
                 let text = format!(
-                    "{kind} node {node} runs already; give this one an id of its own, or end the other"
+                    "{kind} node {node} is already running; give this node a unique ID, or stop the \
+                     other process"
                 );
                 refusal(true, text)
             });
@@ -107,7 +110,7 @@ impl ManagementNode {
         }
         let is_full = self.peers.len() >= LINKS_MAX && self.unconnected_clients().next().is_none();
         (is_full && node == NodeId(0))
-            .then(|| refusal(true, format!("there are {LINKS_MAX} connections, as many as can be")))
+            .then(|| refusal(true, format!("too many connections (the limit is {LINKS_MAX})")))
     }
 
     fn accept(&mut self, hello: &Hello, effects: &mut Vec<Effect>) -> (Option<LinkId>, HelloReply) {

@@ -26,7 +26,7 @@ use crate::{
 /// Ids that are left out: tables that were created last may be known to clients, and to no data node.
 const IDS_LEFT_OUT: u32 = 1 << 16;
 
-const REBUILT: &str = "the register was rebuilt from what the data nodes know";
+const REBUILT: &str = "the metadata store was rebuilt from the data nodes";
 
 /// A rebuild that waits for answers, or to be agreed on.
 #[derive(Debug)]
@@ -70,20 +70,23 @@ impl ManagementNode {
         }
         let config = self.config();
         if let Some(&other) = without.iter().find(|&&id| config.data_node(id).is_none()) {
-            let text = format!("{} is no data node, only these can be given up", self.names(&[other]));
+            let text =
+                format!("{} is not a data node; only data nodes can be excluded", self.names(&[other]));
             return Err(Error::new(ErrorCode::NoSuchNode, text));
         }
         let fresh = |node: NodeId| self.present_life(now, node).filter(|&life| self.is_fresh(now, life));
         let ids = || config.data_nodes.iter().map(|node| node.id);
         if !without.is_empty() && self.listening(now) < CERTAIN {
-            let text = "this leader is new: who runs may not have reported to it yet; ask again in a moment";
+            let text =
+                "this leader is new, and running nodes may not have reported to it yet; retry in a moment";
             return Err(Error::new(ErrorCode::NotRebuilt, text));
         }
         let missing: Vec<NodeId> = ids().filter(|id| !without.contains(id) && fresh(*id).is_none()).collect();
         if !missing.is_empty() {
             let text = format!(
-                "nothing is heard of {}: start what can be started. If it is gone for good, and its process has \
-                 ended, give it up with what it alone may know: {}",
+                "no heartbeat from {}: start every node that can be started. If a node is permanently \
+                 lost and its process has exited, exclude it, losing any metadata that only it had: \
+                 {}",
                 self.names(&missing),
                 give_up(without, &missing)
             );
@@ -97,21 +100,24 @@ impl ManagementNode {
         let runs = |life: &Life| !asked.contains_key(life) && !self.gone.contains_key(life);
         if let Some((by, other)) = heard.find(|(_, other)| without.contains(&other.node) && runs(other)) {
             let text = format!(
-                "{} cannot be given up: it does not report here, but {} has just heard of it; end its process first, or \
-                 see why its management node does not hear it",
+                "{} cannot be excluded: it does not report to this leader, but {} has just heard from \
+                 it; stop its process first, or find out why it cannot reach its management node",
                 self.names(&[other.node]),
                 self.names(&[by])
             );
             return Err(Error::new(ErrorCode::NotRebuilt, text));
         }
         if asked.is_empty() {
-            return Err(Error::new(ErrorCode::NotRebuilt, "no data node is left that could be asked"));
+            return Err(Error::new(ErrorCode::NotRebuilt, "no data node is left to rebuild from"));
         }
         // Who is asked holds back what it would do under newer views.
         if !self.is_behind() {
             return Err(self.nothing_to_rebuild());
         }
-        self.end_rebuild(Err(Error::new(ErrorCode::OutcomePending, "the same was asked once more")), effects);
+        self.end_rebuild(
+            Err(Error::new(ErrorCode::OutcomePending, "superseded by another rebuild request")),
+            effects,
+        );
         for life in asked.keys() {
             let link = self.links.to(Endpoint::node(life.node), life.incarnation);
             if let Some(link) = link.and_then(|link| self.links.get_mut(link)) {
@@ -161,10 +167,10 @@ impl ManagementNode {
 
     fn nothing_to_rebuild(&self) -> Error {
         let text = match self.register.view().number {
-            ViewNumber(0) => "no data node remembers anything: there is nothing to rebuild from".into(),
+            ViewNumber(0) => "no data node has any metadata: there is nothing to rebuild from".into(),
             view => format!(
-                "the management nodes know view {view} and catalog {}, and no data node knows more: there is nothing to \
-                 rebuild",
+                "the management nodes have view {view} and catalog {}, and no data node has anything \
+                 newer: there is nothing to rebuild",
                 self.register.catalog().version
             ),
         };
@@ -182,8 +188,9 @@ impl ManagementNode {
             };
             if placement(&known.config) != placement(config) || !known.view.fits(config) {
                 return refused(format!(
-                    "node {node} goes by another config than the management nodes: name, replicas and the ids of the data \
-                     nodes have to be the same. Start the management nodes with the twofold.toml that the cluster had"
+                    "node {node} has a different configuration than the management nodes: name, \
+                     replicas and data node IDs must match. Start the management nodes with the \
+                     cluster's original twofold.toml"
                 ));
             }
         }
@@ -197,7 +204,8 @@ impl ManagementNode {
         if 2 * of_cluster.clone().count() <= known().count() {
             let newest: Vec<NodeId> = of_cluster.map(|(node, _)| *node).collect();
             return refused(format!(
-                "{} remembers another cluster «{}» than the other data nodes, begun after theirs: end who does not belong here",
+                "the metadata of {} belongs to a different, newer cluster '{}' than that of the other \
+                 data nodes: stop the nodes that do not belong to this cluster",
                 self.names(&newest),
                 config.name
             ));
@@ -214,35 +222,38 @@ impl ManagementNode {
         let running = who(&|node, took_part| took_part && given_up(node));
         if !running.is_empty() {
             return refused(format!(
-                "{} cannot be given up: it runs, and may know what nobody else does; leave it out of `--without`, or \
-                 end it first",
+                "{} cannot be excluded: it is running and may have metadata that no other node has; \
+                 remove it from `--without`, or stop it first",
                 self.names(&running)
             ));
         }
         let blank = who(&|node, took_part| !took_part && !given_up(node));
         if !blank.is_empty() {
             return refused(format!(
-                "{} runs and remembers nothing: its directory is empty, damaged or new. If the one that it had can be put \
-                 back, do that. If not, give up what it alone may have known: {}",
+                "{} is running but has no metadata: its directory is empty, damaged or new. Restore \
+                 its original directory if possible. Otherwise exclude it, losing any metadata that \
+                 only it had: {}",
                 self.names(&blank),
                 give_up(without, &blank)
             ));
         }
         match (view.rebuilt(), rebuilt(catalog, view.number)) {
             (Some(view), Some(catalog)) => Ok(Command::Rebuild { predecessor: own_view, view, catalog }),
-            _ => refused("the register was rebuilt as often as can be".into()),
+            _ => refused("the metadata store has reached the maximum number of rebuilds".into()),
         }
     }
 
     /// It was agreed on, or void.
     pub(super) fn answer_rebuild(&mut self, done: bool, effects: &mut Vec<Effect>) {
-        let void = || Error::new(ErrorCode::OutcomePending, "another change of the register came before");
+        let void = || {
+            Error::new(ErrorCode::OutcomePending, "another change to the metadata store was committed first")
+        };
         self.end_rebuild(done.then_some(()).ok_or_else(void), effects);
     }
 
     /// This node has stopped leading, or begun to.
     pub(super) fn fail_rebuild(&mut self, effects: &mut Vec<Effect>) {
-        let text = "the leader of the management nodes changed before the register was rebuilt";
+        let text = "the management leader changed before the metadata store was rebuilt";
         self.end_rebuild(Err(Error::new(ErrorCode::OutcomePending, text)), effects);
     }
 
@@ -256,8 +267,8 @@ impl ManagementNode {
             .map(|(life, _)| life.node.to_string())
             .collect();
         let text = match silent.is_empty() {
-            true => "the management nodes have not agreed on it in time".into(),
-            false => format!("node {} did not say in time what it knows", silent.join(" and node ")),
+            true => "the management nodes did not commit the rebuild in time".into(),
+            false => format!("node {} did not send its metadata in time", silent.join(" and node ")),
         };
         self.end_rebuild(Err(Error::new(ErrorCode::OutcomePending, text)), effects);
     }

@@ -202,19 +202,20 @@ impl ManagementNode {
         let is_known = self.is_known();
         for life in lives {
             if self.register.membership().was_dropped(life) {
-                let reason = format!("node {} was dropped from the cluster and has to begin anew", life.node);
+                let reason = format!("node {} was dropped from the cluster and must restart", life.node);
                 self.tell_to_stop(now, life, true, Error::new(ErrorCode::NotServing, reason));
             } else if is_of_another_cluster(&self.reporters[&life].report, self.register.view(), is_known) {
                 let reason = format!(
-                    "the directory of node {} has rows of another cluster «{}», which was begun at another time; start the \
-                     node with its own directory, or with --initial to remove them",
+                    "the directory of node {} has rows of another cluster '{}', created at a \
+                     different time; start the node with its own directory, or with --initial to \
+                     discard them",
                     life.node,
                     self.config().name
                 );
                 self.tell_to_stop(now, life, false, Error::new(ErrorCode::JoinRefused, reason));
             } else if self.is_second(life) {
                 let reason = format!(
-                    "node {} runs already; give this one an id of its own, or end the other",
+                    "node {} is already running; give this node a unique ID, or stop the other process",
                     life.node
                 );
                 self.tell_to_stop(now, life, false, Error::new(ErrorCode::JoinRefused, reason));
@@ -246,8 +247,8 @@ impl ManagementNode {
         let Some(link) = link.and_then(|link| self.links.get_mut(link)) else { return false };
         let order = StopOrd { life, restart, error };
         link.send_control(Kind::StopOrd, &order);
-        let what = if restart { "start anew" } else { "stop" };
-        let text = format!("{} is told to {what}: {}", self.name(life.node), order.error.text);
+        let what = if restart { "restart" } else { "stop" };
+        let text = format!("{} was ordered to {what}: {}", self.name(life.node), order.error.text);
         self.tell(Event::warning(text));
         if let Some(reporter) = self.reporters.get_mut(&life) {
             reporter.told = Some((now, order));

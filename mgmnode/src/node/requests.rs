@@ -96,13 +96,15 @@ pub(super) struct PendingChange {
 /// What the log says of a change that people have made.
 fn catalog_event(change: &CatalogChange) -> Option<Event> {
     let text = match change {
-        CatalogChange::CreateTable(table) => format!("table `{}` is created", table.name),
-        CatalogChange::DropTable(table) => format!("table `{table}` is dropped"),
+        CatalogChange::CreateTable(table) => format!("table `{}` was created", table.name),
+        CatalogChange::DropTable(table) => format!("table `{table}` was dropped"),
         CatalogChange::CreateIndex { table, index } => {
-            format!("table `{table}` is to have an index `{}`", index.name)
+            format!("creating index `{}` on table `{table}`", index.name)
         }
-        CatalogChange::DropIndex { table, index } => format!("index `{index}` of table `{table}` is dropped"),
-        CatalogChange::AddColumns { table, .. } => format!("table `{table}` is given more columns"),
+        CatalogChange::DropIndex { table, index } => {
+            format!("index `{index}` of table `{table}` was dropped")
+        }
+        CatalogChange::AddColumns { table, .. } => format!("adding columns to table `{table}`"),
         CatalogChange::EndBuild { .. } | CatalogChange::Advance { .. } => return None,
     };
     Some(Event::news(text))
@@ -111,8 +113,8 @@ fn catalog_event(change: &CatalogChange) -> Option<Event> {
 /// Why a node is to stop, for its log.
 fn reason(last_of_group: bool) -> &'static str {
     match last_of_group {
-        true => "an administrator forced it, though it is the last of its group: the cluster stops",
-        false => "an administrator asked for it",
+        true => "forced by an administrator although it is the last node of its group: the cluster stops",
+        false => "requested by an administrator",
     }
 }
 
@@ -125,13 +127,16 @@ impl ManagementNode {
         };
         let text = match leader.and_then(|leader| Some((leader, address(leader)?))) {
             Some((leader, address)) => {
-                format!("ask the leader of the management nodes, node {leader} at {address}")
+                format!("send the request to the management leader, node {leader} at {address}")
             }
-            None if self.replica.is_blank() => "the directory of this management node is empty, and it takes no part before \
-                 all others have said what they know. If most of these directories are lost for good, stop all management \
-                 nodes, empty what is left of them, start them again, and run `twofold mgm rebuild`"
-                .into(),
-            None => "no leader of the management nodes is known".into(),
+            None if self.replica.is_blank() => {
+                "this management node's directory is empty, so it cannot participate until all others \
+             have reported their state. If a majority of the management directories are permanently \
+             lost, stop all management nodes, empty the remaining directories, start the nodes again, \
+             and run `twofold mgm rebuild`"
+                    .into()
+            }
+            None => "no management leader is known".into(),
         };
         Error::new(ErrorCode::NoLeader, text)
     }
@@ -143,10 +148,10 @@ impl ManagementNode {
         } else if self.changes.len() >= CHANGES_MAX {
             Some(Error::new(
                 ErrorCode::Overloaded,
-                format!("{CHANGES_MAX} changes of the catalog are under way"),
+                format!("{CHANGES_MAX} schema changes are already in progress"),
             ))
         } else if matches!(change, CatalogChange::EndBuild { .. } | CatalogChange::Advance { .. }) {
-            Some(Error::new(ErrorCode::Malformed, "the management leader alone ends a change of the catalog"))
+            Some(Error::new(ErrorCode::Malformed, "only the management leader can complete a schema change"))
         } else {
             self.objection_to_change(now)
         };
@@ -160,7 +165,8 @@ impl ManagementNode {
         let events = catalog_event(&change).into_iter().collect();
         let command = self.proposal(Some(Command::Catalog { origin, change }), events).encode();
         if command.len() > COMMAND_BYTES_MAX {
-            let text = format!("a change of {} bytes; {COMMAND_BYTES_MAX} are allowed", command.len());
+            let text =
+                format!("the schema change is {} bytes; the limit is {COMMAND_BYTES_MAX}", command.len());
             self.answer(link, request, Err(Error::new(ErrorCode::TooLarge, text)));
         } else if self.replica.propose(command) {
             let deadline = now + CHANGE_TIMEOUT;
@@ -196,7 +202,7 @@ impl ManagementNode {
     /// The register was rebuilt: what was agreed on may have been left out.
     pub(super) fn fail_changes(&mut self) {
         for change in std::mem::take(&mut self.changes) {
-            let text = "the register was rebuilt meanwhile";
+            let text = "the metadata store was rebuilt during the schema change";
             self.answer(change.link, change.request, Err(Error::new(ErrorCode::OutcomePending, text)));
         }
     }
@@ -206,8 +212,7 @@ impl ManagementNode {
         let undecided: Vec<PendingChange> =
             self.changes.extract_if(.., |change| change.version.is_none()).collect();
         for change in undecided {
-            let text =
-                "the leader of the management nodes changed before the change of the catalog was agreed on";
+            let text = "the management leader changed before the schema change was committed";
             self.answer(change.link, change.request, Err(Error::new(ErrorCode::OutcomePending, text)));
         }
     }
@@ -318,7 +323,7 @@ impl ManagementNode {
             let result = match change.version {
                 Some(version) if version <= known && !behind => Ok(version),
                 _ => {
-                    let text = "not all data nodes took over the change of the catalog in time";
+                    let text = "not all data nodes applied the schema change in time";
                     Err(Error::new(ErrorCode::OutcomePending, text))
                 }
             };
@@ -370,7 +375,7 @@ impl ManagementNode {
         }
         let not_running = || {
             let then = if restart { "start it on its own machine" } else { "there is nothing to stop" };
-            Error::new(ErrorCode::NotRunning, format!("{name} ({node}) does not run; {then}"))
+            Error::new(ErrorCode::NotRunning, format!("{name} ({node}) is not running; {then}"))
         };
         match kind {
             NodeKind::Management | NodeKind::Api => {
@@ -383,8 +388,9 @@ impl ManagementNode {
                     false => ("stopped", "stop", "kill"),
                 };
                 let text = format!(
-                    "{name} ({node}) is {what}, and only data nodes are {done} from here: on its own machine say `systemctl \
-                     {verb} twofold-{unit}@{node}`, or `twofold cluster {local} {name}` where `cluster start` has made it"
+                    "{name} ({node}) is {what}, and only data nodes can be {done} remotely: on its \
+                     host, run `systemctl {verb} twofold-{unit}@{node}`, or `twofold cluster {local} \
+                     {name}` if it was created by `cluster start`"
                 );
                 Err(Error::new(ErrorCode::NotSupported, text))
             }
@@ -392,7 +398,7 @@ impl ManagementNode {
                 let life = self.present_life(now, node).ok_or_else(not_running)?;
                 let last = self.is_last_of_group(now, life);
                 if last && !force {
-                    let text = format!("{name} ({node}) is the last of its group that serves");
+                    let text = format!("{name} ({node}) is the last serving node of its group");
                     return Err(Error::new(ErrorCode::LastOfGroup, text));
                 }
                 // The code says whether it is to wait until a buddy has taken over.

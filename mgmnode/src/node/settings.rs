@@ -51,8 +51,8 @@ impl ManagementNode {
         let text = |config| config::value(config, key).unwrap_or_default();
         let (before, after) = (text(present), text(&changed));
         let done = match before == after {
-            true => format!("{key} is {after}, as it was"),
-            false => format!("{key} is {after} now, it was {before}"),
+            true => format!("{key} is {after} (unchanged)"),
+            false => format!("{key} changed from {before} to {after}"),
         };
         let (key, version) = (key.into(), self.next_version());
         let (command, event) = match is_set {
@@ -60,7 +60,7 @@ impl ManagementNode {
                 (Command::Set { key, value: after, version }, format!("{done}: set by `twofold config set`"))
             }
             false => {
-                let event = format!("{done}: by `twofold config unset` twofold.toml counts again for it");
+                let event = format!("{done}: reset to the twofold.toml value by `twofold config unset`");
                 (Command::Unset { key, value: after, version }, event)
             }
         };
@@ -92,7 +92,8 @@ impl ManagementNode {
 
     /// This node has stopped leading, or begun to.
     pub(super) fn fail_setting(&mut self, effects: &mut Vec<Effect>) {
-        let text = "the leader of the management nodes changed before that was agreed on; `twofold config show` says what holds";
+        let text = "the management leader changed before the setting was committed; check its value with \
+         `twofold config show`";
         self.end_setting(Err(Error::new(ErrorCode::OutcomePending, text)), effects);
     }
 
@@ -104,13 +105,13 @@ impl ManagementNode {
             let source = match (self.register.is_set(key), value(config) == value(&defaults)) {
                 (true, _) => "set by `twofold config set`",
                 // The file may say so, too.
-                (false, true) => "as by default",
+                (false, true) => "default",
                 (false, false) => "twofold.toml",
             };
             let own = value(&self.file);
             match own == value(config) {
                 true => source.into(),
-                false => format!("{source}; the twofold.toml of {} says {own}", self.name(self.id)),
+                false => format!("{source}; the twofold.toml of {} has {own}", self.name(self.id)),
             }
         })
     }

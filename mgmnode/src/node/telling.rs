@@ -71,7 +71,7 @@ impl ManagementNode {
         }
         for &node in before.difference(&self.others.clone()) {
             let text =
-                format!("{} is gone: its connection to the management leader has ended", self.name(node));
+                format!("{} is gone: its connection to the management leader was closed", self.name(node));
             self.tell(Event::warning(text));
         }
     }
@@ -80,12 +80,15 @@ impl ManagementNode {
     pub(super) fn config_event(&self, next: &ClusterConfig) -> Event {
         let own = self.name(self.id);
         let Some(present) = self.register.config() else {
-            return Event::news(format!("the cluster «{}» begins with the twofold.toml of {own}", next.name));
+            return Event::news(format!(
+                "cluster '{}' was initialized from the twofold.toml of {own}",
+                next.name
+            ));
         };
         let changes: Vec<String> = config::differences(present, next)
-            .map(|(key, before, after)| format!("{key} is {after} now, it was {before}"))
+            .map(|(key, before, after)| format!("{key} changed from {before} to {after}"))
             .collect();
-        let changes = if changes.is_empty() { "what it says of nodes".into() } else { changes.join(", ") };
-        Event::news(format!("the twofold.toml of {own} has changed, and counts: {changes}"))
+        let changes = if changes.is_empty() { "node settings".into() } else { changes.join(", ") };
+        Event::news(format!("applied changes from the twofold.toml of {own}: {changes}"))
     }
 }

@@ -81,7 +81,7 @@ fn a_config_that_is_refused_leaves_the_former_one() {
     driver.start(&refused, NodeId(1));
     let probe = driver.probe(life("21a"), WorkerId(0), "local", [1]);
     driver.run(2500);
-    assert!(driver.logged().any(|text| text.starts_with("the twofold.toml of mgm1 is not taken: ")));
+    assert!(driver.logged().any(|text| text.starts_with("the twofold.toml of mgm1 was rejected: ")));
     assert_eq!(driver.probe_ref(probe).config(), None);
     driver.end(probe);
     driver.run(1000);
@@ -264,7 +264,7 @@ fn a_second_process_of_a_data_node_is_refused_in_words() {
     driver.run(300);
     let stop = driver.probe_ref(second).stop().unwrap();
     assert_eq!((stop.life, stop.restart, stop.error.code), (life("12b"), false, ErrorCode::JoinRefused));
-    assert!(stop.error.text.starts_with("node 12 runs already"), "{}", stop.error);
+    assert!(stop.error.text.starts_with("node 12 is already running"), "{}", stop.error);
     assert_eq!(newest(&driver, a), "1 r1: 11a=up 12a=up");
 }
 
@@ -302,7 +302,10 @@ fn who_may_not_connect_is_told_why() {
     assert_eq!(refused(&mut driver, "21a", WorkerId(0), "local"), None);
     assert_eq!(refused(&mut driver, "21b", WorkerId(1), "local"), None);
     let reason = refused(&mut driver, "21c", WorkerId(0), "local").unwrap();
-    assert_eq!(reason, "API node 21 runs already; give this one an id of its own, or end the other");
+    assert_eq!(
+        reason,
+        "API node 21 is already running; give this node a unique ID, or stop the other process"
+    );
 }
 
 #[test]
@@ -312,7 +315,7 @@ fn a_management_node_runs_once() {
         let second = driver.probe(life("3a"), WorkerId::NODE, "local", [other]);
         driver.run(50);
         let refused = &driver.probe_ref(second).refused;
-        assert!(refused[0].starts_with("management node 3 runs already"), "{refused:?}");
+        assert!(refused[0].starts_with("management node 3 is already running"), "{refused:?}");
         driver.end(second);
     }
     // Nor is one let in by that which it says it is.
@@ -419,7 +422,7 @@ fn a_change_asked_of_a_follower_names_the_leader() {
     driver.run(50);
     let error = driver.probe_ref(client).answers()[0].result.clone().unwrap_err();
     assert_eq!(error.code, ErrorCode::NoLeader);
-    assert_eq!(error.text, "ask the leader of the management nodes, node 1 at 127.0.0.1:1001");
+    assert_eq!(error.text, "send the request to the management leader, node 1 at 127.0.0.1:1001");
 }
 
 #[test]

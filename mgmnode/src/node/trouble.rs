@@ -54,23 +54,29 @@ impl ManagementNode {
         };
         let (was, has) = if up.len() == 1 { ("was", "has") } else { ("were", "have") };
         let start = match missing.is_empty() {
-            true => "the cluster restarts from what its nodes have on disk".into(),
-            false => format!("start {}, and the cluster goes on from what is on disk", names(missing)),
+            true => "the cluster is restarting from disk".into(),
+            false => format!("start {} to recover the cluster from disk", names(missing)),
         };
         let what = if *restarts && missing.is_empty() {
             format!(
-                "{}, which {was} up in it last, came back without what the cluster had: their logs say why. Bring their \
-                 directories back and start them again; or give all rows up: `cluster stop`, `cluster start --initial`",
+                "{}, which {was} the last up in the group, restarted without the cluster's data: see \
+                 the node logs for the reason. Restore the data directories and start the nodes \
+                 again, or discard all rows: `cluster stop`, `cluster start --initial`",
                 names(up)
             )
         } else if silent.is_empty() {
             let how = self.gone.iter().filter(|(life, (_, how))| up.contains(&life.node) && !how.is_empty());
             let how: Vec<String> =
                 how.map(|(life, (_, how))| format!(" ({}: {how})", self.name(life.node))).collect();
-            format!("{}, which {was} up in it last, {has} ended{}: {start}", names(up), how.concat())
+            format!(
+                "{}, which {was} the last up in the group, {has} exited{}: {start}",
+                names(up),
+                how.concat()
+            )
         } else {
             format!(
-                "nothing is heard of {}, up in it last. What hangs or is cut off goes on when it can; if it has ended, {start}",
+                "no heartbeat from {}, the last up in the group. A hung or disconnected node resumes \
+                 when it recovers; if it has exited, {start}",
                 names(silent)
             )
         };
@@ -78,6 +84,6 @@ impl ManagementNode {
             true => String::new(),
             false => format!(". Until then {} can only wait", names(waiting)),
         };
-        format!("group {group} does not serve: {what}{waits}")
+        format!("group {group} is unavailable: {what}{waits}")
     }
 }

@@ -77,7 +77,7 @@ def test_a_node_that_dies_is_shown_at_once():
     cluster("kill", "data1", "--host")
     expect(row(page, "data1").locator(".state")).to_have_text(re.compile("silent|down"))
     expect(page.locator("#health")).to_contain_text("It serves, but something is missing: 1 of 2 data nodes are up")
-    expect(page.locator("#log")).to_contain_text("data1 is dropped")
+    expect(page.locator("#log")).to_contain_text("data1 was dropped")
     expect(page.locator("#skew")).to_contain_text("3,840 partitions are served")
     picture(page, "node-down")
     cluster("restart", "data1")
@@ -110,19 +110,19 @@ def test_other_pages_cannot_restart_nodes():
         assert suite.raises(urllib.error.HTTPError, lambda: urllib.request.urlopen(request)).code == 403, headers
     request = urllib.request.Request(f"{own}/restart?node=data9", method="POST", headers={"Origin": own})
     refused = suite.raises(urllib.error.HTTPError, lambda: urllib.request.urlopen(request))
-    assert refused.code == 409 and "there is no node «data9»" in refused.read().decode()
+    assert refused.code == 409 and "there is no node 'data9'" in refused.read().decode()
 
 
 def test_another_management_node_goes_on():
     page = open_page("mgm1")
     cluster("kill", "mgm1")
     page.wait_for_url(re.compile(f"{url('mgm2')}|{url('mgm3')}"), timeout=60_000)
-    expect(page.locator("#notes")).to_contain_text("mgm1 has not answered")
+    expect(page.locator("#notes")).to_contain_text("mgm1 did not respond")
     expect(row(page, "mgm1").locator(".state")).to_have_text("down")
     picture(page, "moved")
     cluster("kill", "mgm2")
     cluster("kill", "mgm3")
-    expect(page.locator("#lost")).to_contain_text("Nothing has come from")
+    expect(page.locator("#lost")).to_contain_text("No update from")
     expect(page.locator("#connection")).to_have_text("not connected")
     picture(page, "lost")
     for name in ["mgm1", "mgm2", "mgm3"]:

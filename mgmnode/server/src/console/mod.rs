@@ -84,9 +84,13 @@ impl Console {
             (&Method::GET, "/events") => self.events(),
             (&Method::GET | &Method::HEAD, _) => match FILES.iter().find(|(name, ..)| *name == path) {
                 Some((_, media_type, text)) => answer(StatusCode::OK, media_type, *text),
-                None => answer(StatusCode::NOT_FOUND, TEXT, "there is no such page; the console is at /\n"),
+                None => answer(StatusCode::NOT_FOUND, TEXT, "page not found; the console is at /\n"),
             },
-            _ => answer(StatusCode::METHOD_NOT_ALLOWED, TEXT, "this is only to be read\n"),
+            _ => answer(
+                StatusCode::METHOD_NOT_ALLOWED,
+                TEXT,
+                "method not allowed; this resource is read-only\n",
+            ),
         };
         let headers = response.headers_mut();
         headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
@@ -108,7 +112,8 @@ impl Console {
     /// Has the data node that the query names start anew: `node=data1`.
     async fn restart<T>(&self, request: &Request<T>) -> Response<Body> {
         if !is_own_page(request.headers(), &self.hosts) {
-            let text = "Nodes are restarted from the console's own page alone, opened by an address of twofold.toml or a number.";
+            let text = "Nodes can only be restarted from the console's own page, opened by IP address or by a \
+             host name in twofold.toml.";
             return answer(StatusCode::FORBIDDEN, TEXT, text);
         }
         let node = request.uri().query().and_then(|query| query.strip_prefix("node=")).unwrap_or_default();

@@ -9,7 +9,7 @@ fn refusals(driver: &Driver, client: usize) -> Vec<ErrorCode> {
 }
 
 fn losses(driver: &Driver) -> Vec<String> {
-    let losses = driver.logged().filter(|text| text.contains("have lost their register"));
+    let losses = driver.logged().filter(|text| text.contains("have lost their metadata store"));
     losses.map(Into::into).collect()
 }
 
@@ -41,8 +41,8 @@ fn a_leader_that_has_forgotten_the_views_decides_nothing_and_says_so() {
     let said = losses(&driver);
     assert_eq!(said.len(), 1, "{said:?}");
     assert!(said[0].starts_with(
-        "TF-5006: the management nodes have lost their register: node 12 knows view 1 and catalog 1, the register \
-         ends with view 0 and catalog 0;"
+        "TF-5006: the management nodes have lost their metadata store: node 12 has view 1 and catalog 1, but the store \
+         ends at view 0 and catalog 0;"
     ));
     assert!(said[0].contains("start them with the directories that they had"), "{}", said[0]);
     assert!(matches!(driver.ask(1, AdminCommand::Status),
@@ -173,7 +173,7 @@ fn with_rows_of_another_cluster(begun: u32) {
     // The others go on without it.
     assert_eq!((newest(&driver, nodes[0]), losses(&driver)), ("2 r1: 11a=up".into(), vec![]));
     let reason =
-        driver.logged().find(|text| text.starts_with("data2 is told to stop: ")).expect("it is told");
+        driver.logged().find(|text| text.starts_with("data2 was ordered to stop: ")).expect("it is told");
     assert!(reason.contains("another cluster") && reason.contains("--initial"), "{reason}");
     assert!(matches!(driver.ask(1, AdminCommand::Rebuild { without: vec![] }),
         AdminReply::Refused(error) if error.code == ErrorCode::NotRebuilt));

@@ -131,6 +131,6 @@ fn clients_cannot_end_it() {
     driver.change(client, 1, CatalogChange::EndBuild { index, view: ViewNumber(1), failure: None });
     driver.run(100);
     let error = driver.probe_ref(client).answers()[0].result.clone().unwrap_err();
-    assert_eq!(error.text, "the management leader alone ends a change of the catalog");
+    assert_eq!(error.text, "only the management leader can complete a schema change");
     assert_eq!(states(&driver, leader), [IndexState::Building { since: 2 }]);
 }

@@ -74,7 +74,7 @@ fn the_register_goes_on_from_what_the_data_nodes_know() {
         driver.end(b);
         driver.until("decisions again", |driver| newest(driver, a) == "1.2 r1: 11a=up");
         assert!(refusal(driver.ask(leader, rebuild(&[12]))).starts_with(
-            "TF-5008: the management nodes know view 1.2 and catalog 281474976710658, and no data node knows more"
+            "TF-5008: the management nodes have view 1.2 and catalog 281474976710658, and no data node has anything newer"
         ));
         let statuses: Vec<_> = (1..=management).map(|id| driver.node(id).register().clone()).collect();
         assert!(statuses.iter().all(|register| *register == statuses[0]));
@@ -86,17 +86,22 @@ fn all_data_nodes_are_asked_but_those_that_are_given_up() {
     let (mut driver, _, [a, b]) = lost(3);
     let leader = driver.leader().unwrap();
     let follower = leader % 3 + 1;
-    assert!(refusal(driver.ask(follower, rebuild(&[]))).starts_with("TF-5003: ask the leader"));
-    assert!(refusal(driver.ask(leader, rebuild(&[21]))).contains("api1 (21) is no data node"));
-    assert!(refusal(driver.ask(leader, rebuild(&[12]))).contains("data2 (12) cannot be given up: it runs"));
+    assert!(
+        refusal(driver.ask(follower, rebuild(&[])))
+            .starts_with("TF-5003: send the request to the management leader")
+    );
+    assert!(refusal(driver.ask(leader, rebuild(&[21]))).contains("api1 (21) is not a data node"));
+    assert!(
+        refusal(driver.ask(leader, rebuild(&[12]))).contains("data2 (12) cannot be excluded: it is running")
+    );
     driver.end(b);
     driver.run(1000);
     let said = refusal(driver.ask(leader, rebuild(&[])));
-    assert!(said.contains("nothing is heard of data2 (12)") && said.contains("--without 12`"), "{said}");
+    assert!(said.contains("no heartbeat from data2 (12)") && said.contains("--without 12`"), "{said}");
     // It hangs, and does not answer.
     driver.probe_mut(a).is_good = false;
     let said = refusal(driver.ask(leader, rebuild(&[12])));
-    assert!(said.contains("node 11 did not say in time what it knows"), "{said}");
+    assert!(said.contains("node 11 did not send its metadata in time"), "{said}");
     driver.probe_mut(a).is_good = true;
     assert_eq!(driver.ask(leader, rebuild(&[12])), AdminReply::Done);
     driver.until("it is dropped", |driver| newest(driver, a) == "1.2 r1: 11a=up");
@@ -115,11 +120,12 @@ fn a_data_node_that_remembers_nothing_is_given_up_by_name() {
     driver.run(1000);
     let said = refusal(driver.ask(leader, rebuild(&[])));
     assert!(
-        said.contains("data2 (12) runs and remembers nothing") && said.contains("--without 12`"),
+        said.contains("data2 (12) is running but has no metadata") && said.contains("--without 12`"),
         "{said}"
     );
     assert!(
-        refusal(driver.ask(leader, rebuild(&[11, 12]))).contains("data1 (11) cannot be given up: it runs")
+        refusal(driver.ask(leader, rebuild(&[11, 12])))
+            .contains("data1 (11) cannot be excluded: it is running")
     );
     assert_eq!(driver.ask(leader, rebuild(&[12])), AdminReply::Done);
     driver.until("it joins", |driver| newest(driver, a).contains("12c=up"));
@@ -131,7 +137,7 @@ fn a_data_node_that_remembers_nothing_is_given_up_by_name() {
     }
     driver.run(1000);
     let said = refusal(driver.ask(1, rebuild(&[])));
-    assert!(said.contains("no data node remembers anything"), "{said}");
+    assert!(said.contains("no data node has any metadata"), "{said}");
 }
 
 /// It does not get through to the management nodes, and serves on.
@@ -142,7 +148,7 @@ fn who_is_heard_by_others_is_not_given_up() {
     driver.run(3000);
     let said = refusal(driver.ask(1, rebuild(&[12])));
     assert!(
-        said.contains("data2 (12) cannot be given up: it does not report here, but data1 (11) has"),
+        said.contains("data2 (12) cannot be excluded: it does not report to this leader, but data1 (11) has"),
         "{said}"
     );
     driver.probe_mut(a).deaf_to.push(life("12b"));
@@ -250,5 +256,5 @@ fn a_config_of_another_cluster_is_refused() {
         probe.received.push((NodeId(1), Kind::ConfigOrd, body));
     }
     let said = refusal(driver.ask(1, rebuild(&[])));
-    assert!(said.contains("goes by another config than the management nodes"), "{said}");
+    assert!(said.contains("has a different configuration than the management nodes"), "{said}");
 }

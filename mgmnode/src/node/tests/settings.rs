@@ -42,11 +42,11 @@ fn a_setting_holds_whatever_files_say() {
     let leader = driver.leader().unwrap();
     let follower = leader % 3 + 1;
     let refused = set(&mut driver, follower, "flush_ms", "7").unwrap_err();
-    assert!(refused.starts_with("TF-5003: ask the leader of the management nodes, node "), "{refused}");
-    assert_eq!(set(&mut driver, leader, "flush_ms", "7"), Ok("flush_ms is 7 now, it was 100".into()));
-    assert_eq!(set(&mut driver, leader, "flush_ms", "7"), Ok("flush_ms is 7, as it was".into()));
+    assert!(refused.starts_with("TF-5003: send the request to the management leader, node "), "{refused}");
+    assert_eq!(set(&mut driver, leader, "flush_ms", "7"), Ok("flush_ms changed from 100 to 7".into()));
+    assert_eq!(set(&mut driver, leader, "flush_ms", "7"), Ok("flush_ms is 7 (unchanged)".into()));
     let refused = set(&mut driver, leader, "flush", "7").unwrap_err();
-    assert!(refused.starts_with("TF-5009: there is no setting `flush`; "), "{refused}");
+    assert!(refused.starts_with("TF-5009: unknown setting `flush`; "), "{refused}");
     driver.run(4000);
     let told = driver.probe_ref(a).config().unwrap();
     assert_eq!(told, ClusterConfig { flush_ms: 7, version: told.version, ..config.clone() });
@@ -66,14 +66,14 @@ fn a_setting_holds_whatever_files_say() {
         assert!(driver.notices.contains(&(NodeId(id), said.clone())), "{:#?}", driver.notices);
         let shown = config_of(&mut driver, id);
         let line = |key: &str| shown.lines().find(|line| line.starts_with(key)).unwrap().to_string();
-        let source = format!("# set by `twofold config set`; the twofold.toml of mgm{id} says 9");
+        let source = format!("# set by `twofold config set`; the twofold.toml of mgm{id} has 9");
         assert!(line("flush_ms = 7 ").ends_with(&source), "{shown}");
         assert!(line("epoch_ms = 30 ").ends_with("# twofold.toml"), "{shown}");
-        assert!(line("lease_ms = 250 ").ends_with("# as by default"), "{shown}");
+        assert!(line("lease_ms = 250 ").ends_with("# default"), "{shown}");
     }
     let leader = driver.leader().unwrap();
-    assert_eq!(set(&mut driver, leader, "flush_ms", None), Ok("flush_ms is 9 now, it was 7".into()));
-    assert_eq!(set(&mut driver, leader, "lease_ms", None), Ok("lease_ms is 250, as it was".into()));
+    assert_eq!(set(&mut driver, leader, "flush_ms", None), Ok("flush_ms changed from 7 to 9".into()));
+    assert_eq!(set(&mut driver, leader, "lease_ms", None), Ok("lease_ms is 250 (unchanged)".into()));
     driver.run(1000);
     assert_eq!(driver.probe_ref(a).config().unwrap().flush_ms, 9);
     let shown = config_of(&mut driver, leader);
@@ -88,7 +88,7 @@ fn a_setting_that_files_cannot_have_beside_others_stays_set() {
     set(&mut driver, 1, "failure_ms", "900").unwrap();
     set(&mut driver, 1, "lease_ms", "700").unwrap();
     let refused = set(&mut driver, 1, "failure_ms", None).unwrap_err();
-    assert!(refused.contains("it has to be at least lease_ms = 700"), "{refused}");
+    assert!(refused.contains("it must be at least lease_ms = 700"), "{refused}");
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn nobody_sets_anything_without_a_majority() {
     driver.kill(3);
     driver.run(3000);
     let refused = set(&mut driver, 1, "flush_ms", "7").unwrap_err();
-    assert!(refused.starts_with("TF-5003: no leader of the management nodes is known; "), "{refused}");
+    assert!(refused.starts_with("TF-5003: no management leader is known; "), "{refused}");
 }
 
 #[test]
@@ -119,7 +119,7 @@ fn leases_change_in_steps_that_all_members_know() {
     let waited = driver.now.since(again).as_millis();
     assert!((400..600).contains(&waited), "{waited} ms, {since:?}");
     driver.run(1000);
-    assert!(texts(&mut driver).iter().any(|text| text.ends_with("a lease lasts 400 ms from now on")));
+    assert!(texts(&mut driver).iter().any(|text| text.ends_with("lease duration is now 400 ms")));
 }
 
 #[test]
@@ -164,7 +164,7 @@ fn a_cluster_keeps_its_name() {
     let refused = ManagementNode::new(other, NodeId(1), Incarnation(9), stored).unwrap_err();
     assert_eq!(refused.code, ErrorCode::BadConfig);
     assert!(
-        refused.text.contains("name = \"other\"") && refused.text.contains("cluster «local»"),
+        refused.text.contains("name = \"other\"") && refused.text.contains("cluster 'local'"),
         "{refused}"
     );
 }
@@ -193,19 +193,21 @@ fn the_log_says_why_and_survives() {
     assert!(entries.iter().any(|entry| entry.at_ms > 5000) && entries.is_sorted_by_key(|entry| entry.at_ms));
     let said = texts(&mut driver);
     for text in [
-        "mgm1 leads the management nodes, in term 1",
-        "the cluster «local» begins with the twofold.toml of mgm1",
+        "mgm1 is the management leader in term 1",
+        "cluster 'local' was initialized from the twofold.toml of mgm1",
         "view 1: data1 is up",
-        "view 3: data2 has joined, and copies what it lacks",
-        "data2 is up, and serves its share again",
-        "data1 is dropped: it was killed by signal 9; what it served is taken over by data2",
+        "view 3: data2 has joined and is copying missing data",
+        "data2 is up and serves its partitions again",
+        "data1 was dropped: it was killed by signal 9; its partitions are taken over by data2",
     ] {
         assert!(said.iter().any(|said| said.ends_with(text)), "not said: {text}: {said:#?}");
     }
-    let silence =
-        said.iter().find(|text| text.starts_with("view 2: data2 is dropped: it has not been heard for 5"));
+    let silence = said.iter().find(|text| text.starts_with("view 2: data2 was dropped: no heartbeat for 5"));
     let silence = silence.unwrap_or_else(|| panic!("{said:#?}"));
-    assert!(silence.ends_with(" ms; data1 said so, too; what it served is taken over by data1"), "{silence}");
+    assert!(
+        silence.ends_with(" ms; confirmed by data1; its partitions are taken over by data1"),
+        "{silence}"
+    );
     for id in 1..=3 {
         assert_eq!(log(&mut driver, id), entries);
         driver.kill(id);

@@ -70,7 +70,7 @@ fn a_system_restart_is_told_with_its_time_for_good() {
     let others = news.iter().filter(|notice| !recalled(notice));
     let leads = |notice: &&Notice| match notice {
         Notice::Leader { .. } => true,
-        Notice::Logged(entry) => entry.event.text.starts_with("mgm1 leads the management nodes"),
+        Notice::Logged(entry) => entry.event.text.starts_with("mgm1 is the management leader"),
         _ => false,
     };
     assert!(others.into_iter().all(leads), "{news:?}");
@@ -111,10 +111,12 @@ fn who_was_forced_to_stop_is_down_and_its_buddy_says_for_whom_it_waits() {
     assert_eq!(state(&told, "data1"), (NodeState::Down, false));
     let trouble = told.trouble.unwrap();
     assert!(
-        trouble.starts_with("group 0 does not serve: data1 (11), which was up in it last, has ended"),
+        trouble.starts_with(
+            "group 0 is unavailable: data1 (11), which was the last up in the group, has exited"
+        ),
         "{trouble}"
     );
-    assert!(trouble.contains("start data1 (11), and the cluster goes on from what is on disk"), "{trouble}");
+    assert!(trouble.contains("start data1 (11) to recover the cluster from disk"), "{trouble}");
     // The other one has nothing to begin with.
     let waiting = driver.data_node(life("12b"), [1]);
     driver.run(5000);
@@ -122,13 +124,13 @@ fn who_was_forced_to_stop_is_down_and_its_buddy_says_for_whom_it_waits() {
     assert_eq!(state(&told, "data2"), (NodeState::Starting, false));
     let trouble = told.trouble.unwrap();
     assert!(trouble.ends_with("Until then data2 (12) can only wait"), "{trouble}");
-    let told: Vec<&str> = driver.logged().filter(|text| text.contains("does not serve")).collect();
+    let told: Vec<&str> = driver.logged().filter(|text| text.contains("is unavailable")).collect();
     assert!(told.len() == 2 && told[1] == trouble, "once for each thing to be done: {told:#?}");
     // Nor does it help that the other one comes back without what it had.
     let lost = driver.data_node_with(life("11b"), 9, EPOCH);
     driver.run(20_000);
     let trouble = status(&mut driver, 1).trouble.unwrap();
-    assert!(trouble.contains("came back without what the cluster had"), "{trouble}");
+    assert!(trouble.contains("restarted without the cluster's data"), "{trouble}");
     driver.end(lost);
     driver.data_node_with(life("11c"), 1, EPOCH);
     driver.until("the cluster restarts", |driver| newest(driver, waiting).contains("r2: 11c=up 12b="));
@@ -147,8 +149,8 @@ fn a_group_that_only_hangs_is_told_to_be_let_go_on() {
     let told = status(&mut driver, 1);
     assert_eq!(state(&told, "data1"), (NodeState::Silent, false));
     let trouble = told.trouble.unwrap();
-    assert!(trouble.contains("nothing is heard of data1 (11) and data2 (12)"), "{trouble}");
-    assert!(trouble.contains("goes on when it can"), "{trouble}");
+    assert!(trouble.contains("no heartbeat from data1 (11) and data2 (12)"), "{trouble}");
+    assert!(trouble.contains("resumes when it recovers"), "{trouble}");
 }
 
 #[test]
