@@ -44,7 +44,7 @@ impl Processes {
             listening_at(&addresses.map(|address| address.port).collect())
         } else {
             let find =
-                |&pid| Process::of(pid).ok_or_else(|| format!("--server-pids: there is no process {pid}"));
+                |&pid| Process::of(pid).ok_or_else(|| format!("--server-pids: process {pid} does not exist"));
             pids.iter().map(find).collect::<Result<_, _>>()?
         };
         Ok(Processes { clients: Vec::new(), servers })

@@ -6,11 +6,11 @@ use twofold_proto::random::Random;
 /// How the keys of operations are drawn.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum Distribution {
-    /// All alike
+    /// All keys are equally likely
     Uniform,
-    /// Few keys often (Zipf's law)
+    /// A few hot keys (Zipf distribution)
     Zipf,
-    /// One after the other
+    /// Keys in sequence
     Sequential,
 }
 

@@ -31,46 +31,47 @@ use std::{fmt, process::ExitCode};
 use clap::{Parser, Subcommand};
 use twofold_runtime::logging;
 
-/// Puts load on a Twofold cluster, or on a memcached server, and says what it took.
+/// Benchmarks a Twofold cluster or a memcached server.
 #[derive(Debug, Parser)]
 #[command(name = "twofold-bench", version, after_help = AFTER_HELP)]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
 
-    /// What to log to stderr: a level, or levels per module
+    /// Log level for stderr: a single level, or levels per module
     #[arg(long, global = true, env = "TWOFOLD_LOG", default_value = "warn")]
     log: String,
 
-    /// How to log: text or json
+    /// Log format: text or json
     #[arg(long, global = true, env = "TWOFOLD_LOG_FORMAT", default_value_t)]
     log_format: logging::Format,
 }
 
 const AFTER_HELP: &str = "\
-Figures are of this machine and this moment: compare only what was measured by turns in one sitting, by medians of \
-several runs, and by CPU time rather than by throughput where something else runs beside it.
+Results depend on the machine and its current load. Compare only interleaved runs from the same session, and use the \
+medians of several runs. If other processes are running, compare CPU time rather than throughput.
 
-Exit codes: 0 done; 1 it could not be done; 2 a wrong command line; 3 done, and a check has failed.";
+Exit codes: 0 success; 1 the benchmark could not be run; 2 invalid command line; 3 completed, but a check failed.";
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Inserts, updates, reads and deletes single rows by their key, through the native client
+    /// Inserts, updates, reads and deletes single rows by primary key through the native client
     Lookup(lookup::Arguments),
-    /// Gets and sets items of any memcached server, or of Redis
+    /// Benchmarks get and set on any memcached server or on Redis
     Memcached(memcached::Arguments),
-    /// Runs the same work here and on memcached, Redis, MariaDB or PostgreSQL, by turns; ends in a table of targets and results
+    /// Compares Twofold with memcached, Redis, MariaDB or PostgreSQL in interleaved runs, and prints a table
+    /// of targets and results
     Compare(compare::Arguments),
-    /// Asks for some times what an API node can do, and says what becomes of what it can
+    /// Loads an API node at several times its capacity and reports its goodput
     Overload(overload::Arguments),
-    /// TPC-C's tables and transactions, as DBT2 runs them: load, run, check
+    /// Runs the DBT2 variant of TPC-C: load, run, check
     Dbt2(dbt2::Arguments),
     /// Simulates clusters of many machines: throughput and latency by data nodes, workers, warehouses and clients
     Scale(scale::Arguments),
-    /// Writes and reads while nodes fail: notes every acknowledged write in a file, and says how long keys were out of
-    /// reach
+    /// Writes and reads during node failures, records every acknowledged write in a file, and reports how
+    /// long keys were unavailable
     Journal(journal::Arguments),
-    /// Looks whether every write that a journal has as acknowledged is there
+    /// Verifies that no acknowledged write recorded in a journal was lost
     Verify(journal::VerifyArguments),
 }
 
@@ -115,7 +116,7 @@ enum Verdict {
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     if let Err(error) = logging::init(arguments.log_format, &arguments.log) {
-        eprintln!("--log «{}»: {error}", arguments.log);
+        eprintln!("invalid --log '{}': {error}", arguments.log);
         return ExitCode::from(2);
     }
     let result = match &arguments.command {

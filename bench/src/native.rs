@@ -26,9 +26,9 @@ const THREADS_MAX: u16 = 256;
 /// When a write counts as done.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum Durability {
-    /// All replicas have it in memory
+    /// Wait until the write is in the memory of all replicas
     Memory,
-    /// It is on all disks
+    /// Wait until the write is on the disks of all replicas
     Disk,
 }
 
@@ -44,24 +44,24 @@ impl From<Durability> for request::Durability {
 /// Which cluster, and with how many threads.
 #[derive(Args, Clone, Debug)]
 pub struct ClusterArguments {
-    /// Management nodes, any of them: HOST or HOST:PORT, separated by commas
+    /// One or more management nodes: HOST or HOST:PORT, separated by commas
     #[arg(long, env = "TWOFOLD_MGM", value_name = "HOST:PORT", value_delimiter = ',')]
     #[arg(default_value = "127.0.0.1:1186", value_parser = Address::of_management)]
     pub mgm: Vec<String>,
-    /// This program's certificate, where the cluster speaks TLS: a directory made by `twofold certs`
+    /// Client certificate directory created by `twofold certs`, if the cluster uses TLS
     #[arg(long, env = "TWOFOLD_TLS", value_name = "DIR")]
     pub tls: Option<PathBuf>,
 
-    /// The name that the cluster has to have [default: any]
+    /// Expected cluster name [default: any]
     #[arg(long, env = "TWOFOLD_CLUSTER", value_name = "NAME")]
     pub cluster: Option<String>,
 
-    /// Threads, each with a client of its own [default: one for each core]
+    /// Number of threads, each with its own client [default: one per core]
     #[arg(long, env = "TWOFOLD_BENCH_THREADS", value_name = "COUNT")]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=i64::from(THREADS_MAX)))]
     pub threads: Option<u16>,
 
-    /// How long to wait for the cluster to answer, in seconds
+    /// Connection timeout in seconds
     #[arg(long, env = "TWOFOLD_BENCH_CONNECT_SECONDS", value_name = "SECONDS", default_value_t = 10)]
     pub connect_seconds: u64,
 }
@@ -94,7 +94,7 @@ impl Cluster {
                 .map_err(|error| format!("{}; is the cluster up? see --mgm", error.text))?;
         let name = &found.config.name;
         if let Some(other) = arguments.cluster.as_ref().filter(|other| *other != name) {
-            return Err(format!("this is cluster «{name}», not «{other}»; see --cluster").into());
+            return Err(format!("connected to cluster '{name}', expected '{other}'; see --cluster").into());
         }
         Ok(Cluster { found, patience })
     }
@@ -141,6 +141,7 @@ pub fn create_anew<M>(thread: &Thread<M>, table: Table) -> Result<u64, Failure> 
 /// # Errors
 /// If there is none.
 pub fn schema(catalog: &Catalog, name: &str) -> Result<Schema, Failure> {
-    let table = catalog.table(name).ok_or_else(|| format!("there is no table `{name}`; insert first"))?;
+    let table =
+        catalog.table(name).ok_or_else(|| format!("table `{name}` does not exist; insert data first"))?;
     Schema::new(table.clone()).map_err(|error| error.to_string().into())
 }

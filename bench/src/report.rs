@@ -138,7 +138,7 @@ impl<S: Serialize> Report<S> {
     /// If the file cannot be written.
     pub fn finish(&self, json: Option<&Path>) -> Result<(), Failure> {
         if self.results.len() > self.medians.len() {
-            println!("\nmedians of the runs");
+            println!("\nmedians across runs");
             for median in &self.medians {
                 println!("{}", median_line(median));
             }
@@ -196,7 +196,7 @@ pub fn heading() -> String {
 fn cpu(client: f64, servers: Option<f64>) -> String {
     match servers {
         Some(servers) => format!("{:.2}: servers {servers:.2} + client {client:.2}", servers + client),
-        None => format!("client {client:.2}, servers not seen"),
+        None => format!("client {client:.2}, servers not measured"),
     }
 }
 
@@ -216,7 +216,7 @@ pub fn line(result: &PhaseResult) -> String {
         latency.max,
         cpu(of_cpu.client, of_cpu.servers)
     );
-    for (what, counts) in [("failed", &result.failed), ("tried again", &result.retried)] {
+    for (what, counts) in [("failed", &result.failed), ("retried", &result.retried)] {
         for (why, count) in counts {
             write!(text, "\n         {count} {what}: {why}").expect("a text takes all");
         }

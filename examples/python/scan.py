@@ -31,4 +31,4 @@ def scan():
 
 
 rows = bank.retrying(scan)
-print(f"{len(rows)} accounts are rich: {sum(rows.values())} in all")
+print(f"{len(rows)} accounts are rich: {sum(rows.values())} in total")

@@ -37,7 +37,7 @@ class Session:
         """Ends the stream, and waits until the other side has too: a program that ends before its streams may hang."""
         self.requests.put(None)
         for answer in self.answers:
-            raise RuntimeError(f"nobody asked for {answer}")
+            raise RuntimeError(f"unexpected response: {answer}")
 
 
 def even_out(session, one, other, age):
@@ -63,6 +63,6 @@ for attempt in range(bank.ATTEMPTS):
     except Aborted as aborted:
         age = aborted.age
 else:
-    raise RuntimeError("the transaction has been aborted too often")
+    raise RuntimeError("the transaction was aborted too many times")
 session.close()
 print(f"{moved} moved")

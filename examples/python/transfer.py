@@ -53,7 +53,7 @@ def main():
     results = bank.retrying(lambda: api.Execute(tf.ExecuteRequest(operations=reads), timeout=bank.DEADLINE)).results
     balances = [bank.balance(result) for result in results]
     assert 0 < done < TRANSFERS and min(balances) >= 0
-    print(f"{TRANSFERS} transfers tried: {sum(balances)} in all, as before")
+    print(f"{TRANSFERS} transfers attempted: {sum(balances)} in total, unchanged")
 
 
 main()

@@ -41,6 +41,6 @@ async fn main() -> Result {
     open_accounts(&api, TABLE).await?;
     let asked = 2 * ACCOUNTS;
     let found = read_all(&api, 0..asked).await?;
-    println!("{asked} keys asked for: {} rows, {} in all", found.len(), found.values().sum::<i64>());
+    println!("{asked} keys requested: {} rows, {} in total", found.len(), found.values().sum::<i64>());
     Ok(())
 }

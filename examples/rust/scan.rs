@@ -32,6 +32,6 @@ async fn main() -> Result {
         Ok(rows)
     })
     .await?;
-    println!("{} accounts are rich: {} in all", rows.len(), rows.values().sum::<i64>());
+    println!("{} accounts are rich: {} in total", rows.len(), rows.values().sum::<i64>());
     Ok(())
 }

@@ -73,5 +73,5 @@ async fn main() -> Result {
             Err(Failed::ForGood(text)) => return Err(text.into()),
         }
     }
-    Err("the transaction has been aborted too often".into())
+    Err("the transaction was aborted too many times".into())
 }

@@ -69,6 +69,6 @@ async fn main() -> Result {
         0 < done && done < TRANSFERS && balances.iter().all(|&balance| balance >= 0),
         "{done}, {balances:?}"
     );
-    println!("{TRANSFERS} transfers tried: {} in all, as before", balances.iter().sum::<i64>());
+    println!("{TRANSFERS} transfers attempted: {} in total, unchanged", balances.iter().sum::<i64>());
     Ok(())
 }

@@ -47,12 +47,13 @@ const SQL_TIMES: u32 = 4;
 const DBT2_SIZE: &str = "--warehouses 4";
 const DBT2_TERMINALS: &str = "--terminals 8";
 
-/// Runs the same work on a Twofold cluster and on memcached, Redis, MariaDB or PostgreSQL, by turns, and ends in a table of
-/// targets and results.
+/// Runs the same workloads on a Twofold cluster and on memcached, Redis, MariaDB or PostgreSQL, interleaved,
+/// and prints a table of targets and results.
 ///
-/// These are started here, from the system's packages; the cluster runs already (scripts/compare starts
-/// one). All are on this machine. A round in which another server falls more than 30 % below what it was measured at
-/// alone on such a machine does not count; a work without a round that counts is void.
+/// This command starts the other servers from system packages; the cluster must already be running
+/// (scripts/compare starts one). All servers run on this machine. A round is void if the other server falls
+/// more than 30 % below its reference result, measured on a comparable idle machine. A workload without a
+/// valid round is void.
 #[derive(Args, Clone, Debug)]
 pub struct Arguments {
     /// Management nodes of the cluster: HOST or HOST:PORT, separated by commas
@@ -60,41 +61,41 @@ pub struct Arguments {
     #[arg(default_value = "127.0.0.1:1186", value_parser = Address::of_management)]
     mgm: Vec<String>,
 
-    /// The memcached port of its API node
+    /// memcached address of the cluster's API node
     #[arg(long, env = "TWOFOLD_BENCH_SERVER", value_name = "HOST:PORT", default_value = "127.0.0.1:11211")]
     server: String,
 
-    /// What to compare
+    /// Workload groups to compare
     #[arg(value_enum, default_values_t = [Part::Lookup, Part::Memcached, Part::Sql, Part::Dbt2])]
     parts: Vec<Part>,
 
-    /// Only works in whose names, or in whose partner's, this is
+    /// Run only workloads whose name or baseline name contains this text
     #[arg(long, value_name = "TEXT", default_value = "")]
     only: String,
 
-    /// Rounds: each is once the one and once the other
+    /// Number of rounds; each round measures both servers once
     #[arg(long, env = "TWOFOLD_BENCH_ROUNDS", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
 
-    /// Rows, and items
+    /// Number of rows or items
     #[arg(long, env = "TWOFOLD_BENCH_ROWS", default_value_t = 500_000)]
     rows: u64,
 
-    /// Seconds that count, of each measurement
+    /// Duration of each measurement in seconds (four times as long for sql and dbt2)
     #[arg(long, env = "TWOFOLD_BENCH_MEASURE", value_name = "SECONDS", default_value_t = 2)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=3600))]
     measure: u32,
 
-    /// Threads of each client
+    /// Threads per client
     #[arg(long, env = "TWOFOLD_BENCH_THREADS", default_value_t = 1)]
     threads: u16,
 
-    /// Added to the ports of memcached (11311), Redis (6379, and 6380 and 6381 for the replicated one), MariaDB (3406) and
-    /// PostgreSQL (5532)
+    /// Offset added to the ports of memcached (11311), Redis (6379; 6380 and 6381 when replicated), MariaDB
+    /// (3406) and PostgreSQL (5532)
     #[arg(long, env = "TWOFOLD_BENCH_OFFSET", default_value_t = 0, value_parser = clap::value_parser!(u16).range(..40_000))]
     offset: u16,
 
-    /// Write the results to this file
+    /// Write the results to this file, as JSON
     #[arg(long, env = "TWOFOLD_BENCH_JSON", value_name = "FILE")]
     json: Option<PathBuf>,
 }
@@ -130,8 +131,9 @@ pub fn run(arguments: &Arguments) -> Result<Verdict, Failure> {
     drop(comparison);
     println!("\n{}", load());
     println!(
-        "targets and results: ratios are medians of the rounds that count; per second, DBT2 per minute, medians in µs; CPU µs of servers + client; \
-         ✓ reached, ✗ missed, ✗✗ missed by more than half\n"
+        "targets and results: ratios are medians of the valid rounds; throughput per second (DBT2: per \
+         minute), median latency in µs; CPU µs of servers + client; ✓ reached, ✗ missed, ✗✗ missed by more \
+         than half\n"
     );
     println!("{}", outcome::heading());
     for (work, outcome) in works.iter().zip(&outcomes) {
@@ -150,7 +152,7 @@ pub fn run(arguments: &Arguments) -> Result<Verdict, Failure> {
 fn load() -> String {
     let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();
     let load: Vec<&str> = load.split(' ').take(3).collect();
-    format!("load of this machine in the last 1, 5 and 15 minutes: {}", load.join(" "))
+    format!("load average (1, 5, 15 minutes): {}", load.join(" "))
 }
 
 fn cores() -> usize {
@@ -166,7 +168,7 @@ impl Comparison<'_> {
         let sql = Address { host: "127.0.0.1".into(), port: api_node.sql_port };
         let addresses = config.data_nodes.iter().map(|node| &node.address).chain([&sql]);
         let nodes = Processes::find(&[], addresses)?.servers;
-        let cannot = |error| format!("a directory for the servers: {error}");
+        let cannot = |error| format!("cannot create a directory for the servers: {error}");
         // A server that is run as another user has to reach its own.
         let mode = Permissions::from_mode(0o711);
         let files = tempfile::Builder::new().permissions(mode).tempdir().map_err(cannot)?;
@@ -199,11 +201,15 @@ impl Comparison<'_> {
 
     fn tell_setup(&self) {
         let Arguments { mgm, server, rows, rounds, measure, threads, .. } = self.arguments;
-        println!("Twofold {} at {}, memcached's words at {server}", env!("CARGO_PKG_VERSION"), mgm.join(","));
+        println!(
+            "Twofold {} at {}, memcached protocol at {server}",
+            env!("CARGO_PKG_VERSION"),
+            mgm.join(",")
+        );
         self.competitors.values().flatten().for_each(|server| println!("{}", server.told));
         println!(
-            "{rows} rows and items of 100 bytes; {rounds} rounds of {measure} s each, SQL {SQL_TIMES} times as long; clients of \
-             {threads} threads; {} cores",
+            "{rows} rows and items of 100 bytes; {rounds} rounds of {measure} s each, SQL {SQL_TIMES} times \
+             as long; {threads} threads per client; {} cores",
             cores()
         );
         println!("{}\n", load());

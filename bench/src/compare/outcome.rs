@@ -97,7 +97,7 @@ impl Outcome {
         let mut remarks = Vec::new();
         let in_all = cpu_us[0].iter().sum::<f64>();
         if let Some(most) = work.cpu_most {
-            remarks.push(format!("CPU in all {in_all:.2} µs of {most} that it may take"));
+            remarks.push(format!("total CPU time {in_all:.2} µs (limit: {most} µs)"));
         }
         for (side, results) in [("Twofold", &ours), (work.versus, &theirs)] {
             for (why, count) in results.iter().flat_map(|result| &result.failed) {
@@ -176,7 +176,7 @@ impl Outcome {
 pub fn heading() -> String {
     format!(
         "{:<27} {:<38} {:>6} {:>15} {:>11} {:>11}  {:>17} {:>17}  {}",
-        "work", "target", "ratio", "(least–most)", "Twofold", "other", "CPU Twofold", "CPU other", "verdict"
+        "workload", "target", "ratio", "(min–max)", "Twofold", "other", "CPU Twofold", "CPU other", "verdict"
     )
 }
 
@@ -234,7 +234,7 @@ mod tests {
         let work = Work { cpu_most: Some(0.4), ..work(Quantity::PerSecond, 1.0, 1.0) };
         let outcome = Outcome::new(&work, vec![round(2.0, 1.0)]);
         assert_eq!((outcome.reached, outcome.verdict().as_str()), (false, "✗ missed by 20 %"));
-        assert_eq!(outcome.remarks, ["CPU in all 0.50 µs of 0.4 that it may take"]);
+        assert_eq!(outcome.remarks, ["total CPU time 0.50 µs (limit: 0.4 µs)"]);
         let mut failed = round(2.0, 1.0);
         failed.theirs.failed.insert("no such item".into(), 3);
         let outcome = Outcome::new(&Work { cpu_most: None, ..work }, vec![failed]);

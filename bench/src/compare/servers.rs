@@ -102,9 +102,9 @@ impl Competitor {
     fn start(program: &str, words: &str, port: u16) -> Result<Competitor, Failure> {
         let address = address(port);
         if TcpStream::connect(address).is_ok() {
-            return Err(format!("{address} is taken, where {program} is to listen; see --offset").into());
+            return Err(format!("cannot start {program}: {address} is already in use; see --offset").into());
         }
-        let cannot = |error| format!("{program}: {error} (is the package installed, and in PATH?)");
+        let cannot = |error| format!("{program}: {error} (is the package installed and in PATH?)");
         let version = command(program).arg("--version").output().map_err(cannot)?;
         let version = String::from_utf8_lossy(&version.stdout).trim().to_owned();
         // An empty word stands between two blanks.
@@ -114,7 +114,7 @@ impl Competitor {
             .stdout(Stdio::null())
             .spawn()
             .map_err(cannot)?;
-        let user = if refuses_this_user(program) { " (as nobody: it refuses root)" } else { "" };
+        let user = if refuses_this_user(program) { " (as user nobody: cannot run as root)" } else { "" };
         let told = format!("{version}\n  {program} {}{user}", words.replace("--save  ", "--save '' "));
         let mut server = Competitor { child, port, told };
         let end = Instant::now() + START_TIME;
@@ -123,7 +123,7 @@ impl Competitor {
                 return Err(format!("{program} {words}: {status}").into());
             }
             if Instant::now() > end {
-                return Err(format!("{program} does not listen on {address}").into());
+                return Err(format!("timed out waiting for {program} to listen on {address}").into());
             }
             sleep(LOOK_AGAIN);
         }
@@ -147,7 +147,7 @@ impl Competitor {
     pub fn flush(&self) -> Result<(), Failure> {
         match self.ask("FLUSHALL")?.starts_with("+OK") {
             true => Ok(()),
-            false => Err("Redis does not forget its keys".into()),
+            false => Err("Redis FLUSHALL failed".into()),
         }
     }
 
@@ -159,7 +159,7 @@ impl Competitor {
         let end = Instant::now() + START_TIME;
         while !self.ask("INFO replication")?.contains("state=online") {
             if Instant::now() > end {
-                return Err("the replica of Redis does not come".into());
+                return Err("timed out waiting for the Redis replica to come online".into());
             }
             sleep(LOOK_AGAIN);
         }
@@ -207,7 +207,7 @@ pub fn run<'a>(program: &str, words: impl Iterator<Item = &'a str>) -> Result<()
     }
     let output = command.args(&words).stdin(Stdio::null()).output();
     let output =
-        output.map_err(|error| format!("{program}: {error} (is the package installed, and in PATH?)"))?;
+        output.map_err(|error| format!("{program}: {error} (is the package installed and in PATH?)"))?;
     let [said, complained] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
     match output.status.success() {
         true => Ok(()),

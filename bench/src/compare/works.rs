@@ -55,13 +55,13 @@ pub enum Quantity {
 /// Which of the targets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
 pub enum Part {
-    /// Single rows by their key, through the native client
+    /// Single-row operations by primary key through the native client
     Lookup,
     /// The API node's memcached frontend
     Memcached,
-    /// Statements by MySQL's protocol, as sysbench has them
+    /// sysbench workloads over the MySQL protocol
     Sql,
-    /// TPC-C's transactions: New-Orders a minute
+    /// TPC-C transactions, measured in New-Order transactions per minute
     Dbt2,
 }
 
@@ -298,15 +298,15 @@ pub const NOT_MEASURED: [(Part, &str, &str); 4] = [
         "durability `disk`, 64 callers: 10,000 commits/s",
         "twofold-bench lookup --mode callers --callers 64 --phases update --durability disk",
     ),
-    (Part::Lookup, "memory beyond the data, per row of 100 bytes: 40 bytes", "scripts/bench memory"),
+    (Part::Lookup, "memory overhead per 100-byte row: 40 bytes", "scripts/bench memory"),
     (
         Part::Dbt2,
-        "a data node is killed in mid-run: it goes on, and all conditions hold",
+        "data node killed mid-run: the run continues and all consistency conditions hold",
         "twofold-bench dbt2 run --at '20:scripts/cluster kill data1', then dbt2 check",
     ),
     (
         Part::Dbt2,
-        "growth from 2 to 32 data nodes: 95 % of twice as much for each doubling",
+        "scaling from 2 to 32 data nodes: 95 % efficiency per doubling",
         "twofold-bench scale --load dbt2",
     ),
 ];

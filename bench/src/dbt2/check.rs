@@ -18,9 +18,9 @@ const CONDITIONS: [&str; 12] = [
     "D_NEXT_O_ID - 1 = newest order = newest new order",
     "new orders of a district have no gaps",
     "sum of O_OL_CNT = order lines of the district",
-    "O_CARRIER_ID is null where the order is a new order, and only there",
+    "O_CARRIER_ID is null if and only if the order is a new order",
     "O_OL_CNT = lines of the order",
-    "OL_DELIVERY_D is null where O_CARRIER_ID of the order is, and only there",
+    "OL_DELIVERY_D is null if and only if the order's O_CARRIER_ID is null",
     "W_YTD = sum of H_AMOUNT",
     "D_YTD = sum of H_AMOUNT",
     "C_BALANCE = sum of OL_AMOUNT delivered - sum of H_AMOUNT",
@@ -224,7 +224,7 @@ impl Check {
             if let Some((oldest, new)) = district.new_range {
                 found.compare(2, which, "D_NEXT_O_ID - 1", district.next - 1, "the newest new order", new);
                 let span = new - oldest + 1;
-                found.compare(3, which, "from oldest to newest new order", span, "new orders", district.new);
+                found.compare(3, which, "span of new order IDs", span, "new orders", district.new);
             }
             found.compare(4, which, "sum of O_OL_CNT", district.counts, "order lines", district.lines);
             found.compare(9, which, "D_YTD", district.ytd, "sum of H_AMOUNT", district.history);
@@ -239,17 +239,10 @@ impl Check {
         for (key, order) in self.orders.iter().filter(|(_, order)| order.there) {
             let which = || format!("order {key:?}");
             let (carrier, new) = (i64::from(order.delivered), i64::from(!order.new));
-            found.compare(5, which, "has a carrier", carrier, "is no new order", new);
+            found.compare(5, which, "has a carrier", carrier, "is not a new order", new);
             found.compare(6, which, "O_OL_CNT", order.count, "lines", order.lines);
             let dated = if order.delivered { order.lines } else { 0 };
-            found.compare(
-                7,
-                which,
-                "lines with a delivery date",
-                order.dated,
-                "lines that are delivered",
-                dated,
-            );
+            found.compare(7, which, "lines with a delivery date", order.dated, "delivered lines", dated);
         }
     }
 

@@ -41,9 +41,7 @@ impl Loaded {
         let notes: BTreeMap<String, i64> = session.notes().await?.into_iter().collect();
         let note = |name: &str| {
             let value = notes.get(name).and_then(|&value| u64::try_from(value).ok());
-            value.ok_or_else(|| {
-                super::sql::failed("the tables are not loaded to the end; run `dbt2 load` first")
-            })
+            value.ok_or_else(|| super::sql::failed("the tables are not fully loaded; run `dbt2 load` first"))
         };
         let sizes = Sizes { warehouses: note("warehouses")?, scale: note("scale")? };
         Ok(Loaded { sizes, last: note("c_last")?, runs: note("runs")? })

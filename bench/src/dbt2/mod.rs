@@ -67,10 +67,11 @@ impl From<Fault> for Failure {
     }
 }
 
-/// TPC-C's tables and transactions as DBT2 runs them. The result is New-Order transactions per minute (NOTPM).
+/// Runs the DBT2 variant of TPC-C. The result is New-Order transactions per minute (NOTPM).
 ///
-/// `load` fills the tables, `run` puts the load on, `check` reads all rows and says whether the twelve consistency
-/// conditions hold. By SQL it does so at any server that speaks MySQL's protocol: Twofold, MariaDB, MySQL.
+/// `load` populates the tables, `run` runs the transactions, and `check` reads all rows and verifies the
+/// twelve consistency conditions. The SQL driver works with any server that supports the MySQL protocol:
+/// Twofold, MariaDB, MySQL.
 #[derive(Args, Clone, Debug)]
 pub struct Arguments {
     #[command(subcommand)]
@@ -79,51 +80,51 @@ pub struct Arguments {
 
 #[derive(Subcommand, Clone, Debug)]
 enum Command {
-    /// Creates the tables anew, and fills them
+    /// Drops, recreates and populates the tables
     Load(LoadArguments),
     /// Runs the transactions
     Run(RunArguments),
-    /// Reads all rows, and says which of the twelve conditions hold; nothing else may write meanwhile
+    /// Reads all rows and checks the twelve consistency conditions; there must be no concurrent writes
     Check(TargetArguments),
 }
 
 /// The way to the database.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 enum Driver {
-    /// SQL by MySQL's protocol
+    /// SQL over the MySQL protocol
     Sql,
-    /// The native client of a Twofold cluster: no API node between
+    /// Twofold's native client, bypassing API nodes
     Native,
 }
 
 #[derive(Args, Clone, Debug)]
 struct TargetArguments {
-    /// The way to the database
+    /// Database driver
     #[arg(long, env = "TWOFOLD_BENCH_DRIVER", value_enum, default_value_t = Driver::Sql)]
     driver: Driver,
 
-    /// The SQL server
+    /// SQL server address
     #[arg(long, env = "TWOFOLD_BENCH_SQL", value_name = "HOST:PORT", default_value = "127.0.0.1:3306")]
     #[arg(value_parser = |text: &str| Address::parse(text, SQL_PORT))]
     server: Address,
 
-    /// With the native driver: management nodes, any of them: HOST or HOST:PORT, separated by commas
+    /// One or more management nodes (native driver): HOST or HOST:PORT, separated by commas
     #[arg(long, env = "TWOFOLD_MGM", value_name = "HOST:PORT", value_delimiter = ',')]
     #[arg(default_value = "127.0.0.1:1186", value_parser = Address::of_management)]
     mgm: Vec<String>,
-    /// This program's certificate, where the cluster speaks TLS: a directory made by `twofold certs`
+    /// Client certificate directory created by `twofold certs`, if the cluster uses TLS
     #[arg(long, env = "TWOFOLD_TLS", value_name = "DIR")]
     tls: Option<PathBuf>,
 
-    /// Its user
+    /// SQL user name
     #[arg(long, env = "TWOFOLD_BENCH_USER", default_value = "root")]
     user: String,
 
-    /// A file with the user's password in its first line [default: none]
+    /// File whose first line is the user's password [default: none]
     #[arg(long, env = "TWOFOLD_BENCH_PASSWORD_FILE", value_name = "FILE")]
     password_file: Option<PathBuf>,
 
-    /// The database in which the tables are
+    /// Database that contains the tables
     #[arg(long, env = "TWOFOLD_BENCH_DATABASE", default_value = "dbt2", value_parser = database_name)]
     database: String,
 }
@@ -133,21 +134,21 @@ struct LoadArguments {
     #[command(flatten)]
     target: TargetArguments,
 
-    /// Warehouses: 100 MB each, and more by the database
+    /// Number of warehouses: 100 MB each, plus database overhead
     #[arg(long, env = "TWOFOLD_BENCH_WAREHOUSES", default_value_t = 1)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=100_000))]
     warehouses: u64,
 
-    /// Divides the numbers of items, and of customers and orders of a district: for tries, not for results
+    /// Divisor for the numbers of items and of customers and orders per district; for trial runs only
     #[arg(long, env = "TWOFOLD_BENCH_SCALE", default_value_t = 1)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=SCALE_MAX))]
     scale: u64,
 
-    /// Connections that load side by side
+    /// Number of parallel loader connections
     #[arg(long, env = "TWOFOLD_BENCH_LOADERS", default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..=256))]
     loaders: u16,
 
-    /// Draws the same rows for the same number [default: random]
+    /// Random seed; the same seed generates the same rows [default: random]
     #[arg(long, env = "TWOFOLD_BENCH_SEED")]
     seed: Option<u64>,
 }
@@ -157,40 +158,41 @@ struct RunArguments {
     #[command(flatten)]
     target: TargetArguments,
 
-    /// Terminals; each has a warehouse, by turns [default: 2 for each warehouse; 10 with --think]
+    /// Number of terminals, assigned to warehouses round-robin [default: 2 per warehouse; 10 with --think]
     #[arg(long, env = "TWOFOLD_BENCH_TERMINALS", value_parser = clap::value_parser!(u64).range(1..=10_000))]
     terminals: Option<u64>,
 
-    /// Threads that they share
+    /// Number of threads shared by the terminals
     #[arg(long, env = "TWOFOLD_BENCH_THREADS", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
     threads: u16,
 
-    /// Type and think as TPC-C's users do, so a terminal does two or three transactions a minute
+    /// Use TPC-C keying and think times, so each terminal runs two or three transactions per minute
     #[arg(long, env = "TWOFOLD_BENCH_THINK")]
     think: bool,
 
-    /// Seconds of load before it counts
+    /// Warm-up time in seconds
     #[arg(long, env = "TWOFOLD_BENCH_WARM_UP", value_name = "SECONDS", default_value = "5", value_parser = seconds)]
     warm_up: Duration,
 
-    /// Seconds that count
+    /// Measurement time in seconds
     #[arg(long, env = "TWOFOLD_BENCH_MEASURE", value_name = "SECONDS", default_value = "30", value_parser = seconds)]
     measure: Duration,
 
-    /// Seconds of load after that
+    /// Cool-down time in seconds
     #[arg(long, env = "TWOFOLD_BENCH_COOL_DOWN", value_name = "SECONDS", default_value = "1", value_parser = seconds)]
     cool_down: Duration,
 
-    /// Runs a command of the shell so many seconds after the start, and marks it in the plots; may be said several times:
+    /// Run a shell command this many seconds after the start and mark it in the plots; can be repeated:
     /// --at '10:scripts/cluster kill data1'
     #[arg(long, value_name = "SECONDS:COMMAND", value_parser = event)]
     at: Vec<Event>,
 
-    /// Draws the same transactions for the same number [default: random]
+    /// Random seed; the same seed generates the same transactions [default: random]
     #[arg(long, env = "TWOFOLD_BENCH_SEED")]
     seed: Option<u64>,
 
-    /// Processes whose CPU time is the servers' [default: those on this machine that listen at the ports that are known]
+    /// Server processes whose CPU time is measured [default: local processes listening on the known server
+    /// ports]
     #[arg(long, env = "TWOFOLD_BENCH_SERVER_PIDS", value_name = "PID", value_delimiter = ',')]
     server_pids: Vec<u32>,
 
@@ -198,7 +200,7 @@ struct RunArguments {
     #[arg(long, env = "TWOFOLD_BENCH_JSON", value_name = "FILE")]
     json: Option<PathBuf>,
 
-    /// Write the results to this file, as a page with plots
+    /// Write an HTML report with plots to this file
     #[arg(long, env = "TWOFOLD_BENCH_HTML", value_name = "FILE")]
     html: Option<PathBuf>,
 }
@@ -207,12 +209,12 @@ fn database_name(text: &str) -> Result<String, String> {
     let fits = |char: char| char.is_ascii_alphanumeric() || char == '_';
     match !text.is_empty() && text.len() <= 60 && text.chars().all(fits) {
         true => Ok(text.into()),
-        false => Err("up to 60 letters, digits and _".into()),
+        false => Err("expected 1 to 60 letters, digits or underscores".into()),
     }
 }
 
 fn event(text: &str) -> Result<Event, String> {
-    let wrong = || "SECONDS:COMMAND, like 10:scripts/cluster kill data1".to_string();
+    let wrong = || "expected SECONDS:COMMAND, such as '10:scripts/cluster kill data1'".to_string();
     let (at, command) = text.split_once(':').ok_or_else(wrong)?;
     let at = seconds(at).map_err(|_| wrong())?.as_secs_f64();
     match command.trim() {
@@ -363,7 +365,7 @@ async fn check<T: Target>(target: &T) -> Result<Verdict, Failure> {
     let verdicts = check.verdicts(loaded.sizes, loaded.runs == 0);
     for verdict in &verdicts {
         let word = match (verdict.applies, verdict.holds()) {
-            (false, _) => "not looked at: there was a run",
+            (false, _) => "skipped (only applies before the first run)",
             (true, true) => "holds",
             (true, false) => "DOES NOT HOLD",
         };

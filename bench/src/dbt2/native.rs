@@ -135,14 +135,14 @@ pub(super) fn number(row: Option<&twofold_client::Row>, column: &str) -> Result<
     let value = row.and_then(|row| row.get(column)).and_then(Value::as_integer);
     value
         .map(|number| number as i64)
-        .ok_or_else(|| wrong(format!("there is no row with a number `{column}`")))
+        .ok_or_else(|| wrong(format!("expected a row with numeric column `{column}`")))
 }
 
 /// A text of a row.
 pub(super) fn text(row: Option<&twofold_client::Row>, column: &str) -> Result<String, Error> {
     match row.and_then(|row| row.get(column)) {
         Some(Value::Text(text)) => Ok(text.to_string()),
-        _ => Err(wrong(format!("there is no row with a text `{column}`"))),
+        _ => Err(wrong(format!("expected a row with text column `{column}`"))),
     }
 }
 

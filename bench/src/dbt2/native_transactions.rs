@@ -19,7 +19,7 @@ use super::{
 
 /// The next outcome, of which there is one for each operation.
 fn next(outcomes: &mut impl Iterator<Item = Outcome>) -> Result<Outcome, Error> {
-    outcomes.next().ok_or_else(|| wrong("an answer has no result"))
+    outcomes.next().ok_or_else(|| wrong("response is missing a result"))
 }
 
 /// The time of seconds, as SQL keeps it.
@@ -40,7 +40,8 @@ impl NativeSession {
         while let Some(row) = rows.next().await? {
             ids.push(number(Some(&row), "c_id")? as u64);
         }
-        let missing = || wrong(format!("no customer of district {warehouse}, {district} is called {name}"));
+        let missing =
+            || wrong(format!("no customer named {name} in warehouse {warehouse}, district {district}"));
         median(ids).ok_or_else(missing)
     }
 
@@ -109,7 +110,7 @@ impl NativeSession {
         let mut lines = 0;
         for (line, price) in known {
             let stock =
-                stock.get_mut(&(line.supply, line.item)).ok_or_else(|| wrong("an item has no stock"))?;
+                stock.get_mut(&(line.supply, line.item)).ok_or_else(|| wrong("item has no stock row"))?;
             stock.quantity = left(stock.quantity, line.quantity);
             stock.taken += line.quantity;
             stock.lines += 1;
@@ -236,9 +237,11 @@ impl NativeSession {
         let statement = open.batch(taken.into_iter().chain(delivered)).await;
         let outcomes = statement.map_err(|error| match error.code() {
             // Another one delivers it.
-            ErrorCode::NoSuchRow => {
-                twofold_proto::error::Error::new(ErrorCode::Deadlock, "the oldest new order is gone").into()
-            }
+            ErrorCode::NoSuchRow => twofold_proto::error::Error::new(
+                ErrorCode::Deadlock,
+                "the oldest new order was already delivered",
+            )
+            .into(),
             _ => error,
         })?;
         let mut lines = Vec::new();

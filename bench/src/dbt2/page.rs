@@ -12,7 +12,7 @@ use crate::page::{FONT, GREY, LEGEND, axes, begin, escaped, grouped, line, plot,
 /// # Errors
 /// If something cannot be drawn.
 pub fn page(report: &Report) -> Result<String, String> {
-    let cannot = |error: Box<dyn Error>| format!("the page cannot be drawn: {error}");
+    let cannot = |error: Box<dyn Error>| format!("cannot render the HTML report: {error}");
     let mut html = begin(&format!("DBT2: {:.0} NOTPM", report.notpm), "DBT2", &report.setting());
     let mut put = |text: std::fmt::Arguments<'_>| html.write_fmt(text).expect("a text takes all");
     if let Some(warning) = report.warning() {
@@ -21,7 +21,7 @@ pub fn page(report: &Report) -> Result<String, String> {
     let committed: u64 = report.transactions.iter().map(|kind| kind.committed).sum();
     put(format_args!(
         "<div class=\"figures\"><div><b>{}</b><span>New-Order transactions per minute (NOTPM)</span></div>\
-         <div><b>{}</b><span>transactions of all kinds per second</span></div>\
+         <div><b>{}</b><span>total transactions per second</span></div>\
          <div><b>{}</b><span>committed in {:.0} s</span></div></div>\n",
         grouped(report.notpm),
         grouped(report.per_second),
@@ -32,7 +32,7 @@ pub fn page(report: &Report) -> Result<String, String> {
     put(format_args!("<h2>Latency</h2>\n{}", latencies(report).map_err(cannot)?));
     put(format_args!(
         "<h2>Transactions</h2>\n<table><tr><th></th><th>per second</th><th>committed</th><th>share</th><th>p50 ms</th><th>p95</th>\
-         <th>p99</th><th>p99.9</th><th>max</th><th>roll-backs</th><th>retries</th><th>unknown</th><th>failed</th></tr>\n"
+         <th>p99</th><th>p99.9</th><th>max</th><th>rollbacks</th><th>retries</th><th>unknown</th><th>failed</th></tr>\n"
     ));
     for kind in &report.transactions {
         let latency = &kind.latency_us;
@@ -55,15 +55,16 @@ pub fn page(report: &Report) -> Result<String, String> {
     put(format_args!("</table>\n"));
     let errors = report.errors();
     if !errors.is_empty() {
-        put(format_args!("<h2>Errors of the whole run</h2>\n<ul>\n"));
+        put(format_args!("<h2>Errors during the entire run</h2>\n<ul>\n"));
         errors.iter().for_each(|line| put(format_args!("<li>{}</li>\n", escaped(line))));
         put(format_args!("</ul>\n"));
     }
     let settings = serde_json::to_string_pretty(&report.settings).map_err(|error| error.to_string())?;
     put(format_args!(
-        "<h2>How it was run</h2>\n<p>The sizes, transactions and mix of TPC-C as DBT2 runs them; this is no TPC result. \
-         Latencies go from when a transaction was sent to its answer, with all attempts; only what was committed counts, in \
-         the part of the time that is not grey.</p>\n<pre>{}</pre>\n</html>\n",
+        "<h2>Method</h2>\n<p>TPC-C sizes, transactions and mix, as run by DBT2; this is not an official TPC \
+         result. Latency is measured from sending a transaction to its response, including retries. Only \
+         transactions committed outside the grey warm-up and cool-down periods are \
+         counted.</p>\n<pre>{}</pre>\n</html>\n",
         escaped(&settings)
     ));
     Ok(html)
@@ -114,7 +115,7 @@ fn latencies(report: &Report) -> Result<String, Box<dyn Error>> {
     let most = all().map(|point| point.0).fold(0.0, f64::max) / 1000.0;
     let (least, most) = if most > 0.0 { (least * 0.9, most * 1.1) } else { (0.1, 1.0) };
     plot((least..most * (most / least).powf(LEGEND - 1.0)).log_scale(), 0.0..100.0, |chart| {
-        axes(chart, "milliseconds, logarithmic", ("% of the transactions", short))?;
+        axes(chart, "milliseconds (log scale)", ("% of transactions", short))?;
         for (number, kind) in report.transactions.iter().enumerate() {
             let points = kind.latency_distribution_us.iter().map(|&(us, percent)| (us / 1000.0, percent));
             line(chart, kind.transaction, number, points)?;
@@ -166,7 +167,7 @@ mod tests {
         assert_eq!((report.notpm, report.per_second, report.comparable), (30_000.0, 500.0, false));
         let text = report.text();
         for part in
-            ["30000 NOTPM", "1 warehouse, 8 terminals", "10 times fewer", "Payment 1 × tried again: a < b"]
+            ["30000 NOTPM", "1 warehouse, 8 terminals", "10 times fewer", "Payment 1 × retried: a < b"]
         {
             assert!(text.contains(part), "{part} is not in {text}");
         }
@@ -175,8 +176,7 @@ mod tests {
     #[test]
     fn a_page_is_whole_and_needs_nothing_else() {
         let html = page(&report()).unwrap();
-        for part in
-            ["30,000", "Throughput over time", "kill a &amp; b", "1 × tried again: a &lt; b", "</html>"]
+        for part in ["30,000", "Throughput over time", "kill a &amp; b", "1 × retried: a &lt; b", "</html>"]
         {
             assert!(html.contains(part), "{part} is not in {html}");
         }

@@ -184,14 +184,14 @@ impl Report {
     /// What is said where the tables are smaller than they should be.
     pub fn warning(&self) -> Option<String> {
         let scale = self.settings.scale;
-        let text = "times fewer items and customers than TPC-C has: not comparable with anything";
+        let text = "times fewer items and customers than TPC-C specifies: results are not comparable";
         (!self.comparable).then(|| format!("{scale} {text}"))
     }
 
     /// The results of each kind: what has its own heading, and its lines.
     pub fn table(&self) -> (String, Vec<String>) {
         let heading = format!(
-            "{:<13} {:>10} {:>9} {:>7} {:>9} {:>9} {:>9} {:>9} {:>9} {:>9} {:>7} {:>7}",
+            "{:<13} {:>10} {:>9} {:>7} {:>9} {:>9} {:>9} {:>9} {:>9} {:>10} {:>7} {:>7}",
             "",
             "per second",
             "committed",
@@ -201,7 +201,7 @@ impl Report {
             "p99 ms",
             "p99.9 ms",
             "max ms",
-            "roll-backs",
+            "rollbacks",
             "retries",
             "failed"
         );
@@ -232,11 +232,8 @@ impl Report {
     pub fn errors(&self) -> Vec<String> {
         let mut lines = Vec::new();
         for kind in &self.transactions {
-            let counts = [
-                ("tried again", &kind.retried),
-                ("outcome unknown", &kind.unknown),
-                ("failed", &kind.failed),
-            ];
+            let counts =
+                [("retried", &kind.retried), ("outcome unknown", &kind.unknown), ("failed", &kind.failed)];
             for (what, counts) in counts {
                 for (name, count) in counts {
                     let text = self
@@ -259,12 +256,12 @@ impl Report {
         let cpu = &self.cpu_us_per_transaction;
         let servers = match cpu.servers {
             Some(servers) => format!("servers {servers:.0} + client {:.0}", cpu.client),
-            None => format!("client {:.0}, servers not seen", cpu.client),
+            None => format!("client {:.0}, servers not measured", cpu.client),
         };
         let (heading, lines) = self.table();
         writeln!(
             text,
-            "\n{:.0} NOTPM (New-Order transactions per minute), {:.0} transactions of all kinds per second, CPU µs each: \
+            "\n{:.0} NOTPM (New-Order transactions per minute), {:.0} total transactions per second, CPU µs per transaction: \
              {servers}\n\n{heading}",
             self.notpm, self.per_second
         )

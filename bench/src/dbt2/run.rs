@@ -137,7 +137,9 @@ pub fn run<T: Target>(
         match told.recv() {
             Ok(Told::Connected(start)) => starts.push(start),
             Ok(Told::Failed(fault)) => return Err(fault.text.into()),
-            Ok(Told::Done(_)) | Err(_) => return Err("a thread has ended before it began".into()),
+            Ok(Told::Done(_)) | Err(_) => {
+                return Err("a terminal thread exited before the run started".into());
+            }
         }
     }
     let window = Window::timed(Clock.now() + HEAD_START, warm_up, measure, cool_down);
@@ -185,7 +187,7 @@ fn watch(
             }
             Ok(Told::Failed(fault)) => return Err(fault.text.into()),
             Ok(Told::Connected(_)) | Err(RecvTimeoutError::Timeout) => {}
-            Err(RecvTimeoutError::Disconnected) => return Err("the terminals' threads have ended".into()),
+            Err(RecvTimeoutError::Disconnected) => return Err("terminal threads exited unexpectedly".into()),
         }
         bar.set_position((elapsed * 1000.0) as u64);
         let rate = common.committed.load(Ordering::Relaxed) as f64 / elapsed.max(1e-3);
@@ -216,7 +218,8 @@ async fn terminals<T: Target>(
     let (start, window) = channel();
     // Who listens waits for all threads.
     let _ = tell.send(Told::Connected(start));
-    common.window = window.recv().map_err(|_| super::sql::failed("there is no start"))?;
+    common.window =
+        window.recv().map_err(|_| super::sql::failed("the run was cancelled before it started"))?;
     let counts = Rc::new(RefCell::new(Counts::new(common.window, common.interval)));
     let mut tasks = Vec::new();
     for (number, session) in sessions {

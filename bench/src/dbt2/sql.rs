@@ -61,7 +61,7 @@ impl Server {
         let row = session.first("SELECT @@version_comment, @@version", ()).await?;
         server.version = match row {
             Some(row) => format!("{} {}", text(&row, 0)?, text(&row, 1)?),
-            None => return Err(failed("the server has no version")),
+            None => return Err(failed("the server did not report its version")),
         };
         Ok(server)
     }
@@ -130,7 +130,7 @@ impl SqlSession {
             let mut conn = match connecting {
                 Ok(Ok(conn)) => conn,
                 Ok(Err(error)) => return Err(fault(&error, false)),
-                Err(_) => return Err(broken("the server does not answer", false)),
+                Err(_) => return Err(broken("timed out connecting to the server", false)),
             };
             // The same on all servers: transactions lock what they rely on.
             let level = "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED".ignore(&mut conn).await;
@@ -142,7 +142,7 @@ impl SqlSession {
             }
             self.conn = Some(conn);
         }
-        self.conn.as_mut().ok_or_else(|| failed("there is no connection"))
+        self.conn.as_mut().ok_or_else(|| failed("not connected"))
     }
 
     /// What a statement's result is, as all see it: a connection that has failed is dropped.
@@ -160,7 +160,7 @@ impl SqlSession {
             }
             Err(_) => {
                 self.conn = None;
-                broken("a statement was not answered in time", self.committing)
+                broken("statement timed out", self.committing)
             }
         };
         Err(fault)
@@ -201,7 +201,7 @@ impl SqlSession {
 
     /// Runs one that must have a row.
     pub(super) async fn one(&mut self, query: &str, values: impl Into<Params>) -> Result<Found, Fault> {
-        let missing = || failed(format!("there is no row: {query}"));
+        let missing = || failed(format!("query returned no rows: {query}"));
         self.first(query, values).await?.ok_or_else(missing)
     }
 
@@ -285,7 +285,9 @@ impl Session for SqlSession {
         let result = Ok(scan.await);
         self.settle(result)?;
         match wrong {
-            Some(place) => Err(failed(format!("column {} of {} is no number", columns[place], table.name))),
+            Some(place) => {
+                Err(failed(format!("column {} of {} is not a number", columns[place], table.name)))
+            }
             None => Ok(()),
         }
     }
@@ -370,7 +372,7 @@ fn of_value(value: &Sql) -> Option<Option<i64>> {
 pub(super) fn number(row: &Found, place: usize) -> Result<i64, Fault> {
     match row.as_ref(place).and_then(of_value) {
         Some(Some(number)) => Ok(number),
-        _ => Err(failed(format!("column {} of a result is no number", place + 1))),
+        _ => Err(failed(format!("result column {} is not a number", place + 1))),
     }
 }
 
@@ -378,7 +380,7 @@ pub(super) fn number(row: &Found, place: usize) -> Result<i64, Fault> {
 pub(super) fn text(row: &Found, place: usize) -> Result<String, Fault> {
     match row.as_ref(place) {
         Some(Sql::Bytes(bytes)) => Ok(String::from_utf8_lossy(bytes).into_owned()),
-        _ => Err(failed(format!("column {} of a result is no text", place + 1))),
+        _ => Err(failed(format!("result column {} is not text", place + 1))),
     }
 }
 

@@ -46,7 +46,8 @@ impl SqlSession {
             Sought::LastName(name) => name,
         };
         let rows = self.rows(CUSTOMERS_BY_NAME, (warehouse, district, name)).await?;
-        let missing = || failed(format!("no customer of district {warehouse}, {district} is called {name}"));
+        let missing =
+            || failed(format!("no customer named {name} in warehouse {warehouse}, district {district}"));
         Ok(number(&median(rows).ok_or_else(missing)?, 0)? as u64)
     }
 
@@ -81,7 +82,7 @@ impl SqlSession {
         let known = order.lines.iter().filter_map(|line| Some((line, *prices.get(&line.item)?)));
         for (place, (line, price)) in known.enumerate() {
             let stock = stocks.get_mut(&(line.supply, line.item));
-            let stock = stock.ok_or_else(|| failed("an item has no stock"))?;
+            let stock = stock.ok_or_else(|| failed("item has no stock row"))?;
             stock.quantity = left(stock.quantity, line.quantity);
             stock.taken += line.quantity;
             stock.lines += 1;

@@ -316,7 +316,7 @@ impl Work {
             .and_then(|row| Ok([row.get(SEQUENCE)?, row.get(PROOF)?].map(|value| value.into_owned())));
         match row.map_err(|error| error.to_string())? {
             [ValueRef::UInt(sequence), ValueRef::UInt(proof)] => Ok(Answer::Done(Some((sequence, proof)))),
-            other => Err(format!("a row of other columns: {other:?}")),
+            other => Err(format!("row has unexpected columns: {other:?}")),
         }
     }
 
@@ -334,14 +334,14 @@ impl Work {
                 self.found(now, place, Some(row));
                 None
             }
-            (Call::Read | Call::ReadBack, Answer::Done(None)) => Some("no row in the answer".into()),
+            (Call::Read | Call::ReadBack, Answer::Done(None)) => Some("no row in the response".into()),
             (Call::Read | Call::ReadBack, Answer::Code(ResultCode::NotFound)) => {
                 self.found(now, place, None);
                 None
             }
             // A pending insert was committed.
             (Call::Insert, Answer::Code(ResultCode::AlreadyExists)) if slot.standing.is_uncertain() => {
-                Some("a pending insert was there".into())
+                Some("a pending insert had already committed".into())
             }
             (Call::Insert | Call::Update, Answer::Code(code)) => {
                 let of_row = [ResultCode::AlreadyExists, ResultCode::NotFound, ResultCode::ConditionFalse];

@@ -158,7 +158,10 @@ fn a_failed_write_must_not_show_and_a_pending_one_may() {
     let (outcome, lines) = fixture.end(&good_row(3));
     assert_eq!(lines, "pending 7 1 1000000\nseen 7 1 1030000\n");
     assert_eq!(outcome.violation_count, 1);
-    assert!(outcome.violations[0].contains("sequence 3 is there, which is not written"), "{outcome:?}");
+    assert!(
+        outcome.violations[0].contains("found sequence 3, which should not have been applied"),
+        "{outcome:?}"
+    );
     assert_eq!(outcome.writes.failed.len(), 3, "{outcome:?}");
 }
 
@@ -167,9 +170,9 @@ fn lost_and_mangled_rows_are_told() {
     let mut committed = Standing::default();
     committed.committed(5);
     for (answer, told) in [
-        (good_row(4), "sequence 5 was committed, and 4 is there"),
-        (row(5, 1), "sequence 5 is there with a value that nobody wrote"),
-        (code(ResultCode::NotFound), "there is no row"),
+        (good_row(4), "sequence 5 was committed, but found 4"),
+        (row(5, 1), "found sequence 5 with a value that was never written"),
+        (code(ResultCode::NotFound), "the row is missing"),
     ] {
         let (outcome, _) = Fixture::new(committed.clone()).end(&answer);
         assert_eq!(outcome.violation_count, 1);

@@ -33,59 +33,59 @@ const TABLE: &str = "bench_journal";
 /// How long reading back may take beyond the end, in all.
 const LATE_MAX: Duration = Duration::from_secs(90);
 
-/// Writes and reads while nodes fail: notes every acknowledged write in a file, and says how long keys were out of
-/// reach.
+/// Writes and reads during node failures, records every acknowledged write in a file, and reports how long
+/// keys were unavailable.
 ///
-/// Each key is written and read by turns, one call at a time. A write whose outcome nobody can tell is noted as pending:
-/// it may show or not, but once it has shown it has to stay. In the end all keys are read back. A write that was
-/// acknowledged and is gone, one that was called not applied and is there, and one that was applied twice: each is told,
-/// and the exit code is 3.
+/// Each key is alternately written and read, one call at a time. A write with an unknown outcome is recorded
+/// as pending: it may or may not become visible, but once visible it must persist. All keys are read back at
+/// the end. Lost acknowledged writes, visible writes that were reported as not applied, and writes applied
+/// twice are reported as violations, with exit code 3.
 #[derive(Args, Clone, Debug)]
 pub struct Arguments {
     #[command(flatten)]
     cluster: ClusterArguments,
 
-    /// How long, in seconds
+    /// Duration in seconds
     #[arg(long, env = "TWOFOLD_BENCH_SECONDS", default_value = "10", value_parser = seconds)]
     seconds: Duration,
 
-    /// Where to note the writes; an existing file is replaced
+    /// Journal file to write; an existing file is replaced
     #[arg(long, env = "TWOFOLD_BENCH_FILE")]
     file: PathBuf,
 
-    /// How many keys, over all threads
+    /// Total number of keys across all threads
     #[arg(long, env = "TWOFOLD_BENCH_JOURNAL_KEYS", default_value_t = 256)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=100_000))]
     keys: u64,
 
-    /// How long a key rests after each call, in seconds
+    /// Pause between calls for each key, in seconds
     #[arg(long, env = "TWOFOLD_BENCH_PAUSE", value_name = "SECONDS", default_value = "0.005", value_parser = seconds)]
     pause: Duration,
 
-    /// When a write counts as done
+    /// Durability level of writes
     #[arg(long, env = "TWOFOLD_BENCH_DURABILITY", value_enum, default_value_t = Durability::Memory)]
     durability: Durability,
 
-    /// Name of the table, which is created anew
+    /// Table name; an existing table is dropped and recreated
     #[arg(long, env = "TWOFOLD_BENCH_TABLE", default_value = TABLE)]
     table: String,
 
-    /// Write the results to this file
+    /// Write the results to this file, as JSON
     #[arg(long, env = "TWOFOLD_BENCH_JSON", value_name = "FILE")]
     json: Option<PathBuf>,
 }
 
-/// Looks whether every write that a journal has as acknowledged is there.
+/// Verifies that no acknowledged write recorded in a journal was lost.
 #[derive(Args, Clone, Debug)]
 pub struct VerifyArguments {
     #[command(flatten)]
     cluster: ClusterArguments,
 
-    /// The journal
+    /// Journal file to verify
     #[arg(long, env = "TWOFOLD_BENCH_FILE")]
     file: PathBuf,
 
-    /// Write the results to this file
+    /// Write the results to this file, as JSON
     #[arg(long, env = "TWOFOLD_BENCH_JSON", value_name = "FILE")]
     json: Option<PathBuf>,
 }
@@ -114,7 +114,7 @@ impl CallsResult {
     fn print(&self, what: &str) {
         let gap = |millis: Option<f64>| millis.map_or_else(|| "-".into(), |millis| format!("{millis:.1} ms"));
         println!(
-            "{what:<7} {:>9} done   longest time between two of a key: median {}, max {}",
+            "{what:<7} {:>9} done   longest gap per key: median {}, max {}",
             self.done,
             gap(self.longest_gap_ms_median),
             gap(self.longest_gap_ms_max)
@@ -162,7 +162,7 @@ impl Keepers {
         }
         let schema = native::schema(catalog, table)?;
         if schema.columns != keeper::table(table).columns {
-            return Err(format!("table `{table}` is not one of a journal").into());
+            return Err(format!("table `{table}` is not a journal table").into());
         }
         Ok(schema)
     }
@@ -194,13 +194,13 @@ impl Keepers {
                 }
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => {
-                    return Err("the threads of the clients have ended".into());
+                    return Err("client threads exited unexpectedly".into());
                 }
             }
             let now = Clock.now();
             bar.set_position(now.min(end).since(start).as_millis() as u64);
             if now > end + LATE_MAX {
-                return Err("the cluster does not answer".into());
+                return Err("the cluster is not responding".into());
             }
         }
         bar.finish_and_clear();
@@ -261,7 +261,7 @@ pub fn verify(arguments: &VerifyArguments) -> Result<Verdict, Failure> {
     let file = File::open(&arguments.file).map_err(|error| named(&error))?;
     let journal = Journal::read(BufReader::new(file)).map_err(|error| named(&error))?;
     if !journal.complete {
-        println!("the journal was cut short: newer writes than it tells of may be there");
+        println!("the journal is truncated; the table may contain newer writes than it records");
     }
     let cluster = Cluster::find(&arguments.cluster)?;
     let keepers = Keepers::start(&cluster, arguments.cluster.threads())?;

@@ -31,19 +31,20 @@ impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Violation::Lost { known, found: None } => {
-                write!(f, "sequence {known} was committed, and there is no row")
+                write!(f, "sequence {known} was committed, but the row is missing")
             }
             Violation::Lost { known, found: Some(found) } => {
-                write!(f, "sequence {known} was committed, and {found} is there")
+                write!(f, "sequence {known} was committed, but found {found}")
             }
             Violation::NeverWritten { known, found } => {
                 write!(
                     f,
-                    "sequence {found} is there, which is not written; the newest that is committed is {known}"
+                    "found sequence {found}, which should not have been applied; latest committed is \
+                     {known}"
                 )
             }
             Violation::Mangled { found } => {
-                write!(f, "sequence {found} is there with a value that nobody wrote for it")
+                write!(f, "found sequence {found} with a value that was never written for it")
             }
         }
     }
@@ -187,15 +188,15 @@ impl Journal {
         };
         let title = next().unwrap_or_else(|| Ok(String::new()))?;
         let rest = title.strip_prefix(TITLE).and_then(|rest| rest.strip_prefix(' '));
-        let (run, table) = rest.and_then(|rest| rest.split_once(' ')).ok_or("line 1: this is no journal")?;
-        let run = run.parse().map_err(|_| "line 1: this is no journal")?;
+        let (run, table) = rest.and_then(|rest| rest.split_once(' ')).ok_or("line 1: not a journal file")?;
+        let run = run.parse().map_err(|_| "line 1: not a journal file")?;
         let mut journal = Journal { table: table.into(), run, keys: BTreeMap::new(), complete: false };
         let mut cut: Option<usize> = None;
         for number in 2.. {
             let Some(line) = next() else { break };
             let line = line?;
             if let Some(cut) = cut {
-                return Err(format!("line {cut}: not a line of a journal"));
+                return Err(format!("line {cut}: invalid journal entry"));
             }
             match line.parse::<Line>() {
                 Ok(line) => journal.take(line),

@@ -50,116 +50,119 @@ const IN_FLIGHT_MAX: u32 = 1 << 17;
 /// How operations are put.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 enum Mode {
-    /// Definers with a batch of operations under way each
+    /// Concurrent tasks (definers), each with one batch of operations in flight
     Batch,
-    /// Callers with one operation under way each
+    /// Concurrent callers, each with one operation in flight
     Callers,
     /// One caller
     Single,
 }
 
-/// Inserts, updates, reads and deletes single rows by their key, through the native client: NDB's flexAsynch.
+/// Inserts, updates, reads and deletes single rows by primary key through the native client, like NDB's
+/// flexAsynch.
 ///
-/// Each row is an 8-byte key and columns of four bytes; each operation is a transaction of its own. Definers prepare a
-/// batch of operations for any node, hand them to the client, which sends what goes to one worker in one frame, and
-/// wait for all answers. Insert and delete have to do with each row once; update and read go on for a time.
+/// Each row has an 8-byte key and 4-byte columns; each operation is a separate transaction. Tasks called
+/// definers each submit a batch of operations for any nodes and wait for all results. The client sends
+/// operations for the same worker in one frame. Insert and delete process each row once; update and read run
+/// for a fixed time.
 #[derive(Args, Clone, Debug)]
 pub struct Arguments {
     #[command(flatten)]
     cluster: ClusterArguments,
 
-    /// How operations are put
+    /// How operations are submitted
     #[arg(long, env = "TWOFOLD_BENCH_MODE", value_enum, default_value_t = Mode::Batch)]
     mode: Mode,
 
-    /// Phases, in this order; if one is insert, the table is created anew
+    /// Phases to run, in order; if insert is included, the table is dropped and recreated
     #[arg(long, env = "TWOFOLD_BENCH_PHASES", value_enum, value_delimiter = ',')]
     #[arg(default_values_t = [Phase::Insert, Phase::Update, Phase::Read, Phase::Delete])]
     phases: Vec<Phase>,
 
-    /// Rows of the table
+    /// Number of rows in the table
     #[arg(long, env = "TWOFOLD_BENCH_ROWS", default_value_t = 500_000)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..KEYS_MAX))]
     rows: u64,
 
-    /// Bytes of a row beyond its key: four for each column
+    /// Row size in bytes, excluding the key (4 bytes per column)
     #[arg(long, env = "TWOFOLD_BENCH_ROW_SIZE", default_value_t = 100, value_parser = row_size)]
     row_size: u16,
 
-    /// Which keys update and read draw
+    /// Key distribution (update and read)
     #[arg(long, env = "TWOFOLD_BENCH_KEYS", value_enum, default_value_t = Distribution::Uniform)]
     keys: Distribution,
 
-    /// Exponent of Zipf's law, above 0 and below 1
+    /// Zipf exponent, greater than 0 and less than 1
     #[arg(long, env = "TWOFOLD_BENCH_ZIPF", default_value_t = 0.99, value_parser = zipf)]
     zipf: f64,
 
-    /// Definers, over all threads (mode batch)
+    /// Total number of definers (tasks that submit batches) across all threads (--mode batch)
     #[arg(long, env = "TWOFOLD_BENCH_DEFINERS", default_value_t = 16)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=DEFINERS_MAX as i64))]
     definers: u32,
 
-    /// Operations under way at most, over all definers (mode batch)
+    /// Maximum operations in flight across all definers (--mode batch)
     #[arg(long, env = "TWOFOLD_BENCH_IN_FLIGHT", default_value_t = 512)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(IN_FLIGHT_MAX)))]
     in_flight: u32,
 
-    /// Processes over which the threads are spread
+    /// Number of processes to spread the threads over
     #[arg(long, env = "TWOFOLD_BENCH_PROCESSES", value_name = "COUNT", default_value_t = 1)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=i64::from(PROCESSES_MAX)))]
     processes: u16,
 
-    /// Which process this is, told by the first
+    /// Index of this process, set by the parent process
     #[arg(long, hide = true, default_value_t = 0)]
     share: u16,
 
-    /// Operations that a thread hands to its client in one turn at most [default: no limit]
+    /// Maximum operations a thread submits per event-loop iteration [default: no limit]
     #[arg(long, env = "TWOFOLD_BENCH_BATCH_LIMIT", value_parser = clap::value_parser!(u32).range(1..))]
     batch_limit: Option<u32>,
 
-    /// Callers, over all threads (mode callers)
+    /// Total number of callers across all threads (--mode callers)
     #[arg(long, env = "TWOFOLD_BENCH_CALLERS", default_value_t = 50)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(IN_FLIGHT_MAX)))]
     callers: u32,
 
-    /// When a write counts as done
+    /// Durability level of writes
     #[arg(long, env = "TWOFOLD_BENCH_DURABILITY", value_enum, default_value_t = Durability::Memory)]
     durability: Durability,
 
-    /// Update by assigning so many columns, in place of putting a whole row
+    /// Update this many columns instead of writing the whole row
     #[arg(long, env = "TWOFOLD_BENCH_ASSIGN", value_name = "COLUMNS", default_value_t = 0)]
     assign: u16,
 
-    /// Seconds of load before what counts (update and read)
+    /// Warm-up time in seconds (update and read)
     #[arg(long, env = "TWOFOLD_BENCH_WARM_UP", value_name = "SECONDS", default_value = "1", value_parser = seconds)]
     warm_up: Duration,
 
-    /// Seconds that count (update and read)
+    /// Measurement time in seconds (update and read)
     #[arg(long, env = "TWOFOLD_BENCH_MEASURE", value_name = "SECONDS", default_value = "5", value_parser = seconds)]
     measure: Duration,
 
-    /// Seconds of load after what counts (update and read)
+    /// Cool-down time in seconds (update and read)
     #[arg(long, env = "TWOFOLD_BENCH_COOL_DOWN", value_name = "SECONDS", default_value = "0.5")]
     #[arg(value_parser = seconds)]
     cool_down: Duration,
 
-    /// How often to go through all phases
+    /// Number of times to run all phases
     #[arg(long, env = "TWOFOLD_BENCH_RUNS", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     runs: u32,
 
-    /// Seed of the keys [default: random]
+    /// Random seed for key selection [default: random]
     #[arg(long, env = "TWOFOLD_BENCH_SEED")]
     seed: Option<u64>,
 
-    /// Name of the table
+    /// Table name
     #[arg(long, env = "TWOFOLD_BENCH_TABLE", default_value = TABLE)]
     table: String,
 
-    /// Server processes whose CPU time counts [default: those that listen at the cluster's ports on this machine]
+    /// Server processes whose CPU time is measured [default: local processes listening on the cluster's
+    /// ports]
     #[arg(long, env = "TWOFOLD_BENCH_SERVER_PIDS", value_name = "PID", value_delimiter = ',')]
     server_pids: Vec<u32>,
 
-    /// Write the results to this file
+    /// Write the results to this file, as JSON
     #[arg(long, env = "TWOFOLD_BENCH_JSON", value_name = "FILE")]
     json: Option<PathBuf>,
 }
@@ -167,19 +170,21 @@ pub struct Arguments {
 fn row_size(text: &str) -> Result<u16, String> {
     match text.parse::<u16>() {
         Ok(size) if size > 0 && size <= ROW_SIZE_MAX && usize::from(size) % COLUMN_BYTES == 0 => Ok(size),
-        _ => Err(format!("a multiple of {COLUMN_BYTES}, up to {ROW_SIZE_MAX}")),
+        _ => Err(format!("expected a positive multiple of {COLUMN_BYTES}, at most {ROW_SIZE_MAX}")),
     }
 }
 
 fn zipf(text: &str) -> Result<f64, String> {
     let exponent = text.parse().ok().filter(|exponent| *exponent > 0.0 && *exponent < 1.0);
-    exponent.ok_or_else(|| "a number above 0 and below 1".into())
+    exponent.ok_or_else(|| "expected a number greater than 0 and less than 1".into())
 }
 
 /// Reads a duration in seconds.
 pub fn seconds(text: &str) -> Result<Duration, String> {
     let seconds = text.parse().ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-    seconds.filter(|seconds| seconds.as_secs() < 1_000_000).ok_or_else(|| "a number of seconds".into())
+    seconds
+        .filter(|seconds| seconds.as_secs() < 1_000_000)
+        .ok_or_else(|| "expected a number of seconds".into())
 }
 
 /// What the results were had with.
@@ -261,10 +266,12 @@ struct Bench<'a> {
 pub fn run(arguments: &Arguments) -> Result<Verdict, Failure> {
     let load = Load::new(arguments);
     if usize::from(arguments.assign) >= usize::from(arguments.row_size) / COLUMN_BYTES {
-        return Err("--assign: at most all columns of a row but its first".into());
+        return Err(
+            "--assign must be less than the number of non-key columns; the first is never updated".into()
+        );
     }
     if usize::from(arguments.processes) > load.threads {
-        return Err(format!("--processes: each has a thread at least, and there are {}", load.threads).into());
+        return Err(format!("--processes cannot exceed the number of threads ({})", load.threads).into());
     }
     let cluster = Cluster::find(&arguments.cluster)?;
     let mut processes = Processes::find(&arguments.server_pids, cluster.found.servers())?;
@@ -311,7 +318,7 @@ impl Bench<'_> {
     fn run(&mut self) -> Result<Vec<PhaseResult>, Failure> {
         let Load { threads, definers, batch } = self.load;
         println!(
-            "lookup: {} rows of 8 + {} bytes, {definers} definers × {batch} operations in {threads} threads of {} \
+            "lookup: {} rows of 8 + {} bytes, {definers} definers × {batch} operations in {threads} threads across {} \
              processes, keys {:?}, seed {}",
             self.arguments.rows,
             self.arguments.row_size,
@@ -357,14 +364,17 @@ impl Bench<'_> {
         let columns = schema.columns.len() - 1;
         let expected = rows::table(name, columns);
         if columns == 0 || schema.columns != expected.columns || schema.primary_key != expected.primary_key {
-            return Err(
-                format!("table `{name}` is not one of this benchmark; insert first, or see --table").into()
-            );
+            return Err(format!(
+                "table `{name}` is not a lookup benchmark table; run the insert phase first, or see --table"
+            )
+            .into());
         }
         if usize::from(self.arguments.assign) >= columns {
-            return Err(
-                format!("--assign: table `{name}` has {columns} columns, and the first one stays").into()
-            );
+            return Err(format!(
+                "--assign is too large: table `{name}` has {columns} non-key columns, and the first is \
+                 never updated"
+            )
+            .into());
         }
         Ok(schema)
     }
@@ -461,23 +471,20 @@ impl Bench<'_> {
                 }
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => {
-                    return Err("the threads of the clients have ended".into());
+                    return Err("client threads exited unexpectedly".into());
                 }
             }
             if self.shares.iter_mut().any(Share::has_ended) {
-                return Err("a process with a share of the load has ended".into());
+                return Err("a load generator process exited unexpectedly".into());
             }
             let answered: u64 = self.progress.iter().map(|progress| progress.load(Ordering::Relaxed)).sum();
             let now = Clock.now();
             if answered != seen || now < window.start {
                 (seen, moved) = (answered, now);
             } else if now.since(moved) > STILL_MAX {
-                return Err(format!(
-                    "nothing was answered for {} s in phase {}",
-                    STILL_MAX.as_secs(),
-                    phase.name()
-                )
-                .into());
+                return Err(
+                    format!("no response for {} s in phase {}", STILL_MAX.as_secs(), phase.name()).into()
+                );
             }
             bar.set_position(if timed { now.since(window.start).as_millis() as u64 } else { answered });
             let elapsed = now.since(window.start).as_secs_f64().max(1e-3);

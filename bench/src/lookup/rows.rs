@@ -32,9 +32,9 @@ pub fn table(name: &str, columns: usize) -> Table {
 /// What is done with rows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum, serde::Serialize, serde::Deserialize)]
 pub enum Phase {
-    /// Puts each row
+    /// Inserts each row
     Insert,
-    /// Changes rows
+    /// Updates rows
     Update,
     /// Reads whole rows
     Read,
@@ -161,11 +161,11 @@ impl Operations {
                 if first == Some(&(key as u32).to_le_bytes()[..]) {
                     Ok(())
                 } else {
-                    Err("a wrong row".into())
+                    Err("wrong row returned".into())
                 }
             }
-            (OperationKind::Read, _) => Err("no row in the answer".into()),
-            (OperationKind::Write, _) if !result.head.existed => Err("there was no row".into()),
+            (OperationKind::Read, _) => Err("no row in the response".into()),
+            (OperationKind::Write, _) if !result.head.existed => Err("row did not exist".into()),
             _ => Ok(()),
         }
     }
@@ -232,10 +232,10 @@ mod tests {
         ReturnedRow::encode_whole(1, row, &mut answer);
         let read = Operations::new(Phase::Read, &schema, 0);
         assert_eq!(read.check(9, &answer), Ok(()));
-        assert_eq!(read.check(10, &answer), Err("a wrong row".into()));
+        assert_eq!(read.check(10, &answer), Err("wrong row returned".into()));
         let mut short = Vec::new();
         head.encode(&mut short);
-        assert_eq!(read.check(9, &short), Err("no row in the answer".into()));
+        assert_eq!(read.check(9, &short), Err("no row in the response".into()));
         assert!(read.check(9, &answer[..answer.len() - 1]).is_err());
         let mut missing = Vec::new();
         ResultHead::new(ResultCode::NotFound).encode(&mut missing);
@@ -244,6 +244,6 @@ mod tests {
         assert_eq!(write.check(9, &short), Ok(()));
         let mut created = Vec::new();
         ResultHead::new(ResultCode::Ok).encode(&mut created);
-        assert_eq!(write.check(9, &created), Err("there was no row".into()));
+        assert_eq!(write.check(9, &created), Err("row did not exist".into()));
     }
 }

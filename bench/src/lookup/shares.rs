@@ -67,7 +67,7 @@ impl Share {
     /// # Errors
     /// If the system has no process for it.
     pub fn start(number: u16, outcomes: Sender<Outcome>) -> Result<Share, Failure> {
-        let failed = |error: io::Error| format!("the process with share {number} of the load: {error}");
+        let failed = |error: io::Error| format!("cannot start load generator process {number}: {error}");
         let mut child = Command::new(env::current_exe().map_err(failed)?)
             .args(env::args_os().skip(1))
             .args(["--share", &number.to_string()])
@@ -101,7 +101,7 @@ impl Share {
         let told = self.input.as_mut().map(|input| write(input, order));
         match told {
             Some(Ok(())) => Ok(()),
-            _ => Err(format!("process {} with a share of the load has ended", self.pid()).into()),
+            _ => Err(format!("load generator process {} exited unexpectedly", self.pid()).into()),
         }
     }
 
@@ -134,7 +134,8 @@ pub fn serve(mut run: impl FnMut(Order) -> Result<Outcome, Failure>) -> Result<(
 }
 
 fn read<T: DeserializeOwned>(line: &str) -> Result<T, Failure> {
-    serde_json::from_str(line).map_err(|error| format!("a line of a share of the load: {error}").into())
+    serde_json::from_str(line)
+        .map_err(|error| format!("invalid message from a load generator process: {error}").into())
 }
 
 fn write(out: &mut impl Write, value: &impl Serialize) -> io::Result<()> {

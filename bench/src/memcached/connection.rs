@@ -104,7 +104,7 @@ impl Pipeline {
     fn take(&mut self, now: Time, piece: Piece, common: &Common) -> ControlFlow<()> {
         let mut tally = common.tally.borrow_mut();
         let Some(&end) = self.ends.get(self.commands_done) else {
-            tally.fail("an answer too many");
+            tally.fail("unexpected extra response");
             return ControlFlow::Break(());
         };
         let counts = common.window.counts(now);
@@ -124,8 +124,8 @@ impl Pipeline {
                         self.keys_done += missing + 1;
                         done(&mut tally);
                     }
-                    Some(_) => tally.fail("an item of a wrong size"),
-                    None => tally.fail("an item that was not asked for"),
+                    Some(_) => tally.fail("item has the wrong size"),
+                    None => tally.fail("item was not requested"),
                 }
                 if !last {
                     return ControlFlow::Continue(());
@@ -135,7 +135,7 @@ impl Pipeline {
                 match piece {
                     Piece::Next { bytes } if bytes == common.value_size => done(&mut tally),
                     Piece::Missing => tally.fail("no such item"),
-                    _ => tally.fail("an item of a wrong size"),
+                    _ => tally.fail("item has the wrong size"),
                 }
                 self.keys_done += 1;
                 if self.keys_done < end {
@@ -261,8 +261,8 @@ mod tests {
             failed(&common),
             [
                 ("SERVER_ERROR".into(), 3),
-                ("an item of a wrong size".into(), 1),
-                ("an item that was not asked for".into(), 1),
+                ("item has the wrong size".into(), 1),
+                ("item was not requested".into(), 1),
                 ("no such item".into(), 1)
             ]
         );
@@ -279,7 +279,7 @@ mod tests {
         assert!(!take(Piece::Next { bytes: 4 }));
         assert!(take(Piece::Next { bytes: 3 }), "the last of the second command");
         assert_eq!(common.tally.borrow().done, 2);
-        assert_eq!(failed(&common), [("an item of a wrong size".into(), 1), ("no such item".into(), 1)]);
+        assert_eq!(failed(&common), [("item has the wrong size".into(), 1), ("no such item".into(), 1)]);
     }
 
     #[test]

@@ -64,93 +64,93 @@ enum Spoken {
     Redis,
 }
 
-/// Gets and sets items of any memcached server, Twofold's frontend among them, or of Redis.
+/// Benchmarks get and set on any memcached server, including Twofold's frontend, or on Redis.
 ///
-/// Each connection sends its pipeline of commands, waits for all answers, and begins anew. A get of many keys counts
-/// each key as an operation.
+/// Each connection sends a pipeline of commands, waits for all responses, and repeats. Each key of a
+/// multi-get counts as one operation.
 #[derive(Args, Clone, Debug)]
 pub struct Arguments {
-    /// The server
+    /// Server address
     #[arg(long, env = "TWOFOLD_BENCH_SERVER", value_name = "HOST:PORT", default_value = "127.0.0.1:11211")]
     server: String,
 
-    /// Phases, in this order
+    /// Phases to run, in order
     #[arg(long, env = "TWOFOLD_BENCH_PHASES", value_enum, value_delimiter = ',')]
     #[arg(default_values_t = [Phase::Fill, Phase::Set, Phase::Get])]
     phases: Vec<Phase>,
 
-    /// Connections, over all threads
+    /// Total number of connections across all threads
     #[arg(long, env = "TWOFOLD_BENCH_CONNECTIONS", default_value_t = 50)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=100_000))]
     connections: u32,
 
-    /// Commands that a connection has under way
+    /// Commands in flight per connection
     #[arg(long, env = "TWOFOLD_BENCH_PIPELINE", default_value_t = 1)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pipeline: u32,
 
-    /// Keys of each get
+    /// Keys per get
     #[arg(long, env = "TWOFOLD_BENCH_MULTI_GET", value_name = "KEYS", default_value_t = 1)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=1000))]
     multi_get: u32,
 
-    /// What the server speaks
+    /// Server protocol
     #[arg(long, env = "TWOFOLD_BENCH_PROTOCOL", value_enum, default_value_t = Spoken::Memcached)]
     protocol: Spoken,
 
-    /// Replicas that have to have each set before it counts (Redis: WAIT)
+    /// Number of replicas that must acknowledge each set (Redis: WAIT)
     #[arg(long, env = "TWOFOLD_BENCH_REPLICAS", value_name = "COUNT", default_value_t = 0)]
     replicas: u32,
 
-    /// Bytes of a value
+    /// Value size in bytes
     #[arg(long, env = "TWOFOLD_BENCH_VALUE_SIZE", default_value_t = 100)]
     #[arg(value_parser = clap::value_parser!(u32).range(0..=VALUE_SIZE_MAX))]
     value_size: u32,
 
-    /// Items
+    /// Number of items
     #[arg(long, env = "TWOFOLD_BENCH_ITEMS", default_value_t = 500_000)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..KEYS_MAX))]
     items: u64,
 
-    /// Which keys set and get draw
+    /// Key distribution (set and get)
     #[arg(long, env = "TWOFOLD_BENCH_KEYS", value_enum, default_value_t = Distribution::Uniform)]
     keys: Distribution,
 
-    /// Threads [default: one for each core]
+    /// Number of threads [default: one per core]
     #[arg(long, env = "TWOFOLD_BENCH_THREADS", value_parser = clap::value_parser!(u16).range(1..=256))]
     threads: Option<u16>,
 
-    /// Seconds of load before what counts (set and get)
+    /// Warm-up time in seconds (set and get)
     #[arg(long, env = "TWOFOLD_BENCH_WARM_UP", value_name = "SECONDS", default_value = "1", value_parser = seconds)]
     warm_up: Duration,
 
-    /// Seconds that count (set and get)
+    /// Measurement time in seconds (set and get)
     #[arg(long, env = "TWOFOLD_BENCH_MEASURE", value_name = "SECONDS", default_value = "5", value_parser = seconds)]
     measure: Duration,
 
-    /// Seconds of load after what counts (set and get)
+    /// Cool-down time in seconds (set and get)
     #[arg(long, env = "TWOFOLD_BENCH_COOL_DOWN", value_name = "SECONDS", default_value = "0.5")]
     #[arg(value_parser = seconds)]
     cool_down: Duration,
 
-    /// How often to go through all phases
+    /// Number of times to run all phases
     #[arg(long, env = "TWOFOLD_BENCH_RUNS", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     runs: u32,
 
-    /// Seed of the keys [default: random]
+    /// Random seed for key selection [default: random]
     #[arg(long, env = "TWOFOLD_BENCH_SEED")]
     seed: Option<u64>,
 
-    /// Server processes whose CPU time counts [default: those that listen at the server's port on this machine]
+    /// Server processes whose CPU time is measured [default: local processes listening on the server's port]
     #[arg(long, env = "TWOFOLD_BENCH_SERVER_PIDS", value_name = "PID", value_delimiter = ',')]
     server_pids: Vec<u32>,
 
-    /// Management nodes of the Twofold cluster behind the server: its processes' CPU time counts, too
+    /// Management nodes of the Twofold cluster behind the server, to include its CPU time
     #[arg(long, env = "TWOFOLD_MGM", value_name = "HOST:PORT", value_delimiter = ',')]
     #[arg(value_parser = Address::of_management)]
     mgm: Vec<String>,
 
-    /// Write the results to this file
+    /// Write the results to this file, as JSON
     #[arg(long, env = "TWOFOLD_BENCH_JSON", value_name = "FILE")]
     json: Option<PathBuf>,
 }
@@ -194,10 +194,10 @@ pub fn run(arguments: &Arguments) -> Result<Verdict, Failure> {
     let threads = arguments.threads.map_or_else(cores, usize::from).min(connections);
     let needed = connections as u64 + OTHER_DESCRIPTORS;
     descriptors::allow(needed)
-        .map_err(|error| format!("{needed} descriptors are needed ({error}); see ulimit -n"))?;
+        .map_err(|error| format!("{needed} file descriptors are required ({error}); see ulimit -n"))?;
     let unknown = |error: &dyn std::fmt::Display| format!("--server {}: {error}", arguments.server);
     let server = arguments.server.to_socket_addrs().map_err(|error| unknown(&error))?.next();
-    let server = server.ok_or_else(|| unknown(&"no address"))?;
+    let server = server.ok_or_else(|| unknown(&"no address found"))?;
     let mut addresses = vec![Address { host: server.ip().to_string(), port: server.port() }];
     if !arguments.mgm.is_empty() {
         let cluster = ClusterArguments {
@@ -234,8 +234,8 @@ impl Arguments {
     fn protocol(&self) -> Result<Protocol, Failure> {
         match self.protocol {
             Spoken::Redis => Ok(Protocol::Redis { replicas: self.replicas }),
-            _ if self.replicas > 0 => Err("--replicas is for --protocol redis".into()),
-            Spoken::Meta if self.multi_get > 1 => Err("--multi-get: a meta get has one key".into()),
+            _ if self.replicas > 0 => Err("--replicas requires --protocol redis".into()),
+            Spoken::Meta if self.multi_get > 1 => Err("--multi-get must be 1 with --protocol meta".into()),
             Spoken::Meta => Ok(Protocol::Meta),
             Spoken::Memcached => Ok(Protocol::Classic),
         }
@@ -246,8 +246,8 @@ impl Bench<'_> {
     fn run(&self) -> Result<Vec<PhaseResult>, Failure> {
         let Arguments { pipeline, multi_get, value_size, items, keys, .. } = self.arguments;
         println!(
-            "{:?} at {}: {items} items of {value_size} bytes, {} connections in {} threads, pipelines of {pipeline}, \
-             gets of {multi_get}, keys {keys:?}, seed {}",
+            "{:?} at {}: {items} items of {value_size} bytes, {} connections in {} threads, pipeline depth {pipeline}, \
+             {multi_get} keys per get, keys {keys:?}, seed {}",
             self.arguments.protocol, self.server, self.connections, self.threads, self.seed
         );
         println!("{}", report::heading());
@@ -269,7 +269,7 @@ impl Bench<'_> {
         let running = running.collect::<Result<Vec<_>, Failure>>()?;
         for thread in &running {
             let ready = thread.ready.recv_timeout(CONNECT_TIME);
-            ready.map_err(|_| format!("{} took no connections in time", self.server))??;
+            ready.map_err(|_| format!("timed out connecting to {}", self.server))??;
         }
         let arguments = self.arguments;
         let window = match phase {
@@ -373,7 +373,7 @@ async fn connect(server: SocketAddr, count: usize) -> Result<Vec<TcpStream>, Str
     for _ in 0..count {
         let stream = timeout(CONNECT_TIME, TcpStream::connect(server)).await;
         let stream = stream
-            .map_err(|_| format!("{server}: no answer"))?
+            .map_err(|_| format!("timed out connecting to {server}"))?
             .map_err(|error| format!("{server}: {error}"))?;
         stream.set_nodelay(true).map_err(|error| format!("{server}: {error}"))?;
         streams.push(stream);
@@ -399,7 +399,7 @@ async fn run_connections(streams: Vec<TcpStream>, asks: Vec<Asks>, common: Commo
         }
     };
     if timeout(left, all).await.is_err() {
-        common.tally.borrow_mut().fail("connections that were not answered at the end");
+        common.tally.borrow_mut().fail("timed out waiting for responses at the end of the phase");
     }
     (common.tally.take(), common.finished.get())
 }

@@ -193,7 +193,7 @@ impl Answers {
             rest = &rest[skipped..];
             let Some(end) = rest.iter().take(LINE_MAX).position(|&byte| byte == b'\n') else {
                 if rest.len() >= LINE_MAX {
-                    return Err("the server's answer is none of this protocol's".into());
+                    return Err("invalid server response for this protocol".into());
                 }
                 return Ok(bytes.len() - rest.len());
             };

@@ -114,7 +114,7 @@ async fn read(client: Rc<Client>) {
             ControlFlow::Continue(())
         };
         let Ok(used) = answers.read(&rest, take) else {
-            return client.common.note_refusal("an answer that is none of this protocol's");
+            return client.common.note_refusal("invalid server response for this protocol");
         };
         rest.drain(..used);
         for answered in whole {

@@ -54,66 +54,67 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 enum Door {
     /// memcached's get
     Memcached,
-    /// gRPC's Execute, of reads that stand alone
+    /// gRPC Execute with single-row autocommit reads
     Grpc,
 }
 
-/// Asks for more than an API node can do, and says what becomes of what it can.
+/// Loads an API node at several times its capacity and reports its goodput.
 ///
-/// First the peak is measured: connections with some messages under way. Then so many times the peak is sent, whether
-/// it is answered or not. Goodput is what is done of it a second; it has to stay close to the peak, and the rest has to be
-/// refused soon. Items are those of `twofold-bench memcached --phases fill`.
+/// First measures peak throughput, with a few messages in flight per connection. Then sends a multiple of
+/// that rate without waiting for responses. Goodput (successful operations per second) must stay close to the
+/// peak, and excess requests must be refused quickly. Uses the items created by `twofold-bench memcached
+/// --phases fill`.
 #[derive(Args, Clone, Debug)]
 pub struct Arguments {
-    /// How to ask
+    /// Protocol to use
     #[arg(value_enum)]
     door: Door,
 
-    /// The API node's port of that protocol [default: 127.0.0.1, and the protocol's port]
+    /// API node address for that protocol [default: 127.0.0.1 and the protocol's default port]
     #[arg(long, env = "TWOFOLD_BENCH_SERVER", value_name = "HOST:PORT")]
     server: Option<String>,
 
-    /// How many times the peak to send
+    /// Offered load, as a multiple of peak throughput
     #[arg(long, default_value_t = 3.0)]
     factor: f64,
 
-    /// What part of the peak has to be done then
+    /// Minimum goodput under overload, as a fraction of peak throughput
     #[arg(long, value_name = "RATIO", default_value_t = 0.9)]
     least: f64,
 
-    /// Connections, over all threads
+    /// Total number of connections across all threads
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     connections: u32,
 
-    /// Operations of a message: commands that are sent together, or a request's operations
+    /// Operations per message (a pipeline of memcached commands, or a gRPC request)
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1000))]
     operations: u32,
 
-    /// Messages that a connection may have unanswered in the open loop: more are given up before they are sent
+    /// Maximum messages in flight per connection under overload; further messages are dropped unsent
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     unanswered: u32,
 
-    /// Items
+    /// Number of items
     #[arg(long, default_value_t = 500_000, value_parser = clap::value_parser!(u64).range(1..))]
     items: u64,
 
-    /// Threads
+    /// Number of threads
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
     threads: u16,
 
-    /// Seconds of load before what counts
+    /// Warm-up time in seconds
     #[arg(long, value_name = "SECONDS", default_value = "1", value_parser = seconds)]
     warm_up: Duration,
 
-    /// Seconds that count
+    /// Measurement time in seconds
     #[arg(long, value_name = "SECONDS", default_value = "5", value_parser = seconds)]
     measure: Duration,
 
-    /// Rounds
+    /// Number of runs
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     runs: u32,
 
-    /// Write the results to this file
+    /// Write the results to this file, as JSON
     #[arg(long, env = "TWOFOLD_BENCH_JSON", value_name = "FILE")]
     json: Option<PathBuf>,
 }
@@ -262,12 +263,12 @@ pub fn run(arguments: &Arguments) -> Result<Verdict, Failure> {
     });
     let unknown = |error: &dyn std::fmt::Display| format!("--server {named}: {error}");
     let server = named.to_socket_addrs().map_err(|error| unknown(&error))?.next();
-    let server = server.ok_or_else(|| unknown(&"no address"))?;
+    let server = server.ok_or_else(|| unknown(&"no address found"))?;
     let address = Address { host: server.ip().to_string(), port: server.port() };
     let processes = Processes::find(&[], [address].iter())?;
     let bench = Bench { arguments, server, processes, seed: clock::random_seed() };
     println!(
-        "{:?} at {server}: {} connections, messages of {} operations, {} times the peak",
+        "{:?} at {server}: {} connections, {} operations per message, {} times the peak",
         arguments.door, arguments.connections, arguments.operations, arguments.factor
     );
     println!(
@@ -284,7 +285,7 @@ pub fn run(arguments: &Arguments) -> Result<Verdict, Failure> {
         runs.push(RunFigures { peak, overload, goodput });
     }
     let goodput_median = report::median(runs.iter().map(|run| run.goodput)).unwrap_or_default();
-    println!("goodput {goodput_median:.2} of the peak (median); it has to be {:.2}", arguments.least);
+    println!("goodput {goodput_median:.2} of the peak (median); required: {:.2}", arguments.least);
     let figures = Figures { door: format!("{:?}", arguments.door).to_lowercase(), runs, goodput_median };
     if let Some(path) = &arguments.json {
         report::write_json(path, &figures)?;
@@ -302,7 +303,7 @@ impl Bench<'_> {
         let running = running.collect::<Result<Vec<_>, Failure>>()?;
         for thread in &running {
             let ready = thread.ready.recv_timeout(CONNECT_TIME);
-            ready.map_err(|_| format!("{} took no connections in time", self.server))??;
+            ready.map_err(|_| format!("timed out connecting to {}", self.server))??;
         }
         let (warm_up, measure) = (self.arguments.warm_up, self.arguments.measure);
         let window = Window::timed(Clock.now(), warm_up, measure, Duration::from_millis(100));

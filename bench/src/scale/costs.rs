@@ -7,9 +7,9 @@ use twofold_proto::message::Kind;
 /// What a turn of a thread takes beside what its machine does, whatever that is. From `bench/sketches.md`: a message there and back
 /// between two threads takes 43 µs when they sleep in between, and 10 when they do not, by one read and one write each.
 pub const SYSTEM: [(&str, f64); 3] = [
-    ("a thread that slept is woken", WAKE),
-    ("a socket is read or written, once for each connection and turn", CALL),
-    ("another thread of the process says something", TOLD),
+    ("waking a sleeping thread", WAKE),
+    ("socket read or write, once per connection and event-loop iteration", CALL),
+    ("message from another thread of the same process", TOLD),
 ];
 const WAKE: f64 = 9.0;
 const CALL: f64 = 2.5;
@@ -172,13 +172,13 @@ impl Clocked {
 
 impl fmt::Display for Clocked {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{:<20} {:>9} {:>7} {:>9} {:>9}", "µs each", "count", "bytes", "table", "clock")?;
+        writeln!(f, "{:<20} {:>9} {:>7} {:>9} {:>9}", "µs each", "count", "bytes", "model", "clock")?;
         for (what, sum) in &self.0 {
             let each = |of: f64| of / sum.count as f64;
             let (bytes, charged, time) = (each(sum.bytes as f64), each(sum.charged), each(sum.time));
             writeln!(f, "{:<20} {:>9} {bytes:>7.0} {charged:>9.2} {time:>9.2}", what.to_string(), sum.count)?;
         }
         let sum = |of: fn(&Sum) -> f64| self.0.values().map(of).sum::<f64>() / 1000.0;
-        writeln!(f, "ms in all {:>37.1} {:>9.1}", sum(|sum| sum.charged), sum(|sum| sum.time))
+        writeln!(f, "total ms  {:>37.1} {:>9.1}", sum(|sum| sum.charged), sum(|sum| sum.time))
     }
 }

@@ -34,84 +34,85 @@ use self::world::Work;
 
 /// Simulates clusters of many machines: throughput and latency by data nodes, workers, warehouses and clients.
 ///
-/// The machines of data nodes and clients are the real ones, with their rows, locks, transactions and frames. They are stepped in one
-/// thread, and each turn of a thread takes as long as was measured that such a turn takes. There are two replicas, and nothing fails.
+/// Runs the real data node and client state machines, with their rows, locks, transactions and frames, in a
+/// single thread. Each event-loop iteration is charged its previously measured cost. Clusters have two
+/// replicas and no failures.
 ///
-/// Each option that names several numbers is a series of clusters; in all others it is the first of them.
+/// Each option with several values defines a series of clusters; the other series use its first value.
 #[derive(Args, Clone, PartialEq, Debug, Serialize)]
 pub struct Arguments {
-    /// What clients do
+    /// Workloads to simulate
     #[arg(long, env = "TWOFOLD_SCALE_LOAD", value_enum, value_delimiter = ',')]
     #[arg(default_values_t = [Load::Read, Load::Update, Load::Dbt2])]
     load: Vec<Load>,
 
-    /// Data nodes: even numbers
+    /// Numbers of data nodes (must be even)
     #[arg(long, env = "TWOFOLD_SCALE_DATA_NODES", value_name = "COUNT", value_delimiter = ',')]
     #[arg(default_values_t = [2, 4, 8, 16, 32, 48])]
     #[arg(value_parser = clap::value_parser!(u16).range(2..=DATA_NODES_MAX as i64))]
     data_nodes: Vec<u16>,
 
-    /// Workers of each data node
+    /// Workers per data node
     #[arg(long, env = "TWOFOLD_SCALE_WORKERS", value_name = "COUNT", value_delimiter = ',')]
     #[arg(default_values_t = [1, 2, 4, 8], value_parser = clap::value_parser!(u16).range(1..=64))]
     workers: Vec<u16>,
 
-    /// DBT2: warehouses for each worker
+    /// DBT2: warehouses per worker
     #[arg(long, env = "TWOFOLD_SCALE_WAREHOUSES", value_name = "COUNT", value_delimiter = ',')]
     #[arg(default_values_t = [16, 1, 4], value_parser = clap::value_parser!(u16).range(1..))]
     warehouses: Vec<u16>,
 
-    /// DBT2: terminals for each worker
+    /// DBT2: terminals per worker
     #[arg(long, env = "TWOFOLD_SCALE_TERMINALS", value_name = "COUNT", value_delimiter = ',')]
     #[arg(default_values_t = [32, 1, 4, 16, 64], value_parser = clap::value_parser!(u16).range(1..))]
     terminals: Vec<u16>,
 
-    /// Read, update: operations that a client thread has under way
+    /// Read, update: operations in flight per client thread
     #[arg(long, env = "TWOFOLD_SCALE_IN_FLIGHT", value_name = "COUNT", value_delimiter = ',')]
     #[arg(default_values_t = [1600, 64, 320, 3200], value_parser = clap::value_parser!(u16).range(1..))]
     in_flight: Vec<u16>,
 
-    /// Client threads for each worker
+    /// Client threads per worker
     #[arg(long, env = "TWOFOLD_SCALE_CLIENTS", value_name = "COUNT", default_value_t = 2)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=64))]
     clients: u16,
 
-    /// Read, update: definers among whom operations under way are shared
+    /// Read, update: number of definers (tasks that submit batches) sharing the operations in flight
     #[arg(long, env = "TWOFOLD_SCALE_DEFINERS", value_name = "COUNT", default_value_t = 64)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     definers: u32,
 
-    /// Read, update: rows for each worker
+    /// Read, update: rows per worker
     #[arg(long, env = "TWOFOLD_SCALE_ROWS", value_name = "COUNT", default_value_t = 20_000)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     rows: u64,
 
-    /// DBT2: what the numbers of items, customers and orders are divided by
+    /// DBT2: divisor for the numbers of items, customers and orders
     #[arg(long, env = "TWOFOLD_SCALE_SCALE", value_name = "DIVISOR", default_value_t = 100)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=crate::dbt2::schema::SCALE_MAX))]
     scale: u64,
 
-    /// Microseconds that the network takes in each direction
+    /// One-way network latency in microseconds
     #[arg(long, env = "TWOFOLD_SCALE_LATENCY", value_name = "MICROSECONDS", default_value_t = 25)]
     latency: u64,
 
-    /// Simulated seconds of load before what counts
+    /// Warm-up time in simulated seconds
     #[arg(long, env = "TWOFOLD_SCALE_WARM_UP", value_name = "SECONDS", default_value = "0.05", value_parser = seconds)]
     warm_up: Duration,
 
-    /// Simulated seconds that count
+    /// Measurement time in simulated seconds
     #[arg(long, env = "TWOFOLD_SCALE_MEASURE", value_name = "SECONDS", default_value = "0.1", value_parser = seconds)]
     measure: Duration,
 
-    /// Say, too, what steps take by this machine's clock
+    /// Also report the wall-clock time of state machine steps on this machine
     #[arg(long, env = "TWOFOLD_SCALE_CLOCK")]
     clock: bool,
 
-    /// Write the results to this file
+    /// Write the results to this file, as JSON
     #[arg(long, env = "TWOFOLD_SCALE_JSON", value_name = "FILE")]
     json: Option<PathBuf>,
 
-    /// Write the results to this file, as a page with plots and assumptions
+    /// Write an HTML report with plots and assumptions to this file
     #[arg(long, env = "TWOFOLD_SCALE_HTML", value_name = "FILE")]
     html: Option<PathBuf>,
 }
@@ -164,10 +165,10 @@ impl Series {
     fn label(self) -> &'static str {
         [
             "data nodes",
-            "workers of each data node",
-            "warehouses for each worker",
-            "terminals for each worker",
-            "operations in flight for each client thread",
+            "workers per data node",
+            "warehouses per worker",
+            "terminals per worker",
+            "operations in flight per client thread",
         ][self as usize]
     }
 
@@ -288,10 +289,10 @@ impl Measured {
 /// Runs it.
 pub fn run(arguments: &Arguments) -> Result<Verdict, Failure> {
     if arguments.data_nodes.iter().any(|nodes| !nodes.is_multiple_of(2)) {
-        return Err("--data-nodes: even numbers".into());
+        return Err("--data-nodes must be even".into());
     }
     if arguments.measure.is_zero() {
-        return Err("--measure: more than 0".into());
+        return Err("--measure must be greater than 0".into());
     }
     println!("{}", report::HEADING);
     let mut all: Vec<Measured> = Vec::new();

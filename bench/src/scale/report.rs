@@ -6,7 +6,7 @@ use super::{Arguments, Measured, Series, costs};
 use crate::page::{LEGEND, axes, begin, escaped, grouped, line as draw, plot, short};
 
 /// Above the lines.
-pub const HEADING: &str = "load    series       count   per second  per doubling  p50 ms  p99 ms  workers busy (most)  clients  µs each (system)";
+pub const HEADING: &str = "load    series       count   per second  per doubling  p50 ms  p99 ms   workers busy (max)  clients    µs/op (system)";
 
 /// What text and page have in common of a result: load, series, count, throughput, that per doubling, p50 and p99 in ms, how busy workers, the
 /// busiest one and clients are in %, and a worker's µs for each.
@@ -45,19 +45,23 @@ fn assumptions(arguments: &Arguments) -> Vec<String> {
     let [data_nodes, workers, warehouses, terminals, in_flight] = arguments.counts().map(|counts| counts[0]);
     vec![
         format!(
-            "What a series does not vary: data nodes {data_nodes}, workers of each {workers}; for each worker {warehouses} warehouses and \
-             {terminals} terminals; for each client thread {in_flight} operations under way."
+            "Unless varied by a series: {data_nodes} data nodes, {workers} workers per data node, \
+             {warehouses} warehouses and {terminals} terminals per worker, {in_flight} operations in flight \
+             per client thread."
         ),
-        format!("Each worker and each client thread ({clients} for each worker) has a core of its own."),
-        format!("The network takes {latency} µs in each direction, and up to as much again; it is never full."),
-        "Disks keep up, and threads that write redo and checkpoints take nothing from workers.".into(),
-        "A message takes as long in a cluster of any size: that larger machines have other caches is left out.".into(),
+        format!("Each worker and each client thread ({clients} per worker) has a dedicated core."),
+        format!("One-way network latency is between {latency} µs and twice that; bandwidth is unlimited."),
+        "Disks keep up, and redo and checkpoint threads do not slow down workers.".into(),
+        "Message cost is independent of cluster size; cache effects on larger machines are not modeled."
+            .into(),
         format!(
-            "Read and update: up to {definers} definers share the operations under way; rows of 8 + 100 bytes, all keys alike."
+            "Read and update: up to {definers} definers share the operations in flight; rows of 8 + 100 \
+             bytes, uniform key distribution."
         ),
         format!(
-            "DBT2: no keying and thinking. Warehouses and districts are as they should be, and so is who waits for whom there; items, \
-             customers and orders are {scale} times fewer, so more transactions meet at them than would."
+            "DBT2: no keying or think times. Warehouses and districts, and lock contention on them, are at \
+             full scale. Items, customers and orders are scaled down by a factor of {scale}, which \
+             increases contention on them."
         ),
         "Nothing fails, and no node joins.".into(),
     ]
@@ -68,11 +72,12 @@ fn assumptions(arguments: &Arguments) -> Vec<String> {
 /// # Errors
 /// If something cannot be drawn.
 pub fn page(arguments: &Arguments, all: &[Measured]) -> Result<String, String> {
-    let cannot = |error: Box<dyn Error>| format!("the page cannot be drawn: {error}");
+    let cannot = |error: Box<dyn Error>| format!("cannot render the HTML report: {error}");
     let mut html = begin(
-        "Growth, simulated",
-        "Growth, simulated",
-        "The machines of data nodes and clients as they are, stepped in one thread; what their work takes is measured. Two replicas.",
+        "Simulated scalability",
+        "Simulated scalability",
+        "The real data node and client state machines, run in a single thread with measured costs. Two \
+         replicas.",
     );
     let mut put = |text: std::fmt::Arguments<'_>| html.write_fmt(text).expect("a text takes all");
     put(format_args!("<h2>Assumptions</h2>\n<ul>\n"));
@@ -87,7 +92,7 @@ pub fn page(arguments: &Arguments, all: &[Measured]) -> Result<String, String> {
     }
     put(format_args!(
         "<h2>Results</h2>\n<table><tr><th></th><th>series</th><th>count</th><th>per second</th><th>per doubling</th><th>p50 ms</th><th>p99</th>\
-         <th>workers busy</th><th>busiest</th><th>clients busy</th><th>worker µs each</th><th>system's share</th></tr>\n"
+         <th>workers busy</th><th>busiest</th><th>clients busy</th><th>worker µs/op</th><th>system share</th></tr>\n"
     ));
     for measured in all {
         let [load, series, count, per_second, per_doubling, p50, p99, busy, busiest, clients, each] =
@@ -99,8 +104,8 @@ pub fn page(arguments: &Arguments, all: &[Measured]) -> Result<String, String> {
         ));
     }
     put(format_args!(
-        "</table>\n<p>Per doubling: 100 % is twice as much with twice as many, 50 % no more.</p>\n\
-         <h2>What things take, in µs of a core</h2>\n<table><tr><th></th><th>each</th><th>byte</th></tr>\n"
+        "</table>\n<p>Per doubling: 100 % means that throughput doubles with the count, 50 % means no gain.</p>\n\
+         <h2>Cost model, in µs of CPU time</h2>\n<table><tr><th></th><th>per event</th><th>per byte</th></tr>\n"
     ));
     for (what, each) in costs::SYSTEM {
         put(format_args!("<tr><td>{what}</td><td>{each}</td><td></td></tr>\n"));
@@ -139,7 +144,7 @@ fn growth(series: &[Measured]) -> Result<String, Box<dyn Error>> {
     // Only more cores can be expected to do as many times as much.
     let linear = matches!(series[0].series, Series::DataNodes | Series::Workers).then_some(most / least);
     plot(0.0..most * LEGEND, 0.0..linear.unwrap_or(top).max(top) * 1.1, |chart| {
-        axes(chart, series[0].series.label(), ("times as much", short))?;
+        axes(chart, series[0].series.label(), ("relative throughput", short))?;
         if let Some(times) = linear {
             draw(chart, "linear", 7, [(least, 1.0), (most, times)])?;
         }

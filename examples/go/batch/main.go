@@ -71,7 +71,7 @@ func run(ctx context.Context) error {
 	for _, balance := range found {
 		sum += balance
 	}
-	fmt.Printf("%d keys asked for: %d rows, %d in all\n", len(asked), len(found), sum)
+	fmt.Printf("%d keys requested: %d rows, %d in total\n", len(asked), len(found), sum)
 	return nil
 }
 

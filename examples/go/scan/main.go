@@ -66,7 +66,7 @@ func run(ctx context.Context) error {
 	for _, balance := range rows {
 		sum += balance
 	}
-	fmt.Printf("%d accounts are rich: %d in all\n", len(rows), sum)
+	fmt.Printf("%d accounts are rich: %d in total\n", len(rows), sum)
 	return nil
 }
 

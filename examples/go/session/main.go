@@ -87,7 +87,7 @@ func run(ctx context.Context) error {
 			return err
 		}
 	}
-	return errors.New("the transaction has been aborted too often")
+	return errors.New("the transaction was aborted too many times")
 }
 
 func main() {

@@ -119,14 +119,14 @@ func run(ctx context.Context) error {
 	for id, result := range response.GetResults() {
 		balance := bank.Balance(result)
 		if balance < 0 {
-			return fmt.Errorf("account %d has %d", id, balance)
+			return fmt.Errorf("account %d has negative balance %d", id, balance)
 		}
 		sum += balance
 	}
 	if done == 0 || done == transfers {
-		return fmt.Errorf("%d of %d transfers were done", done, transfers)
+		return fmt.Errorf("%d of %d transfers succeeded", done, transfers)
 	}
-	fmt.Printf("%d transfers tried: %d in all, as before\n", transfers, sum)
+	fmt.Printf("%d transfers attempted: %d in total, unchanged\n", transfers, sum)
 	return nil
 }
 

@@ -12,10 +12,10 @@ use serde_json::Value;
 /// Where results go beside the text.
 #[derive(Args)]
 pub struct Output {
-    /// Write all figures into this file, as JSON
+    /// Write all results to this file, as JSON
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
-    /// Draw them into this file, as SVG
+    /// Write a plot of the results to this file, as SVG
     #[arg(long, value_name = "FILE")]
     pub plot: Option<PathBuf>,
 }
@@ -46,7 +46,7 @@ impl Output {
         }
         if let Some(path) = &self.plot {
             let mut text = String::new();
-            plot.draw(&mut text).map_err(|error| format!("the plot cannot be drawn: {error}"))?;
+            plot.draw(&mut text).map_err(|error| format!("cannot draw the plot: {error}"))?;
             fs::write(path, text).map_err(|error| format!("{}: {error}", path.display()))?;
         }
         Ok(())

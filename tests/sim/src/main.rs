@@ -19,28 +19,29 @@ use twofold_sim::{
 /// Simulates whole clusters.
 #[derive(Parser, Debug)]
 struct Arguments {
-    /// The seed to run; a fresh one otherwise.
+    /// First seed to run [default: derived from the current time]
     #[arg(long)]
     seed: Option<u64>,
-    /// So many seeds from the first on.
+    /// Number of consecutive seeds to run.
     #[arg(long, default_value_t = 1)]
     count: u64,
-    /// Tell all that happens, of one seed.
+    /// Print every event of a single seed.
     #[arg(long, conflicts_with_all = ["count", "soak"])]
     trace: bool,
-    /// Seeds from the first on for so many minutes.
+    /// Run consecutive seeds for this many minutes.
     #[arg(long, conflicts_with = "count")]
     soak: Option<u64>,
-    /// With this deliberate fault in all workers; `all`: each in turn, until it is found.
+    /// Inject this deliberate bug into all workers; `all` runs each mutation until it is detected.
     #[arg(long)]
     mutation: Option<String>,
-    /// What `--mutation` runs, without the deliberate fault; `all`: of each, with each seed.
+    /// Run the `--mutation` scenario without the bug; with `all`, run every mutation's scenario for each
+    /// seed.
     #[arg(long, requires = "mutation")]
     control: bool,
-    /// With faults of this profile, whatever the seed.
+    /// Use this fault profile regardless of the seed.
     #[arg(long, value_enum, ignore_case = true, conflicts_with = "mutation")]
     profile: Option<Profile>,
-    /// Threads.
+    /// Number of threads.
     #[arg(long, default_value_t = 2)]
     threads: usize,
 }
@@ -49,7 +50,7 @@ fn mutations(name: &str) -> Result<Vec<Mutation>, String> {
     let named = |mutation: &Mutation| name == "all" || format!("{mutation:?}") == name;
     let found: Vec<Mutation> = Mutation::ALL.iter().copied().filter(named).collect();
     if found.is_empty() {
-        return Err(format!("no mutation «{name}»; there are {:?}, and all", Mutation::ALL));
+        return Err(format!("unknown mutation '{name}'; expected 'all' or one of {:?}", Mutation::ALL));
     }
     Ok(found)
 }

@@ -9,24 +9,25 @@ use clap::{Parser, ValueEnum};
 use serde_json::{Value, json};
 use twofold_cluster_tests::{Cluster, Gap, Journal, Load, Output, Plot, eventually, median_and_worst};
 
-/// Starts a cluster, has data nodes fail under load, and says how long keys were out of reach.
+/// Starts a cluster, injects data node failures under load, and reports how long keys were unavailable.
 ///
-/// Each round is one fault, of the data nodes by turns. A gap is the time between two acknowledged writes of one key; it
-/// includes the rest after each call and a read. «at the fault» is the longest that any key had when the node failed,
-/// «later» the longest after it, while the node comes back. That every acknowledged write is there is checked, too.
+/// Each round injects one fault, alternating between the data nodes. A gap is the time between two
+/// acknowledged writes of the same key; it includes one read and the pause after each call. "at the fault" is
+/// the longest gap of any key when the node failed; "later" is the longest gap afterwards, while the node
+/// rejoins. Also verifies that no acknowledged write was lost.
 #[derive(Parser)]
 #[command(name = "twofold-failover", version)]
 struct Arguments {
-    /// What happens to the node; all of them, if none is said
+    /// Fault to inject [default: all]
     #[arg(long, value_enum)]
     fault: Vec<Fault>,
-    /// How often each
+    /// Rounds per fault
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
-    /// How many keys are written and read, one call at a time each
+    /// Number of keys to write and read, with one call in flight per key
     #[arg(long, default_value_t = 64)]
     keys: u64,
-    /// How long a key rests after each call, in seconds
+    /// Pause between calls for each key, in seconds
     #[arg(long, default_value_t = 0.002)]
     pause: f64,
     /// How long the load runs in each round, in seconds
@@ -38,11 +39,11 @@ struct Arguments {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 enum Fault {
-    /// The process is killed; its angel tells of it, and starts it again
+    /// Kill the process; its angel reports the exit and restarts it
     Kill,
-    /// The angel is killed, too: nobody tells
+    /// Kill the process and its angel, so the exit is not reported
     Host,
-    /// It hangs
+    /// Suspend the process
     Pause,
 }
 
@@ -67,7 +68,7 @@ fn main() -> ExitCode {
         false => arguments.fault.clone(),
     };
     if cfg!(debug_assertions) {
-        println!("this is a development build: its figures mean nothing");
+        println!("this is a development build: results are not representative");
     }
     let cluster = Cluster::start(&[]);
     let (mut lines, mut results) = (Vec::new(), Vec::new());
@@ -99,8 +100,8 @@ fn main() -> ExitCode {
             })
         }));
     }
-    let title = "How long keys were out of reach when a data node failed";
-    let plot = Plot { title, x: "longest wait of a key, ms", y: "% of the keys", lines: &lines };
+    let title = "Key unavailability during a data node failure";
+    let plot = Plot { title, x: "longest wait per key, ms", y: "% of keys", lines: &lines };
     match arguments.output.write(&Value::Array(results), &plot) {
         Ok(()) => ExitCode::SUCCESS,
         Err(text) => {
@@ -153,7 +154,9 @@ fn round(cluster: &Cluster, fault: Fault, number: u32, arguments: &Arguments) ->
             std::thread::sleep(OUTAGE);
             let view = cluster.status()["view"].as_u64();
             cluster.done(&["resume", node]);
-            eventually(|| (cluster.status()["view"].as_u64() <= view).then(|| "it joins again".into()));
+            eventually(|| {
+                (cluster.status()["view"].as_u64() <= view).then(|| "the node has not rejoined".into())
+            });
         }
     }
     cluster.wait();
@@ -168,7 +171,7 @@ fn round(cluster: &Cluster, fault: Fault, number: u32, arguments: &Arguments) ->
         all_serve: (served_again - before) as f64 / 1e6,
     };
     println!(
-        "{fault:?} {node}: at the fault {:.1} ms, later {:.1} ms, {} failed calls; all served after {:.1} s",
+        "{fault:?} {node}: at the fault {:.1} ms, later {:.1} ms, {} failed calls; all nodes up after {:.1} s",
         round.at_fault(),
         round.later,
         round.failed,

@@ -9,19 +9,20 @@ use clap::{Parser, ValueEnum};
 use serde_json::{Value, json};
 use twofold_cluster_tests::{Cluster, Output, Plot, binary, eventually, median_and_worst, run};
 
-/// Starts a cluster for each amount of data, has its data nodes end, and says how long it took until all served again.
+/// Starts a cluster for each data size, kills or restarts data nodes, and reports the time until all nodes
+/// are up again.
 ///
-/// Rows have a key of 8 bytes and 100 bytes more. The time runs from the command that ends the node.
+/// Rows have an 8-byte key and 100 bytes of data. Timing starts at the command that stops the node.
 #[derive(Parser)]
 #[command(name = "twofold-recovery", version)]
 struct Arguments {
-    /// Amounts of rows
+    /// Row counts to test
     #[arg(long, value_delimiter = ',', default_values_t = [100_000, 1_000_000])]
     rows: Vec<u64>,
-    /// What happens; all of it, if none is said
+    /// Scenario to run [default: all]
     #[arg(long, value_enum)]
     case: Vec<Case>,
-    /// How often each
+    /// Rounds per scenario
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
     #[command(flatten)]
@@ -30,9 +31,9 @@ struct Arguments {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 enum Case {
-    /// A data node is killed; it loads what it has on disk, and nothing was written meanwhile
+    /// A data node is killed and recovers from its disk, with no concurrent writes
     Node,
-    /// The same while rows are updated without a pause
+    /// A data node is killed and recovers under continuous updates
     Load,
     /// A data node is stopped and starts with an empty disk
     Initial,
@@ -49,7 +50,7 @@ const STEADY: Duration = Duration::from_secs(2);
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     if cfg!(debug_assertions) {
-        println!("this is a development build: its figures mean nothing");
+        println!("this is a development build: results are not representative");
     }
     let cases = match arguments.case.is_empty() {
         true => Case::value_variants().to_vec(),
@@ -70,7 +71,7 @@ fn main() -> ExitCode {
         }
     }
     let plot = Plot {
-        title: "Until all nodes serve again, medians",
+        title: "Median time until all nodes are up again",
         x: "rows of 108 bytes",
         y: "seconds",
         lines: &lines,
@@ -145,7 +146,7 @@ fn round(cluster: &Cluster, case: Case, number: u32, rows: u64) -> f64 {
     }
     eventually(|| {
         let is_former = |(name, pid): &(&str, Option<u64>)| ends(name) && cluster.pid(name) == *pid;
-        former.iter().find(|one| is_former(one)).map(|(name, _)| format!("{name} has not been started again"))
+        former.iter().find(|one| is_former(one)).map(|(name, _)| format!("{name} has not restarted"))
     });
     cluster.wait();
     let seconds = begin.elapsed().as_secs_f64();
