@@ -296,7 +296,7 @@ fn who_may_not_connect_is_told_why() {
     let reason = refused(&mut driver, "13a", WorkerId::NODE, "local").unwrap();
     assert_eq!(reason, "node 13 is not in the config; add a section with id = 13");
     let reason = refused(&mut driver, "11c", WorkerId::NODE, "other").unwrap();
-    assert_eq!(reason, "this is cluster «local», not «other»");
+    assert_eq!(reason, "this is cluster 'local', not 'other'");
     assert_eq!(refused(&mut driver, "0a", WorkerId(0), "local"), None);
     assert_eq!(refused(&mut driver, "0b", WorkerId(0), "local"), None);
     assert_eq!(refused(&mut driver, "21a", WorkerId(0), "local"), None);

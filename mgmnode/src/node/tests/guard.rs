@@ -44,7 +44,7 @@ fn a_leader_that_has_forgotten_the_views_decides_nothing_and_says_so() {
         "TF-5006: the management nodes have lost their metadata store: node 12 has view 1 and catalog 1, but the store \
          ends at view 0 and catalog 0;"
     ));
-    assert!(said[0].contains("start them with the directories that they had"), "{}", said[0]);
+    assert!(said[0].contains("management nodes with their original directories"), "{}", said[0]);
     assert!(matches!(driver.ask(1, AdminCommand::Status),
         AdminReply::Status(status) if status.trouble.as_ref() == Some(&said[0])));
     // Who is the last of its group is not known.
