@@ -630,7 +630,7 @@ mod tests {
         bad.primary_key.clear();
         assert_eq!(
             refusal(change(&mut register, CatalogChange::CreateTable(bad))),
-            "TF-1010: table `bad`: it has no primary key; name at least one column; correct the definition"
+            "TF-1010: table `bad`: no primary key; specify at least one column; correct the definition"
         );
         assert_eq!(
             refusal(change(&mut register, CatalogChange::DropTable("x".into()))),
