@@ -679,7 +679,10 @@ mod tests {
                 create("X", vec![0]),
                 "TF-1015: table `t` already has an index `X`; use another name, or drop the index first",
             ),
-            (create("z", vec![9]), "TF-1010: table `t`: index `z`: it names column 9 of "),
+            (
+                create("z", vec![9]),
+                "TF-1010: table `t`: index `z`: refers to column 9, but the column count is ",
+            ),
             (end(2, false), "TF-1016: no index number 2 is being built"),
             (end(3, true), "TF-1016: no index number 3 is being built"),
             (
