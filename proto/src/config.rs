@@ -33,7 +33,8 @@ impl Address {
     pub fn parse(text: &str, default: u16) -> Result<Address, String> {
         let wrong = || {
             format!(
-                "«{text}» is no address; say HOST or HOST:PORT, like 127.0.0.1:{default} or [::1]:{default}"
+                "'{text}' is not a valid address; use HOST or HOST:PORT, such as 127.0.0.1:{default} or \
+                 [::1]:{default}"
             )
         };
         let (host, port) = match text.strip_prefix('[') {

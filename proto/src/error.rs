@@ -64,7 +64,7 @@ codes! {
     /// More operations or bytes than one request or transaction may have.
     TooLarge = 1004, Permanent, "split the request";
     /// A row over the limit.
-    RowTooLarge = 1005, Permanent, "store less in the row";
+    RowTooLarge = 1005, Permanent, "reduce the size of the row";
     /// A key over the limit.
     KeyTooLarge = 1006, Permanent, "use a shorter key";
     /// A column that the table does not have, or has twice in the request.
@@ -80,9 +80,9 @@ codes! {
     /// An update or delete found no row.
     NoSuchRow = 1012, Permanent, "insert the row first";
     /// A condition of the operation did not hold.
-    ConditionFalse = 1013, Permanent, "read the row and decide anew";
+    ConditionFalse = 1013, Permanent, "read the row again before retrying";
     /// Something that this version does not do.
-    NotSupported = 1014, Permanent, "this version does not do that";
+    NotSupported = 1014, Permanent, "this version does not support it";
     /// The table has an index of that name.
     IndexExists = 1015, Permanent, "use another name, or drop the index first";
     /// An index that the table does not have.
@@ -92,7 +92,7 @@ codes! {
     /// The table has a column of that name.
     ColumnExists = 1018, Permanent, "use another name";
     /// Nobody knows who asks.
-    NotKnown = 1019, Permanent, "say the name and the password of a user, or show a certificate of the cluster";
+    NotKnown = 1019, Permanent, "provide a user name and password, or a cluster certificate";
     /// The user may not do that.
     AccessDenied = 1020, Permanent, "have an administrator grant it: GRANT ALL ON database.* TO user";
 
@@ -112,9 +112,9 @@ codes! {
     /// The process is stopping.
     Stopping = 3002, Temporary, "try again with another node";
     /// Too much is waiting already.
-    Overloaded = 3003, Temporary, "try again more slowly";
+    Overloaded = 3003, Temporary, "try again at a lower request rate";
     /// No answer came in time, and the outcome could not be learned in time either.
-    OutcomePending = 3004, Unknown, "ask for the status of the transaction";
+    OutcomePending = 3004, Unknown, "query the status of the transaction";
     /// No answer came in time, and nothing was applied.
     Timeout = 3005, Temporary, "try again";
 
@@ -128,24 +128,24 @@ codes! {
     /// A node that may not join.
     JoinRefused = 5002, Permanent, "correct the id, the cluster name or the address";
     /// No management leader is known.
-    NoLeader = 5003, Temporary, "try again in a moment; see that a majority of the management nodes runs";
+    NoLeader = 5003, Temporary, "try again in a moment; check that a majority of the management nodes is running";
     /// It would leave a node group without a serving node.
-    LastOfGroup = 5004, Permanent, "start its buddy first; with --force nobody serves the rows of its group until it is back";
+    LastOfGroup = 5004, Permanent, "start its buddy first; with --force, the node group's rows are unavailable until the node is back";
     /// A node that the config does not have.
     NoSuchNode = 5005, Permanent, "correct the name of the node";
     /// The management nodes run on directories that are not the ones they had.
     RegisterLost = 5006, Permanent,
-        "stop the management nodes and start them with the directories that they had; without these, run `twofold mgm \
-         rebuild`, which makes the register anew from what the data nodes know";
+        "restart the management nodes with their original directories; if those are lost, run `twofold mgm \
+         rebuild` to rebuild the metadata store from the data nodes";
     /// A node that is asked for something and does not run.
-    NotRunning = 5007, Permanent, "`twofold show` says which nodes run";
+    NotRunning = 5007, Permanent, "run `twofold show` to see which nodes are running";
     /// The register was not rebuilt.
-    NotRebuilt = 5008, Permanent, "`twofold show` says how the cluster is";
+    NotRebuilt = 5008, Permanent, "run `twofold show` to see the cluster's state";
     /// A setting that cannot be changed so.
-    BadSetting = 5009, Permanent, "`twofold config explain` tells what can be set";
+    BadSetting = 5009, Permanent, "run `twofold config explain` to list the settings";
 
     /// A broken promise of ours.
-    Internal = 9001, Permanent, "report it, with the log";
+    Internal = 9001, Permanent, "report this as a bug and include the log";
 }
 
 impl fmt::Display for ErrorCode {

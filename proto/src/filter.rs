@@ -129,7 +129,7 @@ impl<'a> Condition<'a> {
             ABSENT => Condition::Absent,
             VERSION => {
                 let comparison =
-                    Comparison::from_wire(reader.u8()?).ok_or(Malformed("condition: no comparison"))?;
+                    Comparison::from_wire(reader.u8()?).ok_or(Malformed("condition: unknown comparison"))?;
                 let version = Version { epoch: Epoch(reader.u64()?), number: reader.u64()? };
                 Condition::Version { comparison, version }
             }

@@ -205,7 +205,9 @@ impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.worker {
             WorkerId::NODE => write!(f, "node {}", self.node),
-            WorkerId::ASIDE if self.node == NodeId(0) => f.write_str("a process that asks for the config"),
+            WorkerId::ASIDE if self.node == NodeId(0) => {
+                f.write_str("a process requesting the configuration")
+            }
             WorkerId::ASIDE => write!(f, "the angel of node {}", self.node),
             worker => write!(f, "node {} worker {worker}", self.node),
         }

@@ -153,7 +153,7 @@ impl EntryRange {
         let ends = reader.u8()? != 0;
         let to = reader.block()?.to_vec();
         let range = EntryRange { from, to: ends.then_some(to) };
-        if range.fits() { Ok(range) } else { Err(Malformed("range of an index: too long")) }
+        if range.fits() { Ok(range) } else { Err(Malformed("index range: too long")) }
     }
 
     /// Whether this entry is in it.

@@ -389,7 +389,7 @@ impl Link {
     /// A gap in the numbers, or an acknowledgement of what was never sent: the connection is to be closed.
     pub fn receive(&mut self, header: &FrameHeader) -> Result<Received, Malformed> {
         if header.acknowledged >= self.next_number {
-            return Err(Malformed("frame: acknowledges what was not sent"));
+            return Err(Malformed("frame: acknowledges a frame that was not sent"));
         }
         if header.number == 0 || header.number <= self.received {
             return Ok(Received::Nothing);

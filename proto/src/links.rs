@@ -241,15 +241,15 @@ impl Links {
             && hello.from.node == NodeId(0)
             && (hello.cluster.as_str(), hello.to) == ("", Endpoint::node(NodeId(0)));
         let (temporary, reason) = if hello.cluster != self.cluster && !learns {
-            (false, format!("this is cluster «{}», not «{}»", self.cluster, hello.cluster))
+            (false, format!("this is cluster '{}', not '{}'", self.cluster, hello.cluster))
         } else if hello.version.abs_diff(PROTOCOL_VERSION) > 1 {
-            (false, format!("protocol version {} is spoken here, not {}", PROTOCOL_VERSION, hello.version))
+            (false, format!("this node uses protocol version {}, not {}", PROTOCOL_VERSION, hello.version))
         } else if hello.to != self.own && !learns {
             (false, format!("this is {:?}, not {:?}", self.own, hello.to))
         } else if hello.to_incarnation.0 != 0 && hello.to_incarnation != self.incarnation {
-            (true, format!("{:?} has been started anew", self.own.node))
+            (true, format!("{:?} has restarted", self.own.node))
         } else if hello.incarnation.0 == 0 {
-            (false, "an incarnation is not 0".to_string())
+            (false, "the incarnation must not be 0".to_string())
         } else {
             return None;
         };
@@ -267,7 +267,7 @@ impl Links {
             Ok(received) => HelloReply::Accepted { incarnation, received },
             Err(Malformed(_)) => HelloReply::Refused {
                 temporary: false,
-                reason: "the two ends do not agree on what was sent".into(),
+                reason: "the two ends of the link disagree on which frames were sent".into(),
             },
         }
     }
@@ -382,7 +382,7 @@ mod tests {
             Some(HelloReply::Refused { reason, .. }) => reason,
             other => panic!("{other:?}"),
         };
-        assert!(reason(&Hello { cluster: "other".into(), ..hello.clone() }).contains("«local», not «other»"));
+        assert!(reason(&Hello { cluster: "other".into(), ..hello.clone() }).contains("'local', not 'other'"));
         for (version, is_neighbour) in [
             (PROTOCOL_VERSION + 1, true),
             (PROTOCOL_VERSION - 1, true),
@@ -394,7 +394,7 @@ mod tests {
             assert!(is_neighbour || reason(&hello).contains("version"));
         }
         assert!(reason(&Hello { to: Endpoint::node(NodeId(1)), ..hello.clone() }).contains("not n1"));
-        assert!(reason(&Hello { to_incarnation: Incarnation(9), ..hello.clone() }).contains("started anew"));
+        assert!(reason(&Hello { to_incarnation: Incarnation(9), ..hello.clone() }).contains("has restarted"));
     }
 
     #[test]

@@ -226,10 +226,10 @@ impl<'a> BodyRef<'a> {
     pub fn parse(kind: OperationKind, body: &'a [u8]) -> Result<BodyRef<'a>, Malformed> {
         let mut result = BodyRef::default();
         if !body.is_empty() {
-            let mut reader = Reader::new(body, "body of an operation");
+            let mut reader = Reader::new(body, "operation body");
             let parts = reader.u8()?;
             if parts & !kind.parts() != 0 {
-                return Err(Malformed("body of an operation: a part that its kind does not have"));
+                return Err(Malformed("operation body: part not allowed for this kind of operation"));
             }
             let has = |part: u8| parts & part != 0;
             if has(CONDITIONS) {
@@ -254,13 +254,13 @@ impl<'a> BodyRef<'a> {
             if has(AGGREGATES) {
                 result.aggregates = Some(Aggregates(reader.block()?));
                 if result.version || result.before == Projection::All {
-                    return Err(Malformed("body of an operation: groups of whole rows"));
+                    return Err(Malformed("operation body: cannot group by whole rows"));
                 }
             }
             reader.finish()?;
         }
         if kind.needs_row() && result.row.is_none() {
-            return Err(Malformed("body of an operation: no row"));
+            return Err(Malformed("operation body: missing row"));
         }
         Ok(result)
     }

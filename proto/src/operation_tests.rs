@@ -141,9 +141,9 @@ fn a_read_of_nothing_has_no_body() {
 fn parts_belong_to_kinds() {
     assert_eq!(
         BodyRef::parse(OperationKind::Read, &[EXPIRY, 0, 0, 0, 0, 0, 0, 0, 0]),
-        Err(Malformed("body of an operation: a part that its kind does not have"))
+        Err(Malformed("operation body: part not allowed for this kind of operation"))
     );
-    assert_eq!(BodyRef::parse(OperationKind::Insert, &[]), Err(Malformed("body of an operation: no row")));
+    assert_eq!(BodyRef::parse(OperationKind::Insert, &[]), Err(Malformed("operation body: missing row")));
     assert!(BodyRef::parse(OperationKind::Delete, &[VERSION]).unwrap().version);
     assert!(BodyRef::parse(OperationKind::Delete, &[VERSION, 0]).is_err());
     let mut write =

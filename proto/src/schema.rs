@@ -500,25 +500,28 @@ impl Table {
     pub fn check(&self) -> Result<(), InvalidTable> {
         let fail = |what: String| Err(InvalidTable(format!("table `{}`: {what}", self.name)));
         if self.name.is_empty() || self.name.len() > NAME_BYTES_MAX {
-            return fail(format!("a name has 1 to {NAME_BYTES_MAX} bytes, not {}", self.name.len()));
+            return fail(format!(
+                "the name must be 1 to {NAME_BYTES_MAX} bytes long, not {}",
+                self.name.len()
+            ));
         }
         let mut versions = [self.version, self.newest_version()].into_iter();
         if let Some(wrong) = versions.find(|version| !(1..=SCHEMA_VERSIONS_MAX).contains(version)) {
-            return fail(format!("schema versions are 1 to {SCHEMA_VERSIONS_MAX}, not {wrong}"));
+            return fail(format!("the schema version must be 1 to {SCHEMA_VERSIONS_MAX}, not {wrong}"));
         }
         if self.columns.is_empty() || self.columns.len() > COLUMNS_MAX {
-            return fail(format!("a table has 1 to {COLUMNS_MAX} columns, not {}", self.columns.len()));
+            return fail(format!("a table must have 1 to {COLUMNS_MAX} columns, not {}", self.columns.len()));
         }
         let mut names = BTreeSet::new();
         let mut since = 1;
         for column in &self.columns {
             if !names.insert(column.name.to_lowercase()) {
-                return fail(format!("there are two columns `{}`; name one of them otherwise", column.name));
+                return fail(format!("duplicate column `{}`; rename one of them", column.name));
             }
             if column.since < since || column.since > self.version + 1 {
                 return fail(format!(
-                    "column `{}` is of schema version {}; it has to be {since} (its predecessor's) to {} (the next one of the \
-                     table)",
+                    "column `{}` has schema version {}; it must be between {since} (that of the previous \
+                     column) and {} (the table's next version)",
                     column.name,
                     column.since,
                     self.version + 1
@@ -534,8 +537,8 @@ impl Table {
             later.map(|column| column.initial_value().as_bytes().map_or(0, <[u8]>::len)).sum();
         if initial > INITIAL_BYTES_MAX {
             return fail(format!(
-                "the defaults of columns that were added later have {initial} bytes together, which each row would \
-                 get; the most is {INITIAL_BYTES_MAX}"
+                "the defaults of added columns total {initial} bytes per row; the maximum is \
+                 {INITIAL_BYTES_MAX}"
             ));
         }
         self.check_keys().and_then(|()| self.check_indexes()).or_else(fail)
@@ -543,33 +546,41 @@ impl Table {
 
     fn check_indexes(&self) -> Result<(), String> {
         if self.indexes.len() > INDEXES_MAX {
-            return Err(format!("{} indexes; {INDEXES_MAX} are allowed", self.indexes.len()));
+            return Err(format!("{} indexes; the maximum is {INDEXES_MAX}", self.indexes.len()));
         }
         let mut names = BTreeSet::new();
         for index in &self.indexes {
             let fault = |what: String| Err(format!("index `{}`: {what}", index.name));
             if index.name.is_empty() || index.name.len() > NAME_BYTES_MAX {
-                return fault(format!("a name has 1 to {NAME_BYTES_MAX} bytes, not {}", index.name.len()));
+                return fault(format!(
+                    "the name must be 1 to {NAME_BYTES_MAX} bytes long, not {}",
+                    index.name.len()
+                ));
             }
             if !names.insert(index.name.to_lowercase()) {
-                return fault("there is another one of this name; name one of them otherwise".to_owned());
+                return fault("duplicate index name; rename one of them".to_owned());
             }
             if index.is_unique() && index.columns.is_empty() {
-                return fault("it is unique, and has no columns; name at least one".to_owned());
+                return fault("a unique index needs at least one column".to_owned());
             }
             let mut bytes = 0;
             for (position, &column) in index.columns.iter().enumerate() {
                 let present = self.columns.iter().take_while(|column| column.since <= self.version);
                 let Some(found) = present.clone().nth(usize::from(column)) else {
-                    return fault(format!("it names column {column} of {}", present.count()));
+                    return fault(format!(
+                        "refers to column {column}, but the column count is {}",
+                        present.count()
+                    ));
                 };
                 if index.columns[..position].contains(&column) {
-                    return fault(format!("column `{}` is named twice; name it once", found.name));
+                    return fault(format!("column `{}` is listed twice; list it once", found.name));
                 }
                 bytes += found.column_type.index_bytes_max();
             }
             if bytes > KEY_BYTES_MAX {
-                return fault(format!("its columns may be {bytes} bytes long; the most is {KEY_BYTES_MAX}"));
+                return fault(format!(
+                    "its columns can be up to {bytes} bytes long; the maximum is {KEY_BYTES_MAX}"
+                ));
             }
         }
         Ok(())
@@ -577,21 +588,24 @@ impl Table {
 
     fn check_keys(&self) -> Result<(), String> {
         if self.primary_key.is_empty() {
-            return Err("it has no primary key; name at least one column".to_owned());
+            return Err("no primary key; specify at least one column".to_owned());
         }
         let mut bytes = 0;
         for (position, &index) in self.primary_key.iter().enumerate() {
             let Some(column) = self.columns.get(usize::from(index)) else {
-                return Err(format!("the primary key names column {index} of {}", self.columns.len()));
+                return Err(format!(
+                    "the primary key refers to column {index}, but the column count is {}",
+                    self.columns.len()
+                ));
             };
             let fault = if self.primary_key[..position].contains(&index) {
-                "is named twice; name it once"
+                "is listed twice; list it once"
             } else if column.nullable {
                 "is nullable; declare it NOT NULL"
             } else if column.since > 1 {
-                "was added later; only columns that the table began with can be part of it"
+                "was added later; only the table's original columns can be part of the key"
             } else if matches!(column.column_type, ColumnType::F32 | ColumnType::F64) {
-                "is a float, and equality of floats is not what it seems; take an integer, text or binary"
+                "is a float, for which equality is unreliable; use an integer, text or binary column"
             } else {
                 bytes += column.column_type.bytes_max();
                 continue;
@@ -600,20 +614,18 @@ impl Table {
         }
         if bytes > KEY_BYTES_MAX {
             return Err(format!(
-                "the columns of the primary key may be {bytes} bytes long; the most is {KEY_BYTES_MAX}"
+                "the primary key can be up to {bytes} bytes long; the maximum is {KEY_BYTES_MAX}"
             ));
         }
         if self.distribution_key.is_empty() {
-            return Err(
-                "it has no distribution key; name a column of the primary key, or all of them".to_owned()
-            );
+            return Err("no distribution key; specify one or more primary key columns".to_owned());
         }
         let mut rest = self.primary_key.iter();
         for &index in &self.distribution_key {
             if !rest.any(|&column| column == index) {
                 return Err(format!(
-                    "the distribution key has to name columns of the primary key, each once and in its order, but \
-                     names column {index} out of place"
+                    "the distribution key must list primary key columns, each once and in key order, but \
+                     has column {index} out of place"
                 ));
             }
         }
@@ -623,7 +635,7 @@ impl Table {
 
 fn check_column(column: &Column) -> Result<(), String> {
     if column.name.is_empty() || column.name.len() > NAME_BYTES_MAX {
-        return Err(format!("a name has 1 to {NAME_BYTES_MAX} bytes, not {}", column.name.len()));
+        return Err(format!("the name must be 1 to {NAME_BYTES_MAX} bytes long, not {}", column.name.len()));
     }
     for default in column.default.iter().chain(&column.initial) {
         match column.fit(default.borrowed()) {
@@ -633,10 +645,10 @@ fn check_column(column: &Column) -> Result<(), String> {
         }
     }
     if !column.collation.is_binary() && column.column_type.family() != Family::Text {
-        return Err(format!("a collation is for text; {:?} has none", column.column_type));
+        return Err(format!("a collation applies only to text, not to {:?}", column.column_type));
     }
     if column.since > 1 && column.initial_value().is_null() && !column.nullable {
-        return Err("a column that is added later needs a default, or has to be nullable".to_owned());
+        return Err("an added column needs a default or must be nullable".to_owned());
     }
     Ok(())
 }

@@ -105,51 +105,54 @@ fn rows_of_the_next_version_are_read_before_it_comes() {
 
 #[test]
 fn bad_tables_are_refused_in_words() {
-    refused(|t| t.name.clear(), "a name has 1 to 255 bytes");
-    refused(|t| t.version = 0, "schema versions are 1 to 65535, not 0");
+    refused(|t| t.name.clear(), "the name must be 1 to 255 bytes long");
+    refused(|t| t.version = 0, "the schema version must be 1 to 65535, not 0");
     refused(|t| t.version = 70_000, "not 70000");
     refused(|t| t.columns.clear(), "1 to 1024 columns, not 0");
-    refused(|t| t.columns[2].name = "W".into(), "two columns `W`");
-    refused(|t| t.columns[2].name = "n".repeat(256), "a name has 1 to 255 bytes, not 256");
-    refused(|t| t.columns[3].since = 5, "`count` is of schema version 5");
-    refused(|t| t.columns[2].since = 0, "`name` is of schema version 0");
+    refused(|t| t.columns[2].name = "W".into(), "duplicate column `W`");
+    refused(|t| t.columns[2].name = "n".repeat(256), "the name must be 1 to 255 bytes long, not 256");
+    refused(|t| t.columns[3].since = 5, "`count` has schema version 5");
+    refused(|t| t.columns[2].since = 0, "`name` has schema version 0");
     refused(|t| t.columns[3].default = None, "needs a default");
     refused(|t| t.columns[3].default = Some(Value::Int(40_000)), "does not fit");
     refused(|t| t.columns[3].default = Some(Value::UInt(4)), "has to be given as Int(4)");
     refused(|t| t.columns[3].default = Some(Value::Null), "does not allow NULL");
     refused(|t| t.primary_key.clear(), "no primary key");
-    refused(|t| t.primary_key = vec![0, 9], "names column 9 of 4");
-    refused(|t| t.primary_key = vec![0, 0], "`w` is named twice");
+    refused(|t| t.primary_key = vec![0, 9], "refers to column 9, but the column count is 4");
+    refused(|t| t.primary_key = vec![0, 0], "`w` is listed twice");
     refused(|t| t.primary_key = vec![0, 2], "`name` is nullable");
     refused(|t| t.primary_key = vec![0, 3], "`count` was added later");
     refused(|t| t.columns[1].column_type = ColumnType::F64, "`i` is a float");
     refused(|t| t.columns[1].column_type = ColumnType::Binary { max_bytes: 4000 }, "4004 bytes long");
-    refused(|t| t.indexes.push(Index::new("", vec![2])), "index ``: a name has 1 to 255 bytes");
-    refused(|t| t.indexes.push(Index::new("x", vec![4])), "index `x`: it names column 4 of 4");
+    refused(|t| t.indexes.push(Index::new("", vec![2])), "index ``: the name must be 1 to 255 bytes long");
+    refused(
+        |t| t.indexes.push(Index::new("x", vec![4])),
+        "index `x`: refers to column 4, but the column count is 4",
+    );
     let early = |t: &mut Table| {
         t.version = 2;
         t.indexes.push(Index::new("x", vec![3]));
     };
-    refused(early, "index `x`: it names column 3 of 3");
-    refused(|t| t.indexes.push(Index::new("x", vec![2, 2])), "column `name` is named twice");
+    refused(early, "index `x`: refers to column 3, but the column count is 3");
+    refused(|t| t.indexes.push(Index::new("x", vec![2, 2])), "column `name` is listed twice");
     refused(
         |t| t.indexes.extend([Index::new("x", vec![2]), Index::new("X", vec![])]),
-        "another one of this name",
+        "duplicate index name",
     );
     refused(|t| t.indexes = (0..65).map(|n| Index::new(format!("x{n}"), vec![])).collect(), "65 indexes");
     let long = |t: &mut Table| {
         t.columns[2].column_type = ColumnType::Binary { max_bytes: 3069 };
         t.indexes.push(Index::new("x", vec![0, 2]));
     };
-    refused(long, "may be 3073 bytes long");
+    refused(long, "can be up to 3073 bytes long");
     let wide = |t: &mut Table| {
         t.columns[2].column_type = ColumnType::Text { max_chars: 769 };
         t.indexes.push(Index::new("x", vec![2]));
     };
-    refused(wide, "may be 3076 bytes long");
+    refused(wide, "can be up to 3076 bytes long");
     refused(|t| t.distribution_key.clear(), "no distribution key");
-    refused(|t| t.distribution_key = vec![2], "names column 2 out of place");
-    refused(|t| t.distribution_key = vec![1, 0], "names column 0 out of place");
+    refused(|t| t.distribution_key = vec![2], "has column 2 out of place");
+    refused(|t| t.distribution_key = vec![1, 0], "has column 0 out of place");
     refused(
         |t| t.columns.extend((0..1021).map(|i| Column::new(format!("c{i}"), ColumnType::I8))),
         "columns, not 1025",

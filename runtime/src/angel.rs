@@ -62,16 +62,14 @@ pub fn watch(
             }
             let no_start = std::mem::take(&mut is_first) && status.code() == Some(EXIT_PORT_TAKEN.into());
             if stopped || no_start || on_purpose(status) {
-                tracing::info!("the node has ended ({status})");
+                tracing::info!("the node exited ({status})");
                 told(news).await;
                 return Ok(exit_code(status));
             }
             if status.code() == Some(EXIT_RESTART.into()) {
-                tracing::info!("the node has ended to begin a new life, which begins in {backoff:?}");
+                tracing::info!("the node exited for a restart; restarting in {backoff:?}");
             } else {
-                tracing::error!(
-                    "the node has ended unexpectedly ({status}), starting it again in {backoff:?}"
-                );
+                tracing::error!("the node exited unexpectedly ({status}); restarting in {backoff:?}");
             }
             tokio::select! {
                 () = time::sleep(backoff) => (),
@@ -97,7 +95,7 @@ async fn run(command: Command, stop: &mut StopRequests) -> io::Result<(ExitStatu
                 stopped = true;
                 // The child has not been waited for, so its number is still its own.
                 if let Some(pid) = pid && let Err(error) = kill_process(pid, Signal::TERM) {
-                    tracing::warn!("cannot pass the signal on: {error}");
+                    tracing::warn!("cannot forward the signal to the node: {error}");
                 }
             }
         }
@@ -106,7 +104,7 @@ async fn run(command: Command, stop: &mut StopRequests) -> io::Result<(ExitStatu
 
 async fn told(news: JoinHandle<()>) {
     if time::timeout(NEWS_TIMEOUT, news).await.is_err() {
-        tracing::warn!("nobody could be told");
+        tracing::warn!("timed out reporting the node's exit");
     }
 }
 

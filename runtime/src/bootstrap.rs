@@ -32,9 +32,9 @@ pub fn learn_config(addresses: &[String], credentials: &Credentials) -> ClusterC
             Err(failures) => failures,
         };
         if round == 0 {
-            tracing::info!("no management node has given the config yet: {failures}");
+            tracing::info!("waiting for the configuration from a management node: {failures}");
         } else if round % ROUNDS_LOGGED == 0 && (round / ROUNDS_LOGGED).is_power_of_two() {
-            tracing::warn!("still no management node has given the config: {failures}");
+            tracing::warn!("still waiting for the configuration from a management node: {failures}");
         }
         thread::sleep(ASK_AGAIN);
     }

@@ -206,9 +206,9 @@ impl Drop for Dialing {
 
 async fn attempt(hello: &Hello, directory: &Directory) -> Result<(Arrival, Incarnation, u64), Failure> {
     let Some(address) = directory.get(hello.to.node) else {
-        return Err(Failure::Unreachable(format!("where node {} listens is not known", hello.to.node)));
+        return Err(Failure::Unreachable(format!("the address of node {} is unknown", hello.to.node)));
     };
-    let late = |_| Failure::Unreachable(format!("{address}: no answer"));
+    let late = |_| Failure::Unreachable(format!("{address}: no response"));
     let connecting = async {
         let stream = TcpStream::connect(&address).await?;
         prepare(&stream)?;

@@ -77,7 +77,7 @@ fn block_length(prefix: [u8; 4]) -> io::Result<usize> {
     let length = u32::from_le_bytes(prefix) as usize;
     if length > HANDSHAKE_BYTES_MAX {
         return Err(io::Error::other(format!(
-            "a handshake message of {length} bytes; {HANDSHAKE_BYTES_MAX} are allowed"
+            "handshake message of {length} bytes exceeds the limit of {HANDSHAKE_BYTES_MAX}"
         )));
     }
     Ok(length)
@@ -219,7 +219,7 @@ impl Peer {
 fn time_left(address: &str, deadline: Instant) -> Result<Duration, Failure> {
     match deadline.checked_duration_since(Instant::now()) {
         Some(left) if !left.is_zero() => Ok(left),
-        _ => Err(Failure::Unreachable(format!("{address}: no answer in time"))),
+        _ => Err(Failure::Unreachable(format!("{address}: timed out waiting for a response"))),
     }
 }
 

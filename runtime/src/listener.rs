@@ -97,7 +97,9 @@ impl Listener {
     pub fn serve(self, listener: TcpListener) -> impl Future<Output = ()> + Send {
         let beside = match listener.local_addr() {
             Ok(port) if !self.credentials.are_given() => local::bind(port)
-                .inspect_err(|error| tracing::info!("processes of this machine come by TCP: {error}"))
+                .inspect_err(|error| {
+                    tracing::info!("cannot listen on a local socket; local processes will use TCP: {error}")
+                })
                 .ok(),
             _ => None,
         };
@@ -128,8 +130,8 @@ impl Listener {
                         };
                         match time::timeout(HANDSHAKE_TIMEOUT, admitted).await {
                             Ok(Ok(())) => (),
-                            Ok(Err(error)) => tracing::debug!(from, "a connection was not admitted: {error}"),
-                            Err(_) => tracing::debug!(from, "a connection did not say what it wants"),
+                            Ok(Err(error)) => tracing::debug!(from, "connection rejected: {error}"),
+                            Err(_) => tracing::debug!(from, "connection handshake timed out"),
                         }
                         drop(permit);
                     });
@@ -151,7 +153,7 @@ impl Listener {
         };
         if !is_plain_link && !stream.is_link() {
             let Some((_, others)) = &self.others else {
-                return Err(io::Error::other("it speaks another protocol"));
+                return Err(io::Error::other("the peer uses a different protocol"));
             };
             // Without the delay of small writes, or HTTP/2 stalls for 40 ms at a time.
             stream.socket().set_nodelay(true)?;
@@ -161,7 +163,7 @@ impl Listener {
         prepare(stream.socket())?;
         let (hello, mut socket) = (read_hello(&mut stream).await?, stream.into_arrival()?);
         if is_plain_link && self.credentials.are_given() {
-            let reason = "this cluster speaks TLS: say --tls, with a certificate of its authority".into();
+            let reason = "this cluster requires TLS: pass --tls with a certificate from its authority".into();
             refuse(&mut socket, &HelloReply::Refused { temporary: false, reason });
             return Ok(());
         }
@@ -180,7 +182,7 @@ impl Listener {
     fn enter(&self, mut socket: Arrival, hello: Hello) {
         let to = hello.to;
         let Some(door) = self.doors.get(&to.worker) else {
-            let reason = format!("there is no {to:?} here");
+            let reason = format!("{to:?} does not exist in this process");
             return refuse(&mut socket, &HelloReply::Refused { temporary: false, reason });
         };
         if let Err(mut socket) = door.enter(socket, hello) {
@@ -200,7 +202,7 @@ async fn read_hello(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Hello> 
     let mut first = [0; MAGIC.len()];
     stream.read_exact(&mut first).await?;
     if first != MAGIC {
-        return Err(io::Error::other("it speaks another protocol"));
+        return Err(io::Error::other("the peer uses a different protocol"));
     }
     Hello::decode(&read_block(stream).await?).map_err(io::Error::other)
 }

@@ -33,7 +33,7 @@ impl FromStr for Format {
         match text {
             "text" => Ok(Format::Text),
             "json" => Ok(Format::Json),
-            other => Err(format!("«{other}» is no log format: «text» or «json»")),
+            other => Err(format!("'{other}' is not a log format; use 'text' or 'json'")),
         }
     }
 }
@@ -117,7 +117,7 @@ fn parse(filter: &str) -> Result<Targets, String> {
     let is_level = |text: &str| !text.is_empty() && text.parse::<LevelFilter>().is_ok();
     let misspelt = filter.split(',').map(str::trim).find(|part| !part.contains('=') && !is_level(part));
     if let Some(part) = misspelt {
-        return Err(format!("«{part}» is no level: off, error, warn, info, debug or trace"));
+        return Err(format!("'{part}' is not a log level (off, error, warn, info, debug or trace)"));
     }
     filter.parse().map_err(|error: tracing_subscriber::filter::ParseError| error.to_string())
 }
@@ -131,7 +131,7 @@ mod tests {
         for format in [Format::Text, Format::Json] {
             assert_eq!(format.to_string().parse(), Ok(format));
         }
-        assert!("xml".parse::<Format>().unwrap_err().contains("«xml»"));
+        assert!("xml".parse::<Format>().unwrap_err().contains("'xml'"));
     }
 
     #[test]

@@ -136,7 +136,7 @@ impl Collector for Process {
         let described = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
         ConstCounter::new(seconds).encode(described)?;
         let Some(resident) = resident_bytes() else { return Ok(()) };
-        let (name, help) = ("process_resident_memory_bytes", "Memory that is resident");
+        let (name, help) = ("process_resident_memory_bytes", "Resident memory size");
         ConstGauge::new(resident).encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)
     }
 }
@@ -173,7 +173,7 @@ impl Metrics {
         registry.register_collector(Box::new(Process));
         let own = registry.sub_registry_with_prefix(PREFIX);
         let version = Info::new(vec![("version", env!("CARGO_PKG_VERSION"))]);
-        own.register("build", "The program", version);
+        own.register("build", "Build information", version);
         let (drivers, machines) = (Drivers::default(), Machines::default());
         drivers.register(own);
         own.register_collector(Box::new(machines.clone()));
@@ -218,14 +218,14 @@ impl Metrics {
                 refusal.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
                 refusal
             }
-            _ => http::answer(StatusCode::NOT_FOUND, "text/plain", "there is /metrics here\n"),
+            _ => http::answer(StatusCode::NOT_FOUND, "text/plain", "not found; metrics are at /metrics\n"),
         }
     }
 }
 
 /// What a machine says of itself, and when.
 fn figures(machine: &impl Machine) -> Vec<Figure> {
-    let help = "When the thread told its figures, in milliseconds since the system started";
+    let help = "Time when the thread last reported its metrics, in milliseconds since system boot";
     let mut figures = vec![Figure::gauge("thread", "told_ms", help, Clock.now().0 / 1_000_000)];
     machine.figures(&mut |figure| figures.push(figure));
     figures
@@ -264,9 +264,9 @@ macro_rules! driver_counters {
         impl Drivers {
             fn register(&self, registry: &mut Registry) {
                 $(registry.register(concat!("driver_", stringify!($name)), [$($help),+].concat().trim(), self.$name.clone());)*
-                registry.register("driver_connections", "Connections that are up", self.connections.clone());
+                registry.register("driver_connections", "Open connections", self.connections.clone());
                 registry.register("driver_kept_bytes", "Bytes kept until acknowledged", self.kept_bytes.clone());
-                registry.register("driver_mailbox", "Messages that wait in the mailbox", self.mailbox.clone());
+                registry.register("driver_mailbox", "Messages waiting in the mailbox", self.mailbox.clone());
             }
 
             fn of(&self, thread: &str) -> DriverMetrics {
@@ -297,27 +297,27 @@ macro_rules! driver_counters {
 }
 
 driver_counters! {
-    /// Turns
+    /// Event-loop iterations
     turns;
     /// Frames read
     frames_in;
     /// Bytes read
     bytes_in;
-    /// System calls that read
+    /// Read system calls
     reads;
     /// Bytes written
     bytes_out;
-    /// System calls that write
+    /// Write system calls
     writes;
     /// Inputs from other threads
     messages;
-    /// Connections made, either way
+    /// Connections established, inbound and outbound
     connects;
     /// Connections lost
     disconnects;
-    /// Handshakes refused, either way
+    /// Handshakes refused, inbound and outbound
     refusals;
-    /// Connections closed because what they brought was no frame
+    /// Connections closed because of a malformed frame
     malformed;
 }
 

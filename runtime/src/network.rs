@@ -115,7 +115,7 @@ impl Network {
             }
             LinkEffect::Disconnect { link } => {
                 if let Some(token) = self.peers.get(&link).and_then(|peer| peer.connection) {
-                    self.lose(token, &"the machine gave it up");
+                    self.lose(token, &"closed by this node");
                 }
             }
         }
@@ -123,7 +123,7 @@ impl Network {
 
     fn answer(&mut self, links: &Links, name: u64, link: Option<LinkId>, reply: &HelloReply) {
         let Some(mut socket) = self.hellos.remove(&name) else {
-            tracing::warn!(name, "an answer came too late, the connection is gone");
+            tracing::warn!(name, "handshake reply came too late: the connection is closed");
             return;
         };
         match (link.and_then(|link| Some((link, links.get(link)?.peer()))), reply) {
@@ -160,7 +160,7 @@ impl Network {
                 self.tally.connects += 1;
             }
             Err(error) => {
-                tracing::warn!("cannot take the connection with {to}: {error}");
+                tracing::warn!("cannot set up the connection with {to}: {error}");
                 self.broken.push(link);
             }
         }
@@ -305,6 +305,6 @@ pub(crate) struct Connected {
 /// Says no, and why, to who has said hello.
 pub(crate) fn refuse(socket: &mut Arrival, reply: &HelloReply) {
     if let Err(error) = socket.say(&reply.encode()) {
-        tracing::debug!("a refusal was not heard: {error}");
+        tracing::debug!("could not send a handshake refusal: {error}");
     }
 }

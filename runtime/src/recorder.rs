@@ -54,9 +54,9 @@ impl fmt::Display for Input {
             Input::Refused { peer } => write!(f, "refused by {peer:?}"),
             Input::Disconnected { peer } => write!(f, "disconnected from {peer:?}"),
             Input::Message => f.write_str("message from another thread"),
-            Input::Local => f.write_str("input of this thread"),
+            Input::Local => f.write_str("input from this thread"),
             Input::Timer => f.write_str("timer"),
-            Input::EndTurn => f.write_str("end of turn"),
+            Input::EndTurn => f.write_str("end of event-loop iteration"),
         }
     }
 }
@@ -104,7 +104,7 @@ pub fn install() {
         let inputs = last_inputs();
         if !inputs.is_empty() {
             let thread = thread::current();
-            let name = thread.name().unwrap_or("without a name");
+            let name = thread.name().unwrap_or("<unnamed>");
             // There is nowhere else to tell that stderr is gone.
             let _ = write!(std::io::stderr().lock(), "last inputs of thread {name}, oldest first:\n{inputs}");
         }

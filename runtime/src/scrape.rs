@@ -65,10 +65,10 @@ pub async fn read(address: &Address, credentials: &Credentials) -> io::Result<An
         let mut answer = String::new();
         stream.take(ANSWER_BYTES_MAX).read_to_string(&mut answer).await?;
         parse(&answer)
-            .ok_or_else(|| io::Error::new(ErrorKind::InvalidData, "what listens there has no metrics"))
+            .ok_or_else(|| io::Error::new(ErrorKind::InvalidData, "the response contains no metrics"))
     };
     timeout(PATIENCE, asked).await.unwrap_or_else(|_| {
-        let text = format!("it has not answered for {} s", PATIENCE.as_secs());
+        let text = format!("no response within {} s", PATIENCE.as_secs());
         Err(io::Error::new(ErrorKind::TimedOut, text))
     })
 }
@@ -208,7 +208,8 @@ mod tests {
         let info = figure("twofold_build_info", 1.0);
         let of_table = Figure { thread: Some("w0"), of: Some(r#"a,\"}= {b\\"#), ..figure("rows", 5.0) };
         assert_eq!(told, [x, info, figure("y_total", 4.0), figure("z", 0.5), of_thread, bucket, of_table]);
-        for strange in ["", "ERROR\r\n", "HTTP/1.1 404 Not Found\r\n\r\nthere is /metrics here\n"] {
+        for strange in ["", "ERROR\r\n", "HTTP/1.1 404 Not Found\r\n\r\nnot found; metrics are at /metrics\n"]
+        {
             assert_eq!(parse(strange), None, "{strange}");
         }
         for strange in ["", "yesterday", "Sun, 06 Nev 1994 08:49:37 GMT", "Sun, 99 Nov 1994 08:49:37 GMT"] {

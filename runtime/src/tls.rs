@@ -84,9 +84,7 @@ pub fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, St
     let read = CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
     let named = |error: &dyn fmt::Display| format!("{}: {error}", path.display());
     match read.map_err(|error| named(&error))? {
-        none if none.is_empty() => {
-            Err(named(&"there is no certificate in it (PEM: -----BEGIN CERTIFICATE-----)"))
-        }
+        none if none.is_empty() => Err(named(&"no certificate found (PEM: -----BEGIN CERTIFICATE-----)")),
         some => Ok(some),
     }
 }
@@ -102,7 +100,7 @@ pub fn expiry(chain: &[CertificateDer<'_>]) -> Option<u64> {
 
 /// Tells when the certificate of this file ends.
 pub fn expiry_figure(path: &Path, expiry: u64) -> Figure {
-    let help = "When the certificate in use ends, in seconds since 1970";
+    let help = "Expiry time of the certificate in use, in seconds since 1970";
     let label = Some(("path", path.display().to_string().into()));
     Figure { label, ..Figure::gauge("certificate", "expiry_timestamp_seconds", help, expiry) }
 }
@@ -116,7 +114,7 @@ pub fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, String> {
         let path = path.display();
         match error {
             pem::Error::NoItemsFound => {
-                format!("{path}: there is no private key in it (PEM: -----BEGIN PRIVATE KEY-----)")
+                format!("{path}: no private key found (PEM: -----BEGIN PRIVATE KEY-----)")
             }
             error => format!("{path}: {error}"),
         }
@@ -222,8 +220,9 @@ impl Credentials {
         match self.are_given() || insecure || address.ip().to_canonical().is_loopback() {
             true => Ok(()),
             false => Err(format!(
-                "whoever reaches {address} could read and change everything: give this node a certificate (--tls DIR, made by \
-                 `twofold certs`), or say --insecure if nobody else is in that network"
+                "anyone who can reach {address} could read and modify all data: give this node a \
+                 certificate (--tls DIR, created by `twofold certs`), or pass --insecure if the network is \
+                 trusted"
             )),
         }
     }
@@ -282,8 +281,10 @@ impl Credentials {
     /// If TLS does not come about.
     pub async fn accept(&self, stream: TcpStream, protocol: &[u8]) -> io::Result<Stream> {
         let Some(identity) = &self.0 else { return Ok(Stream::Plain(stream)) };
-        let server =
-            identity.configs().server.ok_or_else(|| io::Error::other("there is no certificate to show"))?;
+        let server = identity
+            .configs()
+            .server
+            .ok_or_else(|| io::Error::other("no server certificate is configured"))?;
         accept(stream, &server, &[LINKS, protocol]).await
     }
 }
@@ -328,8 +329,8 @@ impl Files {
                 known = now;
                 let first = self.paths.first().map(|path| path.display().to_string()).unwrap_or_default();
                 match read() {
-                    Ok(()) => tracing::info!("{first} and its key have been read anew"),
-                    Err(text) => tracing::error!("the certificates from before are used on: {text}"),
+                    Ok(()) => tracing::info!("reloaded {first} and its key"),
+                    Err(text) => tracing::error!("reload failed; keeping the previous certificates: {text}"),
                 }
             }
         }
@@ -339,9 +340,11 @@ impl Files {
 /// Why TLS has not come about.
 fn without_tls(error: io::Error) -> io::Error {
     match error.kind() {
-        ErrorKind::ConnectionReset | ErrorKind::UnexpectedEof | ErrorKind::BrokenPipe => {
-            io::Error::new(error.kind(), "it hung up on TLS; it may have been started without --tls")
-        }
+        ErrorKind::ConnectionReset | ErrorKind::UnexpectedEof | ErrorKind::BrokenPipe => io::Error::new(
+            error.kind(),
+            "the peer closed the connection during the TLS handshake; it may have been started without \
+                 --tls",
+        ),
         _ => error,
     }
 }
@@ -359,7 +362,7 @@ pub(crate) fn host(address: &str) -> &str {
 }
 
 fn name(host: &str) -> io::Result<ServerName<'static>> {
-    let wrong = |_| io::Error::other(format!("«{host}» is no name that a certificate can have"));
+    let wrong = |_| io::Error::other(format!("'{host}' is not a valid host name for a certificate"));
     ServerName::try_from(host.to_owned()).map_err(wrong)
 }
 
@@ -373,24 +376,24 @@ pub fn said(error: &io::Error) -> String {
         rustls::Error::InvalidCertificate(
             CertificateError::Expired | CertificateError::ExpiredContext { .. },
         ) => {
-            format!("its certificate has expired; {renew}")
+            format!("the peer's certificate has expired; {renew}")
         }
         // The second where authorities have the same name.
         rustls::Error::InvalidCertificate(
             CertificateError::UnknownIssuer | CertificateError::BadSignature,
         ) => {
-            format!("its certificate is not of the authority of {AUTHORITY}")
+            format!("the peer's certificate is not signed by the authority in {AUTHORITY}")
         }
         rustls::Error::AlertReceived(AlertDescription::CertificateExpired) => {
-            format!("it refuses our certificate, which has expired; {renew}")
+            format!("the peer rejected our certificate, which has expired; {renew}")
         }
         rustls::Error::AlertReceived(
             AlertDescription::UnknownCA
             | AlertDescription::DecryptError
             | AlertDescription::BadCertificate
             | AlertDescription::CertificateRequired,
-        ) => "it refuses our certificate: the authority of its cluster is another one".into(),
-        rustls::Error::InvalidMessage(_) => "it does not speak TLS: start it with --tls as well".into(),
+        ) => "the peer rejected our certificate: its cluster uses a different certificate authority".into(),
+        rustls::Error::InvalidMessage(_) => "the peer does not use TLS: start it with --tls as well".into(),
         other => other.to_string(),
     }
 }

@@ -114,7 +114,7 @@ fn evaluate_live(
     }
     let body = operation.parse_body()?;
     if body.aggregates.is_some() {
-        return Err(Malformed("a read of one row with aggregates").into());
+        return Err(Malformed("single-row read: aggregates are not allowed").into());
     }
     match (operation.kind, current) {
         (OperationKind::Read | OperationKind::Update | OperationKind::Delete, None) => {
@@ -166,7 +166,7 @@ fn build(
         check_size(operation, new_body)?;
         return Ok(current.expiry);
     }
-    let row = body.row.ok_or(Malformed("body of an operation: no row"))?;
+    let row = body.row.ok_or(Malformed("operation body: missing row"))?;
     let row = check_row(schema, operation.schema_version, operation.key, row)?;
     let later = row.later_columns();
     new_body.clear();

@@ -40,7 +40,7 @@ pub fn run(arguments: &Arguments) -> Result<u8, Failure> {
     };
     let tls = arguments.tls.clone();
     let tell = move |incarnation, status| {
-        let how = format!("its process ended with {status}");
+        let how = format!("process terminated with {status}");
         // Others may be in their place by now.
         let credentials = Credentials::load(tls.as_deref()).unwrap_or_else(|_| credentials.clone());
         tell(&config, &credentials, &GoneOrd { life: Life { node, incarnation }, how });
@@ -68,7 +68,10 @@ fn tell(config: &ClusterConfig, credentials: &Credentials, gone: &GoneOrd) {
             scope.spawn(move || {
                 let told = send_once(&address, credentials, &hello, Kind::GoneOrd as u8, body, TELL_TIMEOUT);
                 if let Err(error) = told {
-                    tracing::warn!("management node {} was not told of the end: {error}", management.id);
+                    tracing::warn!(
+                        "could not report the node's exit to management node {}: {error}",
+                        management.id
+                    );
                 }
             });
         }

@@ -12,71 +12,72 @@ use twofold_runtime::logging::Format;
 
 use crate::Failure;
 
-/// A data node of a Twofold cluster: keeps its share of the rows in memory, and serves them.
+/// Twofold data node: stores a share of the cluster's rows in memory and serves them.
 ///
-/// It asks the management nodes for the cluster's config, which says where it listens; joins the cluster; and copies
-/// what it has to hold from its buddies. A small parent process, the angel, tells the cluster at once if the node
-/// ends, and starts it again.
+/// The node fetches the cluster configuration, including its listen address, from the management nodes. It
+/// then joins the cluster and copies its data from its buddies. If the node exits, a small parent process,
+/// the angel, notifies the cluster immediately and restarts it.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "twofold-datanode", version, after_help = AFTER_HELP)]
 pub struct Arguments {
-    /// Management nodes, any of them: HOST or HOST:PORT, separated by commas
+    /// One or more management nodes: HOST or HOST:PORT, separated by commas
     #[arg(long, env = "TWOFOLD_MGM", value_name = "HOST:PORT", value_delimiter = ',', required = true)]
     #[arg(value_parser = Address::of_management)]
     pub mgm: Vec<String>,
 
-    /// This node's id in the config
+    /// This node's ID in the cluster configuration
     #[arg(long, env = "TWOFOLD_ID", value_parser = clap::value_parser!(u16).range(1..))]
     pub id: u16,
 
-    /// A directory of its own: created if it is missing, and locked
+    /// Data directory, created if missing and locked for this node's exclusive use
     #[arg(long, env = "TWOFOLD_DIR")]
     pub dir: PathBuf,
 
-    /// Worker threads; else as the config says, or one for each core
+    /// Number of worker threads (default: the configured number, or one per core)
     #[arg(long, env = "TWOFOLD_WORKERS", value_parser = clap::value_parser!(u16).range(1..=i64::from(WORKERS_MAX)))]
     pub workers: Option<u16>,
 
-    /// Address to listen on, where that is not the host in the config (0.0.0.0: on all of this machine's)
+    /// Address to listen on instead of the configured host (0.0.0.0 for all interfaces)
     #[arg(long, env = "TWOFOLD_BIND", value_name = "HOST")]
     pub bind: Option<String>,
 
-    /// This node's certificate: a directory made by `twofold certs`. All nodes of a cluster have one, or none
+    /// Directory with this node's certificate, created by `twofold certs`. Use TLS on all nodes or on none
     #[arg(long, env = "TWOFOLD_TLS", value_name = "DIR")]
     pub tls: Option<PathBuf>,
 
-    /// Listens beyond this machine without a certificate: whoever reaches the node may read and change everything
+    /// Allow listening on a non-loopback address without TLS. Anyone who can reach the node can read and
+    /// modify all data
     #[arg(long, env = "TWOFOLD_INSECURE")]
     pub insecure: bool,
 
-    /// Begins without what its directory has: it copies all from its buddies. With all data nodes started so, the cluster begins
-    /// without rows
+    /// Discard local data and copy it from this node's buddies. If all data nodes are started with this
+    /// option, the cluster starts with no rows
     #[arg(long)]
     pub initial: bool,
 
-    /// What to log: a level, or levels per module
+    /// Log level, or per-module levels
     #[arg(long, env = "TWOFOLD_LOG", default_value = "info")]
     pub log: String,
 
-    /// How to log, to stderr: text or json
+    /// Format of the log on stderr: text or json
     #[arg(long, env = "TWOFOLD_LOG_FORMAT", default_value_t)]
     pub log_format: Format,
 
-    /// The life that this process is, as its angel named it.
+    /// Incarnation of this process, assigned by its angel.
     #[arg(long, hide = true, value_parser = incarnation)]
     pub incarnation: Option<Incarnation>,
 }
 
 const AFTER_HELP: &str = "\
-SIGTERM has it leave the cluster and end; a second one hurries it.
+On SIGTERM, the node leaves the cluster and exits. A second SIGTERM speeds up the shutdown.
 
-Exit codes: 0 ended as it was asked to; 69 another process has its port; 78 a wrong setting, in the command line or the config; \
-1 the system did not give what was needed; 128 and more: ended by that signal.";
+Exit codes: 0 stopped on request; 69 port already in use; 78 invalid setting on the command line or in the \
+configuration; 1 system error; 128+N terminated by signal N.";
 
 fn incarnation(text: &str) -> Result<Incarnation, String> {
     match text.parse() {
         Ok(number) if number > 0 => Ok(Incarnation(number)),
-        _ => Err("a number above 0".into()),
+        _ => Err("expected a number greater than 0".into()),
     }
 }
 
@@ -86,7 +87,7 @@ impl Arguments {
         config.data_node(NodeId(self.id)).ok_or_else(|| {
             let ids: Vec<String> = config.data_nodes.iter().map(|node| node.id.to_string()).collect();
             Failure::Setting(format!(
-                "node {} is no data node of cluster «{}»; its data nodes are {}",
+                "node {} is not a data node of cluster '{}'; its data nodes are {}",
                 self.id,
                 config.name,
                 ids.join(", ")

@@ -26,7 +26,7 @@ pub fn lock(directory: &Path, name: &str) -> Result<Lock, Failure> {
     match file.try_lock() {
         Ok(()) => Ok(Lock(file)),
         Err(TryLockError::WouldBlock) => Err(Failure::Setting(format!(
-            "another data node runs in --dir {} (it has locked {}); give each a directory of its own",
+            "another data node is running in --dir {} (it has locked {}); give each node its own directory",
             directory.display(),
             path.display()
         ))),
@@ -46,8 +46,8 @@ pub fn check_owner(directory: &Path, node: NodeId, cluster: &str) -> Result<(), 
         return Ok(());
     }
     Err(Failure::Setting(format!(
-        "--dir {} has the data of node {of_node} of cluster «{of_cluster}», and this is node {node} of «{cluster}»: start it \
-         with its own directory, or with --initial to remove what is there",
+        "--dir {} contains the data of node {of_node} of cluster '{of_cluster}', but this is node {node} of \
+         '{cluster}': start this node with its own directory, or with --initial to discard the data",
         directory.display()
     )))
 }
@@ -68,7 +68,7 @@ mod tests {
         let parent = tempfile::tempdir().unwrap();
         let directory = parent.path().join("a/b");
         let first = lock(&directory, "lock").unwrap();
-        assert!(text(lock(&directory, "lock")).contains("another data node runs"));
+        assert!(text(lock(&directory, "lock")).contains("another data node is running"));
         drop(first);
         lock(&directory, "lock").unwrap();
     }

@@ -36,7 +36,7 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     if let Err(error) = logging::init(arguments.log_format, &arguments.log) {
         eprintln!(
-            "--log «{}»: {error}; say a level (info), or levels per module (twofold_runtime=debug)",
+            "--log '{}': {error}; specify a level (info) or per-module levels (twofold_runtime=debug)",
             arguments.log
         );
         return ExitCode::from(EXIT_DO_NOT_RESTART);

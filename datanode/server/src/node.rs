@@ -64,12 +64,12 @@ pub fn run(arguments: &Arguments, incarnation: Incarnation) -> Result<u8, Failur
     directory::check_owner(&arguments.dir, section.id, &config.name)?;
     let exit = thread::run(|| live(arguments, &credentials, &config, section, incarnation))??;
     if exit.restart {
-        tracing::info!("this life ends, the next one begins: {}", exit.reason);
+        tracing::info!("restarting: {}", exit.reason);
         Ok(EXIT_RESTART)
     } else if exit.refused {
         Err(Failure::Setting(exit.reason))
     } else {
-        tracing::info!("ends: {}", exit.reason);
+        tracing::info!("exiting: {}", exit.reason);
         Ok(0)
     }
 }
@@ -96,7 +96,7 @@ async fn live(
     let workers = workers(arguments, section);
     let (mailbox, mut exits) = start(config, credentials, arguments, section, incarnation, &metrics, port)?;
     tracing::info!(
-        "node {} of cluster «{}» listens on {host}:{} with {workers} workers",
+        "node {} of cluster '{}' is listening on {host}:{} with {workers} workers",
         section.id,
         config.name,
         section.address.port
@@ -105,13 +105,13 @@ async fn live(
     loop {
         let message = tokio::select! {
             exit = exits.recv() => {
-                return exit.ok_or_else(|| Failure::System("the node's thread has ended".into()));
+                return exit.ok_or_else(|| Failure::System("the node thread exited unexpectedly".into()));
             }
             () = stops.next() => ToNode::Stop,
             _ = clock.tick() => ToNode::WallClock(wall_clock_ms()),
         };
         if mailbox.send(message).is_err() {
-            return Err(Failure::System("the node's thread has ended".into()));
+            return Err(Failure::System("the node thread exited unexpectedly".into()));
         }
     }
 }
@@ -173,8 +173,8 @@ fn start(
         if let Ok(system) = statvfs(&files) {
             let bytes = |blocks: u64| blocks.saturating_mul(system.f_frsize);
             let (free, size) = (bytes(system.f_bavail), bytes(system.f_blocks));
-            tell(Figure::gauge("disk", "free_bytes", "Free on the disk of the node's directory", free));
-            tell(Figure::gauge("disk", "size_bytes", "The size of that disk", size));
+            tell(Figure::gauge("disk", "free_bytes", "Free space on the data directory's file system", free));
+            tell(Figure::gauge("disk", "size_bytes", "Size of the data directory's file system", size));
         }
     });
     start_disk(

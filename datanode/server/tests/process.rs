@@ -297,7 +297,7 @@ fn two_nodes_do_not_share_a_directory() {
     joins(&seen);
     let (code, log) = Program::start(&ports, &directory).end();
     assert_eq!(code, Some(i32::from(EXIT_DO_NOT_RESTART)), "{log}");
-    assert!(log.contains("another data node runs in --dir"), "{log}");
+    assert!(log.contains("another data node is running in --dir"), "{log}");
 }
 
 #[test]
@@ -321,5 +321,5 @@ fn an_id_that_is_no_data_node_is_named() {
     let output = command.args(["--id", "12"]).output().unwrap();
     let log = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(i32::from(EXIT_DO_NOT_RESTART)), "{log}");
-    assert!(log.contains("node 12 is no data node of cluster «test»; its data nodes are 11"), "{log}");
+    assert!(log.contains("node 12 is not a data node of cluster 'test'; its data nodes are 11"), "{log}");
 }

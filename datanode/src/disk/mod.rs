@@ -487,8 +487,8 @@ impl Machine for Disk {
 
     fn figures(&self, tell: &mut dyn FnMut(Figure)) {
         let mut gauge = |name, help, value| tell(Figure::gauge("disk", name, help, value));
-        gauge("redo_bytes", "Redo that a restart would need now", self.redo_bytes());
-        gauge("redo_bytes_max", "Redo that there may be", self.settings.redo_bytes);
+        gauge("redo_bytes", "Size of the redo that a restart would need now", self.redo_bytes());
+        gauge("redo_bytes_max", "Maximum size of the redo log", self.settings.redo_bytes);
     }
 
     fn check(&self) {

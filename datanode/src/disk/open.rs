@@ -56,7 +56,7 @@ impl Chain {
         let end = self.end.unwrap_or(self.begin);
         match self.flushed > end {
             true => Err(format!(
-                "redo is damaged from {} to {}: what was written there cannot be read",
+                "redo is damaged from {} to {}: the records in this range cannot be read",
                 place(end),
                 place(self.flushed)
             )),
@@ -136,7 +136,7 @@ impl Open {
         let newest = own.map(|checkpoint| checkpoint.newest).max();
         match newest.filter(|newest| self.logged(manifest) < Some(*newest)) {
             Some(newest) => Err(format!(
-                "redo is damaged from {} on: what was written there up to epoch {newest} cannot be read",
+                "redo is damaged from {} onward: records up to epoch {newest} cannot be read",
                 place(self.chain.end.unwrap_or(self.chain.begin))
             )),
             None => Ok(()),
@@ -208,7 +208,7 @@ impl Open {
         };
         match end {
             NoFrame::Format(format) => Err(format!(
-                "{}: format {format} is another program version's",
+                "{}: format {format} was written by a different version of Twofold",
                 place(Position::new(number, frames.offset))
             )),
             NoFrame::End | NoFrame::Broken => {

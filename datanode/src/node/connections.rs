@@ -97,13 +97,29 @@ impl Node {
         if let Some(refusal) = self.links.objection(hello) {
             Some(refusal)
         } else if hello.from.worker != WorkerId::NODE {
-            refuse(false, format!("{:?} is for other data nodes, not for {:?}", self.links.own(), hello.from))
+            refuse(
+                false,
+                format!(
+                    "{:?} accepts connections only from other data nodes, not from {:?}",
+                    self.links.own(),
+                    hello.from
+                ),
+            )
         } else if hello.from.node <= self.life.node {
-            refuse(false, format!("of two data nodes the higher id connects, not {}", hello.from.node))
+            refuse(
+                false,
+                format!(
+                    "the data node with the higher ID must open the connection, not node {}",
+                    hello.from.node
+                ),
+            )
         } else if self.state().is_none() {
             refuse(true, format!("node {} is not in view {}", self.life.node, self.view.number))
         } else if !self.view.contains(hello.from.node, hello.incarnation) {
-            refuse(true, format!("this life of node {} is not in view {}", hello.from.node, self.view.number))
+            refuse(
+                true,
+                format!("this incarnation of node {} is not in view {}", hello.from.node, self.view.number),
+            )
         } else {
             None
         }
@@ -274,7 +290,7 @@ impl Node {
             Kind::RegisterReq => {}
             Kind::GoneRep => self.on_gone(now, control::<GoneOrd>(body)?.life, effects),
             Kind::StopOrd => self.on_stop_ord(now, control::<StopOrd>(body)?, effects),
-            _ => return Err(Malformed("message: of no kind that a management node sends to a data node")),
+            _ => return Err(Malformed("message: unexpected kind from a management node")),
         }
         Ok(())
     }
@@ -330,7 +346,7 @@ impl Node {
             Kind::EpochOrd => self.on_epoch_ord(now, from, control::<EpochOrd>(body)?, effects),
             Kind::EpochDoneRep => self.on_epoch_done(from, control::<EpochDoneRep>(body)?),
             Kind::GoneOrd if control::<GoneOrd>(body)?.life == from => self.on_gone(now, from, effects),
-            _ => return Err(Malformed("message: of no kind that a data node's node sends to another")),
+            _ => return Err(Malformed("message: unexpected kind from a data node")),
         }
         Ok(())
     }

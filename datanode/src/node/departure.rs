@@ -109,7 +109,7 @@ impl Node {
     pub(super) fn on_gone(&mut self, now: Time, life: Life, effects: &mut Vec<Effect>) {
         if life == self.life {
             // Somebody else is about to serve in its place.
-            return self.part(now, "taken for ended", effects);
+            return self.part(now, "this node was reported as dead", effects);
         }
         if let Some(fence) = self.fences.get_mut(&life) {
             *fence = now;

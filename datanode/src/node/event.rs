@@ -79,36 +79,40 @@ impl fmt::Display for Event {
                 }
             }
             Event::Fenced(life) => {
-                write!(f, "node {} can serve no more: its former life is fenced", life.node)
+                write!(
+                    f,
+                    "the previous incarnation of node {} is fenced and can no longer serve requests",
+                    life.node
+                )
             }
-            Event::Serves => write!(f, "this node serves"),
-            Event::StopsServing => write!(f, "this node serves no more"),
+            Event::Serves => write!(f, "this node is serving requests"),
+            Event::StopsServing => write!(f, "this node has stopped serving requests"),
             Event::Malformed { peer, what } => {
                 write!(f, "{peer} sent a malformed {what}: connection closed")
             }
             Event::ConfigDiffers => {
-                write!(f, "the config has changed: restart this node, and it takes effect here")
+                write!(f, "the configuration has changed: restart this node to apply it")
             }
             Event::Hangs { worker } => {
-                write!(f, "worker {worker} does not answer: this node sends no heartbeats")
+                write!(f, "worker {worker} is not responding: this node has stopped sending heartbeats")
             }
             Event::Waits { view, up } if up.is_empty() => {
-                write!(f, "this node waits for the other data nodes: there is no view after view {view} yet")
+                write!(f, "waiting for the other data nodes: no membership view after view {view} yet")
             }
             Event::Waits { view, up } => {
                 let nodes: Vec<String> = up.iter().map(NodeId::to_string).collect();
                 write!(
                     f,
-                    "this node waits to be let in: in view {view} it is node {} that has the rows of its group; start it if \
-                     it does not run; `twofold show` says more",
+                    "waiting to join the cluster: in view {view}, this node group's rows are held by node \
+                     {}; start any that is not running; see `twofold show` for details",
                     nodes.join(" and node ")
                 )
             }
             Event::Damaged(text) => {
-                write!(f, "{text}; nothing of what is on disk is used, and all is copied from the buddies")
+                write!(f, "{text}; ignoring all data on disk and copying it from this node's buddies")
             }
-            Event::DiskFailed(text) => write!(f, "nothing can be written to disk: {text}"),
-            Event::Leaves { reason } => write!(f, "this node leaves: {reason}"),
+            Event::DiskFailed(text) => write!(f, "cannot write to disk: {text}"),
+            Event::Leaves { reason } => write!(f, "leaving the cluster: {reason}"),
             Event::ClockDiffers { ahead_ms } => write!(
                 f,
                 "the system clock has jumped or drifted: it is {:.1} s {} cluster time, which does not jump and \

@@ -63,9 +63,9 @@ impl Node {
         self.refresh_lease(now, effects);
         self.news = true;
         if self.was_member && state.is_none() {
-            self.part(now, &format!("view {} does not have this life", self.view.number), effects);
+            self.part(now, &format!("view {} does not include this incarnation", self.view.number), effects);
         } else if restarted {
-            self.part(now, "the cluster restarts: all nodes of a group had ended", effects);
+            self.part(now, "system restart: all nodes of a node group were down", effects);
         }
     }
 
@@ -162,7 +162,7 @@ impl Node {
         effects: &mut Vec<Effect>,
     ) -> Result<(), Malformed> {
         if sent > now {
-            return Err(Malformed("HeartbeatConf: of a time to come"));
+            return Err(Malformed("HeartbeatConf: timestamp is in the future"));
         }
         if let Some(peer) = self.peers.get_mut(&from) {
             peer.confirmed = peer.confirmed.max(Some(sent));

@@ -281,7 +281,7 @@ impl Node {
             effects.push(Effect::Event(Event::Hangs { worker: self.workers.most_silent() }));
         }
         if self.workers.silence() >= self.ticks(self.config.failure() * 4) && !self.is_last_of_group() {
-            let reason = format!("worker {} does not answer", self.workers.most_silent());
+            let reason = format!("worker {} is not responding", self.workers.most_silent());
             return self.exit(Exit { restart: true, refused: false, reason }, effects);
         }
         self.ask(effects);
@@ -327,7 +327,7 @@ impl Node {
             // Of an older view: the worker says it again under this one.
             Word::Copied(..) | Word::Counts(..) | Word::Done(..) | Word::Entered(..) => {}
             Word::Alive(question) => self.workers.answered(worker, question),
-            Word::Lost(_) => self.part(now, "too many views behind to go on", effects),
+            Word::Lost(_) => self.part(now, "too many membership views behind to continue", effects),
         }
         self.news = true;
     }
@@ -366,14 +366,26 @@ impl Machine for Node {
     fn figures(&self, tell: &mut dyn FnMut(Figure)) {
         let mut gauge = |name, help, value| tell(Figure::gauge("node", name, help, value));
         let state = self.state();
-        gauge("up", "1: in the view and up", u64::from(state == Some(MemberState::Up)));
-        gauge("member", "1: in the view: up, ready or syncing", u64::from(state.is_some()));
-        gauge("president", "1: ends the epochs", u64::from(self.is_president()));
-        gauge("view", "Number of its view", self.view.number.counter());
-        gauge("view_members", "Data nodes in its view", self.view.members.len() as u64);
-        gauge("epoch", "Its epoch", self.epochs.epoch.counter());
-        gauge("complete_epoch", "The newest complete epoch it knows", self.epochs.complete.counter());
-        gauge("silent_ticks", "Heartbeats since all workers have answered", self.workers.silence().into());
+        gauge("up", "1 if the node is up in the membership view", u64::from(state == Some(MemberState::Up)));
+        gauge(
+            "member",
+            "1 if the node is in the membership view (up, ready or syncing)",
+            u64::from(state.is_some()),
+        );
+        gauge(
+            "president",
+            "1 if the node is the president, which advances epochs",
+            u64::from(self.is_president()),
+        );
+        gauge("view", "Current membership view number", self.view.number.counter());
+        gauge("view_members", "Data nodes in the membership view", self.view.members.len() as u64);
+        gauge("epoch", "Current epoch", self.epochs.epoch.counter());
+        gauge("complete_epoch", "Latest known complete epoch", self.epochs.complete.counter());
+        gauge(
+            "silent_ticks",
+            "Heartbeat intervals since all workers last responded",
+            self.workers.silence().into(),
+        );
     }
 
     fn check(&self) {

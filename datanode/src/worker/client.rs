@@ -67,7 +67,7 @@ pub(super) fn check_statement_bytes(own: Endpoint, bytes: usize) -> Result<(), E
     if bytes <= STATEMENT_BYTES_MAX {
         return Ok(());
     }
-    let text = format!("{bytes} bytes are held for statements under way on node {}", own.node);
+    let text = format!("in-flight statements hold {bytes} bytes on node {}", own.node);
     Err(Error::new(ErrorCode::Overloaded, text))
 }
 
@@ -90,7 +90,7 @@ impl Worker {
                 // Who has none yet cannot tell; it has nothing to lose either.
                 let is_first = self.view.number.0 == 0;
                 if !view.fits(&self.config) || !(is_near || is_first || view.number < self.view.number) {
-                    return Err(Malformed("ViewOrd: not of this config"));
+                    return Err(Malformed("ViewOrd: does not match the configuration"));
                 }
                 self.adopt_view(Arc::new(view));
                 Ok(())
@@ -120,7 +120,7 @@ impl Worker {
                 self.on_cancel(TransactionId { session: self.session(client), number });
                 Ok(())
             }
-            _ => Err(Malformed("message of a client")),
+            _ => Err(Malformed("client message")),
         }
     }
 
@@ -153,7 +153,7 @@ impl Worker {
         if kept <= CLIENT_LINK_BYTES_MAX {
             return Ok(());
         }
-        Err(Error::new(ErrorCode::Overloaded, format!("the client has not read {kept} bytes of answers")))
+        Err(Error::new(ErrorCode::Overloaded, format!("the client has {kept} bytes of unread responses")))
     }
 
     /// The same for a statement of a transaction, whose results are held until all of it is answered.
@@ -347,8 +347,10 @@ impl Worker {
         self.counters.writes += 1;
         let id = TransactionId { session: self.session(client), number };
         if self.disowned.contains(id) {
-            let error =
-                Error::new(ErrorCode::NoSuchTransaction, "the transaction was given up before it came");
+            let error = Error::new(
+                ErrorCode::NoSuchTransaction,
+                "the transaction was abandoned before its request arrived",
+            );
             self.refuse_operation(client, request, &error);
             return Ok(());
         }
@@ -365,7 +367,7 @@ impl Worker {
     /// Nobody waits for a transaction any more: refuses what it waits for, if that is still to be had. One that is
     /// prepared goes on, and one whose answer is on its way is ended by the client.
     fn on_cancel(&mut self, id: TransactionId) {
-        let text = format!("node {} had not done it when its client gave it up", self.own.node);
+        let text = format!("the client cancelled the request before node {} completed it", self.own.node);
         let error = Error::new(ErrorCode::Timeout, text);
         if self.is_in_statement(id) {
             self.counters.cancelled += 1;
@@ -414,7 +416,7 @@ impl Worker {
                 }
                 Outcome::Aborted => {
                     self.counters.aborts += 1;
-                    let text = format!("node {} is no primary of the row any more", self.own.node);
+                    let text = format!("node {} is no longer the row's primary", self.own.node);
                     self.refuse_operation(client, request, &Error::new(ErrorCode::PrimaryChanged, text));
                 }
             }

@@ -238,7 +238,7 @@ impl Worker {
         operation: &[u8],
     ) -> Result<(), Malformed> {
         if self.coordinated.contains_key(&id) {
-            return Err(Malformed("WriteReq: the transaction is under way"));
+            return Err(Malformed("WriteReq: the transaction is already in progress"));
         }
         let &IndependentWrite { request, number, timestamp, commit_number } = write;
         let flags = BEGIN | COMMIT;
@@ -337,10 +337,8 @@ impl Worker {
         if let Some(partition) = lost {
             let client = coordinated.client;
             self.abandon(id);
-            let error = Error::new(
-                ErrorCode::NotServing,
-                format!("partition {partition} has no node that serves it"),
-            );
+            let error =
+                Error::new(ErrorCode::NotServing, format!("no node is serving partition {partition}"));
             self.refuse_statement_of(client, &statement, TransactionState::Aborted, None, error);
             return Ok(());
         }
@@ -816,7 +814,8 @@ impl Worker {
                     // What was locked everywhere was so under one view.
                     let unlocked = coordinated.everywhere && holds_on && !changed.is_empty();
                     if !moved.is_empty() || waits || used || unlocked {
-                        let text = "a node that the transaction used has left or handed over";
+                        let text = "a node used by the transaction has left the cluster or handed over its \
+                             partitions";
                         self.fail_coordinated(id, Error::new(ErrorCode::PrimaryChanged, text));
                     }
                 }

@@ -144,7 +144,7 @@ impl Entries {
         match u16::try_from(self.asked.len()) {
             Ok(count) if bytes.len() <= TRANSACTION_BYTES_MAX => Ok((count, bytes)),
             _ => {
-                let text = format!("the copies of a row have more than {TRANSACTION_BYTES_MAX} bytes in all");
+                let text = format!("the copies of a row exceed {TRANSACTION_BYTES_MAX} bytes in total");
                 Err(Error::new(ErrorCode::TooLarge, text))
             }
         }
@@ -158,7 +158,7 @@ impl Entries {
         schemas: &BTreeMap<TableId, Arc<Schema>>,
     ) -> Result<(), (u16, Error)> {
         let Some(Asked { operation, comes, entry }) = self.asked.get(usize::from(place)) else {
-            return Err((0, Malformed("result of no entry").into()));
+            return Err((0, Malformed("result: no matching entry").into()));
         };
         let result = ResultRef::parse(&mut Reader::new(result, "entry"))
             .map_err(|malformed| (*operation, malformed.into()))?;
@@ -218,7 +218,8 @@ fn index_of(schemas: &BTreeMap<TableId, Arc<Schema>>, entries: TableId) -> Optio
 
 /// The index has gone, or the table, or it is not known everywhere yet.
 fn missing(table: TableId) -> Error {
-    let text = format!("table number {table}, of a unique index or of copies, is not known here");
+    let text =
+        format!("internal table number {table} (unique index entries or row copies) is unknown on this node");
     Error::new(ErrorCode::StaleSchema, text)
 }
 

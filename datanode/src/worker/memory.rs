@@ -35,8 +35,8 @@ impl Worker {
         let node = self.own.node;
         if !fits_beside(own_bytes) {
             let text = match self.store.is_out_of_ids() {
-                true => format!("a worker of node {node} has as many rows as it can name: run more workers"),
-                false => format!("data_memory of node {node} is used up"),
+                true => format!("a worker of node {node} has run out of row IDs: run more workers"),
+                false => format!("data_memory of node {node} is exhausted"),
             };
             return Err(Error::new(ErrorCode::TableFull, text));
         }
@@ -47,8 +47,9 @@ impl Worker {
             let text = format!("commits in flight have reserved the free data_memory of node {node}");
             Error::new(ErrorCode::Overloaded, text)
         } else {
-            let text =
-                format!("data_memory of node {node} is used up, counting {open} bytes of open transactions");
+            let text = format!(
+                "data_memory of node {node} is exhausted, counting {open} bytes of open transactions"
+            );
             Error::new(ErrorCode::TableFull, text)
         })
     }

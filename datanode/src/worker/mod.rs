@@ -119,31 +119,31 @@ counters! {
     "worker":
     /// Committed reads answered.
     reads;
-    /// Independent writes that were tried.
+    /// Single-row autocommit writes attempted.
     writes;
-    /// Statements of transactions that were coordinated here.
+    /// Statements of transactions coordinated by this worker.
     statements;
-    /// Rows of fully replicated tables that these have read of this node group's copies.
+    /// Rows of fully replicated tables that statements read from this node group's copies.
     copies_read;
-    /// Transactions committed that were coordinated here, independent writes included.
+    /// Committed transactions coordinated by this worker, including single-row autocommit writes.
     commits;
-    /// Transactions aborted that were coordinated here.
+    /// Aborted transactions coordinated by this worker.
     aborts;
     /// Transactions that lost their locks to an older one.
     wounds;
     /// Operations that had to wait for a lock.
     lock_waits;
-    /// Operations that waited too long.
+    /// Lock waits that timed out.
     lock_timeouts;
-    /// Statements and writes that were given up by their clients before they were done.
+    /// Statements and writes cancelled by their clients before completion.
     cancelled;
-    /// Steps of scans answered.
+    /// Scan steps served.
     scans;
-    /// Rows that they returned
+    /// Rows returned by scans.
     scanned_rows;
-    /// Indexes, all of a table's that came together as one, built on rows that were there.
+    /// Index builds on existing rows; indexes added to a table together count as one build.
     index_builds;
-    /// Rows that were there before a unique index, and have got their entries.
+    /// Existing rows backfilled into a unique index.
     rows_entered;
     /// Write sets sent to replicas.
     write_sets;
@@ -151,13 +151,13 @@ counters! {
     replicated;
     /// Rows copied to joining nodes.
     rows_copied;
-    /// Rows that joining nodes had kept.
+    /// Rows that joining nodes already had.
     rows_kept;
-    /// Rows removed at a joining node that had been deleted while it was away.
+    /// Rows removed from a joining node because they were deleted while it was down.
     strays;
-    /// Partitions copied as a whole to a joining node that lacked rows which it was taken to have.
+    /// Partitions copied in full because a joining node lacked rows that it was expected to have.
     holes;
-    /// Views adopted.
+    /// Membership views adopted.
     views;
     /// Catalogs adopted.
     catalogs;
@@ -165,19 +165,19 @@ counters! {
     takeovers;
     /// Transactions found in doubt.
     in_doubt;
-    /// Refusals planted.
+    /// Refusals recorded to prevent an in-doubt transaction from being prepared later.
     planted;
     /// Requests refused because the partition was not served here.
     not_serving;
-    /// Writes refused because some disk could not keep up.
+    /// Writes refused because a data node's disk could not keep up.
     disk_busy;
-    /// Writes refused because what was committed 2 s before was not on all disks.
+    /// Writes refused because commits from 2 s earlier were not yet on all disks.
     not_durable;
     /// Rows freed because they had expired.
     purged;
-    /// Clients given up because they did not read their answers.
+    /// Clients disconnected for not reading their responses.
     clients_dropped;
-    /// Acknowledgements that came when their write set was decided, and its slot another partition's with its number.
+    /// Late acknowledgements for a decided write set whose slot and number another partition had reused.
     strayed;
 }
 
@@ -532,8 +532,8 @@ impl Worker {
                 )
             }
             Some(_) if serving => format!("node {} has no lease", self.own.node),
-            Some(_) => format!("node {} is taking partition {partition} over", self.own.node),
-            None => format!("partition {partition} has no node that serves it"),
+            Some(_) => format!("node {} is taking over partition {partition}", self.own.node),
+            None => format!("no node is serving partition {partition}"),
         };
         Err(Error::new(ErrorCode::NotServing, text))
     }
@@ -651,25 +651,41 @@ impl Machine for Worker {
         let has = self.map.partitions_at(self.own).count();
         let longest = self.coordinated.values().map(|transaction| self.now.since(transaction.began)).max();
         gauge("rows", "Rows of all tables, as primary or replica", self.store.rows());
-        gauge("used_bytes", "Memory that rows and indexes take", self.store.used_bytes());
-        gauge("data_memory_bytes", "Memory that rows and indexes may take", self.store.data_memory());
-        gauge("pending_bytes", "What open transactions would write", self.pending_bytes as u64);
-        gauge("statement_bytes", "What is held for statements under way", self.statement_bytes as u64);
-        gauge("partitions", "Partitions of which it has a replica", has as u64);
-        gauge("partitions_served", "Partitions of which it is the primary", serves as u64);
-        gauge("coordinated", "Open transactions of which it is the TC", self.coordinated.len() as u64);
+        gauge("used_bytes", "Memory used by rows and indexes", self.store.used_bytes());
+        gauge("data_memory_bytes", "Memory limit for rows and indexes", self.store.data_memory());
+        gauge("pending_bytes", "Size of the pending writes of open transactions", self.pending_bytes as u64);
+        gauge("statement_bytes", "Memory held by in-flight statements", self.statement_bytes as u64);
+        gauge("partitions", "Partitions with a replica on this worker", has as u64);
+        gauge("partitions_served", "Partitions served by this worker as primary", serves as u64);
+        gauge("coordinated", "Open transactions coordinated by this worker", self.coordinated.len() as u64);
         let longest = longest.map_or(0, |longest| longest.as_millis() as u64);
-        gauge("longest_transaction_ms", "For how long the oldest of them has been open", longest);
-        gauge("transactions", "Open transactions that have something here", self.locals.len() as u64);
-        gauge("write_sets", "Prepared and not decided, as primary or replica", self.write_sets.len() as u64);
-        gauge("locks", "Keys that are locked", self.locks.len() as u64);
-        gauge("range_locks", "Ranges of rows that are locked", self.ranges.len() as u64);
-        gauge("waiting_reads", "Reads that wait for a decision", self.observers.len() as u64);
-        gauge("outcomes", "Outcomes that somebody may yet ask for", self.outcomes.len() as u64);
-        gauge("reply_bytes", "Results that are kept with these outcomes", self.outcomes.reply_bytes() as u64);
-        gauge("view", "Number of its view", self.view.number.counter());
-        gauge("epoch", "Its epoch", self.epoch.counter());
-        gauge("complete_epoch", "The newest complete epoch it knows", self.complete.counter());
+        gauge(
+            "longest_transaction_ms",
+            "Age of the oldest open transaction coordinated by this worker",
+            longest,
+        );
+        gauge(
+            "transactions",
+            "Open transactions in which this worker participates",
+            self.locals.len() as u64,
+        );
+        gauge(
+            "write_sets",
+            "Prepared, undecided write sets, as primary or replica",
+            self.write_sets.len() as u64,
+        );
+        gauge("locks", "Locked keys", self.locks.len() as u64);
+        gauge("range_locks", "Locked row ranges", self.ranges.len() as u64);
+        gauge("waiting_reads", "Reads waiting for a commit decision", self.observers.len() as u64);
+        gauge("outcomes", "Transaction outcomes retained for status queries", self.outcomes.len() as u64);
+        gauge(
+            "reply_bytes",
+            "Size of the results retained with transaction outcomes",
+            self.outcomes.reply_bytes() as u64,
+        );
+        gauge("view", "Current membership view number", self.view.number.counter());
+        gauge("epoch", "Current epoch", self.epoch.counter());
+        gauge("complete_epoch", "Latest known complete epoch", self.complete.counter());
         self.table_figures(tell);
     }
 

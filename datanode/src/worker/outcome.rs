@@ -378,7 +378,8 @@ impl Worker {
             return Ok(());
         }
         let text = format!(
-            "node {} keeps {kept} outcomes: epoch {} is not complete, or sessions do not confirm",
+            "node {} is retaining {kept} transaction outcomes: epoch {} is not complete, or sessions are \
+             not acknowledging them",
             self.own.node,
             self.complete.next()
         );

@@ -95,10 +95,10 @@ impl Worker {
             let reply = self.links.accept(link, hello);
             (matches!(reply, HelloReply::Accepted { .. }).then_some(link), reply)
         } else if is_data {
-            refused(true, "this life is not in the view that is known here")
+            refused(true, "the connecting incarnation is not in this node's membership view")
         } else if hello.received > 0 {
             // Its link was given up here while it was away: what was sent on it is lost, so it must begin again.
-            refused(false, "this session was given up here; it had no connection for too long")
+            refused(false, "the session has expired: it was disconnected for too long")
         } else {
             let link = self.links.add(hello.from, hello.incarnation);
             let session = hello.incarnation;
@@ -149,7 +149,7 @@ impl Worker {
         };
         let is_client = matches!(self.peers.get(&id), Some(Peer::Client(_)));
         if is_client && header.epoch.0 > self.epoch.0 + MAX_EPOCH_LEAD {
-            return self.on_malformed(id, Malformed("epoch of a client"));
+            return self.on_malformed(id, Malformed("epoch from a client"));
         }
         self.epoch = self.epoch.max(header.epoch);
         if received == Received::New {

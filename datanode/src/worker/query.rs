@@ -101,7 +101,9 @@ impl Worker {
         };
         let local = self.locals.get_mut(slot).expect("indexed locals exist");
         if local.origin != Origin::Coordinated(coordinator) {
-            let text = format!("another TC has a transaction {id:?}: a client has used its number twice");
+            let text = format!(
+                "transaction {id:?} already has another coordinator: a client reused a transaction number"
+            );
             let error = Error::new(ErrorCode::Malformed, text);
             return self.refuse_statement(coordinator, id, request.statement, None, false, error);
         }
@@ -259,7 +261,10 @@ impl Worker {
         };
         let lock = match mode {
             Some(_) if self.locks.len() >= LOCKED_MAX && self.locks.find(&key).is_none() => {
-                let text = format!("{LOCKED_MAX} rows are locked at a worker of node {}", self.own.node);
+                let text = format!(
+                    "limit of {LOCKED_MAX} locked rows reached on a worker of node {}",
+                    self.own.node
+                );
                 return Err((true, Error::new(ErrorCode::Overloaded, text)));
             }
             Some(mode) => match self.lock(slot, &key, mode) {
@@ -372,7 +377,7 @@ impl Worker {
                 if is_new && self.store.is_crowded(operation.table, partition, key.tag) =>
             {
                 let row = self.row_text(&key);
-                let text = format!("{row}: {TAG_ROWS_MAX} other keys have the same hash; no more may");
+                let text = format!("{row}: limit reached: {TAG_ROWS_MAX} other keys have the same hash");
                 Err((true, Error::new(ErrorCode::TooMany, text)))
             }
             (Ok(Action::Put { expiry }), Some(lock)) => {
@@ -705,10 +710,11 @@ impl Worker {
                 self.counters.lock_timeouts += 1;
                 let text = match wait {
                     Wait::Lock(lock) => {
-                        format!("the lock on {} was not to be had", self.row_text(&self.locks.key(lock)))
+                        format!("timed out waiting for the lock on {}", self.row_text(&self.locks.key(lock)))
                     }
                     Wait::Decision(_) => {
-                        "another transaction, which writes or has read the same rows, did not end".into()
+                        "timed out waiting for another transaction that writes or has read the same rows"
+                            .into()
                     }
                 };
                 self.statement_failed(slot, None, true, Error::new(ErrorCode::LockWaitTimeout, text));
@@ -752,9 +758,10 @@ impl Worker {
             None if table.0 < self.next_table => {
                 Err(Error::new(ErrorCode::NoSuchTable, format!("table number {table} was dropped")))
             }
-            None => {
-                Err(Error::new(ErrorCode::StaleSchema, format!("table number {table} is not known here yet")))
-            }
+            None => Err(Error::new(
+                ErrorCode::StaleSchema,
+                format!("table number {table} is not yet known on this node"),
+            )),
         }
     }
 
@@ -782,7 +789,7 @@ fn parse_operation<'a>(reader: &mut Reader<'a>) -> Result<(u16, OperationRef<'a>
 
 pub(super) fn results_too_large() -> Error {
     let text = format!(
-        "the results of the statement, and what it changes in unique indexes and copies, have more than \
+        "the statement's results and its changes to unique indexes and row copies exceed \
          {TRANSACTION_BYTES_MAX} bytes"
     );
     Error::new(ErrorCode::TooLarge, text)

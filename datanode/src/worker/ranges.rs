@@ -39,7 +39,7 @@ impl Worker {
         let partition = operation.hash.partition(self.config.partitions);
         let wanted = LockedRange::of(operation).map_err(|malformed| (true, malformed.into()))?;
         if wanted.everywhere && !self.serves_all() {
-            let text = format!("node {} is taking partitions over", self.own.node);
+            let text = format!("node {} is taking over partitions", self.own.node);
             return Err((false, Error::new(ErrorCode::NotServing, text)));
         }
         let age = self.locals.get(slot).expect("it runs").age();
@@ -59,7 +59,7 @@ impl Worker {
                 continue;
             };
             if age < local.age() {
-                let text = format!("rows of table `{}` that it has written", schema.name);
+                let text = format!("rows of table `{}` that this transaction has written", schema.name);
                 self.wound(other, partition, &text);
             } else {
                 waits = waits.or(Some(writer));
@@ -125,7 +125,7 @@ impl Worker {
             };
             let local = self.locals.get(owner).expect("who holds locks is here");
             if age < local.age() && local.is_open(partition) {
-                let text = format!("rows of table `{}` that it has read", schema.name);
+                let text = format!("rows of table `{}` that this transaction has read", schema.name);
                 self.wound(owner, partition, &text);
             } else {
                 waits = Some(id);
@@ -148,8 +148,10 @@ impl Worker {
                 // In another partition. This one refuses, as it knows nothing of the transaction any more.
                 self.release_partition(slot, partition);
             } else {
-                let text =
-                    format!("node {} hands partition {lost} over, of which rows are locked", self.own.node);
+                let text = format!(
+                    "node {} is handing over partition {lost}, in which the transaction has locked rows",
+                    self.own.node
+                );
                 self.fail_local(slot, Error::new(ErrorCode::PrimaryChanged, text));
             }
         }

@@ -187,7 +187,7 @@ impl Worker {
     /// A client waits for an epoch to be durable (`DurableReq`).
     pub(super) fn on_durable_req(&mut self, client: LinkId, epoch: Epoch) -> Result<(), Malformed> {
         if epoch > self.epoch {
-            return Err(Malformed("DurableReq: an epoch to come"));
+            return Err(Malformed("DurableReq: epoch is in the future"));
         }
         #[cfg(feature = "mutations")]
         if self.mutated(crate::mutation::Mutation::AnswerBeforeDurable) {
@@ -261,11 +261,11 @@ impl Worker {
         let Redo { durable, begun, congested, .. } = &self.redo;
         let text = if *congested {
             self.counters.disk_busy += 1;
-            "the disk of some node cannot keep up".into()
+            "a data node's disk cannot keep up".into()
         } else if begun.front().is_some_and(|(_, at)| self.now.since(*at) > DURABLE_WITHIN) {
             self.counters.not_durable += 1;
             let seconds = DURABLE_WITHIN.as_secs();
-            format!("what was committed after epoch {durable}, {seconds} s ago, is not on all disks yet")
+            format!("commits made after epoch {durable}, {seconds} s ago, are not on all disks yet")
         } else {
             return self.check_outcomes();
         };

@@ -127,7 +127,7 @@ impl Worker {
             return Err(Error::new(ErrorCode::PrimaryChanged, text));
         }
         if !self.serves_all() {
-            let text = format!("node {} is taking partitions over", self.own.node);
+            let text = format!("node {} is taking over partitions", self.own.node);
             return Err(Error::new(ErrorCode::NotServing, text));
         }
         Ok(())
@@ -198,7 +198,8 @@ impl Worker {
                     Error::new(ErrorCode::NotServing, text)
                 }
                 None => {
-                    let text = format!("table {} has no index number {} here", schema.name, range.index);
+                    let text =
+                        format!("table {} has no index number {} on this node", schema.name, range.index);
                     Error::new(ErrorCode::StaleSchema, text)
                 }
             }),

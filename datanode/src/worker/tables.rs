@@ -111,13 +111,13 @@ impl Worker {
             }
         };
         let (gauge, counter) = (FigureKind::Gauge, FigureKind::Counter);
-        figure(gauge, "rows", "Rows in partitions of which it is the primary", |sum| sum.rows);
-        figure(gauge, "bytes", "Memory of rows and indexes, as primary or replica", |sum| sum.bytes);
-        figure(counter, "reads", "Rows read by key, there or not, and looked at by scans", |sum| {
+        figure(gauge, "rows", "Rows in this worker's primary partitions", |sum| sum.rows);
+        figure(gauge, "bytes", "Memory used by rows and indexes, as primary or replica", |sum| sum.bytes);
+        figure(counter, "reads", "Key lookups (including misses) and rows examined by scans", |sum| {
             sum.reads_told
         });
         figure(counter, "writes", "Rows written, as primary or replica", |sum| sum.writes);
-        let help = "Tables without figures of their own: only the oldest have them";
+        let help = "Tables without per-table metrics, which only the oldest tables have";
         tell(Figure::gauge("worker", "tables_untold", help, sums.untold as u64));
     }
 }

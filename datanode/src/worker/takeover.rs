@@ -302,7 +302,7 @@ impl Worker {
                 // What is prepared is the new primary's. What else a transaction in Prepare has, it refuses.
                 self.release_partition(slot, partition);
             } else {
-                let text = format!("node {} hands partition {partition} over", self.own.node);
+                let text = format!("node {} is handing over partition {partition}", self.own.node);
                 self.fail_local(slot, Error::new(ErrorCode::PrimaryChanged, text));
             }
         }
@@ -616,7 +616,7 @@ impl Worker {
         if known.contains(&owner.id) {
             return;
         }
-        let text = format!("table `{}`, of which the transaction has locked rows, was dropped", owner.name);
+        let text = format!("table `{}`, in which the transaction has locked rows, was dropped", owner.name);
         let mut users: Vec<(u32, PartitionId)> = self.ranges.of_table(table).collect();
         for (slot, local) in self.locals.iter() {
             let keys = local.locks().map(|lock| self.locks.key(lock));

@@ -281,7 +281,7 @@ fn a_refusal_is_heard_by_the_machine() {
     assert_eq!(reason(&a), "this is n2w0, not n3w0");
     let nobody = Endpoint::new(NodeId(2), WorkerId(9));
     a.input(Input::Connect(nobody));
-    assert_eq!(reason(&a), "there is no n2w9 here");
+    assert_eq!(reason(&a), "n2w9 does not exist in this process");
     assert_eq!(b.metrics.refusals.get(), 1);
     a.stop();
     b.stop();
@@ -374,7 +374,7 @@ fn one_message_can_be_delivered_without_a_machine() {
     let Err(Failure::Refused { temporary: false, reason }) = refused else {
         panic!("a stranger was let in");
     };
-    assert!(reason.contains("«strangers»"), "{reason}");
+    assert!(reason.contains("'strangers'"), "{reason}");
     b.stop();
 }
 
@@ -410,11 +410,11 @@ fn who_shows_no_certificate_of_the_cluster_is_told_so() {
     let stranger = others.credentials("127.0.0.1", 2040);
     let open = Credentials::default();
     for (to, from, expected) in [
-        (&good, &open, "speaks TLS: say --tls"),
+        (&good, &open, "requires TLS: pass --tls"),
         (&open, &good, "without --tls"),
         (&good, &expired, "our certificate, which has expired"),
-        (&expired, &good, "its certificate has expired"),
-        (&good, &stranger, "not of the authority"),
+        (&expired, &good, "the peer's certificate has expired"),
+        (&good, &stranger, "not signed by the authority"),
         (&elsewhere, &good, "10.0.0.1"),
     ] {
         let said = objection(to, from).expect("it was let in");

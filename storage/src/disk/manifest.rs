@@ -91,10 +91,10 @@ impl Manifest {
     pub fn decode(bytes: &[u8]) -> Result<Manifest, Malformed> {
         let mut reader = Reader::new(bytes, "manifest");
         if reader.u32()? != crc32fast::hash(reader.rest()) {
-            return Err(Malformed("manifest: its checksum is wrong"));
+            return Err(Malformed("manifest: checksum mismatch"));
         }
         if reader.u16()? != FORMAT {
-            return Err(Malformed("manifest: it is of another format"));
+            return Err(Malformed("manifest: unsupported format"));
         }
         control(reader.rest())
     }

@@ -79,7 +79,7 @@ fn a_node_that_was_dropped_learns_it_from_its_peers() {
     assert_eq!(net.node(12).state(), None);
     // It waits for somebody to hear its goodbye.
     net.run(1500);
-    assert_eq!(net.exits[&NodeId(12)], (ms(1500), true, "view 2 does not have this life".into()));
+    assert_eq!(net.exits[&NodeId(12)], (ms(1500), true, "view 2 does not include this incarnation".into()));
 }
 
 /// Whatever the network does: while somebody else may serve in its place, no worker of a dropped life has a lease.

@@ -89,7 +89,7 @@ fn a_heartbeat_is_answered_with_its_time() {
 fn nonsense_closes_the_connection() {
     let mut pair = Pair::new();
     let effects = pair.give(2, |link| link.send(Kind::HeartbeatConf as u8, 0, |out| out.put_u64(ms(3).0)));
-    assert_eq!(effects, refused(&pair, "HeartbeatConf: of a time to come"));
+    assert_eq!(effects, refused(&pair, "HeartbeatConf: timestamp is in the future"));
     let mut pair = Pair::new();
     let effects = pair.give(2, |link| link.send(Kind::HeartbeatReq as u8, 0, |out| out.put_u32(1)));
     assert_eq!(effects, refused(&pair, "heartbeat"));
@@ -104,7 +104,7 @@ fn a_goodbye_in_anothers_name_is_nonsense() {
     let mut pair = Pair::new();
     let effects = pair
         .give(2, |link| link.send_control(Kind::GoneOrd, &GoneOrd { life: life(13), how: String::new() }));
-    assert_eq!(effects, refused(&pair, "message: of no kind that a data node's node sends to another"));
+    assert_eq!(effects, refused(&pair, "message: unexpected kind from a data node"));
     assert!(pair.node.gone.is_empty());
     let mut pair = Pair::new();
     assert_eq!(

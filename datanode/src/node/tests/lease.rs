@@ -87,14 +87,17 @@ fn only_higher_members_of_the_view_may_connect() {
     assert_eq!(refusal(Endpoint::node(NodeId(13)), own(13)), "");
     assert_eq!(
         refusal(Endpoint::node(NodeId(13)), Incarnation(1)),
-        "true: this life of node 13 is not in view 1"
+        "true: this incarnation of node 13 is not in view 1"
     );
     assert_eq!(
         refusal(Endpoint::node(NodeId(11)), own(11)),
-        "false: of two data nodes the higher id connects, not 11"
+        "false: the data node with the higher ID must open the connection, not node 11"
     );
     let worker = Endpoint::new(NodeId(13), WorkerId(0));
-    assert_eq!(refusal(worker, own(13)), "false: n12 is for other data nodes, not for n13w0");
+    assert_eq!(
+        refusal(worker, own(13)),
+        "false: n12 accepts connections only from other data nodes, not from n13w0"
+    );
 }
 
 #[test]
@@ -345,7 +348,7 @@ fn a_hanging_worker_silences_the_node_and_ends_it() {
     assert!(net.node(12).lease() < ms(1900));
     assert_eq!(net.report(12).hears, []);
     net.run(3100);
-    assert_eq!(net.exits[&NodeId(11)], (ms(3050), true, "worker 0 does not answer".into()));
+    assert_eq!(net.exits[&NodeId(11)], (ms(3050), true, "worker 0 is not responding".into()));
 }
 
 #[test]

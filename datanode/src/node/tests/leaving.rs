@@ -23,7 +23,7 @@ fn running(members: &[(u16, MemberState)]) -> Net {
 fn a_node_out_of_the_view_stops_serving_says_goodbye_and_starts_anew() {
     let mut net = running(&[(11, Up), (12, Up)]);
     net.publish(view(2, &[(12, Up)]));
-    assert_eq!(net.exits[&NodeId(11)], (ms(1000), true, "view 2 does not have this life".into()));
+    assert_eq!(net.exits[&NodeId(11)], (ms(1000), true, "view 2 does not include this incarnation".into()));
     assert_eq!(net.manager().goodbyes, [life(11)]);
 }
 
@@ -43,7 +43,7 @@ fn the_goodbye_waits_for_the_workers() {
     assert_eq!(turn(&mut node, ms(361), says(0, Word::Alive(question))), []);
     assert_eq!(node.next_timeout(), Some(ms(400)));
     // Nobody is there to be told goodbye.
-    let reason = "view 2 does not have this life".to_string();
+    let reason = "view 2 does not include this incarnation".to_string();
     let effects = turn(&mut node, ms(362), says(1, Word::Alive(question)));
     assert_eq!(effects, [Effect::Exit { restart: true, refused: false, reason }]);
     assert_eq!((node.next_timeout(), turn(&mut node, ms(400), Input::Timer)), (None, vec![]));
@@ -149,7 +149,7 @@ fn the_leaders_word_ends_only_the_life_that_is_meant() {
 fn who_is_taken_for_gone_does_not_serve_on() {
     let mut net = running(&[(11, Up), (12, Up)]);
     net.broadcast(|link| link.send_control(Kind::GoneRep, &GoneOrd { life: life(12), how: String::new() }));
-    assert_eq!(net.exits[&NodeId(12)], (ms(1000), true, "taken for ended".into()));
+    assert_eq!(net.exits[&NodeId(12)], (ms(1000), true, "this node was reported as dead".into()));
 }
 
 #[test]
@@ -157,7 +157,7 @@ fn a_cluster_started_anew_takes_nobody_along() {
     let mut net = running(&[(11, Up), (12, Up)]);
     net.publish(View { restart: 2, ..view(2, &[(11, Up), (12, Up)]) });
     assert_eq!(net.exits.values().map(|(_, restart, _)| *restart).collect::<Vec<_>>(), [true, true]);
-    assert!(net.exits[&NodeId(11)].2.contains("the cluster restarts"));
+    assert!(net.exits[&NodeId(11)].2.contains("system restart"));
 }
 
 /// A worker that hangs may think that it serves: no goodbye.
@@ -175,7 +175,7 @@ fn a_hanging_worker_gets_no_goodbye() {
 fn a_worker_that_cannot_go_on_ends_this_life() {
     let mut net = running(&[(11, Up), (12, Up)]);
     net.give(12, says(1, Word::Lost(ViewNumber(1))));
-    let reason = "too many views behind to go on".to_string();
+    let reason = "too many membership views behind to continue".to_string();
     assert_eq!(net.exits[&NodeId(12)], (ms(1000), true, reason));
     assert_eq!(net.manager().goodbyes, [life(12)]);
 }
@@ -194,12 +194,12 @@ fn who_is_not_let_in_says_once_for_whom_it_waits() {
     assert_eq!(waits(&net, 12), [] as [String; 0]);
     net.run(u64::from(late) + 5000);
     let [text] = &waits(&net, 12)[..] else { panic!("{:?}", net.events) };
-    assert!(text.contains("in view 1 it is node 11 that has the rows"), "{text}");
+    assert!(text.contains("in view 1, this node group's rows are held by node 11"), "{text}");
     assert_eq!(waits(&net, 11), [] as [String; 0], "it is in");
     let mut net = Net::new(&config(&[11, 12], 2));
     net.run(10_000);
     let [text] = &waits(&net, 12)[..] else { panic!("{:?}", net.events) };
-    assert!(text.contains("waits for the other data nodes"), "{text}");
+    assert!(text.contains("waiting for the other data nodes"), "{text}");
 }
 
 /// What it did under a view that leads nowhere would be lost.
