@@ -330,7 +330,7 @@ impl TransactionToken {
         let token = bytes.split_last_chunk().filter(|(body, sum)| check(body) == **sum);
         let token = token.and_then(|(body, _)| control::<TransactionToken>(body).ok());
         token.filter(|token| token.partition.0 < PARTITIONS).ok_or_else(|| {
-            let text = format!("{} bytes that are no token of a transaction", bytes.len());
+            let text = format!("invalid transaction token ({} bytes)", bytes.len());
             Error::new(ErrorCode::Malformed, text)
         })
     }
@@ -473,10 +473,7 @@ mod tests {
         };
         assert_eq!(TransactionToken::decode(&token.encode()), Ok(token));
         let error = TransactionToken::decode(b"\xff").unwrap_err();
-        assert_eq!(
-            error.to_string(),
-            "TF-1001: 1 bytes that are no token of a transaction; correct the request"
-        );
+        assert_eq!(error.to_string(), "TF-1001: invalid transaction token (1 bytes); correct the request");
         // As many bytes as a token may have, each a number as tokens hold them.
         for length in 0..40 {
             assert!(TransactionToken::decode(&vec![b'n'; length]).is_err(), "{length}");

@@ -92,7 +92,7 @@ impl Admission {
         match timeout(self.wait, self.places.clone().acquire_many_owned(wanted)).await {
             Ok(places) => Ok(Some(places.expect("the semaphore is not closed"))),
             Err(_) => {
-                Err(self.refuse(format!("{PLACES} operations are under way in this thread of the API node")))
+                Err(self.refuse(format!("{PLACES} operations are in flight in this thread of the API node")))
             }
         }
     }
@@ -111,8 +111,8 @@ impl Admission {
     /// [`ErrorCode::Overloaded`], if so.
     pub fn check_calls(&self, open: usize, waiting: usize) -> Result<(), Error> {
         let what = match (open >= PLACES, waiting >= PLACES) {
-            (true, _) => format!("{open} calls wait for answers"),
-            (_, true) => format!("{waiting} operations wait for their turn"),
+            (true, _) => format!("{open} calls are awaiting responses"),
+            (_, true) => format!("{waiting} operations are queued"),
             (false, false) => return Ok(()),
         };
         Err(self.refuse(format!("{what} in this thread of the API node")))
@@ -124,10 +124,10 @@ impl Admission {
             let value = value.load(Ordering::Relaxed);
             tell(Figure { kind: FigureKind::Counter, ..Figure::gauge("admission", name, help, value) });
         };
-        counter("waited", "Requests that had to wait for others to end", &self.counted.waited);
+        counter("waited", "Requests that waited for admission", &self.counted.waited);
         counter(
             "refused",
-            "Requests refused after such a wait, or because too many wait already",
+            "Requests refused after waiting for admission, or because the queue was full",
             &self.counted.refused,
         );
     }

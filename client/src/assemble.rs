@@ -48,7 +48,7 @@ pub fn column(schema: &Schema, name: &str) -> Result<u16, Error> {
 
 fn twice<T>(schema: &Schema, index: u16) -> Result<T, Error> {
     let name = &schema.columns[usize::from(index)].name;
-    error(ErrorCode::BadColumn, format!("column `{name}` of table `{}` is named twice", schema.name))
+    error(ErrorCode::BadColumn, format!("column `{name}` of table `{}` is specified twice", schema.name))
 }
 
 /// The columns that are named, or all if none is.
@@ -301,8 +301,10 @@ impl Assembly {
             return twice(schema, index);
         }
         if schema.primary_key.contains(&index) {
-            let text =
-                format!("column `{name}` of table `{}` is in the primary key, which stays", schema.name);
+            let text = format!(
+                "column `{name}` of table `{}` is in the primary key and cannot be changed",
+                schema.name
+            );
             return error(ErrorCode::BadColumn, text);
         }
         self.bytes += 16;
@@ -333,7 +335,7 @@ impl Assembly {
         // Room for lengths and the like.
         if self.bytes + columns + 256 > OPERATION_BODY_MAX {
             let text = format!(
-                "an operation on table `{}` has more than {OPERATION_BODY_MAX} bytes",
+                "an operation on table `{}` exceeds {OPERATION_BODY_MAX} bytes",
                 self.shape.schema.name
             );
             return error(ErrorCode::TooLarge, text);
@@ -387,7 +389,7 @@ impl Assembled {
     ) -> Result<Assembled, Failure> {
         if given.len() > REQUEST_OPERATIONS_MAX {
             let text =
-                format!("a request has {} operations; the most is {REQUEST_OPERATIONS_MAX}", given.len());
+                format!("the request has {} operations; the limit is {REQUEST_OPERATIONS_MAX}", given.len());
             return Err(Error::new(ErrorCode::TooLarge, text).into());
         }
         let mut assembled = Assembled::default();
@@ -405,8 +407,7 @@ impl Assembled {
             assembled.operations.count += 1;
             assembled.shapes.push(shape);
             if assembled.operations.bytes.len() > TRANSACTION_BYTES_MAX {
-                let text =
-                    format!("the operations of a request have more than {TRANSACTION_BYTES_MAX} bytes");
+                let text = format!("the request's operations exceed {TRANSACTION_BYTES_MAX} bytes");
                 return Err(failure_of(index, Error::new(ErrorCode::TooLarge, text)));
             }
         }

@@ -85,7 +85,7 @@ impl Builder {
     /// # Panics
     /// If it is 0.
     pub fn threads(self, threads: u16) -> Builder {
-        assert!(threads > 0, "a client has one thread at least");
+        assert!(threads > 0, "threads must be at least 1");
         Builder { threads, ..self }
     }
 
@@ -104,7 +104,7 @@ impl Builder {
     /// # Panics
     /// If it is 0.
     pub fn in_flight(self, operations: usize) -> Builder {
-        assert!(operations > 0, "nothing could ever be asked");
+        assert!(operations > 0, "in_flight must be at least 1");
         Builder { in_flight: operations.min(PLACES), ..self }
     }
 
@@ -149,7 +149,10 @@ impl Builder {
         let found = Found::find(&self.management, &credentials, self.patience).await?;
         let name = &found.config.name;
         if let Some(other) = self.name.as_ref().filter(|other| *other != name) {
-            return Err(Error::new(ErrorCode::BadConfig, format!("this is cluster «{name}», not «{other}»")));
+            return Err(Error::new(
+                ErrorCode::BadConfig,
+                format!("connected to cluster '{name}', but expected '{other}'"),
+            ));
         }
         Ok(found)
     }
@@ -172,7 +175,10 @@ impl Builder {
             }
         };
         timeout(self.patience, serves).await.map_err(|_| {
-            let text = format!("cluster «{}» does not serve for {:?}", found.config.name, self.patience);
+            let text = format!(
+                "cluster '{}' did not become available within {:?}",
+                found.config.name, self.patience
+            );
             Error::new(ErrorCode::NotServing, text)
         })?;
         Ok(cluster)
@@ -221,7 +227,7 @@ async fn start(found: &Found, place: u16, tables: &SharedTables, metrics: &Metri
         drop::<oneshot::Sender<()>>(alive);
     };
     thread::spawn(&name, run).map_err(|error| no_thread(&name, &error.to_string()))?;
-    let handle = handle.await.map_err(|_| no_thread(&name, "it has ended at once"))?;
+    let handle = handle.await.map_err(|_| no_thread(&name, "exited during startup"))?;
     Ok(Thread { handle, mailbox, ended: Mutex::new(Some(ended)) })
 }
 
@@ -416,7 +422,7 @@ impl Cluster {
     /// Why it was not done.
     pub async fn run(&self, operation: Operation) -> Result<Outcome, Error> {
         let outcome = self.batch([operation]).await?.into_iter().next();
-        outcome.unwrap_or_else(|| Err(Error::new(ErrorCode::Internal, "an answer has no result")))
+        outcome.unwrap_or_else(|| Err(Error::new(ErrorCode::Internal, "the response has no result")))
     }
 
     /// Runs operations, each as a transaction of its own and in any order, in one request: what many rows cost least by.
@@ -430,7 +436,7 @@ impl Cluster {
         let handle = self.handle();
         let assembled = assembled(operations, handle)?;
         if assembled.locks {
-            let text = "a read that stands alone takes no lock; run it in a transaction";
+            let text = "an independent read cannot take a lock; run it in a transaction";
             return Err(Error::new(ErrorCode::Malformed, text));
         }
         let shapes = assembled.shapes;
@@ -582,5 +588,5 @@ pub(crate) fn each(shapes: &[Shape], results: &Results) -> impl Iterator<Item = 
 }
 
 fn unexpected(answer: &Answer) -> Error {
-    Error::new(ErrorCode::Internal, format!("the client answered {answer:?}"))
+    Error::new(ErrorCode::Internal, format!("unexpected response from the cluster client: {answer:?}"))
 }

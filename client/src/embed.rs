@@ -305,7 +305,7 @@ impl<M> Thread<M> {
 fn receive<T>(receiver: &Receiver<T>, patience: Duration, what: &str) -> Result<T, Error> {
     receiver.recv_timeout(patience).map_err(|error| match error {
         RecvTimeoutError::Timeout => {
-            let text = format!("the cluster has given no {what} for {} s", patience.as_secs_f64());
+            let text = format!("no {what} received from the cluster within {} s", patience.as_secs_f64());
             Error::new(ErrorCode::NotServing, text)
         }
         RecvTimeoutError::Disconnected => panic!("the thread of a client has ended"),

@@ -38,10 +38,11 @@ impl Found {
         let (addresses, credentials) = (management.to_vec(), credentials.clone());
         let ask = move || drop(sender.send(Found::find_blocking(&addresses, &credentials, patience)));
         let started = thread::Builder::new().name("twofold-find".into()).spawn(ask);
-        started.map_err(|error| Error::new(ErrorCode::Internal, format!("no thread: {error}")))?;
-        receiver
-            .await
-            .unwrap_or_else(|_| Err(Error::new(ErrorCode::Internal, "the thread that asks has died")))
+        started
+            .map_err(|error| Error::new(ErrorCode::Internal, format!("cannot start a thread: {error}")))?;
+        receiver.await.unwrap_or_else(|_| {
+            Err(Error::new(ErrorCode::Internal, "the thread fetching the config exited unexpectedly"))
+        })
     }
 
     /// The same, for a thread that may wait.
@@ -60,7 +61,7 @@ impl Found {
         let addresses = management.iter().map(address).collect::<Result<Vec<_>, _>>()?;
         let config = bootstrap::try_learn_config(&addresses, credentials, patience).map_err(|failures| {
             let seconds = patience.as_secs_f64();
-            let text = format!("no management node has given the config for {seconds} s: {failures}");
+            let text = format!("no management node returned the config within {seconds} s: {failures}");
             Error::new(ErrorCode::NoLeader, text)
         })?;
         let directory = Directory::with_credentials(credentials.clone());

@@ -135,13 +135,13 @@ impl Tables {
     /// [`ErrorCode::NoSuchTable`], or [`ErrorCode::NotServing`] before anything is known.
     pub fn table(&self, name: &str) -> Result<&Arc<Schema>, Error> {
         if !self.is_known() {
-            return Err(Error::new(ErrorCode::NotServing, "the cluster's tables are not known yet"));
+            return Err(Error::new(ErrorCode::NotServing, "the catalog has not been loaded yet"));
         }
         self.by_name.get(name).ok_or_else(|| {
             let text = if name.is_empty() {
-                "no table is named".into()
+                "no table specified".into()
             } else {
-                format!("there is no table `{name}`")
+                format!("table `{name}` does not exist")
             };
             Error::new(ErrorCode::NoSuchTable, text)
         })
@@ -222,7 +222,7 @@ impl SharedTables {
             Err(match tables.failed_builds.iter().rfind(is_meant) {
                 Some(failed) => failed.error.clone(),
                 None => {
-                    let text = format!("index `{index}` of table `{}` was dropped meanwhile", table.name);
+                    let text = format!("index `{index}` of table `{}` was dropped concurrently", table.name);
                     Error::new(ErrorCode::StaleSchema, text)
                 }
             })
@@ -247,7 +247,7 @@ impl SharedTables {
             let tables = self.newest();
             let newest = tables.table(&table.name)?;
             if newest.id != table.id {
-                let text = format!("table `{}` was dropped and made anew meanwhile", table.name);
+                let text = format!("table `{}` was dropped and recreated concurrently", table.name);
                 return Err(Error::new(ErrorCode::NoSuchTable, text));
             }
             if is_so(&tables, newest)? {
@@ -375,7 +375,7 @@ impl Handle {
         match pending.delivery().await {
             (Answer::Operations(results), held) => (results, held),
             (Answer::Failed(failure), _) => (Results::failed(count, &failure), None),
-            (other, _) => panic!("independent operations were answered with {other:?}"),
+            (other, _) => panic!("unexpected response to independent operations: {other:?}"),
         }
     }
 

@@ -211,17 +211,17 @@ impl Operation {
 
     /// Returns these columns of the row as it was; all, if there are none.
     pub fn returning_old<'n>(self, names: impl IntoIterator<Item = &'n str>) -> Operation {
-        self.part(&[Read, Update, Write, Delete], "row as it was", |assembly| assembly.before(&owned(names)))
+        self.part(&[Read, Update, Write, Delete], "old row", |assembly| assembly.before(&owned(names)))
     }
 
     /// Returns these columns of the row as it becomes; all, if there are none.
     pub fn returning_new<'n>(self, names: impl IntoIterator<Item = &'n str>) -> Operation {
-        self.part(&[Insert, Update, Write], "row as it becomes", |assembly| assembly.after(&owned(names)))
+        self.part(&[Insert, Update, Write], "new row", |assembly| assembly.after(&owned(names)))
     }
 
     /// Returns version and expiry of the row as it was.
     pub fn returning_version(self) -> Operation {
-        self.part(&[Read, Update, Write, Delete], "version of the row as it was", |assembly| {
+        self.part(&[Read, Update, Write, Delete], "old row version", |assembly| {
             assembly.operation.version = true;
             Ok(())
         })
@@ -229,7 +229,7 @@ impl Operation {
 
     /// Of a read in a transaction: locks the row.
     pub fn lock(self, lock: Lock) -> Operation {
-        self.part(&[Read], "choice of locks", |assembly| {
+        self.part(&[Read], "lock mode", |assembly| {
             assembly.operation.lock = lock;
             Ok(())
         })
@@ -347,7 +347,7 @@ impl Condition {
         depth: usize,
     ) -> Result<(), error::Error> {
         let inner = |list: &[Condition]| {
-            let text = || format!("conditions are nested deeper than {FILTER_DEPTH_MAX}");
+            let text = || format!("conditions are nested more than {FILTER_DEPTH_MAX} levels deep");
             let depth =
                 depth.checked_sub(1).ok_or_else(|| error::Error::new(ErrorCode::Malformed, text()))?;
             let mut inner = FilterBuilder::new();

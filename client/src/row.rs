@@ -31,7 +31,7 @@ impl Row {
         let values = returned.values().map(|value| Ok(value?.into_owned()));
         let values: Vec<Value> = values.collect::<Result<_, Malformed>>()?;
         if values.len() != columns.len() {
-            return Err(Error::new(ErrorCode::Internal, "a row was returned with other columns"));
+            return Err(Error::new(ErrorCode::Internal, "a row was returned with unexpected columns"));
         }
         Ok(Row { schema: schema.clone(), columns: columns.clone(), values })
     }

@@ -177,7 +177,7 @@ impl Steps {
             }
             (Answer::Failed(failure), _) => Err(failure),
             (other, _) => {
-                let text = format!("a scan was answered with {other:?}");
+                let text = format!("unexpected response to a scan: {other:?}");
                 Err(error::Error::new(ErrorCode::Internal, text).into())
             }
         }
@@ -233,7 +233,7 @@ impl Steps {
             Answer::Range { rest, rows } => (rest, rows),
             Answer::Failed(failure) => return Err(failure),
             other => {
-                let text = format!("a scan by index was answered with {other:?}");
+                let text = format!("unexpected response to an index scan: {other:?}");
                 return Err(error::Error::new(ErrorCode::Internal, text).into());
             }
         };

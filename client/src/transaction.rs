@@ -61,7 +61,7 @@ impl Transaction {
     /// Why it was not done. Where [`Error::leaves_open`] says so the transaction can go on without it.
     pub async fn run(&mut self, operation: Operation) -> Result<Outcome, Error> {
         let commit = self.batch([operation]).await?;
-        commit.into_iter().next().ok_or_else(|| Error::new(ErrorCode::Internal, "an answer has no result"))
+        commit.into_iter().next().ok_or_else(|| Error::new(ErrorCode::Internal, "the response has no result"))
     }
 
     /// Runs operations as one statement: all of them or none.
@@ -125,7 +125,7 @@ impl Transaction {
     /// # Panics
     /// If the savepoint is gone, or another transaction's that lies ahead.
     pub async fn rollback_to(&mut self, savepoint: Savepoint) -> Result<(), Error> {
-        assert!(savepoint.0 <= self.number, "the savepoint lies ahead");
+        assert!(savepoint.0 <= self.number, "the savepoint is not valid in this transaction");
         self.statement([], End::Stay, Some(savepoint)).await.map(drop)
     }
 
@@ -185,7 +185,8 @@ impl Transaction {
                         return error;
                     }
                     // To try it again would apply it twice.
-                    let text = format!("it is committed, but not all that it read is known: {error}");
+                    let text =
+                        format!("the transaction committed, but some read results are unavailable: {error}");
                     Failure { token, state, ..error::Error::new(ErrorCode::OutcomePending, text).into() }
                         .into()
                 })?;
@@ -196,7 +197,9 @@ impl Transaction {
                 self.now(failure.state);
                 Err(failure.into())
             }
-            other => Err(Error::new(ErrorCode::Internal, format!("a statement was answered with {other:?}"))),
+            other => {
+                Err(Error::new(ErrorCode::Internal, format!("unexpected response to a statement: {other:?}")))
+            }
         }
     }
 

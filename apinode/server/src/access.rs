@@ -106,13 +106,13 @@ impl Access {
             Err(Error::new(ErrorCode::NotKnown, text))
         });
         if settings.require_tls && !way.is_encrypted {
-            return refused("this API node wants TLS");
+            return refused("this API node requires TLS");
         }
         match &login {
             _ if way.is_certified => return Ok(Known::root()),
             None if settings.insecure => return Ok(Known::root()),
             Some(_) if !way.is_encrypted && !is_local && !settings.insecure => {
-                return refused("a password is not to be sent without TLS");
+                return refused("TLS is required to send a password");
             }
             _ => {}
         }
@@ -132,7 +132,7 @@ pub fn permit(identity: &Identity, table: &str) -> Result<(), Error> {
     match identity.grants.allow(database) {
         true => Ok(()),
         false => {
-            let text = format!("user {} may not use table `{table}`", identity.account);
+            let text = format!("user {} has no access to table `{table}`", identity.account);
             Err(Error::new(ErrorCode::AccessDenied, text))
         }
     }

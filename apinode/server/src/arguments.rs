@@ -6,93 +6,96 @@ use clap::Parser;
 use twofold_proto::config::Address;
 use twofold_runtime::logging::Format;
 
-/// An API node of a Twofold cluster: serves gRPC, memcached and SQL clients. It keeps nothing; run as many as you like.
+/// Twofold API node: serves gRPC, memcached and SQL clients. It is stateless; run as many as you need.
 ///
-/// It asks the management nodes for the cluster's config, which says where it listens, and opens its ports once the
-/// cluster serves.
+/// The node fetches the cluster config, including its listen addresses, from the management nodes. It opens
+/// its ports once the cluster is available.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "twofold-apinode", version, after_help = AFTER_HELP)]
 pub struct Arguments {
-    /// Management nodes, any of them: HOST or HOST:PORT, separated by commas
+    /// One or more management nodes: HOST or HOST:PORT, separated by commas
     #[arg(long, env = "TWOFOLD_MGM", value_name = "HOST:PORT", value_delimiter = ',', required = true)]
     #[arg(value_parser = Address::of_management)]
     pub mgm: Vec<String>,
 
-    /// This node's id in the config
+    /// This node's ID in the cluster config
     #[arg(long, env = "TWOFOLD_ID", value_parser = clap::value_parser!(u16).range(1..))]
     pub id: u16,
 
-    /// Address to listen on, instead of the host in the config (0.0.0.0: on all of this machine's)
+    /// Address to listen on (0.0.0.0 for all interfaces); overrides the host in the config
     #[arg(long, env = "TWOFOLD_BIND", value_name = "HOST")]
     pub bind: Option<String>,
 
-    /// Port for gRPC, instead of the one in the config
+    /// gRPC port; overrides the config
     #[arg(long, env = "TWOFOLD_GRPC_PORT", value_name = "PORT")]
     pub grpc_port: Option<u16>,
 
-    /// Port for memcached's protocol, instead of the one in the config
+    /// memcached protocol port; overrides the config
     #[arg(long, env = "TWOFOLD_MEMCACHED_PORT", value_name = "PORT")]
     pub memcached_port: Option<u16>,
 
-    /// Port for SQL by the MySQL protocol, instead of the one in the config
+    /// SQL (MySQL protocol) port; overrides the config
     #[arg(long, env = "TWOFOLD_SQL_PORT", value_name = "PORT")]
     pub sql_port: Option<u16>,
 
-    /// This node's certificate: a directory made by `twofold certs`. All nodes of a cluster have one, or none
+    /// This node's certificate directory, created by `twofold certs`. Use it on all nodes of a cluster or on
+    /// none
     #[arg(long, env = "TWOFOLD_TLS", value_name = "DIR")]
     pub tls: Option<PathBuf>,
 
-    /// Listens beyond this machine without a certificate, and lets clients of gRPC and memcached do anything who do not say who they are
+    /// Allow listening on non-loopback addresses without a certificate, and give unauthenticated gRPC and
+    /// memcached clients full access
     #[arg(long, env = "TWOFOLD_INSECURE")]
     pub insecure: bool,
 
-    /// File whose first line is the password of SQL's user root at this node, from everywhere; without it root is as the cluster has
-    /// it: at first without a password, and from this machine alone
+    /// File whose first line is the password of the SQL user root on this node, valid from any host. By
+    /// default the cluster's root account applies, which initially has no password and is local only
     #[arg(long, env = "TWOFOLD_SQL_PASSWORD_FILE", value_name = "FILE")]
     pub sql_password_file: Option<PathBuf>,
 
-    /// Certificate for clients that want TLS, and those that lead to its authority (PEM), if it is not to be this node's own
+    /// Certificate chain (PEM) to present to TLS clients instead of this node's own certificate
     #[arg(long, env = "TWOFOLD_TLS_CERT", value_name = "FILE", requires = "tls_key")]
     pub tls_cert: Option<PathBuf>,
 
-    /// That certificate's private key (PEM)
+    /// Private key (PEM) for --tls-cert
     #[arg(long, env = "TWOFOLD_TLS_KEY", value_name = "FILE", requires = "tls_cert")]
     pub tls_key: Option<PathBuf>,
 
-    /// Turn clients away that come without TLS
+    /// Reject clients that connect without TLS
     #[arg(long, env = "TWOFOLD_REQUIRE_TLS")]
     pub require_tls: bool,
 
-    /// Port for metrics for Prometheus, instead of the one in the config
+    /// Prometheus metrics port; overrides the config
     #[arg(long, env = "TWOFOLD_METRICS_PORT", value_name = "PORT")]
     pub metrics_port: Option<u16>,
 
-    /// Threads, instead of the number in the config; 0: one for each core
+    /// Number of threads (0 for one per core); overrides the config
     #[arg(long, env = "TWOFOLD_THREADS")]
     pub threads: Option<u16>,
 
-    /// Connections of memcached clients, and as many of SQL's, at most
+    /// Maximum number of connections, applied separately to memcached and SQL
     #[arg(long, env = "TWOFOLD_MAX_CONNECTIONS", default_value_t = 10_000, value_name = "NUMBER")]
     pub max_connections: usize,
 
-    /// Log what takes longer than so many milliseconds: SQL statements, gRPC requests, batches of memcached's commands; 0: nothing
+    /// Log SQL statements, gRPC requests and memcached command batches that take longer than this many
+    /// milliseconds; 0 disables the slow log
     #[arg(long, env = "TWOFOLD_SLOW_MS", default_value_t = 1000, value_name = "MS")]
     pub slow_ms: u64,
 
-    /// What to log: a level, or levels per module
+    /// Log level, or per-module levels
     #[arg(long, env = "TWOFOLD_LOG", default_value = "info")]
     pub log: String,
 
-    /// How to log, to stderr: text or json
+    /// Format of the log on stderr: text or json
     #[arg(long, env = "TWOFOLD_LOG_FORMAT", default_value_t)]
     pub log_format: Format,
 }
 
 const AFTER_HELP: &str = "\
-SIGTERM has it answer what is under way and end; a second one hurries it.
+On SIGTERM the node finishes in-flight requests and exits. A second SIGTERM makes it exit immediately.
 
-Exit codes: 0 ended as it was asked to; 78 a wrong setting, in the command line or the config; 1 the system did \
-not give what was needed; 128 and more: ended by that signal.";
+Exit codes: 0 stopped on request; 78 invalid setting on the command line or in the config; 1 a system \
+resource was unavailable; 128+N terminated by signal N.";
 
 #[cfg(test)]
 mod tests {

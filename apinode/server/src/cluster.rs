@@ -32,11 +32,13 @@ pub async fn prepare(handle: &Handle) -> CatalogVersion {
                 // Another API node was faster.
                 Answer::Failed(failure) if failure.error.code == ErrorCode::TableExists => {}
                 Answer::Failed(failure) => {
-                    tracing::warn!("cannot make table `{}` yet: {}", item::TABLE, failure.error)
+                    tracing::warn!("cannot create table `{}` yet: {}", item::TABLE, failure.error)
                 }
                 other => {
-                    let error =
-                        Error::new(ErrorCode::Internal, format!("CreateTable was answered with {other:?}"));
+                    let error = Error::new(
+                        ErrorCode::Internal,
+                        format!("unexpected response to CreateTable: {other:?}"),
+                    );
                     tracing::error!("{error}");
                 }
             }

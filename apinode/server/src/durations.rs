@@ -12,12 +12,13 @@ use tokio::{runtime::Handle, time::sleep};
 use twofold_proto::figure::{Figure, FigureKind, Times};
 
 /// What gRPC's clients ask for, but for SQL.
-pub static GRPC: Durations = Durations::new("grpc", "request_duration_seconds", "How long requests took");
+pub static GRPC: Durations =
+    Durations::new("grpc", "request_duration_seconds", "Duration of gRPC requests, excluding SQL");
 /// Commands of memcached's clients that ran together.
 pub static MEMCACHED: Durations =
-    Durations::new("memcached", "batch_duration_seconds", "How long batches took");
+    Durations::new("memcached", "batch_duration_seconds", "Duration of memcached command batches");
 /// SQL statements, however they have come.
-pub static SQL: Durations = Durations::new("sql", "statement_duration_seconds", "How long statements took");
+pub static SQL: Durations = Durations::new("sql", "statement_duration_seconds", "Duration of SQL statements");
 
 /// Operations that are logged in a second, at most.
 const LINES_MAX: u64 = 10;
@@ -118,7 +119,7 @@ fn has_room() -> bool {
             sleep(Duration::from_secs(1)).await;
             let more = SLOW.swap(0, Ordering::Relaxed).saturating_sub(LINES_MAX);
             if more > 0 {
-                tracing::warn!(target: "slow", more, "there were more than {LINES_MAX} in a second");
+                tracing::warn!(target: "slow", more, "slow log entries suppressed: more than {LINES_MAX} in one second");
             }
         });
     }

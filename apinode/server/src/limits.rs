@@ -112,7 +112,7 @@ impl Share {
         match taken.connections.take(1) {
             Ok(()) => Ok(Seat(Some(taken.clone()))),
             Err(most) => {
-                let text = format!("the user has {most} connections to this API node, which is the most");
+                let text = format!("the user has reached the limit of {most} connections to this API node");
                 Err(Error::new(ErrorCode::TooMany, text))
             }
         }
@@ -150,8 +150,9 @@ impl Share {
         let wait = left.saturating_sub(SECOND);
         match wait > WAIT_MAX {
             true => {
-                let text =
-                    format!("the user has asked this API node for more than {most} operations in a second");
+                let text = format!(
+                    "the user has exceeded the limit of {most} operations per second on this API node"
+                );
                 Err(Error::new(ErrorCode::Overloaded, text))
             }
             false => Ok(wait),
@@ -187,7 +188,9 @@ impl Allowance for Share {
         let Some(taken) = &self.0 else { return Ok(()) };
         taken.memory.take(bytes).map_err(|most| {
             let most = most >> 20;
-            let text = format!("statements of the user may keep {most} MiB together at this API node");
+            let text = format!(
+                "the user's statements exceed their total memory limit of {most} MiB on this API node"
+            );
             Error::new(ErrorCode::Overloaded, text)
         })
     }

@@ -69,8 +69,8 @@ impl From<io::Error> for Failure {
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     if let Err(error) = logging::init(arguments.log_format, &arguments.log) {
-        let hint = "say a level (info), or levels per module (twofold_runtime=debug)";
-        eprintln!("--log «{}»: {error}; {hint}", arguments.log);
+        let hint = "specify a level (info) or per-module levels (twofold_runtime=debug)";
+        eprintln!("--log '{}': {error}; {hint}", arguments.log);
         return ExitCode::from(EXIT_DO_NOT_RESTART);
     }
     match run(&arguments) {
@@ -147,7 +147,7 @@ async fn live(
                         let ApiNodeConfig { id, host, grpc_port, memcached_port, sql_port, .. } = section;
                         let ports =
                             format!("gRPC on {host}:{grpc_port}, memcached on {host}:{memcached_port}, SQL on {host}:{sql_port}");
-                        tracing::info!("node {id} of cluster «{}» serves {ports}, with {threads} threads", config.name);
+                        tracing::info!("node {id} of cluster '{}' serves {ports}, with {threads} threads", config.name);
                     }
                 }
                 Report::Ended(Ok(())) => running -= 1,
@@ -155,16 +155,16 @@ async fn live(
             },
             () = stops.next() => {
                 if deadline.replace(time::Instant::now() + STOP_TIME).is_some() {
-                    return Err(Failure::System("asked to stop twice: ends without its answers".into()));
+                    return Err(Failure::System("second stop signal received: exiting without finishing requests".into()));
                 }
-                tracing::info!("stops: answers what is under way first");
+                tracing::info!("stopping: finishing in-flight requests first");
                 for mailbox in &mailboxes {
                     // One that has ended needs not be told.
                     let _ = mailbox.send(Message::Stop);
                 }
             }
             () = stop_time => {
-                let text = format!("there are answers missing after {STOP_TIME:?}: ends without them");
+                let text = format!("requests still in flight after {STOP_TIME:?}: exiting anyway");
                 return Err(Failure::System(text));
             }
         }
@@ -199,7 +199,7 @@ async fn start(
     if let Err(error) = descriptors::allow(of(2)).or_else(|_| descriptors::allow(of(1))) {
         let needed = of(1);
         tracing::warn!(
-            "the system allows fewer than {needed} open descriptors ({error}); see ulimit -n, --max-connections"
+            "cannot raise the open file limit to {needed} ({error}); see ulimit -n and --max-connections"
         );
     }
     let memcached = memcached::Server::new(section.memcached_port, threads.into(), arguments.max_connections);
@@ -342,7 +342,7 @@ impl Arguments {
             |what: String| Failure::Setting(format!("--sql-password-file {}: {what}", file.display()));
         let text = std::fs::read_to_string(file).map_err(|error| refused(error.to_string()))?;
         match text.lines().next().unwrap_or_default() {
-            "" => Err(refused("its first line is empty; it has to be the password".into())),
+            "" => Err(refused("the first line is empty; it must contain the password".into())),
             password => Ok(Some(StoredPassword::new(password.as_bytes()))),
         }
     }
@@ -355,7 +355,7 @@ impl Arguments {
             let (id, name) = (self.id, &config.name);
             let known = ids.join(", ");
             return Err(Failure::Setting(format!(
-                "node {id} is no API node of cluster «{name}»; its API nodes are {known}"
+                "node {id} is not an API node of cluster '{name}'; its API nodes are {known}"
             )));
         };
         section.host = self.bind.clone().unwrap_or(section.host);

@@ -485,7 +485,7 @@ impl Thread {
                 flushes.waiting = None;
             }
             if let Err(error) = delete_all(&this.handle, schema).await {
-                tracing::warn!("memcached: a flush_all that was said {wait} ms ago failed: {error}");
+                tracing::warn!("memcached: flush_all delayed by {wait} ms failed: {error}");
             }
         });
         let mut flushes = self.server.flushes();
@@ -563,7 +563,7 @@ async fn delete_partition(handle: Handle, schema: Arc<Schema>, partition: Partit
                 rows
             }
             Answer::Failed(failure) => return Err(failure.error),
-            other => panic!("a step of a scan was answered with {other:?}"),
+            other => panic!("unexpected response to a scan step: {other:?}"),
         };
         if rows.is_empty() {
             continue;

@@ -89,7 +89,7 @@ impl Seats {
                 },
                 Some((stream, seat)) = arrivals.recv() => match TcpStream::from_std(stream) {
                     Ok(stream) => drop(connections.spawn_local(seat.serve(frontend.clone(), stream))),
-                    Err(error) => tracing::warn!("{}: cannot take a connection: {error}", F::NAME),
+                    Err(error) => tracing::warn!("{}: cannot set up a connection: {error}", F::NAME),
                 }
             }
         }
@@ -129,7 +129,7 @@ impl Seats {
         let figure = |name, help, value| Figure::gauge(group, name, help, value);
         let counter = |name, help, value| Figure { kind: FigureKind::Counter, ..figure(name, help, value) };
         let [accepted, refused] = self.counted();
-        tell(figure("connections", "Connections that are open", self.taken() as u64));
+        tell(figure("connections", "Open connections", self.taken() as u64));
         tell(counter("connections_accepted", "Connections accepted", accepted));
         tell(counter("connections_refused", "Connections refused", refused));
     }
@@ -172,7 +172,7 @@ impl Seat {
     /// Serves its connection.
     async fn serve<F: Frontend>(self, frontend: Rc<F>, stream: TcpStream) {
         if let Err(error) = frontend.converse(stream).await {
-            tracing::debug!("{}: a connection ended: {error}", F::NAME);
+            tracing::debug!("{}: connection closed: {error}", F::NAME);
         }
     }
 

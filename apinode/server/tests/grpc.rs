@@ -204,7 +204,7 @@ fn tables_come_and_go() {
         assert_eq!((described.table, described.version), (Some(users()), 1));
         client.drop_table(pb::DropTableRequest { name: "users".into(), if_exists: false }).await.unwrap();
         let status = client.describe_table(describe).await.unwrap_err();
-        tells(&status, Code::NotFound, "TF-1002", "there is no table `users`");
+        tells(&status, Code::NotFound, "TF-1002", "table `users` does not exist");
         client.drop_table(pb::DropTableRequest { name: "users".into(), if_exists: true }).await.unwrap();
         let mut bad = users();
         bad.primary_key = vec!["nobody".into()];
@@ -277,7 +277,7 @@ fn tables_have_indexes_and_collations() {
         wrong.columns[1].collation = "klingon".into();
         refused(
             &wrong,
-            "table `other`: column `name`: there is no collation klingon; there are utf8mb4_0900_ai_ci",
+            "table `other`: column `name`: unknown collation klingon; supported collations: utf8mb4_0900_ai_ci",
         )
         .await;
         wrong.columns[1].collation = String::new();
@@ -355,7 +355,7 @@ fn independent_operations_fail_on_their_own() {
         let done = execute(&mut client, pb::Mode::Independent, vec![locking, read(1)]).await.unwrap();
         let error = done.results[0].error.as_ref().unwrap();
         assert_eq!((&*error.code, error.grpc_code), ("TF-1001", Code::InvalidArgument as i32));
-        assert!(error.message.contains("takes no lock"), "{error:?}");
+        assert!(error.message.contains("cannot take a lock"), "{error:?}");
         assert_eq!(row(&done.results[1], "name"), text("ann"));
     });
 }
@@ -402,11 +402,11 @@ fn requests_that_are_wrong_are_refused() {
         tells(&status, Code::InvalidArgument, "TF-1001", "the request has no operations");
         let unknown = pb::Operation { table: "nobody".into(), ..read(1) };
         let status = transaction(&mut client, vec![read(1), unknown]).await.unwrap_err();
-        tells(&status, Code::NotFound, "TF-1002", "there is no table `nobody`");
+        tells(&status, Code::NotFound, "TF-1002", "table `nobody` does not exist");
         assert_eq!(status.get_details_error_info().unwrap().metadata["operation"], "1");
         let request = pb::TransactionStatusRequest { token: b"\xffnonsense".to_vec().into() };
         let status = client.transaction_status(request).await.unwrap_err();
-        tells(&status, Code::InvalidArgument, "TF-1001", "no token");
+        tells(&status, Code::InvalidArgument, "TF-1001", "invalid transaction token");
     });
 }
 
@@ -624,7 +624,7 @@ fn a_session_or_scan_past_its_deadline_ends_with_that() {
         requests.send(pb::SessionRequest { begin: true, ..statement(1, vec![]) }).await.unwrap();
         let (begin, _answer) = next_statement(&mut submissions).await;
         let status = responses.next().await.unwrap().unwrap_err();
-        tells(&status, Code::DeadlineExceeded, "TF-3005", "not over at its deadline");
+        tells(&status, Code::DeadlineExceeded, "TF-3005", "session exceeded its deadline");
         assert_eq!(next_abandoned(&mut submissions).await, begin.handle);
 
         let mut request =
@@ -633,7 +633,7 @@ fn a_session_or_scan_past_its_deadline_ends_with_that() {
         let mut rows = client.scan(request).await.unwrap().into_inner();
         assert!(rows.next().await.unwrap().is_ok());
         let status = rows.next().await.unwrap().unwrap_err();
-        tells(&status, Code::DeadlineExceeded, "TF-3005", "not through at its deadline");
+        tells(&status, Code::DeadlineExceeded, "TF-3005", "scan exceeded its deadline");
     });
 }
 
@@ -779,7 +779,7 @@ fn a_scan_returns_every_row_once() {
         let (_, rows) = scan(&mut client, pb::ScanRequest { limit: 7, ..users.clone() }).await;
         assert_eq!(rows.len(), 7);
         let status = client.scan(pb::ScanRequest::default()).await.unwrap_err();
-        tells(&status, Code::NotFound, "TF-1002", "no table is named");
+        tells(&status, Code::NotFound, "TF-1002", "no table specified");
     });
 }
 

@@ -78,7 +78,7 @@ fn items_are_rows_of_the_table_that_the_prefix_says() {
             ),
             (
                 "add user:1 0 0 3\r\na|b\r\n",
-                "CLIENT_ERROR a value of table `users` has 3 parts with | between them, not 2\r\n",
+                "CLIENT_ERROR values of table `users` must have 3 parts separated by |, not 2\r\n",
             ),
             ("add user:1 0 0 5\r\na|b|1\r\n", "NOT_STORED\r\n"),
             ("replace user:1 0 0 7\r\nAda||37\r\n", "STORED\r\n"),
@@ -121,12 +121,12 @@ fn what_does_not_fit_is_refused_in_words() {
         &[
             (
                 "set none:1 0 0 1\r\nx\r\nset none:1 0 0 1 noreply\r\nx\r\n",
-                "SERVER_ERROR keys `none:*`: TF-1002: there is no table `missing`; create the table, or correct its name\r\n",
+                "SERVER_ERROR keys `none:*`: TF-1002: table `missing` does not exist; create the table, or correct its name\r\n",
             ),
             (
                 "get a none:1 user:1\r\nmg none:1\r\n",
-                "SERVER_ERROR keys `none:*`: TF-1002: there is no table `missing`; create the table, or correct its name\r\n\
-                 SERVER_ERROR keys `none:*`: TF-1002: there is no table `missing`; create the table, or correct its name\r\n",
+                "SERVER_ERROR keys `none:*`: TF-1002: table `missing` does not exist; create the table, or correct its name\r\n\
+                 SERVER_ERROR keys `none:*`: TF-1002: table `missing` does not exist; create the table, or correct its name\r\n",
             ),
             (
                 "delete bad:1\r\n",
@@ -134,26 +134,26 @@ fn what_does_not_fit_is_refused_in_words() {
             ),
             (
                 "delete user:x\r\n",
-                "CLIENT_ERROR table `users`, column `id`, «x»: the value has another type than the column, which takes whole numbers from -2147483648 to 2147483647\r\n",
+                "CLIENT_ERROR table `users`, column `id`, 'x': the value has another type than the column, which takes whole numbers from -2147483648 to 2147483647\r\n",
             ),
             (
                 "set user:2147483648 0 0 5\r\na|b|1\r\n",
-                "CLIENT_ERROR table `users`, column `id`, «2147483648»: the number does not fit the column, which takes whole numbers from -2147483648 to 2147483647\r\n",
+                "CLIENT_ERROR table `users`, column `id`, '2147483648': the number does not fit the column, which takes whole numbers from -2147483648 to 2147483647\r\n",
             ),
-            ("set user:1 5 0 5\r\na|b|1\r\n", "CLIENT_ERROR table `users` keeps no flags; say 0\r\n"),
+            ("set user:1 5 0 5\r\na|b|1\r\n", "CLIENT_ERROR table `users` does not store flags; use 0\r\n"),
             (
                 "set user:1 0 0 5\r\na|b|x\r\n",
-                "CLIENT_ERROR table `users`, column `age`, «x»: the value has another type than the column, which takes whole numbers from 0 to 255\r\n",
+                "CLIENT_ERROR table `users`, column `age`, 'x': the value has another type than the column, which takes whole numbers from 0 to 255\r\n",
             ),
             (
                 "append user:1 0 0 1\r\nx\r\nincr user:1 1\r\nma user:1\r\n",
-                "CLIENT_ERROR a value of table `users` has 3 parts: nothing can be added to it\r\n\
-                 CLIENT_ERROR a value of table `users` has 3 parts: nothing can be added to it\r\n\
-                 CLIENT_ERROR a value of table `users` has 3 parts: nothing can be added to it\r\n",
+                "CLIENT_ERROR values of table `users` have 3 parts; this command requires a single value column\r\n\
+                 CLIENT_ERROR values of table `users` have 3 parts; this command requires a single value column\r\n\
+                 CLIENT_ERROR values of table `users` have 3 parts; this command requires a single value column\r\n",
             ),
             (
                 "mg user:1 N0\r\n",
-                "SERVER_ERROR table `users` has no marks, which N and R of mg, I and E need\r\n",
+                "SERVER_ERROR table `users` has no `mark` column, required for flags I and E and for mg flags N and R\r\n",
             ),
             ("get user:1\r\n", "END\r\n"),
         ],
@@ -196,7 +196,7 @@ fn a_unique_is_the_rows_version() {
 #[test]
 fn a_table_may_come_later() {
     let mut conversation = conversation();
-    let missing = "SERVER_ERROR keys `none:*`: TF-1002: there is no table `missing`; create the table, or correct its name\r\n";
+    let missing = "SERVER_ERROR keys `none:*`: TF-1002: table `missing` does not exist; create the table, or correct its name\r\n";
     check(&mut conversation, &[("get none:1\r\n", missing)]);
     let binary = ColumnType::Binary { max_bytes: 5 };
     create(&mut conversation, "missing", vec![Column::new("id", binary), Column::new("value", binary)]);

@@ -69,7 +69,7 @@ fn system_tables_are_queried_as_any_other() {
     assert_eq!(rows(&mut client, told), "3,300,1,id");
     assert_eq!(
         rows(&mut client, "SHOW WARNINGS"),
-        "Warning,1297,TF-3001: node 12 worker 0 has not answered: what it would tell is missing; try again in a moment"
+        "Warning,1297,TF-3001: node 12 worker 0 did not respond; results are incomplete; try again in a moment"
     );
     let joined = "SELECT n.name, SUM(f.rows) FROM twofold.fragments f JOIN twofold.nodes n USING (node_id) \
                   WHERE f.table_name = 't' GROUP BY n.name HAVING SUM(f.rows) > 1 ORDER BY n.name";
@@ -349,8 +349,8 @@ fn tables_are_joined() {
         ),
         "1,SIMPLE,t,4 of 4,ALL,NULL,NULL,NULL,NULL,NULL,NULL,Using where at data nodes; \
          1 request to each worker if the table is small, else at least 4 \
-         1,SIMPLE,u,NULL,ref,t_id,t_id,NULL,t.id,NULL,NULL,looked up together for up to 512 rows so far \
-         1,SIMPLE,y,NULL,eq_ref,PRIMARY,PRIMARY,NULL,u.v,NULL,NULL,looked up together for up to 512 rows so far"
+         1,SIMPLE,u,NULL,ref,t_id,t_id,NULL,t.id,NULL,NULL,batched lookup for up to 512 outer rows \
+         1,SIMPLE,y,NULL,eq_ref,PRIMARY,PRIMARY,NULL,u.v,NULL,NULL,batched lookup for up to 512 outer rows"
     );
     // What the transaction has written is joined, too.
     client.done("BEGIN");
@@ -695,7 +695,7 @@ fn statements_of_a_user_have_a_bound_together() {
     root.done("GRANT ALL ON d.* TO ann, bob");
     let [mut ann, mut bob] = ["ann", "bob"].map(|name| Client::connect_as(address, name).unwrap());
     let sorted = |bytes: usize| format!("SELECT REPEAT('a', {bytes}) FROM d.t ORDER BY s");
-    let refusal = "Out of sort memory: statements of this user keep at most 1048576 bytes (MAX_MEMORY)";
+    let refusal = "Out of sort memory: this user's statements can use at most 1048576 bytes (MAX_MEMORY)";
     for _ in 0..3 {
         let Heard::Failed { number: 1038, text } = ann.query(&sorted(400_000)) else { panic!("not refused") };
         assert_eq!(text, refusal);
@@ -708,8 +708,7 @@ fn statements_of_a_user_have_a_bound_together() {
     let mut slow = Client::connect_as(address, "ann").unwrap();
     slow.command(3, sorted(10_000_000).as_bytes());
     let end = std::time::Instant::now() + Duration::from_secs(60);
-    let refusal =
-        "TF-3003: statements of the user may keep 40 MiB together at this API node; try again more slowly";
+    let refusal = "TF-3003: the user's statements exceed their total memory limit of 40 MiB on this API node; try again more slowly";
     loop {
         match ann.query(&sorted(5_000_000)) {
             Heard::Failed { number: 1297, text } => break assert_eq!(text, refusal),

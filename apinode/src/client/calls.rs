@@ -200,7 +200,7 @@ impl Calls {
     #[inline]
     pub fn answered(&self, request: u32, expected: Stage) -> Result<&Call, Malformed> {
         let call = self.slots.get(request as usize).filter(|call| call.stage == expected);
-        call.ok_or(Malformed("request number of an answer"))
+        call.ok_or(Malformed("request number in a response"))
     }
 
     /// Has a call brought into the cache, if it is there.

@@ -67,7 +67,7 @@ fn same_table(one: &Table, other: &Table) -> bool {
 impl Client {
     pub(super) fn submit_change(&mut self, token: u64, change: CatalogChange) {
         if self.changes.len() >= CHANGES_MAX {
-            let text = format!("{CHANGES_MAX} changes of the catalog are under way");
+            let text = format!("{CHANGES_MAX} catalog changes are already in progress");
             return self.answer_error(token, Error::new(ErrorCode::Overloaded, text));
         }
         let number = self.next_change;
@@ -75,7 +75,7 @@ impl Client {
         let (stage, deadline) = (Stage::Waiting(self.now), self.now + DEADLINE);
         let change = Change { token, change, stage, deadline, lost: false, error: None };
         let replaced = self.changes.insert(number, change);
-        assert!(replaced.is_none(), "change {number} is still under way after 2^32 others");
+        assert!(replaced.is_none(), "catalog change {number} is still in progress after 2^32 later changes");
         self.send_change(number, None);
     }
 
@@ -179,7 +179,10 @@ impl Client {
             let unsent = matches!(change.stage, Stage::Waiting(_)) && !change.lost;
             let error = change.error.take().filter(|_| unsent).unwrap_or_else(|| {
                 let code = if unsent { ErrorCode::NoLeader } else { ErrorCode::OutcomePending };
-                Error::new(code, "the management nodes have not answered whether the catalog was changed")
+                Error::new(
+                    code,
+                    "the management nodes did not respond; the outcome of the catalog change is unknown",
+                )
             });
             self.end_change(number, Err(error));
         }

@@ -67,7 +67,7 @@ impl Client {
         match input {
             // Nobody connects to a client.
             LinkInput::Hello { connection, .. } => {
-                let reason = "a client takes no connections".to_string();
+                let reason = "a client does not accept connections".to_string();
                 let reply = twofold_proto::link::HelloReply::Refused { temporary: false, reason };
                 self.push_link_effect(LinkEffect::Answer { connection, link: None, reply });
             }
@@ -212,7 +212,7 @@ impl Client {
                 self.adopt_view(message::control(body)?);
                 Ok(())
             }
-            _ => Err(Malformed("message of a worker to a client")),
+            _ => Err(Malformed("message from a worker to a client")),
         }
     }
 

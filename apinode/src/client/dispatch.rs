@@ -62,7 +62,7 @@ impl Client {
         let rolls_back = matches!(work, Work::Statement(statement) if statement.has(ROLLBACK));
         if !rolls_back && !self.calls.has_room(bounds) {
             let (calls, bytes) = (self.calls.len() + self.calls.sharers, self.calls.bytes);
-            let text = format!("{calls} requests with {bytes} bytes are under way at this client");
+            let text = format!("{calls} requests ({bytes} bytes) are already in flight on this client");
             return Err(Error::new(ErrorCode::Overloaded, text));
         }
         // What holds locks must be able to end.
@@ -127,7 +127,7 @@ impl Client {
         let link = self.links.get_mut(id).ok_or(Blocked::Unserved)?;
         let rolls_back = matches!(call.work, Work::Statement(statement) if statement.has(ROLLBACK));
         if link.kept_bytes() > self.setup.bounds.link_bytes && !rolls_back {
-            let text = format!("{} bytes wait for {:?}", link.kept_bytes(), link.peer());
+            let text = format!("{} bytes are already queued for {:?}", link.kept_bytes(), link.peer());
             return Err(Blocked::Full(Error::new(ErrorCode::Overloaded, text)));
         }
         let commits = match call.work {
@@ -145,7 +145,7 @@ impl Client {
                 return Err(Blocked::Unserved);
             }
             if self.session.is_full() {
-                let text = "too many commits of this session have no answer";
+                let text = "this session has too many outstanding commits";
                 return Err(Blocked::Full(Error::new(ErrorCode::Overloaded, text)));
             }
             call.token.commit_number = self.session.next_commit();
@@ -175,7 +175,7 @@ impl Client {
     fn wait(&mut self, slot: u32, error: Option<Error>) {
         let call = self.calls.get(slot);
         let error = error.unwrap_or_else(|| {
-            let text = format!("partition {} has no node that serves it", call.partition);
+            let text = format!("no data node is serving partition {}", call.partition);
             Error::new(ErrorCode::NotServing, text)
         });
         let at = self.now + self.backoff(slot);
@@ -321,15 +321,14 @@ impl Client {
 
     /// What the call is about is with other workers now.
     fn moved(&mut self, slot: u32) {
-        let error =
-            Error::new(ErrorCode::PrimaryChanged, "primaries have changed in the midst of a scan by index");
+        let error = Error::new(ErrorCode::PrimaryChanged, "primaries changed during an index scan");
         self.conclude_failed(slot, error, None, TransactionState::Aborted);
     }
 
     /// A statement whose TC is gone has left nothing.
     fn refuse_lost(&mut self, slot: u32) {
         let node = self.calls.get(slot).token.coordinator.endpoint.node;
-        let text = format!("node {node}, which coordinated the transaction, is gone");
+        let text = format!("lost contact with node {node}, the transaction's coordinator");
         self.refused(slot, Error::new(ErrorCode::PrimaryChanged, text), None, TransactionState::Aborted);
     }
 
@@ -483,13 +482,15 @@ impl Client {
             Stage::Sent(link) | Stage::Asking(link) => self.links.get(link),
             _ => None,
         };
-        let Some(node) = link.map(|link| link.peer().node) else { return "no answer came in time".into() };
+        let Some(node) = link.map(|link| link.peer().node) else {
+            return "timed out waiting for a response".into();
+        };
         let mut buddies = self.config.iter().flat_map(|config| config.buddies(node));
         match buddies.any(|buddy| self.view.is_up(buddy)) {
-            true => format!("node {node} has not answered in time"),
+            true => format!("node {node} did not respond in time"),
             false => format!(
-                "node {node} has not answered in time, and no other node of its group is up: if it does not run, the group \
-                 does not serve"
+                "node {node} did not respond in time, and no other node in its group is up: if the node is \
+                 down, the group is unavailable"
             ),
         }
     }
@@ -499,8 +500,10 @@ impl Client {
         let call = self.calls.get(slot);
         let node = call.token.coordinator.endpoint.node;
         let text = match call.stage {
-            Stage::Held(epoch) => format!("committed in epoch {epoch}, which is not on all disks yet"),
-            _ => format!("node {node} has not answered whether the transaction is committed"),
+            Stage::Held(epoch) => {
+                format!("committed in epoch {epoch}, which is not yet durable on all nodes")
+            }
+            _ => format!("node {node} has not reported whether the transaction committed"),
         };
         self.tell_failure(slot, Error::new(ErrorCode::OutcomePending, text), None, TransactionState::Aborted);
     }

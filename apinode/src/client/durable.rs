@@ -130,9 +130,12 @@ impl Client {
             } else {
                 let (code, text) = match fate {
                     Fate::Undone => {
-                        (ErrorCode::PrimaryChanged, "was not on disk when the whole cluster failed")
+                        (ErrorCode::PrimaryChanged, "was not yet durable when the whole cluster failed")
                     }
-                    _ => (ErrorCode::OutcomePending, "was forgotten while this client had no connection"),
+                    _ => (
+                        ErrorCode::OutcomePending,
+                        "has an unknown outcome: its record expired while this client was disconnected",
+                    ),
                 };
                 let error = Error::new(code, format!("epoch {epoch} {text}"));
                 self.conclude_failed(slot, error, None, TransactionState::Aborted);

@@ -52,11 +52,12 @@ impl Inspections {
 impl Client {
     pub(super) fn submit_inspection(&mut self, token: u64, subject: Option<Subject>) {
         let Some(config) = self.config.clone().filter(|_| self.is_ready()) else {
-            let error = Error::new(ErrorCode::NotServing, "the cluster is not known yet");
+            let error = Error::new(ErrorCode::NotServing, "the cluster state is not known yet");
             return self.answer_error(token, error);
         };
         if self.inspections.open.len() >= INSPECTIONS_MAX {
-            let text = format!("{INSPECTIONS_MAX} questions about the cluster are under way at this client");
+            let text =
+                format!("{INSPECTIONS_MAX} cluster status requests are already in flight on this client");
             return self.answer_error(token, Error::new(ErrorCode::Overloaded, text));
         }
         let request = self.inspections.next;
@@ -100,7 +101,7 @@ impl Client {
         let Some(link) = self.links.get_mut(id) else { return };
         inspection.bytes += bytes;
         if inspection.bytes > REPORT_BYTES_MAX {
-            let text = format!("what data nodes tell takes more than {REPORT_BYTES_MAX} bytes");
+            let text = format!("the data nodes' reports exceed the limit of {REPORT_BYTES_MAX} bytes");
             let token = inspection.token;
             self.inspections.open.remove(&request);
             return self.answer_error(token, Error::new(ErrorCode::TooLarge, text));

@@ -207,31 +207,31 @@ pub enum Effect {
 counters! {
     /// What a client has done since its start.
     "client":
-    /// Requests and single operations that were submitted
+    /// Requests and single operations submitted
     submitted;
-    /// Those that were answered
+    /// Requests and single operations answered
     answered;
-    /// Reads that were answered with the answer to an equal one
+    /// Reads that shared the response to an identical read
     shared;
-    /// Reads and steps of scans sent again because their worker was gone
+    /// Reads and scan steps resent after their worker was lost
     resent;
-    /// Questions for the outcome of a transaction
+    /// Transaction outcome queries
     asked;
-    /// Those answered by a TC that has nothing of the transaction: the partition's primary is asked
+    /// Outcome queries redirected to the partition's primary because the TC did not know the transaction
     disowned;
-    /// Those given up at their worker, at their deadline or because nobody waited any more
+    /// Requests cancelled at their worker because the deadline passed or the caller stopped waiting
     cancelled;
     /// Commits reported as pending
     pending;
     /// Commits whose outcome was learned after they had been reported as pending
     learned;
-    /// Commits whose answer was lost, and whose outcome was recovered in time
+    /// Commits whose response was lost, and whose outcome was recovered in time
     recovered;
     /// Results of applied requests that could not be delivered
     results_lost;
-    /// Views adopted
+    /// Membership views adopted
     views;
-    /// Links that a worker gave up, and that were made anew
+    /// Links re-established after a worker dropped them
     links_renewed;
 }
 
@@ -545,18 +545,18 @@ impl Machine for Client {
 
     fn figures(&self, tell: &mut dyn FnMut(Figure)) {
         self.counters.figures().into_iter().for_each(&mut *tell);
-        let help = "How long messages to data nodes took until they were answered or given up";
+        let help = "Time from sending a message to a data node until its response or cancellation";
         tell(self.times.figure("client", "call_duration_seconds", help));
         tell(Figure {
             kind: FigureKind::Counter,
-            ..Figure::gauge("client", "retried", "Messages tried again", self.retried.values().sum())
+            ..Figure::gauge("client", "retried", "Messages retried", self.retried.values().sum())
         });
         let mut gauge = |name, help, value| tell(Figure::gauge("client", name, help, value));
-        gauge("calls", "Requests under way", self.calls.iter().count() as u64);
-        gauge("transactions", "Interactive transactions that are open", self.transactions.len() as u64);
-        gauge("result_bytes", "Bytes of results that are not written yet", self.result_bytes() as u64);
-        gauge("view", "Number of its view", self.view.number.counter());
-        gauge("epoch", "Its epoch", self.epoch.counter());
+        gauge("calls", "Requests in flight", self.calls.iter().count() as u64);
+        gauge("transactions", "Open interactive transactions", self.transactions.len() as u64);
+        gauge("result_bytes", "Bytes of results not yet sent", self.result_bytes() as u64);
+        gauge("view", "Number of the client's current membership view", self.view.number.counter());
+        gauge("epoch", "Latest epoch known to the client", self.epoch.counter());
     }
 
     fn check(&self) {

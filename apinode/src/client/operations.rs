@@ -94,8 +94,7 @@ impl Batches {
         if batch.results.bytes() + bytes <= batch.bytes_max {
             return Ok(());
         }
-        let text =
-            format!("results of {} bytes; those of one request may have so many together", batch.bytes_max);
+        let text = format!("results exceed the limit of {} bytes per request", batch.bytes_max);
         Err(Error::new(ErrorCode::TooLarge, text))
     }
 
@@ -129,7 +128,8 @@ pub(super) fn check_operations(operations: &Operations) -> Result<(), Error> {
     let (count, bytes) = (usize::from(operations.count), operations.bytes.len());
     if count > REQUEST_OPERATIONS_MAX || bytes > TRANSACTION_BYTES_MAX {
         let text = format!(
-            "{count} operations of {bytes} bytes; a request may have {REQUEST_OPERATIONS_MAX} of {TRANSACTION_BYTES_MAX}"
+            "the request has {count} operations and {bytes} bytes; the limits are {REQUEST_OPERATIONS_MAX} \
+             operations and {TRANSACTION_BYTES_MAX} bytes"
         );
         return Err(Error::new(ErrorCode::TooLarge, text));
     }
@@ -138,7 +138,7 @@ pub(super) fn check_operations(operations: &Operations) -> Result<(), Error> {
         read += operation.map(|operation| size(&operation))?;
     }
     if read != bytes {
-        let text = format!("{count} operations take {read} bytes, not {bytes}");
+        let text = format!("{count} operations occupy {read} bytes; expected {bytes}");
         return Err(Error::new(ErrorCode::Malformed, text));
     }
     Ok(())
@@ -164,16 +164,18 @@ impl Client {
     ) -> Result<u32, Error> {
         let partitions = self.partitions()?;
         if operation.key.len() > KEY_BYTES_MAX {
-            let text = format!("a key of {} bytes; {KEY_BYTES_MAX} are allowed", operation.key.len());
+            let text = format!("a key of {} bytes exceeds the limit of {KEY_BYTES_MAX}", operation.key.len());
             return Err(Error::new(ErrorCode::KeyTooLarge, text));
         }
         if operation.body.len() > OPERATION_BODY_MAX {
-            let text =
-                format!("an operation of {} bytes; {OPERATION_BODY_MAX} are allowed", operation.body.len());
+            let text = format!(
+                "an operation of {} bytes exceeds the limit of {OPERATION_BODY_MAX}",
+                operation.body.len()
+            );
             return Err(Error::new(ErrorCode::TooLarge, text));
         }
         if operation.kind == OperationKind::LockRange {
-            let text = "a range is locked for a transaction: alone, the operation has no effect";
+            let text = "a range can only be locked in a transaction";
             return Err(Error::new(ErrorCode::Malformed, text));
         }
         let partition = operation.hash.partition(partitions);
@@ -215,7 +217,12 @@ impl Client {
 
     /// How many partitions there are.
     pub(super) fn partitions(&self) -> Result<u16, Error> {
-        let unknown = || Error::new(ErrorCode::NotServing, "no management node has told of the cluster yet");
+        let unknown = || {
+            Error::new(
+                ErrorCode::NotServing,
+                "the cluster state has not been received from a management node yet",
+            )
+        };
         self.config.as_ref().map(|config| config.partitions).ok_or_else(unknown)
     }
 
@@ -369,7 +376,7 @@ impl Client {
         if self.result_bytes() + bytes <= self.setup.bounds.result_bytes {
             return Ok(());
         }
-        let text = format!("{} bytes of results wait for those who asked to read them", self.result_bytes());
+        let text = format!("{} bytes of results are waiting to be read by clients", self.result_bytes());
         Err(Error::new(ErrorCode::Overloaded, text))
     }
 
@@ -403,11 +410,13 @@ impl Client {
     pub(super) fn check_scan(&self, partition: PartitionId, program: &[u8]) -> Result<(), Error> {
         let partitions = self.partitions()?;
         if partition.0 >= partitions {
-            let text = format!("partition {partition} of {partitions}, which are numbered from 0");
+            let text =
+                format!("partition {partition} is out of range: there are {partitions}, numbered from 0");
             return Err(Error::new(ErrorCode::Malformed, text));
         }
         if program.len() > OPERATION_BODY_MAX {
-            let text = format!("a program of {} bytes; {OPERATION_BODY_MAX} are allowed", program.len());
+            let text =
+                format!("a program of {} bytes exceeds the limit of {OPERATION_BODY_MAX}", program.len());
             return Err(Error::new(ErrorCode::TooLarge, text));
         }
         BodyRef::parse(OperationKind::Read, program)?;

@@ -35,7 +35,10 @@ impl Client {
         let deadline = self.deadline(None);
         let opened = self.partitions().and_then(|partitions| {
             if question.partition.0 >= partitions {
-                let text = format!("a transaction in partition {} of {partitions}", question.partition);
+                let text = format!(
+                    "the token's partition {} is out of range: there are {partitions}",
+                    question.partition
+                );
                 return Err(Error::new(ErrorCode::Malformed, text));
             }
             self.open_call(Work::Question, Owner::Request(token), deadline, question.partition, |_| ())
@@ -95,7 +98,7 @@ impl Client {
             }
             Status::Decided(Outcome::Aborted) => {
                 let node = call.token.coordinator.endpoint.node;
-                let text = format!("the transaction was aborted when node {node} left");
+                let text = format!("the transaction was aborted when node {node} left the cluster");
                 self.refused(
                     slot,
                     Error::new(ErrorCode::PrimaryChanged, text),
@@ -113,7 +116,7 @@ impl Client {
             }
             // The cluster took this session for ended and has forgotten; nobody will ever know.
             Status::Finished => {
-                let text = "the outcome was forgotten while this client had no connection to the cluster";
+                let text = "the outcome record expired while this client was disconnected from the cluster";
                 let error = Error::new(ErrorCode::OutcomePending, text);
                 self.conclude_failed(slot, error, None, TransactionState::Aborted);
             }

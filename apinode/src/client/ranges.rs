@@ -90,7 +90,10 @@ impl Client {
         let checked = self.check_scan(step.partition.unwrap_or_default(), &step.program);
         let fits = || match step.range.fits() {
             true => Ok(()),
-            false => Err(Error::new(ErrorCode::Malformed, "the bounds of a range are longer than any entry")),
+            false => Err(Error::new(
+                ErrorCode::Malformed,
+                "the range bounds exceed the maximum length of an index entry",
+            )),
         };
         if let Err(error) = checked.and_then(|()| fits()) {
             return self.answer_error(token, error);
@@ -171,7 +174,7 @@ impl Client {
         reader.finish()?;
         let call = self.calls.answered(conf.request, Stage::Sent(link))?;
         if !matches!(call.work, Work::Range { .. }) {
-            return Err(Malformed("RangeConf: not for a scan by index"));
+            return Err(Malformed("RangeConf: not for an index scan"));
         }
         let partition = call.partition;
         let room = self.room_for_results(rows.len());

@@ -94,7 +94,7 @@ fn locks(
 /// Why a transaction ends with a statement that was to go back to a savepoint, and was refused.
 pub(super) fn not_undone(error: Error) -> Error {
     let text = format!(
-        "{}; the transaction is rolled back, since it could not go back to the savepoint",
+        "{}; the transaction is rolled back because the rollback to the savepoint failed",
         error.text
     );
     Error::new(error.code, text)
@@ -185,7 +185,7 @@ impl Client {
         if interactive.queue.len() < queued_max || statement.end == End::Rollback {
             return interactive.queue.push_back((token, deadline, statement));
         }
-        let text = format!("{queued_max} statements of the transaction wait already");
+        let text = format!("the transaction already has {queued_max} queued statements");
         self.refuse_statement(token, &statement, Error::new(ErrorCode::TooMany, text));
     }
 
@@ -208,10 +208,10 @@ impl Client {
             return if known { Ok(()) } else { Err(unknown()) };
         };
         if known {
-            return Err(Error::new(ErrorCode::Malformed, format!("transaction {handle} is open already")));
+            return Err(Error::new(ErrorCode::Malformed, format!("transaction {handle} is already open")));
         }
         if self.transactions.len() >= self.setup.bounds.transactions {
-            let text = format!("{} transactions are open at this client", self.transactions.len());
+            let text = format!("{} transactions are already open on this client", self.transactions.len());
             return Err(Error::new(ErrorCode::TooMany, text));
         }
         let interactive = Interactive {
@@ -244,9 +244,8 @@ impl Client {
         let timestamp = open.map_or(0, |(timestamp, _)| timestamp);
         self.answer(token, Answer::Failed(Failure { state, timestamp, ..error.into() }));
         if undoes {
-            let text = format!(
-                "transaction {handle} is rolled back: a later statement, back to a savepoint, was refused"
-            );
+            let text =
+                format!("transaction {handle} is rolled back: a later rollback to a savepoint was refused");
             self.end_now(handle, Error::new(ErrorCode::TransactionFailed, text));
         }
     }
@@ -254,7 +253,7 @@ impl Client {
     /// Nobody waits for the transaction any more.
     pub(super) fn abandon(&mut self, handle: u64) {
         if self.transactions.contains_key(&handle) {
-            let text = format!("transaction {handle} was given up");
+            let text = format!("transaction {handle} was abandoned");
             self.end_now(handle, Error::new(ErrorCode::NoSuchTransaction, text));
         }
     }
@@ -403,7 +402,7 @@ impl Client {
                 self.answer_empty(token, TransactionState::Aborted, ended.timestamp);
                 continue;
             }
-            let text = format!("transaction {handle} has ended with a statement before");
+            let text = format!("transaction {handle} was ended by an earlier statement");
             let error = Error::new(ErrorCode::NoSuchTransaction, text);
             self.answer(token, Answer::Failed(Failure { timestamp: ended.timestamp, ..error.into() }));
         }
@@ -424,7 +423,7 @@ impl Client {
             _ => TransactionState::Aborted,
         };
         if conf.state != expected || conf.results != statement.operations {
-            return Err(Malformed("TransactionConf: not what was asked for"));
+            return Err(Malformed("TransactionConf: does not match the request"));
         }
         let results = (0..conf.results).map(|_| reader.block().map(Some)).collect::<Result<Vec<_>, _>>()?;
         reader.finish()?;
@@ -454,7 +453,7 @@ impl Client {
             return Err(Malformed("TransactionRef: no statement"));
         };
         if refusal.state == TransactionState::Committed {
-            return Err(Malformed("TransactionRef: a commit is not refused"));
+            return Err(Malformed("TransactionRef: a commit cannot be refused"));
         }
         if statement.has(ROLLBACK) {
             // The TC had ended it before.

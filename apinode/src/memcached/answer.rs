@@ -241,10 +241,7 @@ impl Answers {
         let start = self.out.len();
         if self.append_value(key, cas, shape, &result).is_err() {
             self.out.truncate(start);
-            self.fail_get(server_error(&Error::new(
-                ErrorCode::Internal,
-                "an item that makes no sense was read",
-            )));
+            self.fail_get(server_error(&Error::new(ErrorCode::Internal, "the stored item is malformed")));
         }
     }
 

@@ -394,7 +394,10 @@ fn build_meta(
 ) -> Result<(), Box<str>> {
     if row.items.mark.is_none() && meta.needs_mark(entry.verb) {
         let table = &row.items.schema().name;
-        let text = format!("SERVER_ERROR table `{table}` has no marks, which N and R of mg, I and E need");
+        let text = format!(
+            "SERVER_ERROR table `{table}` has no `mark` column, required for flags I and E and for mg flags \
+             N and R"
+        );
         return Err(text.into());
     }
     let at = |exptime: i64| expiry(exptime, now);

@@ -279,9 +279,9 @@ fn what_the_server_does_waits_for_what_was_said_before() {
 fn without_its_table_it_says_why_and_ends() {
     let mut connection = Connection::new();
     connection.input().extend_from_slice(b"get a\r\n");
-    let error = Error::new(ErrorCode::NoSuchTable, "there is no table `memcached`");
+    let error = Error::new(ErrorCode::NoSuchTable, "table `memcached` does not exist");
     assert_eq!(connection.step(NOW, Err(&error)), Step::Close);
-    assert!(connection.output().starts_with(b"SERVER_ERROR TF-1002: there is no table `memcached`"));
+    assert!(connection.output().starts_with(b"SERVER_ERROR TF-1002: table `memcached` does not exist"));
 }
 
 #[test]
@@ -395,7 +395,7 @@ fn a_command_does_not_go_on_for_ever() {
         let Step::Execute(_) = client.step() else { break };
         answer = client.answer(&[code(*result)]);
     }
-    assert_eq!(answer, "SERVER_ERROR others change the item all the time; try again\r\n");
+    assert_eq!(answer, "SERVER_ERROR too many concurrent changes to the item; try again\r\n");
     assert_eq!(client.step(), Step::Read);
 }
 
@@ -407,7 +407,7 @@ fn a_table_without_marks_does_without_what_needs_them() {
     let items = Keyspace::new(&[], |_| Ok(&schema)).unwrap();
     let mut client = Client { connection: Connection::new(), items };
     assert_eq!(client.batch("mg a v c\r\nmd b I\r\nms c 1 E1 q\r\nx\r\n"), [on(Read, "a")]);
-    let refused = "SERVER_ERROR table `memcached` has no marks, which N and R of mg, I and E need\r\n";
+    let refused = "SERVER_ERROR table `memcached` has no `mark` column, required for flags I and E and for mg flags N and R\r\n";
     let found = values(true, &[ValueRef::UInt(0), ValueRef::from(&b"x"[..])]);
     assert_eq!(client.answer(&[found]), format!("VA 1 c5242887\r\nx\r\n{refused}{refused}"));
 }

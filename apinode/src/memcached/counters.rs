@@ -5,45 +5,45 @@ use twofold_proto::counters;
 counters! {
     /// What connections count, by memcached's names (`doc/protocol.txt` there says what each means).
     "memcached":
-    /// Keys asked for
+    /// Keys requested
     cmd_get;
-    /// Items sent to be stored
+    /// Storage commands received
     cmd_set;
-    /// flush_all
+    /// flush_all commands
     cmd_flush;
-    /// touch, gat and gats
+    /// touch, gat and gats requests
     cmd_touch;
-    /// me
+    /// me (meta debug) commands
     cmd_meta;
-    /// Keys asked for that were there
+    /// Requested keys that were found
     get_hits;
-    /// Keys asked for that were not there
+    /// Requested keys that were not found
     get_misses;
-    /// Deletes of what was not there
+    /// delete commands whose key was not found
     delete_misses;
-    /// Deletes
+    /// Successful delete commands
     delete_hits;
-    /// incr of what was not there
+    /// incr commands whose key was not found
     incr_misses;
-    /// incr
+    /// Successful incr commands
     incr_hits;
-    /// decr of what was not there
+    /// decr commands whose key was not found
     decr_misses;
-    /// decr
+    /// Successful decr commands
     decr_hits;
-    /// cas of what was not there
+    /// cas commands whose key was not found
     cas_misses;
-    /// cas
+    /// Successful cas commands
     cas_hits;
-    /// cas with a unique that is not the item's
+    /// cas commands whose CAS value did not match the item's
     cas_badval;
-    /// touch
+    /// Successful touch commands
     touch_hits;
-    /// touch of what was not there
+    /// touch commands whose key was not found
     touch_misses;
-    /// Values over the limit
+    /// Values rejected for exceeding the size limit
     store_too_large;
-    /// Values there was no memory for
+    /// Values rejected for lack of memory
     store_no_memory;
 }
 

@@ -119,7 +119,7 @@ impl Items {
             |name: &str| schema.column_index(name).ok_or_else(|| wrong(format!("has no column `{name}`")));
         let key = column(&config.key)?;
         if schema.primary_key != [key] {
-            return Err(wrong(format!("needs `{}` to be its primary key, alone", config.key)));
+            return Err(wrong(format!("needs `{}` to be its only primary key column", config.key)));
         }
         if !schema.columns[usize::from(key)].collation.is_by_code_point() {
             return Err(wrong(format!(
@@ -134,7 +134,7 @@ impl Items {
             matches!(column_type, ColumnType::Date | ColumnType::DateTime | ColumnType::Timestamp)
         }) {
             let column = &schema.columns[usize::from(index)].name;
-            return Err(wrong(format!("needs `{column}` to be a number, a truth value, text or binary")));
+            return Err(wrong(format!("needs `{column}` to be numeric, boolean, text or binary")));
         }
         Items::checked(schema.clone(), config.prefix.len(), key, flags, None, values)
     }
@@ -151,7 +151,7 @@ impl Items {
         let column_type = |index: u16| schema.columns[usize::from(index)].column_type;
         if let Some(flags) = flags.filter(|&flags| column_type(flags) != ColumnType::U32) {
             let name = &schema.columns[usize::from(flags)].name;
-            return Err(wrong(format!("needs `{name}` to be an unsigned integer of 32 bits")));
+            return Err(wrong(format!("needs `{name}` to be an unsigned 32-bit integer")));
         }
         let ours =
             |index: u16| index == key || [flags, mark].contains(&Some(index)) || values.contains(&index);
@@ -235,12 +235,12 @@ impl Items {
         }
         let (table, count) = (&self.schema.name, self.values.len());
         if flags != 0 && self.flags.is_none() {
-            return Err(format!("CLIENT_ERROR table `{table}` keeps no flags; say 0").into());
+            return Err(format!("CLIENT_ERROR table `{table}` does not store flags; use 0").into());
         }
         let parts = value.split(|&byte| byte == SEPARATOR).count();
         if count > 1 && parts != count {
             let text = format!(
-                "CLIENT_ERROR a value of table `{table}` has {count} parts with | between them, not {parts}"
+                "CLIENT_ERROR values of table `{table}` must have {count} parts separated by |, not {parts}"
             );
             return Err(text.into());
         }
@@ -271,7 +271,8 @@ impl Items {
             _ => {
                 let (table, count) = (&self.schema.name, self.values.len());
                 Err(format!(
-                    "CLIENT_ERROR a value of table `{table}` has {count} parts: nothing can be added to it"
+                    "CLIENT_ERROR values of table `{table}` have {count} parts; this command requires a \
+                     single value column"
                 )
                 .into())
             }
@@ -308,7 +309,7 @@ impl Items {
         let (table, column) = (&self.schema.name, &self.schema.columns[usize::from(index)]);
         let text = String::from_utf8_lossy(&text[..text.len().min(40)]).replace(['\r', '\n'], " ");
         let (name, domain) = (&column.name, column.domain());
-        format!("CLIENT_ERROR table `{table}`, column `{name}`, «{text}»: {code}, which takes {domain}")
+        format!("CLIENT_ERROR table `{table}`, column `{name}`, '{text}': {code}, which takes {domain}")
             .into()
     }
 }

@@ -70,7 +70,7 @@ fn a_table_that_cannot_hold_items_is_refused_in_words() {
     );
     assert_eq!(
         refused(|t| t.columns[1].column_type = ColumnType::U16),
-        "table `memcached` needs `flags` to be an unsigned integer of 32 bits"
+        "table `memcached` needs `flags` to be an unsigned 32-bit integer"
     );
     assert_eq!(
         refused(|t| t.columns.push(Column::new("more", ColumnType::Bool))),
@@ -97,19 +97,19 @@ fn a_mapped_table_that_does_not_fit_is_refused_in_words() {
     assert_eq!(refused(|_, m| m.values[1] = "town".into()), "table `users` has no column `town`");
     assert_eq!(
         refused(|t, _| t.primary_key.push(3)),
-        "table `users` needs `id` to be its primary key, alone"
+        "table `users` needs `id` to be its only primary key column"
     );
     assert_eq!(
         refused(|_, m| m.key = "age".into()),
-        "table `users` needs `age` to be its primary key, alone"
+        "table `users` needs `age` to be its only primary key column"
     );
     assert_eq!(
         refused(|_, m| m.values = vec!["since".into()]),
-        "table `users` needs `since` to be a number, a truth value, text or binary"
+        "table `users` needs `since` to be numeric, boolean, text or binary"
     );
     assert_eq!(
         refused(|_, m| m.flags = Some("age".into())),
-        "table `users` needs `age` to be an unsigned integer of 32 bits"
+        "table `users` needs `age` to be an unsigned 32-bit integer"
     );
     assert_eq!(
         refused(|_, m| m.values = vec!["name".into()]),
@@ -126,25 +126,25 @@ fn a_value_that_does_not_fit_its_columns_is_refused_in_words() {
     let refused = |value, flags| check(value, flags).unwrap_err();
     assert_eq!(
         refused("Ada|36", 0),
-        "CLIENT_ERROR a value of table `users` has 3 parts with | between them, not 2"
+        "CLIENT_ERROR values of table `users` must have 3 parts separated by |, not 2"
     );
-    assert_eq!(refused("Ada|London|36", 5), "CLIENT_ERROR table `users` keeps no flags; say 0");
+    assert_eq!(refused("Ada|London|36", 5), "CLIENT_ERROR table `users` does not store flags; use 0");
     for (value, what) in [
         (
             "Ada|London|x",
-            "`age`, «x»: the value has another type than the column, which takes whole numbers from 0 to 255",
+            "`age`, 'x': the value has another type than the column, which takes whole numbers from 0 to 255",
         ),
         (
             "Ada|London|256",
-            "`age`, «256»: the number does not fit the column, which takes whole numbers from 0 to 255",
+            "`age`, '256': the number does not fit the column, which takes whole numbers from 0 to 255",
         ),
         (
             "Ada|London|",
-            "`age`, «»: the value has another type than the column, which takes whole numbers from 0 to 255",
+            "`age`, '': the value has another type than the column, which takes whole numbers from 0 to 255",
         ),
         (
             "123456789012345678901||1",
-            "`name`, «123456789012345678901»: the value is longer than the column, which takes text of at most 20 characters",
+            "`name`, '123456789012345678901': the value is longer than the column, which takes text of at most 20 characters",
         ),
     ] {
         assert_eq!(refused(value, 0), format!("CLIENT_ERROR table `users`, column {what}"));
@@ -155,7 +155,7 @@ fn a_value_that_does_not_fit_its_columns_is_refused_in_words() {
     let key = |key: &'static [u8]| items.row_key(key, &mut Vec::new()).map(|_| ()).unwrap_err();
     assert_eq!(
         &*key(b"user:a\nb"),
-        "CLIENT_ERROR table `users`, column `id`, «a b»: the value has another type than the column, which takes whole numbers from 0 to 18446744073709551615"
+        "CLIENT_ERROR table `users`, column `id`, 'a b': the value has another type than the column, which takes whole numbers from 0 to 18446744073709551615"
     );
 }
 
@@ -165,7 +165,7 @@ fn the_longest_prefix_counts_and_what_is_wrong_is_told_to_its_keys_alone() {
     let find = |name: &str| match name {
         TABLE => Ok(&own),
         "users" => Ok(&users),
-        other => Err(Error::new(ErrorCode::NoSuchTable, format!("there is no table `{other}`"))),
+        other => Err(Error::new(ErrorCode::NoSuchTable, format!("table `{other}` does not exist"))),
     };
     let longer = MemcachedPrefix { prefix: "user:x:".into(), table: "none".into(), ..mapping() };
     let keyspace = Keyspace::new(&[mapping(), longer], find).unwrap();
@@ -173,7 +173,7 @@ fn the_longest_prefix_counts_and_what_is_wrong_is_told_to_its_keys_alone() {
     assert_eq!(keyspace.items(b"user").unwrap().schema.name, "memcached");
     assert_eq!(
         keyspace.items(b"user:x:7").unwrap_err(),
-        "SERVER_ERROR keys `user:x:*`: TF-1002: there is no table `none`; create the table, or correct its name"
+        "SERVER_ERROR keys `user:x:*`: TF-1002: table `none` does not exist; create the table, or correct its name"
     );
     assert!(Keyspace::new(&[], |_| find("none")).is_err());
 }

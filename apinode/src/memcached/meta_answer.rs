@@ -173,7 +173,7 @@ impl Answers {
         let row = result.before.or(result.after);
         let found = row.map(|row| Found::read(&result, Some(row), entry.shape, &mut joined)).transpose();
         let Ok(found) = found else {
-            return self.last_word("SERVER_ERROR an item that makes no sense was read");
+            return self.last_word("SERVER_ERROR the stored item is malformed");
         };
         let then = match entry.verb {
             MetaVerb::Get => self.meta_get(&asked, memo, &result, found),
@@ -184,7 +184,7 @@ impl Answers {
         };
         match then {
             Then::Next(..) | Then::Again if entry.operations >= OPERATIONS_MAX => {
-                self.last_word("SERVER_ERROR others change the item all the time; try again")
+                self.last_word("SERVER_ERROR too many concurrent changes to the item; try again")
             }
             then => then,
         }

@@ -47,11 +47,11 @@ impl Account {
             }
         }
         if self.user.is_empty() {
-            return Err(SqlError::not_supported("a user without a name"));
+            return Err(SqlError::not_supported("anonymous users"));
         }
         let is_address = self.host.parse::<IpAddr>().is_ok();
         if !is_address && self.host != LOCALHOST && !self.host.contains(['%', '_']) {
-            let what = format!("host '{}': say localhost, an address, or a pattern like 10.0.%", self.host);
+            let what = format!("host '{}': use localhost, an address, or a pattern like 10.0.%", self.host);
             return Err(SqlError::not_supported(what));
         }
         Ok(())

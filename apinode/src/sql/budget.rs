@@ -62,7 +62,7 @@ impl Budget {
     #[cold]
     fn ask(&self, kept: usize) -> Result<(), SqlError> {
         if kept > STATEMENT_MAX {
-            let text = format!("Out of sort memory: a statement keeps at most {STATEMENT_MAX} bytes");
+            let text = format!("Out of sort memory: a statement can use at most {STATEMENT_MAX} bytes");
             return Err(SqlError::new(codes::OUT_OF_SORT_MEMORY, text));
         }
         let granted = kept.next_multiple_of(STEP);
@@ -70,7 +70,7 @@ impl Budget {
             let most = allowance.most();
             if granted - STEP > most {
                 let text = format!(
-                    "Out of sort memory: statements of this user keep at most {most} bytes (MAX_MEMORY)"
+                    "Out of sort memory: this user's statements can use at most {most} bytes (MAX_MEMORY)"
                 );
                 return Err(SqlError::new(codes::OUT_OF_SORT_MEMORY, text));
             }

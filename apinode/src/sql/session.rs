@@ -413,7 +413,8 @@ impl Session {
         });
         if count > USER_VARIABLES_MAX || bytes > USER_BYTES_MAX {
             let text = format!(
-                "Out of memory for @{name}: a connection has {USER_VARIABLES_MAX} variables of {USER_BYTES_MAX} bytes in all"
+                "Out of memory for @{name}: a connection is limited to {USER_VARIABLES_MAX} variables and \
+                 {USER_BYTES_MAX} bytes in total"
             );
             return Err(SqlError::new(codes::OUT_OF_SORT_MEMORY, text));
         }

@@ -76,8 +76,8 @@ pub fn incoming(listener: TcpListener, access: Access) -> ReceiverStream<io::Res
                 match timeout(HANDSHAKE_TIME, arrived).await {
                     // A server that is gone needs none.
                     Ok(Ok(stream)) => drop(arrivals.send(Ok(stream)).await),
-                    Ok(Err(error)) => tracing::debug!("gRPC: a connection did not come about: {error}"),
-                    Err(_) => tracing::debug!("gRPC: a connection did not say how it speaks"),
+                    Ok(Err(error)) => tracing::debug!("gRPC: connection setup failed: {error}"),
+                    Err(_) => tracing::debug!("gRPC: connection setup timed out"),
                 }
             });
         }
@@ -94,7 +94,7 @@ fn login(said: &HeaderValue) -> Result<Login, Error> {
         let name = String::from_utf8(decoded[..colon].to_vec()).ok()?;
         scheme.eq_ignore_ascii_case("basic").then(|| (name, decoded[colon + 1..].to_vec()))
     };
-    let text = "`authorization` is not «Basic » and the base64 of name:password";
+    let text = "`authorization` must be 'Basic ' followed by base64-encoded name:password";
     read().ok_or_else(|| Error::new(ErrorCode::NotKnown, text))
 }
 
@@ -128,11 +128,11 @@ where
 
     fn call(&mut self, mut request: http::Request<B>) -> Self::Future {
         let Some(caller) = request.extensions().get::<Caller>().cloned() else {
-            let error = Error::new(ErrorCode::Internal, "a call has come by no connection");
+            let error = Error::new(ErrorCode::Internal, "the call has no connection information");
             return Box::pin(async { Ok(error_status(error).into_http()) });
         };
         if !request.headers().get(CONTENT_TYPE).is_some_and(|said| is_grpc(said.as_bytes())) {
-            let error = Error::new(ErrorCode::Malformed, "this is for clients of gRPC alone");
+            let error = Error::new(ErrorCode::Malformed, "this port accepts only gRPC requests");
             return Box::pin(async { Ok(error_status(error).into_http()) });
         }
         let (said, now) = (request.headers().get(AUTHORIZATION).cloned(), Instant::now());

@@ -36,11 +36,11 @@ pub fn value(value: &pb::Value) -> Result<ValueRef<'_>, Error> {
         Some(Kind::UintValue(value)) => ValueRef::UInt(*value),
         Some(Kind::FloatValue(value)) if value.is_finite() => ValueRef::Float(*value),
         Some(Kind::FloatValue(value)) => {
-            return error(ErrorCode::BadValue, format!("{value} is no finite number"));
+            return error(ErrorCode::BadValue, format!("{value} is not a finite number"));
         }
         Some(Kind::TextValue(text)) => ValueRef::from(text.as_str()),
         Some(Kind::BytesValue(bytes)) => ValueRef::Binary(Cow::Borrowed(bytes)),
-        None => return error(ErrorCode::BadValue, "a value is not set; say null_value for NULL"),
+        None => return error(ErrorCode::BadValue, "a value is not set; use null_value for NULL"),
     })
 }
 
@@ -70,9 +70,10 @@ fn condition_list(schema: &Schema, list: &[pb::Condition], depth: usize) -> Resu
     for condition in list {
         let inner = |list: &pb::condition::List| match depth.checked_sub(1) {
             Some(depth) => condition_list(schema, &list.conditions, depth),
-            None => {
-                error(ErrorCode::Malformed, format!("conditions are nested deeper than {FILTER_DEPTH_MAX}"))
-            }
+            None => error(
+                ErrorCode::Malformed,
+                format!("conditions are nested more than {FILTER_DEPTH_MAX} levels deep"),
+            ),
         };
         match &condition.kind {
             Some(Kind::Compare(compare)) => {
@@ -131,7 +132,7 @@ fn comparison(comparator: pb::Comparator) -> Result<Comparison, Error> {
         pb::Comparator::Greater => Comparison::Greater,
         pb::Comparator::NotEqual => Comparison::NotEqual,
         pb::Comparator::Unspecified => {
-            return error(ErrorCode::Malformed, "a condition does not say how to compare");
+            return error(ErrorCode::Malformed, "a condition has no valid comparison operator");
         }
     })
 }
@@ -183,7 +184,7 @@ fn operation(tables: &Permitted<'_>, now: ClusterTime, given: &pb::Operation) ->
                 Ok(pb::Lock::None) => LockMode::None,
                 Ok(pb::Lock::Shared) => LockMode::Shared,
                 Ok(pb::Lock::Exclusive) => LockMode::Exclusive,
-                Err(_) => return error(ErrorCode::Malformed, format!("there is no lock {}", read.lock)),
+                Err(_) => return error(ErrorCode::Malformed, format!("unknown lock mode {}", read.lock)),
             };
         }
         Some(Kind::Insert(insert)) => {
@@ -231,7 +232,7 @@ fn operation(tables: &Permitted<'_>, now: ClusterTime, given: &pb::Operation) ->
             }
             assembly.operation.version = delete.version;
         }
-        None => return error(ErrorCode::Malformed, "an operation does not say what to do"),
+        None => return error(ErrorCode::Malformed, "the operation kind is not set"),
     }
     Ok(assembly)
 }
@@ -259,7 +260,7 @@ pub fn independent(
 ) -> Result<(Assembled, Vec<Option<Error>>), Failure> {
     let alone = |assembly: Assembly| match assembly.locks() {
         true => {
-            error(ErrorCode::Malformed, "a read that stands alone takes no lock; run it in a TRANSACTION")
+            error(ErrorCode::Malformed, "an independent read cannot take a lock; run it in a TRANSACTION")
         }
         false => Ok(assembly),
     };
@@ -279,12 +280,12 @@ pub fn options(
     let durability = match pb::Durability::try_from(given.durability) {
         Ok(pb::Durability::Memory) => Durability::Memory,
         Ok(pb::Durability::Disk) => Durability::Disk,
-        Err(_) => return error(ErrorCode::Malformed, format!("there is no durability {}", given.durability)),
+        Err(_) => return error(ErrorCode::Malformed, format!("unknown durability {}", given.durability)),
     };
     let isolation = match pb::Isolation::try_from(given.isolation) {
         Ok(pb::Isolation::ReadCommitted) => Isolation::ReadCommitted,
         Ok(pb::Isolation::Serializable) => Isolation::Serializable,
-        Err(_) => return error(ErrorCode::Malformed, format!("there is no isolation {}", given.isolation)),
+        Err(_) => return error(ErrorCode::Malformed, format!("unknown isolation level {}", given.isolation)),
     };
     let own = (given.deadline_ms > 0).then(|| Duration::from_millis(given.deadline_ms.into()));
     let deadline = [own, call].into_iter().flatten().min();

@@ -167,7 +167,7 @@ fn what_is_wrong_is_named() {
     };
     let cases = [
         (row(&[("x", int(1))]), "TF-1007: table `t` has no column `x`"),
-        (row(&[("N", int(1))]), "TF-1007: column `n` of table `t` is named twice"),
+        (row(&[("N", int(1))]), "TF-1007: column `n` of table `t` is specified twice"),
         (insert(&[("n", int(1))]), "TF-1008: a row of table `t` needs a value for column `id`"),
         (insert(&[("id", int(1))]), "TF-1008: a row of table `t` needs a value for column `n`"),
         (
@@ -179,7 +179,7 @@ fn what_is_wrong_is_named() {
             row(&[("d", text("x"))]),
             "TF-1008: table `t`, column `d`: the value has another type than the column, which takes whole numbers from -9223372036854775808 to 9223372036854775807; \"x\", 1 character, was given",
         ),
-        (row(&[("d", pb::Value::default())]), "TF-1008: a value is not set; say null_value for NULL"),
+        (row(&[("d", pb::Value::default())]), "TF-1008: a value is not set; use null_value for NULL"),
         (
             insert(&[("id", int(-1)), ("n", int(1))]),
             "TF-1008: table `t`, column `id`: the number does not fit the column, which takes whole numbers from 0 to 4294967295; -1 was given",
@@ -189,7 +189,7 @@ fn what_is_wrong_is_named() {
             key(vec![text("x")]),
             "TF-1008: table `t`, column `id`: the value has another type than the column, which takes whole numbers from 0 to 4294967295; \"x\", 1 character, was given",
         ),
-        (set("id", int(1)), "TF-1007: column `id` of table `t` is in the primary key, which stays"),
+        (set("id", int(1)), "TF-1007: column `id` of table `t` is in the primary key and cannot be changed"),
         (
             set("n", pb::Value { kind: Some(ValueKind::NullValue(true)) }),
             "TF-1008: table `t`, column `n`: the column does not allow NULL",
@@ -200,10 +200,10 @@ fn what_is_wrong_is_named() {
                 add: named(&[("N", int(1))]),
                 ..Default::default()
             }),
-            "TF-1007: column `n` of table `t` is named twice",
+            "TF-1007: column `n` of table `t` is specified twice",
         ),
         (columns(&["n", "q"]), "TF-1007: table `t` has no column `q`"),
-        (columns(&["n", "n"]), "TF-1007: column `n` of table `t` is named twice"),
+        (columns(&["n", "n"]), "TF-1007: column `n` of table `t` is specified twice"),
         (condition(None), "TF-1001: a condition is empty"),
         (condition(Some(pb::condition::Kind::IsNull("q".into()))), "TF-1007: table `t` has no column `q`"),
         (
@@ -216,11 +216,11 @@ fn what_is_wrong_is_named() {
         ),
         (
             condition(Some(pb::condition::Kind::Version(pb::condition::VersionIs::default()))),
-            "TF-1001: a condition does not say how to compare",
+            "TF-1001: a condition has no valid comparison operator",
         ),
         (
             Kind::Read(pb::Read { key: vec![int(1)], lock: 9, ..Default::default() }),
-            "TF-1001: there is no lock 9",
+            "TF-1001: unknown lock mode 9",
         ),
     ];
     for (kind, expected) in cases {
@@ -232,14 +232,14 @@ fn what_is_wrong_is_named() {
         &[on("u", insert(&[])), on("t", insert(&[]))],
     )
     .unwrap_err();
-    assert_eq!(missing.error.text, "there is no table `u`");
+    assert_eq!(missing.error.text, "table `u` does not exist");
     let empty = operations(
         &Permitted { tables: &tables(), identity: &Identity::root() },
         NOW,
         &[pb::Operation { table: "t".into(), kind: None }],
     )
     .unwrap_err();
-    assert_eq!(empty.error.text, "an operation does not say what to do");
+    assert_eq!(empty.error.text, "the operation kind is not set");
 }
 
 #[test]
@@ -247,14 +247,14 @@ fn requests_are_bounded() {
     let many = vec![on("t", Kind::Delete(pb::Delete { key: vec![int(1)], ..Default::default() })); 16_385];
     let failure =
         operations(&Permitted { tables: &tables(), identity: &Identity::root() }, NOW, &many).unwrap_err();
-    assert_eq!(failure.error.text, "a request has 16385 operations; the most is 16384");
+    assert_eq!(failure.error.text, "the request has 16385 operations; the limit is 16384");
     assert!(
         operations(&Permitted { tables: &tables(), identity: &Identity::root() }, NOW, &many[1..]).is_ok()
     );
     // Bytes, in one operation and in all.
     let list = vec![pb::Condition { kind: Some(pb::condition::Kind::IsNull("n".into())) }; 1_000_000];
     let delete = pb::Delete { key: vec![int(1)], conditions: list, ..Default::default() };
-    assert!(fault(Kind::Delete(delete)).starts_with("TF-1004: an operation on table `t` has more than"));
+    assert!(fault(Kind::Delete(delete)).starts_with("TF-1004: an operation on table `t` exceeds"));
     let list = vec![pb::Condition { kind: Some(pb::condition::Kind::IsNull("n".into())) }; 600_000];
     let delete =
         on("t", Kind::Delete(pb::Delete { key: vec![int(1)], conditions: list, ..Default::default() }));
@@ -276,7 +276,7 @@ fn conditions_are_not_endlessly_deep() {
         conditions: vec![pb::Condition { kind: Some(kind) }],
         ..Default::default()
     };
-    assert_eq!(fault(Kind::Read(read)), "TF-1001: conditions are nested deeper than 16");
+    assert_eq!(fault(Kind::Read(read)), "TF-1001: conditions are nested more than 16 levels deep");
 }
 
 #[test]

@@ -163,7 +163,7 @@ fn slow<'t>(request: &str, tables: impl ExactSizeIterator<Item = &'t str>) -> Sl
 }
 
 fn unexpected(answer: &Answer) -> Failure {
-    Error::new(ErrorCode::Internal, format!("the client answered {answer:?}")).into()
+    Error::new(ErrorCode::Internal, format!("unexpected response from the cluster client: {answer:?}")).into()
 }
 
 impl Twofold {
@@ -190,9 +190,7 @@ impl Twofold {
                 let (converted, wrong) = convert::independent(&tables, now, &request.operations)?;
                 self.independent(converted, wrong, options, admitted).await
             }
-            Err(_) => {
-                Err(Error::new(ErrorCode::Malformed, format!("there is no mode {}", request.mode)).into())
-            }
+            Err(_) => Err(Error::new(ErrorCode::Malformed, format!("unknown mode {}", request.mode)).into()),
         }
     }
 

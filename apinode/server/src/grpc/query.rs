@@ -100,7 +100,7 @@ impl Call {
             match self.limits {
                 Some((_, limit)) => timeout(limit, whole).await.unwrap_or_else(|_| {
                     // Without a code of ours: nobody knows what became of a statement that was under way.
-                    Err(Status::deadline_exceeded("the call was not over at its deadline"))
+                    Err(Status::deadline_exceeded("the call exceeded its deadline"))
                 }),
                 None => whole.await,
             }

@@ -106,7 +106,7 @@ pub fn each(shapes: &[Shape], results: &Results) -> Vec<pb::Result> {
 /// # Errors
 /// If they make no sense.
 pub fn scanned(columns: usize, rows: &Results) -> Result<Vec<pb::scan_response::ScannedRow>, Error> {
-    let nonsense = || Error::new(ErrorCode::Internal, "a scanned row makes no sense");
+    let nonsense = || Error::new(ErrorCode::Internal, "a scanned row is malformed");
     let one = |row: Result<&[u8], &Failure>| {
         let bytes = row.map_err(|failure| failure.error.clone())?;
         let result = ResultRef::parse(&mut Reader::new(bytes, "scanned row"))?;
@@ -135,7 +135,7 @@ pub fn table(definition: &pb::TableDefinition) -> Result<Table, Error> {
             column.collation = collation::by_name(&given.collation).map_err(|_| {
                 let known = COLLATIONS.map(collation::name).join(", ");
                 let (name, said) = (&given.name, &given.collation);
-                bad(format!("column `{name}`: there is no collation {said}; there are {known}"))
+                bad(format!("column `{name}`: unknown collation {said}; supported collations: {known}"))
             })?;
         }
         if let Some(default) = &given.default_value {

@@ -41,7 +41,7 @@ async fn within(
 ) -> Result<(), Status> {
     let Some(limit) = limit else { return scan.await };
     timeout(limit, scan).await.unwrap_or_else(|_| {
-        Err(error_status(Error::new(ErrorCode::Timeout, "the scan was not through at its deadline")))
+        Err(error_status(Error::new(ErrorCode::Timeout, "the scan exceeded its deadline")))
     })
 }
 

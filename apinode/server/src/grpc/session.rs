@@ -91,7 +91,7 @@ pub(super) fn open(
     tokio::spawn(async move {
         let Some(limit) = limit else { return serve(handle, known, requests, &sender, peer).await };
         if timeout(limit, serve(handle, known, requests, &sender, peer)).await.is_err() {
-            let text = "the session was not over at its deadline; what it had open is rolled back";
+            let text = "the session exceeded its deadline; its open transactions are rolled back";
             // Nobody may be there to hear it.
             let _ = sender.send((Err(error_status(Error::new(ErrorCode::Timeout, text))), None)).await;
         }
@@ -185,7 +185,7 @@ impl Session {
             Ok(pb::End::StayOpen) => End::Stay,
             Ok(pb::End::Commit) => End::Commit,
             Ok(pb::End::Rollback) => End::Rollback,
-            Err(_) => return Err(malformed(format!("there is no end {}", request.end))),
+            Err(_) => return Err(malformed(format!("unknown value {} for `end`", request.end))),
         };
         let timestamp = (request.age > 0).then_some(request.age);
         let begin = request.begin.then_some(Begin { isolation, timestamp });
@@ -207,9 +207,9 @@ impl Session {
     fn begin(&mut self, transaction: u64) -> Result<(), Failure> {
         let open = self.open.len();
         match self.open.entry(transaction) {
-            Entry::Occupied(_) => Err(malformed(format!("transaction {transaction} is open already"))),
+            Entry::Occupied(_) => Err(malformed(format!("transaction {transaction} is already open"))),
             Entry::Vacant(_) if open == OPEN_MAX => {
-                let text = format!("the session has {OPEN_MAX} open transactions; that is the most");
+                let text = format!("the session has reached the limit of {OPEN_MAX} open transactions");
                 Err(Error::new(ErrorCode::TooMany, text).into())
             }
             Entry::Vacant(vacant) => {
@@ -278,14 +278,14 @@ impl Open {
         let (mut kept, mut number) = (self.savepoints.len(), self.next_statement);
         if !back_to.is_empty() {
             let Some(place) = self.savepoints.iter().rposition(|(name, _)| name == back_to) else {
-                return Err(malformed(format!("there is no savepoint `{back_to}`")));
+                return Err(malformed(format!("savepoint `{back_to}` does not exist")));
             };
             (kept, number) = (place + 1, self.savepoints[place].1);
         }
         // One of the same name is replaced, as in SQL.
         let others = self.savepoints[..kept].iter().filter(|(name, _)| *name != savepoint).count();
         if !savepoint.is_empty() && others == SAVEPOINTS_MAX {
-            let text = format!("the transaction has {SAVEPOINTS_MAX} savepoints; that is the most");
+            let text = format!("the transaction has reached the limit of {SAVEPOINTS_MAX} savepoints");
             return Err(Error::new(ErrorCode::TooMany, text).into());
         }
         self.savepoints.truncate(kept);

@@ -170,7 +170,7 @@ impl Connection {
                 true
             }
             Err(Stop::Failed(error)) => {
-                tracing::debug!("SQL: {peer} is turned away: {error}");
+                tracing::debug!("SQL: connection from {peer} rejected: {error}");
                 // That it may not arrive does no harm.
                 let _ = self.give_up(Stop::Failed(error)).await;
                 false
@@ -185,7 +185,7 @@ impl Connection {
         let settings = &self.runner.thread.server.settings;
         if handshake::asks_for_tls(&payload) {
             let Some(certificate) = &settings.certificate else {
-                let text = "Bad handshake: there is no TLS here; connect without it";
+                let text = "Bad handshake: TLS is not configured on this API node; connect without TLS";
                 return Err(SqlError::new(codes::BAD_HANDSHAKE, text).into());
             };
             // What has come behind that is TLS's.
@@ -415,7 +415,7 @@ impl Connection {
             self.put_ok();
         }
         if statements.len() > 1 && !self.multi_statements {
-            let text = "You have an error in your SQL syntax: several statements, which the client has not asked for";
+            let text = "You have an error in your SQL syntax: the client has not enabled multiple statements";
             return Err(SqlError::new(codes::SYNTAX, text).into());
         }
         for (index, text) in statements.iter().enumerate() {

@@ -75,7 +75,8 @@ impl Counters {
             return Ok(first);
         }
         let schema = define::ensure(handle, definition).await?;
-        let waits = |_| SqlError::new(codes::LOCK_WAIT_TIMEOUT, format!("table `{TABLE}` does not answer"));
+        let waits =
+            |_| SqlError::new(codes::LOCK_WAIT_TIMEOUT, format!("timed out waiting for table `{TABLE}`"));
         let _refilling = timeout(DEFAULT_DEADLINE, counter.refilling.lock()).await.map_err(waits)?;
         // A composite key does not reveal that another node stored a cached id explicitly, so none are cached.
         let prefetch_below = id_max(table).filter(|_| table.primary_key.len() == 1).unwrap_or(0);

@@ -110,7 +110,7 @@ async fn changed(handle: &Handle, change: CatalogChange) -> Result<(), Error> {
         Answer::Failed(failure) => Err(failure.error),
         other => Err(Error::new(
             ErrorCode::Internal,
-            format!("a change of the catalog was answered with {other:?}"),
+            format!("unexpected response to a catalog change: {other:?}"),
         )),
     }
 }
@@ -291,9 +291,10 @@ impl Runner {
                 let created = match timeout(KNOWN_PATIENCE, &mut creating).await {
                     Ok(created) => created,
                     // Where one is known here nobody waits long for a management leader to say so.
-                    Err(_) if before.is_some() && known() == before => {
-                        Err(Error::new(ErrorCode::TableExists, format!("table `{}` is there", table.name)))
-                    }
+                    Err(_) if before.is_some() && known() == before => Err(Error::new(
+                        ErrorCode::TableExists,
+                        format!("table `{}` already exists", table.name),
+                    )),
                     // There was none, or it was dropped meanwhile.
                     Err(_) => creating.await,
                 };
@@ -349,7 +350,7 @@ impl Runner {
                         }
                         TableChange::CreateIndex(index) if moved => {
                             let text = format!(
-                                "Others have added columns to '{name}' meanwhile: index '{}' was not made",
+                                "Columns were added to '{name}' concurrently: index '{}' was not created",
                                 index.name
                             );
                             return Err(SqlError::new(codes::TABLE_CHANGED, text).into());

@@ -195,7 +195,11 @@ impl Runner {
         let source = &select.from.sources[step.source];
         let (table, by) = match (&source.rows, step.by) {
             (Rows::Made(_), _) => {
-                return Ok(Told { how: "ALL", extra: vec!["rows of a query".into()], ..Told::default() });
+                return Ok(Told {
+                    how: "ALL",
+                    extra: vec!["materialized subquery".into()],
+                    ..Told::default()
+                });
             }
             (Rows::Table(table), None) => {
                 let found = access(table, own, &Wish::default(), context)?;
@@ -219,7 +223,7 @@ impl Runner {
             key: Some(key.into()),
             with: Some(with.collect::<Vec<_>>().join(",")),
             filter,
-            extra: vec!["looked up together for up to 512 rows so far".into()],
+            extra: vec!["batched lookup for up to 512 outer rows".into()],
             ..Told::default()
         })
     }
@@ -245,7 +249,7 @@ impl Runner {
                     rows.push(told.row("SIMPLE", Datum::Text(source.alias.clone()), all));
                 }
                 Step::Apply(_) => {
-                    let told = Told { extra: vec!["for all rows so far".into()], ..Told::default() };
+                    let told = Told { extra: vec!["for all outer rows".into()], ..Told::default() };
                     rows.push(told.row("DEPENDENT SUBQUERY", Datum::Null, all));
                 }
             }
@@ -304,7 +308,7 @@ impl Runner {
                 told.extra.push(if in_place { "changed in place" } else { locked }.into());
                 changed("UPDATE", table, told)
             }
-            _ => return Err(SqlError::not_supported("EXPLAIN of such a statement").into()),
+            _ => return Err(SqlError::not_supported("EXPLAIN for this type of statement").into()),
         };
         output.rows(&COLUMNS.map(|(name, sql_type)| ResultColumn::computed(name, sql_type)), rows).await
     }

@@ -102,7 +102,7 @@ impl Runner {
             self.breathe().await?;
         }
         let text = format!(
-            "other clients keep taking the ids generated for table '{}'; try again",
+            "IDs generated for table '{}' repeatedly conflicted with other clients' rows; try again",
             insert.table.name
         );
         Err(SqlError::new(codes::TEMPORARY, text).into())

@@ -128,8 +128,8 @@ impl Server {
             ..Figure::gauge("sql", name, help, value)
         };
         self.seats.figures("sql", tell);
-        tell(counter("statements", "Statements run", load(&self.statements)));
-        tell(counter("errors", "Statements that have failed", load(&self.errors)));
+        tell(counter("statements", "Statements executed", load(&self.statements)));
+        tell(counter("errors", "Statements that failed", load(&self.errors)));
     }
 }
 

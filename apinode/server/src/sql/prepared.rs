@@ -58,7 +58,8 @@ impl PreparedStatements {
             [statement] => text::decode(statement, session.charsets.client)?,
             [] => return Err(SqlError::new(codes::EMPTY_QUERY, "Query was empty")),
             _ => {
-                let text = "You have an error in your SQL syntax: a prepared statement is one statement";
+                let text =
+                    "You have an error in your SQL syntax: only one statement can be prepared at a time";
                 return Err(SqlError::new(codes::SYNTAX, text));
             }
         };

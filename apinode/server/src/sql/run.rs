@@ -99,9 +99,7 @@ impl Runner {
         tokio::task::consume_budget().await;
         self.presence.check()?;
         if self.deadline.is_some_and(|deadline| deadline <= Instant::now()) {
-            return Err(
-                Error::new(ErrorCode::Timeout, "the statement was not through at its deadline").into()
-            );
+            return Err(Error::new(ErrorCode::Timeout, "the statement exceeded its deadline").into());
         }
         match &mut self.open {
             Some(open) => open.stay(&self.thread.handle).await.map_err(SqlError::from),
@@ -308,7 +306,7 @@ impl Runner {
                 self.commit().await?;
                 self.session.locked_tables = false;
                 if *snapshot {
-                    warn("There are no snapshots: each statement reads what is committed when it runs");
+                    warn("Snapshots are not supported: each statement reads the latest committed data");
                     self.session.next_isolation = Some(Isolation::ReadCommitted);
                 }
                 self.begin(*read_only);
@@ -316,7 +314,7 @@ impl Runner {
             Transaction::LockTables => {
                 self.commit().await?;
                 self.session.locked_tables = true;
-                warn("LOCK TABLES locks nothing: others read and write on");
+                warn("LOCK TABLES takes no locks: other sessions can still read and write");
             }
             Transaction::UnlockTables => {
                 if std::mem::take(&mut self.session.locked_tables) {

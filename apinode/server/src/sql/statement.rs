@@ -59,7 +59,7 @@ impl Drop for Running {
         durations::SQL.ended(self.began, || {
             let error = match &self.end {
                 Some(end) => end.as_ref().err().map(ToString::to_string),
-                None => Some("it was given up: its client is gone, or it was killed".into()),
+                None => Some("cancelled: the client disconnected or the statement was killed".into()),
             };
             let rows = self.end.as_ref().and_then(|end| end.as_ref().ok().copied());
             Slow { rows, error, ..self.presence.slow() }
@@ -214,7 +214,7 @@ fn check_values(placeholders: usize, values: usize) -> Result<(), SqlError> {
         return Ok(());
     }
     let (placeholders, values) = (counted(placeholders, "placeholder"), counted(values, "value"));
-    let text = format!("You have an error in your SQL syntax: {placeholders} (?), but {values} for them");
+    let text = format!("You have an error in your SQL syntax: {placeholders} (?), but {values} supplied");
     Err(SqlError::new(codes::SYNTAX, text))
 }
 

@@ -32,12 +32,12 @@ impl Runner {
             Answer::Inspected(inspected) => inspected,
             Answer::Failed(failure) => return Err(failure.into()),
             other => {
-                let text = format!("a question about the cluster was answered with {other:?}");
+                let text = format!("unexpected response to a cluster status request: {other:?}");
                 return Err(Error::new(ErrorCode::Internal, text).into());
             }
         };
         for (worker, _) in inspected.reports.iter().filter(|(_, report)| report.is_none()) {
-            let text = format!("{worker} has not answered: what it would tell is missing");
+            let text = format!("{worker} did not respond; results are incomplete");
             let warning = Error::new(ErrorCode::NotServing, text).into();
             context.warnings.borrow_mut().push(Level::Warning, warning);
         }

@@ -191,7 +191,7 @@ impl Open {
                 Err(if self.has_ended() { ended(failure) } else { failure })
             }
             (other, _) => {
-                let text = format!("a statement was answered with {other:?}");
+                let text = format!("unexpected response to a statement: {other:?}");
                 Err(Error::new(ErrorCode::Internal, text).into())
             }
         }
@@ -243,7 +243,7 @@ impl Open {
     pub fn savepoint(&mut self, name: String) -> Result<(), SqlError> {
         self.savepoints.retain(|(known, _)| !known.eq_ignore_ascii_case(&name));
         if self.savepoints.len() == SAVEPOINTS_MAX {
-            let text = format!("A transaction has at most {SAVEPOINTS_MAX} savepoints");
+            let text = format!("A transaction can have at most {SAVEPOINTS_MAX} savepoints");
             return Err(SqlError::new(codes::UNKNOWN_ERROR, text));
         }
         self.savepoints.push((name, self.number));

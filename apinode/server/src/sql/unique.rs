@@ -125,7 +125,8 @@ impl Runner {
             }
         }
         let name = &table.schema.indexes[index].name;
-        let text = format!("rows of unique index `{name}` of table `{}` change too fast", table.schema.name);
+        let text =
+            format!("too many concurrent changes to unique index `{name}` of table `{}`", table.schema.name);
         Err(Error::new(ErrorCode::Overloaded, text).into())
     }
 
@@ -211,7 +212,7 @@ impl Runner {
             (Conflict::Update(assignments), Some(row), _) => Ok(Placement::Update { key, row, assignments }),
             (Conflict::Update(assignments), None, Some((other, ..))) => {
                 let found = self.read(table, std::slice::from_ref(other), &all, LockMode::Exclusive).await?;
-                let gone = || SqlError::new(codes::INTERNAL, "an entry of a unique index names no row");
+                let gone = || SqlError::new(codes::INTERNAL, "a unique index entry does not reference a row");
                 let (key, row) = found.into_iter().next().ok_or_else(gone)?;
                 Ok(Placement::Update { key, row, assignments })
             }

@@ -196,8 +196,8 @@ pub(crate) async fn identify(thread: Rc<Thread>, login: Option<Login>, way: Way)
     let user = found.filter(|user| user.admits(way.peer, way.is_encrypted, !password.is_empty(), knows));
     let user = user.ok_or_else(|| {
         let text = match is_silent {
-            true => format!("who comes from {} has to say who it is", host(way.peer)),
-            false => format!("there is no user {said} with this password"),
+            true => format!("authentication required for connections from {}", host(way.peer)),
+            false => format!("authentication failed for user {said}"),
         };
         Error::new(ErrorCode::NotKnown, text)
     })?;
@@ -289,7 +289,13 @@ impl Runner {
             }
             Statement::Insert(insert) => drop(self.insert(insert, 0, &context).await?),
             Statement::Delete(delete) => drop(self.delete(delete, &context).await?),
-            other => return Err(SqlError::new(codes::INTERNAL, format!("users by {other:?}")).into()),
+            other => {
+                return Err(SqlError::new(
+                    codes::INTERNAL,
+                    format!("unexpected statement on mysql.user: {other:?}"),
+                )
+                .into());
+            }
         }
         Ok(Vec::new())
     }
@@ -308,7 +314,7 @@ impl Runner {
     /// The user that is exactly this one.
     async fn user(&mut self, account: &Account) -> Result<Option<User>, Stop> {
         if account.user == ROOT && self.thread.server.settings.password.is_some() {
-            let what = "changes of root where it has its password from --sql-password-file";
+            let what = "changing root on an API node started with --sql-password-file";
             return Err(SqlError::not_supported(what).into());
         }
         Ok(self.users(&account.user).await?.into_iter().find(|user| user.account == *account))
@@ -374,7 +380,7 @@ impl Runner {
             return Err(needed(privilege).into());
         }
         if *statement == AccountStatement::ReloadTls {
-            let none = || SqlError::not_supported("RELOAD TLS of an API node without a certificate");
+            let none = || SqlError::not_supported("RELOAD TLS on an API node without a certificate");
             let certificate = self.thread.server.settings.certificate.as_ref().ok_or_else(none)?;
             let failed = |text| SqlError::new(codes::CANNOT_RELOAD_TLS, text);
             certificate.reload().map_err(failed)?;
@@ -432,7 +438,7 @@ impl Runner {
                 (what, passed_by) = ("DROP USER", *if_exists);
                 for account in users.iter().map(who) {
                     if account == Account::new(ROOT, LOCALHOST) {
-                        return Err(SqlError::not_supported("a cluster without root@localhost").into());
+                        return Err(SqlError::not_supported("dropping root@localhost").into());
                     }
                     if self.user(&account).await?.is_none() {
                         failed.push(account);
@@ -456,9 +462,7 @@ impl Runner {
                 for account in users.iter().map(who) {
                     let user = self.user(&account).await?.ok_or_else(|| no_grant(&account))?;
                     if account == Account::new(ROOT, LOCALHOST) {
-                        return Err(
-                            SqlError::not_supported("a root@localhost that may not do everything").into()
-                        );
+                        return Err(SqlError::not_supported("revoking privileges from root@localhost").into());
                     }
                     let mut user = user;
                     let grants = Arc::make_mut(&mut user.grants);

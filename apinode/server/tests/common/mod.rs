@@ -292,7 +292,7 @@ impl Fake {
                         self.rows.retain(|place, _| place.0 != id);
                         self.publish()
                     }
-                    None => failed(ErrorCode::NoSuchTable, format!("there is no table `{name}`")),
+                    None => failed(ErrorCode::NoSuchTable, format!("table `{name}` does not exist")),
                 }
             }
             // Of a table without rows: they would have to be read by the version that they are of.

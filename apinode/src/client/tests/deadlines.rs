@@ -30,11 +30,11 @@ fn who_times_out_is_told_for_whom_it_waited() {
         [(_, Answer::Operations(results))] => results.get(0).unwrap_err().error.text.clone(),
         other => panic!("{other:?}"),
     };
-    assert_eq!(told(&mut net), "node 11 has not answered in time");
+    assert_eq!(told(&mut net), "node 11 did not respond in time");
     net.drop_node(12);
     net.submit(2, independent(&[read(0)]));
     net.pass(5_000);
-    let alone = "node 11 has not answered in time, and no other node of its group is up: ";
+    let alone = "node 11 did not respond in time, and no other node in its group is up: ";
     let text = told(&mut net);
     assert!(text.starts_with(alone), "{text}");
 }

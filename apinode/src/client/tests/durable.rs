@@ -134,7 +134,7 @@ fn at_its_deadline_it_is_pending_and_becomes_known() {
         let Answer::Operations(results) = net.answer() else { panic!() };
         let failure = results.get(0).unwrap_err();
         assert_eq!(failure.error.code, ErrorCode::OutcomePending);
-        assert_eq!(failure.error.text, "committed in epoch 1.7, which is not on all disks yet");
+        assert_eq!(failure.error.text, "committed in epoch 1.7, which is not yet durable on all nodes");
         restart(&mut net, epoch(cut));
         net.submit(2, Request::Status(failure.token.unwrap()));
         assert_eq!(net.answer(), Answer::Status(Status::Decided(outcome)));

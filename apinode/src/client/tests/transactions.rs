@@ -530,7 +530,7 @@ fn a_refused_way_back_to_a_savepoint_ends_the_transaction() {
         net.submit(2, Request::Statement(back));
         let failure = net.failure();
         assert_eq!(failure.state, Aborted, "{index}");
-        assert!(failure.error.text.ends_with("could not go back to the savepoint"), "{}", failure.error);
+        assert!(failure.error.text.ends_with("the rollback to the savepoint failed"), "{}", failure.error);
         let rollback = net.one_statement(11);
         assert_eq!((rollback.flags, rollback.number), (ROLLBACK, 1), "{index}");
         conf(&mut net, 11, rollback.request, Aborted, &[]);

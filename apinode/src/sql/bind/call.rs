@@ -25,7 +25,7 @@ impl Binder<'_> {
         let (arguments, distinct): (&[ast::FunctionArg], bool) = match &function.args {
             ast::FunctionArguments::None => (&[], false),
             ast::FunctionArguments::Subquery(_) => {
-                return Err(SqlError::not_supported(format_args!("a query in {name}()")));
+                return Err(SqlError::not_supported(format_args!("a subquery in {name}()")));
             }
             ast::FunctionArguments::List(list) => {
                 if !list.clauses.is_empty() {
@@ -38,8 +38,8 @@ impl Binder<'_> {
             (function.over.is_some(), "window functions"),
             (function.filter.is_some(), "FILTER"),
             (!function.within_group.is_empty(), "WITHIN GROUP"),
-            (function.null_treatment.is_some(), "NULLS in functions"),
-            (function.parameters != ast::FunctionArguments::None, "parameters of functions"),
+            (function.null_treatment.is_some(), "IGNORE NULLS and RESPECT NULLS"),
+            (function.parameters != ast::FunctionArguments::None, "parameterized functions"),
         ])?;
         if let Some(kind) = AggregateKind::from_name(&name) {
             return self.aggregate(kind, arguments, distinct, names);
@@ -51,7 +51,7 @@ impl Binder<'_> {
             .iter()
             .map(|argument| match argument {
                 ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(expr)) => Ok(expr),
-                _ => Err(SqlError::not_supported(format_args!("such arguments of {name}()"))),
+                _ => Err(SqlError::not_supported(format_args!("this argument syntax in {name}()"))),
             })
             .collect();
         let plain = plain?;
@@ -232,7 +232,7 @@ impl Binder<'_> {
             fractional_seconds_precision: None,
         } = span
         else {
-            return Err(SqlError::not_supported("such an INTERVAL"));
+            return Err(SqlError::not_supported("this form of INTERVAL"));
         };
         self.shifted(
             if earlier { Function::Earlier } else { Function::Later },
@@ -289,7 +289,7 @@ impl Binder<'_> {
                     };
                     digits.parse().ok().filter(|digits| *digits <= 6).ok_or_else(wrong)
                 }
-                _ => Err(SqlError::not_supported(format_args!("such arguments of {name}()"))),
+                _ => Err(SqlError::not_supported(format_args!("this argument syntax in {name}()"))),
             }
         };
         let value = match name {
@@ -339,7 +339,12 @@ impl Binder<'_> {
                 None
             }
             [ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(expr))] => Some(self.expr(expr, &inner)?),
-            _ => return Err(SqlError::not_supported(format_args!("such arguments of {}()", kind.name()))),
+            _ => {
+                return Err(SqlError::not_supported(format_args!(
+                    "this argument syntax in {}()",
+                    kind.name()
+                )));
+            }
         };
         if argument.as_ref().is_some_and(|argument| argument.is_constant() && names.reads_outer(argument)) {
             return Err(SqlError::not_supported("aggregates of an outer query"));

@@ -146,7 +146,7 @@ impl Binder<'_> {
         match set {
             ast::Set::SingleAssignment { scope, hivevar: false, variable, values } => match &values[..] {
                 [value] => Ok(vec![self.setting(scope.as_ref(), variable, value)?]),
-                _ => Err(SqlError::not_supported("such a SET")),
+                _ => Err(SqlError::not_supported("this form of SET")),
             },
             ast::Set::MultipleAssignments { assignments } => assignments
                 .iter()
@@ -185,7 +185,7 @@ impl Binder<'_> {
                 return Ok(Setting::User(name[1..].to_owned(), value));
             }
             [name] => name,
-            _ => return Err(SqlError::not_supported("such a SET")),
+            _ => return Err(SqlError::not_supported("this form of SET")),
         };
         if scope == Some(&ast::ContextModifier::Global) {
             return Err(SqlError::not_supported("SET GLOBAL"));
@@ -306,7 +306,7 @@ type ShowOptions<'o> = (Option<&'o ast::ObjectName>, Option<String>);
 
 fn options(options: &ast::ShowStatementOptions) -> Result<ShowOptions<'_>, SqlError> {
     let ast::ShowStatementOptions { show_in, starts_with, limit, limit_from, filter_position } = options;
-    refuse([(starts_with.is_some() || limit.is_some() || limit_from.is_some(), "such a SHOW")])?;
+    refuse([(starts_with.is_some() || limit.is_some() || limit_from.is_some(), "this form of SHOW")])?;
     let filter = match filter_position {
         None => None,
         Some(

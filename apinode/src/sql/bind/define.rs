@@ -114,7 +114,9 @@ impl Binder<'_> {
                         })
                     }
                     ast::ObjectType::Database | ast::ObjectType::Schema => {
-                        let [name] = &names[..] else { return Err(SqlError::not_supported("such a DROP")) };
+                        let [name] = &names[..] else {
+                            return Err(SqlError::not_supported("this form of DROP"));
+                        };
                         let name = identifier(name)?;
                         self.check_changeable(&name)?;
                         if name == OWN_DATABASE {
@@ -137,7 +139,7 @@ impl Binder<'_> {
             } => self.drop_index(names, table),
             Ast::Truncate(truncate) => match &truncate.table_names[..] {
                 [one] if truncate.partitions.is_none() => Ok(Define::Truncate(self.changed(&one.name)?)),
-                _ => Err(SqlError::not_supported("such a TRUNCATE")),
+                _ => Err(SqlError::not_supported("this form of TRUNCATE")),
             },
             other => Err(SqlError::not_supported(first_words(&other.to_string()))),
         }
@@ -152,7 +154,7 @@ impl Binder<'_> {
         self.check_changeable(&name)?;
         check_name(&name)?;
         if name.contains('.') {
-            return Err(SqlError::not_supported(format_args!("a point in the name of database {name}")));
+            return Err(SqlError::not_supported(format_args!("a dot in database name {name}")));
         }
         let collation = collation.unwrap_or(collation::DEFAULT);
         Ok(Define::CreateDatabase { name, if_not_exists, collation })
@@ -254,12 +256,12 @@ impl Binder<'_> {
             .build();
         refuse([(
             ast::Statement::CreateTable(create.clone()) != ast::Statement::from(plain),
-            "such a CREATE TABLE",
+            "this form of CREATE TABLE",
         )])?;
         let options = match &create.table_options {
             ast::CreateTableOptions::None => &[][..],
             ast::CreateTableOptions::Plain(options) => options,
-            _ => return Err(SqlError::not_supported("such options of a table")),
+            _ => return Err(SqlError::not_supported("this form of table options")),
         };
         let (mut clauses, mut counts_from, mut text) = (CharsetClauses::default(), None, String::new());
         for option in options {
@@ -384,7 +386,7 @@ impl Binder<'_> {
         let datum = match self.assigned(bound, sql_type, &Names::none("field list")).literal_value() {
             Some(datum) if is_literal && !varies => datum,
             _ if varies && matches!(expr, ast::Expr::Function(_)) => return Err(invalid()),
-            _ => return Err(SqlError::not_supported("defaults that are computed")),
+            _ => return Err(SqlError::not_supported("expressions as defaults")),
         };
         if datum.is_null() {
             return if column.nullable { Ok(None) } else { Err(invalid()) };
@@ -512,7 +514,7 @@ impl Columns {
 
 /// The value of the table option AUTO_INCREMENT.
 pub(super) fn first_id(value: &str) -> Result<u64, SqlError> {
-    value.parse().map_err(|_| SqlError::not_supported(format_args!("AUTO_INCREMENT={value} of a table")))
+    value.parse().map_err(|_| SqlError::not_supported(format_args!("table option AUTO_INCREMENT={value}")))
 }
 
 /// Refuses an AUTO_INCREMENT option beyond the column's type. One past its end is how dumps describe a full table.
@@ -564,10 +566,10 @@ fn check_option(option: &ast::SqlOption, clauses: &mut CharsetClauses) -> Result
             }
             "COLLATE" | "DEFAULT COLLATE" => clauses.collation = Some(value.to_string()),
             "ROW_FORMAT" | "ENGINE" => {}
-            other => return Err(SqlError::not_supported(format_args!("{other} of a table"))),
+            other => return Err(SqlError::not_supported(format_args!("{other} in a table definition"))),
         },
         ast::SqlOption::NamedParenthesizedList(list) if list.key.value.eq_ignore_ascii_case("engine") => {}
-        other => return Err(SqlError::not_supported(format_args!("{other} of a table"))),
+        other => return Err(SqlError::not_supported(format_args!("{other} in a table definition"))),
     }
     Ok(())
 }
@@ -578,7 +580,7 @@ fn is_fully_replicated(comment: &str) -> Result<bool, SqlError> {
         FULLY_REPLICATED | "NDB_TABLE=FULLY_REPLICATED=1" => Ok(true),
         "NDB_TABLE=FULLY_REPLICATED=0" => Ok(false),
         _ if comment.contains("NDB_TABLE=") || comment.contains("twofold=") => {
-            Err(SqlError::not_supported(format_args!("COMMENT '{comment}' of a table")))
+            Err(SqlError::not_supported(format_args!("table COMMENT '{comment}'")))
         }
         _ => Ok(false),
     }
@@ -635,7 +637,7 @@ fn declared_enum(members: &[ast::EnumMember]) -> Result<String, SqlError> {
     }
     let text = |member: &ast::EnumMember| match member {
         ast::EnumMember::Name(text) => Ok(text.trim_end_matches(' ').to_owned()),
-        ast::EnumMember::NamedValue(..) => Err(SqlError::not_supported("such an ENUM")),
+        ast::EnumMember::NamedValue(..) => Err(SqlError::not_supported("this form of ENUM")),
     };
     Ok(enum_of(&members.iter().map(text).collect::<Result<Vec<String>, SqlError>>()?))
 }

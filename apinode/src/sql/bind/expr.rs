@@ -115,13 +115,14 @@ impl Binder<'_> {
                     Ast::Subquery(query) if operator.is_comparison() => {
                         self.quantified(left, operator, all, query, names)
                     }
-                    _ => Err(SqlError::not_supported("such an ANY or ALL")),
+                    _ => Err(SqlError::not_supported("this form of ANY or ALL")),
                 }
             }
             Ast::Tuple(_) => Err(SqlError::not_supported("row values")),
             Ast::Interval(_) => Err(SqlError::new(
                 codes::SYNTAX,
-                "You have an error in your SQL syntax: an INTERVAL is added to a time, or taken from it",
+                "You have an error in your SQL syntax: an INTERVAL must be added to or subtracted from a \
+                 date or time",
             )),
             Ast::RLike { negated, expr, pattern, regexp: _ } => {
                 Ok(call(Function::Regexp, &[expr, pattern])?.negated(*negated))
@@ -227,7 +228,7 @@ impl Binder<'_> {
         let values: Vec<&str> = parts.iter().map(|part| part.value.as_str()).collect();
         match values.as_slice() {
             [qualifier @ .., name] => self.column_reference(qualifier, name, names),
-            [] => Err(SqlError::not_supported("a name without parts")),
+            [] => Err(SqlError::not_supported("an empty name")),
         }
     }
 

@@ -296,7 +296,7 @@ impl Binder<'_> {
                 Operator::Left(on) | Operator::LeftOuter(on) => (Kind::Left, on),
                 Operator::Right(on) | Operator::RightOuter(on) => (Kind::Right, on),
                 Operator::StraightJoin(_) => return Err(SqlError::not_supported("STRAIGHT_JOIN")),
-                _ => return Err(SqlError::not_supported("such a join")),
+                _ => return Err(SqlError::not_supported("this form of join")),
             };
             refuse([(join.global, "GLOBAL joins")])?;
             let right = self.factor(sources, &join.relation, names)?;
@@ -364,7 +364,7 @@ impl Binder<'_> {
             return Err(SqlError::new(codes::TOO_MANY_TABLES, text));
         }
         if source.range().end > usize::from(u16::MAX) {
-            let text = format!("Too many columns; joined rows have at most {}", u16::MAX);
+            let text = format!("Too many columns; a join can have at most {}", u16::MAX);
             return Err(SqlError::new(codes::TOO_MANY_COLUMNS, text));
         }
         let (place, star) = (sources.len(), source.range().collect());
@@ -395,15 +395,15 @@ impl Binder<'_> {
             index_hints,
         } = factor
         else {
-            return Err(SqlError::not_supported("such a table"));
+            return Err(SqlError::not_supported("this form of table reference"));
         };
         refuse([
-            (args.is_some(), "functions as tables"),
+            (args.is_some(), "table functions"),
             (!with_hints.is_empty() || !index_hints.is_empty(), "index hints"),
-            (version.is_some(), "versions of tables"),
+            (version.is_some(), "table versions"),
             (*with_ordinality, "WITH ORDINALITY"),
             (!partitions.is_empty(), "PARTITION"),
-            (json_path.is_some() || sample.is_some(), "such a table"),
+            (json_path.is_some() || sample.is_some(), "this form of table reference"),
         ])?;
         if name.to_string().eq_ignore_ascii_case("dual") {
             return Ok(None);
@@ -411,7 +411,7 @@ impl Binder<'_> {
         let alias = match alias {
             None => None,
             Some(alias) if alias.columns.is_empty() => Some(alias.name.value.clone()),
-            Some(_) => return Err(SqlError::not_supported("names for the columns of a table")),
+            Some(_) => return Err(SqlError::not_supported("column aliases for a table")),
         };
         let named = self.table_name(name).or_else(|error| self.shown_to_all(name).ok_or(error));
         Ok(Some((named?, alias)))

@@ -83,7 +83,9 @@ impl Grouper<'_> {
         }
         // Subqueries run for each joined row, and the only group may have none.
         if self.keys.is_empty() {
-            return Err(SqlError::not_supported("a correlated subquery beside aggregates without GROUP BY"));
+            return Err(SqlError::not_supported(
+                "a correlated subquery alongside aggregates without GROUP BY",
+            ));
         }
         self.determined.0.insert(column);
         Ok(())

@@ -55,8 +55,8 @@ impl Binder<'_> {
             ..create.clone()
         };
         refuse([
-            (create.if_not_exists, "IF NOT EXISTS of an index"),
-            (plain != *create, "such a CREATE INDEX"),
+            (create.if_not_exists, "IF NOT EXISTS for an index"),
+            (plain != *create, "this form of CREATE INDEX"),
         ])?;
         check_options(create.using.as_ref(), &create.index_options)?;
         create.alter_options.iter().try_for_each(check_online)?;
@@ -71,7 +71,7 @@ impl Binder<'_> {
         names: &[ast::ObjectName],
         table: &ast::ObjectName,
     ) -> Result<Define, SqlError> {
-        let [name] = names else { return Err(SqlError::not_supported("such a DROP INDEX")) };
+        let [name] = names else { return Err(SqlError::not_supported("this form of DROP INDEX")) };
         let table = self.table_of(self.changed(table)?, None)?;
         let change = dropped(&table.schema, &identifier(name)?)?;
         Ok(altered(table, vec![change]))
@@ -80,7 +80,7 @@ impl Binder<'_> {
     pub(super) fn alter_table(&self, alter: &ast::AlterTable) -> Result<Define, SqlError> {
         refuse([(
             alter.if_exists || alter.only || alter.location.is_some() || alter.on_cluster.is_some(),
-            "such an ALTER TABLE",
+            "this form of ALTER TABLE",
         )])?;
         let table = self.table_of(self.changed(&alter.name)?, None)?;
         // As the table will be after each change, so that the next one is checked against that.
@@ -169,8 +169,8 @@ pub(super) fn check_options(
     let is_tree = |kind: &ast::IndexType| *kind == ast::IndexType::BTree;
     let known = |option: &ast::IndexOption| matches!(option, ast::IndexOption::Using(kind) if is_tree(kind));
     refuse([
-        (!kind.is_none_or(is_tree), "indexes that are no BTREE"),
-        (!options.iter().all(known), "options of an index"),
+        (!kind.is_none_or(is_tree), "index types other than BTREE"),
+        (!options.iter().all(known), "index options"),
     ])
 }
 
@@ -222,7 +222,7 @@ pub fn duplicate_name(name: &str) -> SqlError {
 pub(super) fn names_of(columns: &[ast::IndexColumn]) -> Result<Vec<String>, SqlError> {
     let name = |column: &ast::IndexColumn| {
         let ast::Expr::Identifier(ident) = &column.column.expr else {
-            return Err(SqlError::not_supported("a key that is not of whole columns"));
+            return Err(SqlError::not_supported("keys on column prefixes or expressions"));
         };
         refuse([(column.column.options.sort == Some(ast::OrderBySort::Desc), "descending keys")])?;
         Ok(ident.value.clone())

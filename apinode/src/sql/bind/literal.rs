@@ -40,7 +40,7 @@ impl Binder<'_> {
             Null => Expr::NULL,
             Placeholder(text) if text == "?" => match self.parsed.placeholder(value.span.start) {
                 Some(index) => self.placeholder(index, false),
-                None => return Err(SqlError::new(codes::INTERNAL, "a placeholder is lost")),
+                None => return Err(SqlError::new(codes::INTERNAL, "a placeholder could not be resolved")),
             },
             other => return Err(SqlError::not_supported(format_args!("literal {other}"))),
         })

@@ -238,7 +238,7 @@ impl<'a> Binder<'a> {
                 | Statement::Insert(_)
                 | Statement::Update(_)
                 | Statement::Delete(_)) => Ok(Statement::Explain(Box::new(bound))),
-                _ => Err(SqlError::not_supported("EXPLAIN of such a statement")),
+                _ => Err(SqlError::not_supported("EXPLAIN for this type of statement")),
             },
             other => match self.command(other)? {
                 Some(command) => Ok(command),
@@ -255,7 +255,7 @@ impl<'a> Binder<'a> {
             _ => {
                 return Err(SqlError::new(
                     codes::SYNTAX,
-                    format!("You have an error in your SQL syntax: `{name}` is no name of a table"),
+                    format!("You have an error in your SQL syntax: `{name}` is not a valid table name"),
                 ));
             }
         };
@@ -286,7 +286,7 @@ impl<'a> Binder<'a> {
         match (self.tables)(&name.catalog()) {
             Some(schema) => Ok(BoundTable::new(name, alias, schema)),
             None if name.database == OWN_DATABASE && System::from_name(&name.table).is_some() => {
-                let text = format!("Table '{name}' is read only: it tells how the cluster is");
+                let text = format!("Table '{name}' is read only: it is a system table");
                 Err(SqlError::new(codes::READ_ONLY_TABLE, text))
             }
             None => Err(SqlError::new(codes::NO_SUCH_TABLE, format!("Table '{name}' doesn't exist"))),
@@ -300,7 +300,7 @@ fn identifiers(name: &ast::ObjectName) -> Result<Vec<&str>, SqlError> {
         .iter()
         .map(|part| match part {
             ast::ObjectNamePart::Identifier(ident) => Ok(ident.value.as_str()),
-            ast::ObjectNamePart::Function(_) => Err(SqlError::not_supported("names that are computed")),
+            ast::ObjectNamePart::Function(_) => Err(SqlError::not_supported("computed identifiers")),
         })
         .collect()
 }

@@ -274,7 +274,7 @@ impl Binder<'_> {
         self.copied.set(size);
         if size > COPIED_MAX {
             let text =
-                format!("Thread stack overrun: names stand for more than {COPIED_MAX} parts of expressions");
+                format!("Thread stack overrun: aliases expand to more than {COPIED_MAX} expression nodes");
             return Err(SqlError::new(codes::STACK_OVERRUN, text));
         }
         Ok(())

@@ -145,7 +145,7 @@ impl Binder<'_> {
             },
             ast::SetExpr::SetOperation { op, .. } => return Err(SqlError::not_supported(op)),
             ast::SetExpr::Values(_) => return Err(SqlError::not_supported("VALUES as a query")),
-            _ => return Err(SqlError::not_supported("such a query")),
+            _ => return Err(SqlError::not_supported("this form of query")),
         };
         (bound.limit, bound.offset) = match limit_clause {
             None => (bound.limit, bound.offset),
@@ -306,7 +306,7 @@ impl Binder<'_> {
         let list = match order_by {
             None => return Ok(Vec::new()),
             Some(ast::OrderBy { kind: ast::OrderByKind::Expressions(list), interpolate: None }) => list,
-            Some(_) => return Err(SqlError::not_supported("such an ORDER BY")),
+            Some(_) => return Err(SqlError::not_supported("this form of ORDER BY")),
         };
         self.order_list(list, names)
     }
@@ -348,7 +348,7 @@ fn check_width(columns: usize) -> Result<(), SqlError> {
     if columns <= OUTPUT_MAX {
         return Ok(());
     }
-    let text = format!("Too many columns; a query has at most {OUTPUT_MAX}");
+    let text = format!("Too many columns; a query can have at most {OUTPUT_MAX}");
     Err(SqlError::new(codes::TOO_MANY_COLUMNS, text))
 }
 
@@ -409,9 +409,15 @@ fn check_clauses(select: &ast::Select) -> Result<(), SqlError> {
         (modified(|modifiers| modifiers.straight_join), "STRAIGHT_JOIN"),
         (into.is_some(), "SELECT INTO"),
         (!named_window.is_empty(), "window functions"),
-        (top.is_some() || exclude.is_some() || prewhere.is_some() || qualify.is_some(), "such a SELECT"),
-        (!lateral_views.is_empty() || !connect_by.is_empty() || value_table_mode.is_some(), "such a SELECT"),
-        (!cluster_by.is_empty() || !distribute_by.is_empty() || !sort_by.is_empty(), "such a SELECT"),
-        (*flavor != ast::SelectFlavor::Standard, "such a SELECT"),
+        (
+            top.is_some() || exclude.is_some() || prewhere.is_some() || qualify.is_some(),
+            "this form of SELECT",
+        ),
+        (
+            !lateral_views.is_empty() || !connect_by.is_empty() || value_table_mode.is_some(),
+            "this form of SELECT",
+        ),
+        (!cluster_by.is_empty() || !distribute_by.is_empty() || !sort_by.is_empty(), "this form of SELECT"),
+        (*flavor != ast::SelectFlavor::Standard, "this form of SELECT"),
     ])
 }

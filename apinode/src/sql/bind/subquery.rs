@@ -117,7 +117,9 @@ impl Binder<'_> {
         answer: Answer,
         mut quantified: Option<Quantified>,
     ) -> Result<Expr, SqlError> {
-        let Some(frame) = names.frame else { return Err(SqlError::not_supported("a subquery here")) };
+        let Some(frame) = names.frame else {
+            return Err(SqlError::not_supported("a subquery in this position"));
+        };
         let mut select = self.query(query, Some(names))?;
         if answer != Answer::Exists && select.output.len() != 1 {
             return Err(SqlError::new(codes::OPERAND_COLUMNS, "Operand should contain 1 column(s)"));

@@ -127,14 +127,14 @@ impl Binder<'_> {
                     _ => return Err(SqlError::not_supported("UNION BY NAME")),
                 };
                 if matches!(**right, ast::SetExpr::SetOperation { .. }) {
-                    return Err(SqlError::not_supported("a UNION in a UNION"));
+                    return Err(SqlError::not_supported("nested UNIONs"));
                 }
                 return self.parts(right, all, parent, parts);
             }
             ast::SetExpr::Select(select) => self.select(select, None, parent)?,
             ast::SetExpr::Query(query) => self.query(query, parent)?,
             ast::SetExpr::SetOperation { op, .. } => return Err(SqlError::not_supported(op)),
-            _ => return Err(SqlError::not_supported("such a query")),
+            _ => return Err(SqlError::not_supported("this form of query")),
         };
         parts.push(Part { select, all });
         Ok(())

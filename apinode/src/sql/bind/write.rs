@@ -122,13 +122,22 @@ impl Binder<'_> {
             (returning.is_some(), "RETURNING"),
             (priority.is_some(), "LOW_PRIORITY, DELAYED and HIGH_PRIORITY"),
             (insert_alias.is_some() || table_alias.is_some(), "aliases in INSERT"),
-            (or.is_some() || *overwrite || output.is_some() || *has_table_keyword, "such an INSERT"),
-            (!after_columns.is_empty() || settings.is_some() || format_clause.is_some(), "such an INSERT"),
-            (multi_table_insert_type.is_some() || !multi_table_into_clauses.is_empty(), "such an INSERT"),
-            (!multi_table_when_clauses.is_empty() || multi_table_else_clause.is_some(), "such an INSERT"),
+            (or.is_some() || *overwrite || output.is_some() || *has_table_keyword, "this form of INSERT"),
+            (
+                !after_columns.is_empty() || settings.is_some() || format_clause.is_some(),
+                "this form of INSERT",
+            ),
+            (
+                multi_table_insert_type.is_some() || !multi_table_into_clauses.is_empty(),
+                "this form of INSERT",
+            ),
+            (
+                !multi_table_when_clauses.is_empty() || multi_table_else_clause.is_some(),
+                "this form of INSERT",
+            ),
         ])?;
         let ast::TableObject::TableName(name) = table else {
-            return Err(SqlError::not_supported("such an INSERT"));
+            return Err(SqlError::not_supported("this form of INSERT"));
         };
         let table = self.written_table(self.table_name(name)?, None)?;
         let frame = Frame::default();
@@ -201,7 +210,7 @@ impl Binder<'_> {
             return self.query(query, None).map(|select| NewRows::Select(Box::new(select)));
         };
         let rest = query.with.is_some() || query.order_by.is_some() || query.limit_clause.is_some();
-        refuse([(rest, "such VALUES"), (values.explicit_row, "VALUES ROW")])?;
+        refuse([(rest, "this form of VALUES"), (values.explicit_row, "VALUES ROW")])?;
         let row = |row: &ast::Parens<Vec<ast::Expr>>| {
             row.content.iter().map(|expr| self.or_default(expr, names)).collect()
         };
@@ -250,7 +259,7 @@ impl Binder<'_> {
         } = update;
         refuse([
             (returning.is_some(), "RETURNING"),
-            (from.is_some() || output.is_some() || or.is_some(), "such an UPDATE"),
+            (from.is_some() || output.is_some() || or.is_some(), "this form of UPDATE"),
         ])?;
         let table = self.written(std::slice::from_ref(table))?;
         let (from, frame) = (From::of_table(table.clone()), Frame::default());
@@ -279,9 +288,9 @@ impl Binder<'_> {
             limit,
         } = delete;
         refuse([
-            (!tables.is_empty() || using.is_some(), "DELETE of several tables"),
+            (!tables.is_empty() || using.is_some(), "multi-table DELETE"),
             (returning.is_some(), "RETURNING"),
-            (output.is_some(), "such a DELETE"),
+            (output.is_some(), "this form of DELETE"),
         ])?;
         let (ast::FromTable::WithFromKeyword(from) | ast::FromTable::WithoutKeyword(from)) = from;
         let table = self.written(from)?;
@@ -296,9 +305,9 @@ impl Binder<'_> {
 
     fn written(&self, from: &[ast::TableWithJoins]) -> Result<BoundTable, SqlError> {
         let [ast::TableWithJoins { relation, joins }] = from else {
-            return Err(SqlError::not_supported("changing several tables"));
+            return Err(SqlError::not_supported("multi-table UPDATE or DELETE"));
         };
-        refuse([(!joins.is_empty(), "changing several tables")])?;
+        refuse([(!joins.is_empty(), "multi-table UPDATE or DELETE")])?;
         match self.named(relation)? {
             Some((name, alias)) => self.written_table(name, alias),
             None => Err(SqlError::new(codes::NO_TABLES_USED, "No tables used")),
@@ -339,7 +348,7 @@ type Meant = (Option<Expr>, Vec<Order>, Option<Expr>);
 fn column(names: &Names<'_>, name: &ast::ObjectName) -> Result<usize, SqlError> {
     match super::identifiers(name)?.as_slice() {
         [qualifier @ .., name] => names.column(qualifier, name),
-        [] => Err(SqlError::not_supported("a name without parts")),
+        [] => Err(SqlError::not_supported("an empty name")),
     }
 }
 

@@ -258,7 +258,7 @@ fn extreme(values: &[Datum], largest: bool, context: &Context<'_>) -> Result<Dat
 fn set_insert_id(value: &Datum, context: &Context<'_>) -> Result<Datum, SqlError> {
     // Failing outside a running statement keeps the binder from folding the call away.
     let assigned =
-        context.insert_id.ok_or_else(|| SqlError::not_supported("LAST_INSERT_ID(expr) in this place"))?;
+        context.insert_id.ok_or_else(|| SqlError::not_supported("LAST_INSERT_ID(expr) in this position"))?;
     let id = if value.is_null() { None } else { Some(super::convert::to_integer(value, context)? as u64) };
     assigned.set(Some(id.unwrap_or(0)));
     Ok(id.map_or(Datum::Null, Datum::UInt))

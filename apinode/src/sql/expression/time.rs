@@ -25,7 +25,7 @@ fn unit_of(datum: &Datum) -> Result<Unit, SqlError> {
     Unit::from_name(&name).ok_or_else(|| {
         SqlError::new(
             codes::SYNTAX,
-            format!("You have an error in your SQL syntax: {name} is no unit of time"),
+            format!("You have an error in your SQL syntax: {name} is not a time unit"),
         )
     })
 }

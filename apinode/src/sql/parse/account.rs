@@ -38,7 +38,7 @@ pub(super) fn parse(tokens: &[TokenWithSpan]) -> Result<AccountStatement, SqlErr
         None => Ok(statement),
         // What stands behind is an option that there is not, as likely as a mistake.
         Some(Token::Word(word)) => {
-            Err(SqlError::not_supported(format_args!("{} here", word.value.to_uppercase())))
+            Err(SqlError::not_supported(format_args!("{} in this statement", word.value.to_uppercase())))
         }
         Some(_) => Err(words.wanted("end of statement")),
     }
@@ -178,12 +178,10 @@ impl<'t> Words<'t> {
             Privilege::GrantOption
         } else {
             let name = self.peek().map_or(String::new(), |token| token.to_string().to_uppercase());
-            return Err(SqlError::not_supported(format_args!(
-                "{name} as a privilege of its own; there is ALL"
-            )));
+            return Err(SqlError::not_supported(format_args!("the individual privilege {name}; use ALL")));
         };
         if self.take_sign(&Token::Comma) {
-            return Err(SqlError::not_supported("privileges of their own; there is ALL"));
+            return Err(SqlError::not_supported("individual privileges; use ALL"));
         }
         self.expect("on")?;
         let database = self.place()?;
@@ -206,14 +204,14 @@ impl<'t> Words<'t> {
             }
             // No database has one, and what is granted is kept with points in between.
             Some(Token::Word(Word { value, .. })) if value.contains('.') => {
-                return Err(SqlError::not_supported(format_args!("a point in the name of database {value}")));
+                return Err(SqlError::not_supported(format_args!("a dot in database name {value}")));
             }
             Some(Token::Word(word)) => Some(word.value.clone()),
-            _ => return Err(self.wanted("*.* or a database and .*")),
+            _ => return Err(self.wanted("*.* or `database`.*")),
         };
         self.at += 1;
         if !self.take_sign(&Token::Period) {
-            let what = "GRANT and REVOKE for the database in use, or for one table; say `database`.*";
+            let what = "GRANT and REVOKE for the default database or for one table; use `database`.*";
             return Err(SqlError::not_supported(what));
         }
         match (self.take_sign(&Token::Mul), &name) {
@@ -279,7 +277,7 @@ impl<'t> Words<'t> {
             let name = match self.peek() {
                 Some(Token::Word(word)) => word.value.as_str(),
                 Some(Token::SingleQuotedString(name) | Token::DoubleQuotedString(name)) => name.as_str(),
-                _ => return Err(self.wanted("a method")),
+                _ => return Err(self.wanted("an authentication plugin")),
             };
             self.at += 1;
             if Method::from_name(name.to_lowercase().as_bytes()).is_none() {
@@ -311,7 +309,7 @@ impl<'t> Words<'t> {
             text => match StoredPassword::parse(text) {
                 Some(password) => Ok(Some(password)),
                 None => Err(SqlError::not_supported(
-                    "such a hash: say * and 40 digits, as mysql_native_password has them",
+                    "this hash format: use * and 40 hex digits, as in mysql_native_password",
                 )),
             },
         }
@@ -328,7 +326,7 @@ impl<'t> Words<'t> {
                 } else if self.take("max_memory") {
                     &mut options.max_memory
                 } else if self.take("max_queries_per_hour") || self.take("max_updates_per_hour") {
-                    return Err(SqlError::not_supported("limits for an hour: say MAX_OPERATIONS_PER_SECOND"));
+                    return Err(SqlError::not_supported("hourly limits: use MAX_OPERATIONS_PER_SECOND"));
                 } else {
                     break;
                 };
@@ -359,7 +357,7 @@ impl<'t> Words<'t> {
         } else if self.take("ssl") {
             Ok(Some(true))
         } else {
-            Err(SqlError::not_supported("REQUIRE of anything but SSL and NONE"))
+            Err(SqlError::not_supported("REQUIRE options other than SSL and NONE"))
         }
     }
 }

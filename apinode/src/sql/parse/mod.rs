@@ -414,7 +414,7 @@ fn check_queries(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
         just_opened = 0;
     }
     if joins > JOINS_MAX {
-        let text = format!("Too many tables; a statement has at most {JOINS_MAX} joins");
+        let text = format!("Too many tables; a statement can have at most {JOINS_MAX} joins");
         return Err(SqlError::new(codes::TOO_MANY_TABLES, text));
     }
     if selects > QUERIES_IN_ALL_MAX || sets > QUERIES_IN_ALL_MAX {

@@ -142,7 +142,7 @@ impl Groups {
         table: &BoundTable,
         result: &[u8],
     ) -> Result<(Vec<Datum>, Vec<Option<Partial>>), SqlError> {
-        let broken = |_| SqlError::new(codes::INTERNAL, "a data node's answer is no group");
+        let broken = |_| SqlError::new(codes::INTERNAL, "a data node returned a malformed group");
         let nothing = Malformed("group");
         let common = row(table, &self.columns, result)?.ok_or_else(|| broken(nothing))?;
         let result = ResultRef::parse(&mut Reader::new(result, "group")).map_err(broken)?;

@@ -49,7 +49,8 @@ pub fn needed_by(select: &Select) -> Vec<u16> {
 /// # Errors
 /// 1815 if the answer makes no sense.
 pub fn row(table: &BoundTable, columns: &[u16], result: &[u8]) -> Result<Option<Vec<Datum>>, SqlError> {
-    let broken = |text: String| SqlError::new(codes::INTERNAL, format!("a data node's answer: {text}"));
+    let broken =
+        |text: String| SqlError::new(codes::INTERNAL, format!("malformed response from a data node: {text}"));
     let result =
         ResultRef::parse(&mut Reader::new(result, "row")).map_err(|error| broken(error.to_string()))?;
     let Some(before) = result.before else { return Ok(None) };
@@ -179,7 +180,7 @@ pub fn key_text(table: &BoundTable, key: &[u8], body: Option<&[u8]>) -> String {
 /// # Errors
 /// 1815 if the answer makes no sense.
 pub fn key(table: &BoundTable, columns: &[u16], result: &[u8]) -> Result<Vec<u8>, SqlError> {
-    let broken = || SqlError::new(codes::INTERNAL, "a data node's answer has no key");
+    let broken = || SqlError::new(codes::INTERNAL, "a data node's response has no key");
     let result = ResultRef::parse(&mut Reader::new(result, "row")).map_err(|_| broken())?;
     let values: Vec<ValueRef<'_>> =
         result.before.ok_or_else(broken)?.values().collect::<Result<_, _>>().map_err(|_| broken())?;

@@ -150,7 +150,7 @@ impl Parameters {
             return Err(SqlError::new(codes::WRONG_ARGUMENTS, text));
         };
         if self.long_bytes + data.len() > most {
-            let text = format!("Values sent ahead are bigger than 'max_allowed_packet' bytes ({most})");
+            let text = format!("Long data values are bigger than 'max_allowed_packet' bytes ({most})");
             return Err(SqlError::new(codes::PACKET_TOO_LARGE, text));
         }
         self.long_bytes += data.len();

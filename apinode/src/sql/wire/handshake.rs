@@ -85,9 +85,9 @@ impl Login {
     pub fn parse(payload: &[u8]) -> Result<Login, SqlError> {
         let mut payload = Payload(payload);
         let handshake = |text: &str| SqlError::new(codes::BAD_HANDSHAKE, format!("Bad handshake: {text}"));
-        let said = payload.u32().map_err(|_| handshake("that is no client of MySQL"))?;
+        let said = payload.u32().map_err(|_| handshake("not a MySQL client"))?;
         if said & capability::PROTOCOL_41 == 0 || said & capability::SECURE_CONNECTION == 0 {
-            return Err(handshake("the client is older than MySQL 4.1, or of another protocol"));
+            return Err(handshake("the client is older than MySQL 4.1 or uses another protocol"));
         }
         let capabilities = said & capability::OFFERED;
         // The largest packet: ours is the bound.
