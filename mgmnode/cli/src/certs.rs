@@ -36,13 +36,14 @@ const AUTHORITY_DAYS: i64 = 10 * 365;
 /// A certificate that ends within so many days is renewed.
 const RENEW_DAYS: i64 = 30;
 
-/// Makes certificates.
+/// Manages certificates.
 #[derive(Args, Debug)]
 pub struct Certs {
-    /// Where they are: a directory for each node, to be copied to it and named by its --tls, and `ca`, which is to be kept safe.
+    /// Certificate directory. It holds one subdirectory per node (copy it to the node and pass it to --tls)
+    /// and `ca`, which must be kept secret.
     #[arg(long, global = true, default_value = "certs", value_name = "DIR")]
     dir: PathBuf,
-    /// For how many days new ones are good.
+    /// Validity of new certificates, in days.
     #[arg(long, global = true, default_value_t = 730, value_parser = clap::value_parser!(i64).range(1..=AUTHORITY_DAYS))]
     days: i64,
     #[command(subcommand)]
@@ -51,23 +52,24 @@ pub struct Certs {
 
 #[derive(Subcommand, Debug)]
 enum Command {
-    /// Makes what is missing: the authority, a certificate for each node of a config, and `client`, for `twofold` itself.
+    /// Creates missing certificates: the CA, one per node in the config, and `client` for `twofold` itself.
     ///
-    /// Those that end within 30 days, or are for other hosts, are renewed. Nodes read theirs anew within seconds after they were
-    /// replaced.
+    /// Certificates that expire within 30 days or do not match the node's host are renewed. Nodes reload
+    /// replaced certificates within seconds.
     Init {
-        /// The config.
+        /// Config file.
         #[arg(default_value = "twofold.toml")]
         file: PathBuf,
     },
-    /// Makes one more certificate, for a program, a person, or a node that is reached by other names than the config says.
+    /// Creates an additional certificate for a program, a person, or a node with host names not in the
+    /// config.
     Add {
-        /// Whose it is.
+        /// Name of the certificate's owner.
         name: String,
-        /// Names and addresses by which clients reach it, if it is a server.
+        /// For a server, the host names and addresses that clients connect to.
         hosts: Vec<String>,
     },
-    /// Lists them: for which hosts, and until when they are good.
+    /// Lists certificates with their hosts and expiry dates.
     Show,
 }
 
@@ -83,17 +85,17 @@ pub fn run(Certs { dir, days, command }: &Certs) -> Result<(), Failure> {
             let config = config::read(&name, &text).map_err(|error| Failure(error.to_string()))?;
             let made = init(dir, &config, *days)?;
             match made.is_empty() {
-                true => println!("all certificates in {} are good", dir.display()),
+                true => println!("all certificates in {} are up to date", dir.display()),
                 false => println!("{} has new certificates: {}", dir.display(), made.join(", ")),
             }
         }
         Command::Add { name, hosts } => {
             let is_name = |name: &str| !name.is_empty() && !name.contains(['/', '\0']) && name != "..";
             if !is_name(name) || name == AUTHORITY_DIR {
-                return Err(Failure(format!("«{name}» cannot be the name of a certificate")));
+                return Err(Failure(format!("invalid certificate name '{name}'")));
             }
             Authority::open(dir)?.certify(dir, name, hosts, *days)?;
-            println!("{} is new", dir.join(name).display());
+            println!("created {}", dir.join(name).display());
         }
         Command::Show => print!("{}", table(dir)?),
     }
@@ -163,13 +165,15 @@ pub fn expiry(own: &Path) -> Option<OffsetDateTime> {
 }
 
 fn table(dir: &Path) -> Result<String, Failure> {
-    let failed = |error| Failure(format!("{}: {error}; `twofold certs init` makes them", dir.display()));
+    let failed = |error| {
+        Failure(format!("{}: {error}; run `twofold certs init` to create certificates", dir.display()))
+    };
     let mut names = Vec::new();
     for entry in fs::read_dir(dir).map_err(failed)? {
         names.push(entry.map_err(failed)?.file_name().to_string_lossy().into_owned());
     }
     names.sort();
-    let mut rows = vec![["NAME", "GOOD UNTIL", "HOSTS"].map(String::from)];
+    let mut rows = vec![["NAME", "VALID UNTIL", "HOSTS"].map(String::from)];
     for name in names {
         let file = if name == AUTHORITY_DIR { AUTHORITY } else { CERTIFICATE };
         let path = dir.join(&name).join(file);
@@ -190,7 +194,7 @@ struct Authority {
 }
 
 fn wrong(error: rcgen::Error) -> Failure {
-    Failure(format!("cannot make a certificate: {error}"))
+    Failure(format!("cannot create a certificate: {error}"))
 }
 
 fn parameters(name: &str, days: i64) -> CertificateParams {
@@ -218,7 +222,7 @@ impl Authority {
         let read = |name: &str| {
             let path = dir.join(AUTHORITY_DIR).join(name);
             fs::read_to_string(&path).map_err(|error| {
-                Failure(format!("{}: {error}; `twofold certs init` makes an authority", path.display()))
+                Failure(format!("{}: {error}; run `twofold certs init` to create a CA", path.display()))
             })
         };
         let (certificate, key) = (read(AUTHORITY)?, read(KEY)?);

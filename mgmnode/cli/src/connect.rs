@@ -90,12 +90,12 @@ impl Peer {
     fn hint(self) -> String {
         match self {
             Peer::Management => format!(
-                "management nodes listen at port {MANAGEMENT_PORT} unless the config says otherwise; --mgm or TWOFOLD_MGM \
-                 says where they are"
+                "management nodes listen on port {MANAGEMENT_PORT} by default; specify their \
+                 addresses with --mgm or TWOFOLD_MGM"
             ),
             Peer::Api => format!(
-                "API nodes listen for this at port {GRPC_PORT} unless the config says otherwise (grpc_port); --api or \
-                 TWOFOLD_API says where they are"
+                "API nodes listen for gRPC on port {GRPC_PORT} by default (grpc_port); specify their \
+                 addresses with --api or TWOFOLD_API"
             ),
         }
     }
@@ -112,28 +112,30 @@ pub struct Unanswered {
 impl fmt::Display for Unanswered {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Unanswered { peer, address, why } = self;
-        write!(f, "no {} answers at {address}: {why}\n{}", peer.name(), peer.hint())
+        write!(f, "cannot reach {} at {address}: {why}\n{}", peer.name(), peer.hint())
     }
 }
 
 impl Error for Unanswered {}
 
 fn late(patience: Duration) -> String {
-    format!("it has not answered for {} s", patience.as_secs())
+    format!("no response within {} s", patience.as_secs())
 }
 
 /// What is wrong with what this command shows of itself to a node that wants TLS. Its refusal may be lost: it hangs up at once.
 fn own_fault(peer: Peer, own: Option<&Path>) -> Option<String> {
     match own {
-        None => Some("if the cluster speaks TLS, say --tls DIR, a directory made by `twofold certs`".into()),
+        None => {
+            Some("if the cluster uses TLS, specify --tls DIR, a directory created by `twofold certs`".into())
+        }
         // API nodes also let in who says a name and a password.
         Some(dir) if peer == Peer::Management && !dir.join(CERTIFICATE).exists() => Some(format!(
-            "{} has no {CERTIFICATE}, without which management nodes let nobody in: say --tls DIR, a directory made by `twofold \
-             certs`",
+            "{} has no {CERTIFICATE}, which management nodes require: specify --tls DIR, a directory \
+             created by `twofold certs`",
             dir.display()
         )),
         Some(dir) if certs::expiry(dir).is_some_and(|end| end < OffsetDateTime::now_utc()) => Some(format!(
-            "our certificate in {} has expired; `twofold certs init` renews certificates",
+            "the client certificate in {} has expired; `twofold certs init` renews certificates",
             dir.display()
         )),
         Some(_) => None,
@@ -162,18 +164,16 @@ fn words(peer: Peer, error: &(dyn Error + 'static), patience: Duration) -> Strin
     };
     match system.map(io::Error::kind) {
         _ if is_late => late(patience),
-        Some(ErrorKind::ConnectionRefused) => "nothing listens there (connection refused)".into(),
-        Some(ErrorKind::TimedOut) => format!("nobody has answered for {seconds} s"),
-        Some(ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable) => {
-            "that host cannot be reached from here".into()
-        }
+        Some(ErrorKind::ConnectionRefused) => "connection refused".into(),
+        Some(ErrorKind::TimedOut) => format!("connection timed out after {seconds} s"),
+        Some(ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable) => "host unreachable".into(),
         Some(
             ErrorKind::ConnectionReset
             | ErrorKind::BrokenPipe
             | ErrorKind::UnexpectedEof
             | ErrorKind::ConnectionAborted
             | ErrorKind::NotConnected,
-        ) => or_own_fault("it hung up; it may not speak gRPC".into()),
+        ) => or_own_fault("the server closed the connection; it may not speak gRPC".into()),
         Some(ErrorKind::InvalidData) => match system.map(said).unwrap_or_default() {
             // What we refuse ourselves is said as it is.
             refusal if refusal.contains("alert") || refusal.contains("our certificate") => {
@@ -182,9 +182,9 @@ fn words(peer: Peer, error: &(dyn Error + 'static), patience: Duration) -> Strin
             refusal => refusal,
         },
         Some(_) if deepest.to_string().contains("lookup") => {
-            format!("no host of that name is known ({deepest})")
+            format!("cannot resolve host name ({deepest})")
         }
-        _ => or_own_fault(format!("what listens there does not speak gRPC ({deepest})")),
+        _ => or_own_fault(format!("the server does not speak gRPC ({deepest})")),
     }
 }
 
@@ -212,7 +212,7 @@ impl Channel {
                 let limit = patience.min(ANSWER_PATIENCE);
                 let answer = timeout(limit, Channel::greet(peer, address, patience)).await;
                 let answer = answer.unwrap_or_else(|_| Err(late(limit)));
-                answer.map_err(|why| (place, format!("no {} answers at {at}: {why}", peer.name())))
+                answer.map_err(|why| (place, format!("cannot reach {} at {at}: {why}", peer.name())))
             });
         }
         let mut failures = BTreeMap::new();
@@ -281,7 +281,7 @@ impl Service<http::Request<Body>> for Channel {
             match answer.await {
                 Ok(answer) if is_no_such_method(&answer) => {
                     let (article, name) = (peer.article(), peer.name());
-                    Err(unanswered(format!("what listens there speaks gRPC, but is not {article} {name}")))
+                    Err(unanswered(format!("the server speaks gRPC, but is not {article} {name}")))
                 }
                 Ok(answer) => Ok(answer),
                 Err(error) => Err(unanswered(words(peer, &error, patience))),
@@ -325,12 +325,12 @@ mod tests {
     fn causes_are_told_in_words() {
         let said = |error: &(dyn Error + 'static)| words(Peer::Api, error, Duration::from_secs(10));
         let refused = io::Error::from(ErrorKind::ConnectionRefused);
-        assert_eq!(said(&refused), "nothing listens there (connection refused)");
+        assert_eq!(said(&refused), "connection refused");
         let wrapped = Wrapped(io::Error::from(ErrorKind::ConnectionReset));
-        assert!(said(&wrapped).starts_with("it hung up"), "{}", said(&wrapped));
+        assert!(said(&wrapped).starts_with("the server closed the connection"), "{}", said(&wrapped));
         let lookup = io::Error::other("failed to lookup address information: Name or service not known");
-        assert!(said(&lookup).starts_with("no host of that name is known"), "{}", said(&lookup));
-        assert!(said(&fmt::Error).starts_with("what listens there does not speak gRPC"));
+        assert!(said(&lookup).starts_with("cannot resolve host name"), "{}", said(&lookup));
+        assert!(said(&fmt::Error).starts_with("the server does not speak gRPC"));
     }
 
     #[test]
@@ -368,11 +368,8 @@ mod tests {
             Channel::open(Peer::Api, &[nobody("127.0.0.1"), nobody("::1")], Duration::from_secs(1)).await;
         let Failure(text) = refused.unwrap_err();
         let lines: Vec<&str> = text.lines().collect();
-        assert_eq!(
-            lines[0],
-            "no API node answers at 127.0.0.1:1: nothing listens there (connection refused)"
-        );
-        assert!(lines[1].starts_with("no API node answers at [::1]:1: "), "{text}");
+        assert_eq!(lines[0], "cannot reach API node at 127.0.0.1:1: connection refused");
+        assert!(lines[1].starts_with("cannot reach API node at [::1]:1: "), "{text}");
         assert!(lines[2].contains("50051") && lines[2].contains("TWOFOLD_API") && lines.len() == 3, "{text}");
     }
 
@@ -400,7 +397,7 @@ mod tests {
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!(
             lines[0],
-            format!("no management node answers at {}: it has not answered for 1 s", of(&hung))
+            format!("cannot reach management node at {}: no response within 1 s", of(&hung))
         );
         assert!(lines[1].contains(&serves.to_string()), "{text}");
         assert!(lines[1].ends_with("speaks gRPC, but is not a management node"), "{text}");
@@ -422,7 +419,7 @@ mod tests {
         let address = Address { host: "127.0.0.1".into(), port };
         let refused = Channel::open(Peer::Management, &[address], Duration::from_secs(10)).await;
         let Failure(text) = refused.unwrap_err();
-        assert!(text.starts_with(&format!("no management node answers at 127.0.0.1:{port}: ")), "{text}");
+        assert!(text.starts_with(&format!("cannot reach management node at 127.0.0.1:{port}: ")), "{text}");
         assert!(text.contains("gRPC") && text.contains("TWOFOLD_MGM"), "{text}");
     }
 }

@@ -20,16 +20,16 @@ const ASK_AGAIN: Duration = Duration::from_secs(1);
 pub struct Log {
     #[command(flatten)]
     at: Management,
-    /// Goes on with what happens, until Ctrl-C.
+    /// Keep printing new entries until Ctrl-C.
     #[arg(long, short)]
     follow: bool,
-    /// Only the last so many entries.
+    /// Show only the last N entries.
     #[arg(long = "last", short = 'n', value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     last: Option<u32>,
-    /// Only what is younger than this, such as 90s, 10m, 3h, 2d; or what came after a time, such as 2026-12-24T18:00:00Z.
+    /// Show only entries newer than an age (90s, 10m, 3h, 2d) or a time (2026-12-24T18:00:00Z).
     #[arg(long, value_name = "TIME", value_parser = since)]
     since: Option<Since>,
-    /// As JSON: an object for each entry, a line each.
+    /// Print JSON, one entry per line.
     #[arg(long)]
     json: bool,
 }
@@ -54,7 +54,8 @@ impl Since {
 }
 
 fn since(text: &str) -> Result<Since, String> {
-    let wrong = || "say 90s, 10m, 3h or 2d, or a time such as 2026-12-24T18:00:00Z".to_string();
+    let wrong =
+        || "expected an age such as 90s, 10m, 3h or 2d, or a time such as 2026-12-24T18:00:00Z".to_string();
     let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let unit = match &text[digits.len()..] {
         "s" => 1,
@@ -100,7 +101,7 @@ impl Log {
                 return ended;
             }
             if let Err(Failure(text)) = ended {
-                eprintln!("twofold: {text}; asking again");
+                eprintln!("twofold: {text}; retrying");
             }
             client = loop {
                 sleep(ASK_AGAIN).await;

@@ -36,12 +36,12 @@ use crate::client::{Client, Failure};
 /// How long one call may take.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Looks at a Twofold cluster and runs it.
+/// Inspects and manages a Twofold cluster.
 #[derive(Parser)]
 #[command(name = "twofold", version)]
 struct Arguments {
-    /// This command's certificate, where the cluster speaks TLS: a directory made by `twofold certs`. With its `ca.pem` alone API nodes ask for
-    /// a user.
+    /// Client certificate directory created by `twofold certs`, for clusters that use TLS. If it contains
+    /// only `ca.pem`, API nodes require a user name.
     #[arg(long, global = true, env = "TWOFOLD_TLS", value_name = "DIR")]
     tls: Option<PathBuf>,
     #[command(subcommand)]
@@ -51,7 +51,7 @@ struct Arguments {
 /// Where management nodes are.
 #[derive(clap::Args)]
 struct Management {
-    /// Management nodes: HOST or HOST:PORT, separated by commas; all are called, and the first that answers is asked.
+    /// Management nodes, as comma-separated HOST or HOST:PORT; the first to respond is used.
     #[arg(
         long,
         global = true,
@@ -69,55 +69,55 @@ fn management_address(text: &str) -> Result<Address, String> {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Shows all nodes: groups, states, addresses, and who leads.
+    /// Shows all nodes with their groups, states and addresses, and the current leader.
     Show {
         #[command(flatten)]
         at: Management,
-        /// As JSON.
+        /// Print JSON.
         #[arg(long)]
         json: bool,
     },
-    /// Says how the cluster is; exits with 0 if all serves, 1 if something is missing, 2 if it does not serve.
+    /// Reports cluster health; exits with 0 if healthy, 1 if degraded, 2 if unavailable.
     Status {
         #[command(flatten)]
         at: Management,
-        /// As JSON.
+        /// Print JSON.
         #[arg(long)]
         json: bool,
     },
-    /// Shows all nodes as they change, until q or Ctrl-C; where the output is no terminal, a line for each change.
+    /// Shows node states live until q or Ctrl-C; without a terminal, prints one line per change.
     Watch {
         #[command(flatten)]
         at: Management,
-        /// As JSON, a line for each change.
+        /// Print JSON, one line per change.
         #[arg(long)]
         json: bool,
     },
-    /// Prints what has happened to the cluster, when, and why: who came and went, who leads, restarts, changes of config and tables.
+    /// Prints the cluster log: nodes joining and leaving, elections, restarts, config and table changes.
     ///
-    /// Times are UTC. A «!» marks what somebody should look at. The management nodes keep the last 1000 entries.
+    /// Times are in UTC. '!' marks a warning. The management nodes keep the last 1000 entries.
     Log(log::Log),
-    /// Shows what data and API nodes do, until q or Ctrl-C: operations per second, open transactions, memory.
+    /// Shows data and API node activity until q or Ctrl-C: operations per second, open transactions, memory.
     Top(top::Top),
-    /// Checks this machine and the cluster, before it runs and while it does, and says what to change.
+    /// Checks this machine and the cluster, before or after startup, and suggests fixes.
     ///
-    /// Exits with 0 if all is fine, 1 if something should be changed, 2 if something keeps the cluster from working.
+    /// Exits with 0 if all checks pass, 1 on warnings, 2 if a problem prevents the cluster from working.
     Doctor(doctor::Doctor),
-    /// Stops nodes and starts them anew.
+    /// Stops and restarts nodes.
     Node {
         #[command(flatten)]
         at: Management,
         #[command(subcommand)]
         command: NodeCommand,
     },
-    /// Mends the management nodes.
+    /// Repairs the management nodes.
     Mgm {
         #[command(flatten)]
         at: Management,
         #[command(subcommand)]
         command: ManagementCommand,
     },
-    /// Makes the certificates by which the nodes of a cluster know each other.
+    /// Manages the TLS certificates with which nodes authenticate each other.
     Certs(certs::Certs),
     /// Reads, explains and changes the config.
     Config {
@@ -126,24 +126,24 @@ enum Command {
     },
     /// Lists, shows, creates and drops tables.
     Table(data::Table),
-    /// Prints a row. Exits with 3 if there is none.
+    /// Prints a row. Exits with 3 if it does not exist.
     Get(data::Get),
-    /// Puts a row, whether there is one of its key or not.
+    /// Inserts or replaces a row.
     Set(data::Set),
-    /// Deletes a row. Exits with 3 if there is none.
+    /// Deletes a row. Exits with 3 if it does not exist.
     Delete(data::Delete),
-    /// Prints the rows of a table, in no order.
+    /// Prints the rows of a table, in no particular order.
     Scan(data::Scan),
-    /// Runs SQL: a shell in a terminal, a script elsewhere.
+    /// Runs SQL, in an interactive shell or from a script.
     Sql(sql::Sql),
-    /// Starts and handles a cluster of processes on this machine, to try, develop and test.
+    /// Starts and manages a local cluster for evaluation, development and testing.
     Cluster(local::Cluster),
-    /// Tells the version of this command.
+    /// Prints the version of this command.
     Version,
-    /// What people try who mean `node stop` or `cluster stop`.
+    /// Use `node stop` or `cluster stop` instead.
     #[command(hide = true)]
     Stop(Misnamed),
-    /// The same of `restart`.
+    /// Use `node restart` or `cluster restart` instead.
     #[command(hide = true)]
     Restart(Misnamed),
 }
@@ -156,21 +156,22 @@ struct Misnamed {
 
 #[derive(Subcommand)]
 enum NodeCommand {
-    /// Asks a node to stop, after it has handed over what it serves.
+    /// Asks a node to hand over its partitions and stop.
     Stop(NodeChoice),
-    /// Says how a node that has been stopped is started: on its own machine, where nobody of the cluster is left to do it.
+    /// Explains how to start a stopped node on its host; the cluster cannot start it remotely.
     Start {
-        /// Its name, such as data1, or its id.
+        /// Node name (such as data1) or ID.
         node: String,
     },
-    /// Asks a node to stop and start again; or all data nodes, one after the other.
+    /// Restarts a node, or all data nodes one at a time.
     Restart {
         #[command(flatten)]
         choice: Option<NodeChoice>,
-        /// All data nodes, each once the one before is up again. The cluster serves on. What stands at the program's path by then is started.
+        /// Restart all data nodes, each once the previous one is up. The cluster stays available. Each node
+        /// starts the executable currently installed at its path.
         #[arg(long, conflicts_with = "NodeChoice", required_unless_present = "node")]
         rolling: bool,
-        /// How long each may take, in seconds.
+        /// Time limit per node, in seconds.
         #[arg(long, requires = "rolling", default_value_t = 3600, value_name = "SECONDS")]
         timeout: u64,
     },
@@ -178,15 +179,15 @@ enum NodeCommand {
 
 #[derive(Subcommand)]
 enum ManagementCommand {
-    /// Makes the register (views and tables) anew from what the data nodes know, where the directories of most management nodes
-    /// are lost for good.
+    /// Rebuilds the metadata store (membership views and tables) from the data nodes, after a majority of
+    /// management nodes have permanently lost their directories.
     ///
-    /// All management nodes have to run, with empty directories (or with old copies that are all the same), and all data
-    /// nodes; they serve on meanwhile.
+    /// All management nodes must be running, with empty directories (or identical old copies). All data nodes
+    /// must be running; they keep serving during the rebuild.
     Rebuild {
-        /// Data nodes to do without, names or ids, separated by commas. Only for nodes that are gone for good and have ended,
-        /// or have lost their directories: a change that only they knew of is lost, and so is what was committed with them
-        /// alone. If they come back they copy everything from the others.
+        /// Data nodes to exclude, as comma-separated names or IDs. Use only for nodes that have exited
+        /// permanently or lost their directories: metadata changes and commits that only they held are lost.
+        /// If they return, they copy all data from the other nodes.
         #[arg(long, value_delimiter = ',', value_name = "NODE,…")]
         without: Vec<String>,
     },
@@ -194,52 +195,52 @@ enum ManagementCommand {
 
 #[derive(clap::Args)]
 struct NodeChoice {
-    /// Its name, such as data1, or its id.
+    /// Node name (such as data1) or ID.
     node: String,
-    /// Even if it is the last of its group that serves: the cluster stops until it, or another of its group that has all on disk,
-    /// is started again.
+    /// Proceed even if this is the last serving node of its group. The cluster is then unavailable until this
+    /// node, or a buddy with all data on disk, is started again.
     #[arg(long)]
     force: bool,
 }
 
 #[derive(Subcommand)]
 enum ConfigCommand {
-    /// Checks a config file, and tells each fault with its line.
+    /// Validates a config file and reports each error with its line number.
     Check {
-        /// The file.
+        /// Config file.
         #[arg(default_value = "twofold.toml")]
         file: PathBuf,
     },
     /// Explains every setting, with its default.
     Explain {
-        /// Only this one, such as data_memory.
+        /// Explain only this setting, such as data_memory.
         key: Option<String>,
     },
-    /// Prints the config that the cluster goes by, complete with defaults, and where each setting comes from.
+    /// Prints the cluster's effective config, including defaults, and the source of each setting.
     Show {
         #[command(flatten)]
         at: Management,
-        /// As JSON, without where each comes from.
+        /// Print JSON, without the sources.
         #[arg(long)]
         json: bool,
     },
-    /// Changes a setting of `[cluster]` while the cluster runs.
+    /// Changes a `[cluster]` setting at runtime.
     ///
-    /// All nodes go by it at once. It counts for more than what twofold.toml says, after restarts, too.
+    /// The change takes effect on all nodes immediately, overrides twofold.toml and persists across restarts.
     Set {
         #[command(flatten)]
         at: Management,
-        /// Which: `twofold config explain` tells them.
+        /// Setting name; see `twofold config explain`.
         key: String,
-        /// Its new value, such as 400 or 2GiB.
+        /// New value, such as 400 or 2GiB.
         #[arg(allow_hyphen_values = true)]
         value: String,
     },
-    /// Undoes `config set`: what twofold.toml says counts again, or the default.
+    /// Undoes `config set`, restoring the value from twofold.toml or the default.
     Unset {
         #[command(flatten)]
         at: Management,
-        /// Which: `twofold config show` tells those that were set.
+        /// Setting name; `twofold config show` shows which are overridden.
         key: String,
     },
 }
@@ -281,7 +282,7 @@ fn run(arguments: Arguments) -> Result<ExitCode, Failure> {
             let text = call(&at, async |client| client.config(GetConfigRequest {}).await)?.toml;
             if json {
                 let config: serde_json::Value = toml::from_str(&text)
-                    .map_err(|error| Failure(format!("the config of the management node: {error}")))?;
+                    .map_err(|error| Failure(format!("invalid config from the management node: {error}")))?;
                 println!("{config:#}");
             } else {
                 print!("{text}");
@@ -332,7 +333,7 @@ fn run(arguments: Arguments) -> Result<ExitCode, Failure> {
         } => {
             let request = RestartNodeRequest { node: node.clone(), force };
             call(&at, async |client| client.restart(request.clone()).await)?;
-            println!("{node} was asked to start anew");
+            println!("{node} was asked to restart");
         }
         Command::Mgm { at, command: ManagementCommand::Rebuild { without } } => {
             let shown = call(&at, async |client| {
@@ -340,7 +341,7 @@ fn run(arguments: Arguments) -> Result<ExitCode, Failure> {
                 client.show().await
             })?;
             let view = ViewNumber(shown.view);
-            println!("the register was rebuilt: view {view}, {}", counted(shown.tables as usize, "table"));
+            println!("metadata store rebuilt: view {view}, {}", counted(shown.tables as usize, "table"));
         }
         Command::Certs(command) => certs::run(&command)?,
         Command::Table(command) => return finish(command.run()),
@@ -361,11 +362,11 @@ fn how_to_start(shown: &ShowResponse, named: &str) -> String {
     let known = shown.nodes.iter().find(|node| node.name == named || node.id.to_string() == named);
     let Some(node) = known else {
         let names: Vec<&str> = shown.nodes.iter().map(|node| &*node.name).collect();
-        return format!("there is no node «{named}»; there are {}", names.join(", "));
+        return format!("unknown node '{named}'; valid nodes: {}", names.join(", "));
     };
     let (id, name, host) = (node.id, &node.name, &node.host);
     if node.state() != NodeState::Down {
-        return format!("{name} runs already; `twofold node restart {name}` starts it anew");
+        return format!("{name} is already running; use `twofold node restart {name}` to restart it");
     }
     let unit = match node.kind() {
         NodeKind::Management => "mgm",
@@ -373,7 +374,9 @@ fn how_to_start(shown: &ShowResponse, named: &str) -> String {
         _ => "data",
     };
     format!(
-        "{name} has ended, and is started on its own machine, {host}: `systemctl start twofold-{unit}@{id}`, or `twofold cluster restart {name}` where `cluster start` has made it"
+        "{name} is down and must be started on its host, {host}: run `systemctl start \
+         twofold-{unit}@{id}`, or `twofold cluster restart {name}` if it was created by `cluster \
+         start`"
     )
 }
 
@@ -381,22 +384,19 @@ fn how_to_start(shown: &ShowResponse, named: &str) -> String {
 fn misnamed(verb: &str) -> ! {
     let node = format!("`twofold node {verb} NODE` {verb}s a data node of any cluster");
     let local = match verb {
-        "stop" => "`twofold cluster stop` stops a whole cluster of processes on this machine".into(),
-        _ => format!(
-            "`twofold cluster {verb} NODE` {verb}s any node of a cluster of processes on this machine"
-        ),
+        "stop" => "`twofold cluster stop` stops an entire local cluster".into(),
+        _ => format!("`twofold cluster {verb} NODE` {verb}s any node of a local cluster"),
     };
-    let text = format!("there is no `twofold {verb}`: {node}, {local}");
+    let text = format!("unknown command `twofold {verb}`: {node}; {local}");
     Arguments::command().error(ErrorKind::InvalidSubcommand, text).exit()
 }
 
 fn check(file: &std::path::Path) -> Result<(), Failure> {
     let name = file.display().to_string();
     let text = std::fs::read_to_string(file).map_err(|error| Failure(format!("{name}: {error}")))?;
-    let config =
-        config::read(&name, &text).map_err(|error| Failure(format!("the config is wrong\n{error}")))?;
+    let config = config::read(&name, &text).map_err(|error| Failure(format!("invalid config\n{error}")))?;
     println!(
-        "{name} is right: cluster «{}», {} management, {} data and {} API nodes, {} replicas",
+        "{name} is valid: cluster '{}', {} management, {} data and {} API nodes, {} replicas",
         config.name,
         config.management_nodes.len(),
         config.data_nodes.len(),

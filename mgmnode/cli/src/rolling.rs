@@ -29,14 +29,14 @@ pub async fn restart(management: &[Address], patience: Duration) -> Result<(), F
     let missing = missing(&shown);
     if !missing.is_empty() {
         return Err(Failure(format!(
-            "{missing}: the others cannot do without another node; wait until all data nodes are up, see `twofold show`"
+            "{missing}: a rolling restart requires all data nodes to be up; wait and check `twofold show`"
         )));
     }
     let names: Vec<String> = data_nodes(&shown).map(|node| node.name.clone()).collect();
     for (place, name) in names.iter().enumerate() {
         let began = Instant::now();
         let former = ask(management, name).await.map_err(|failure| and_not(failure, &names[place..]))?;
-        println!("{name} starts anew ({} of {})", place + 1, names.len());
+        println!("{name} is restarting ({} of {})", place + 1, names.len());
         let back = wait(management, name, former, patience).await;
         back.map_err(|failure| and_not(failure, &names[place + 1..]))?;
         println!("{name} is up again after {:.1} s", began.elapsed().as_secs_f64());
@@ -79,7 +79,7 @@ async fn wait(
                 let is_new = |node: &Node| node.name == name && Some(node.incarnation) != former;
                 match missing(shown) {
                     missing if missing.is_empty() && data_nodes(shown).any(is_new) => return Ok(()),
-                    missing if missing.is_empty() => format!("{name} goes on as it was"),
+                    missing if missing.is_empty() => format!("{name} has not restarted yet"),
                     missing => missing,
                 }
             }
@@ -91,7 +91,7 @@ async fn wait(
         }
         if Instant::now() >= until {
             return Err(Failure(format!(
-                "{state}, {} s after {name} was asked to start anew",
+                "{state}, {} s after {name} was asked to restart",
                 patience.as_secs()
             )));
         }

@@ -37,17 +37,17 @@ const DATA_MEMORY: [&str; 1] = ["worker_data_memory_bytes"];
 /// By the second: how many cores it keeps busy.
 const CPU: [&str; 1] = ["process_cpu_seconds"];
 
-/// Shows what data and API nodes do, and the busiest tables and partitions.
+/// Shows data and API node activity, and the busiest tables and partitions.
 #[derive(Args)]
 pub struct Top {
     #[command(flatten)]
     at: Management,
     #[command(flatten)]
     login: Login,
-    /// Prints one sample, measured over a second, and ends
+    /// Print one sample, measured over about a second, and exit
     #[arg(long)]
     once: bool,
-    /// Prints such a sample as JSON
+    /// Print one sample as JSON and exit
     #[arg(long)]
     json: bool,
 }
@@ -179,7 +179,7 @@ impl Tables {
 
     fn shown(&self) -> String {
         match &self.failure {
-            Some(text) => format!("\nno tables: {text}\n"),
+            Some(text) => format!("\ntable statistics unavailable: {text}\n"),
             None => self.busiest.shown(),
         }
     }
@@ -200,7 +200,7 @@ pub async fn run(Top { at, login, once, json }: Top) -> Result<(), Failure> {
     if !once && !json && screen::is_there() {
         let page = async || {
             tokio::join!(measure(&mut nodes), tables.measure());
-            Ok(format!("cluster «{}»; q ends\n\n{}{}", config.name, table(&nodes), tables.shown()))
+            Ok(format!("cluster '{}'; press q to quit\n\n{}{}", config.name, table(&nodes), tables.shown()))
         };
         return screen::live(page).await;
     }

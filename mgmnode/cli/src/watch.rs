@@ -57,7 +57,7 @@ fn page(seen: &Result<ShowResponse, Failure>, time: &str) -> String {
         Ok(shown) => format!("{}\n{}", show::table(shown), show::words(shown)),
         Err(Failure(text)) => text.clone(),
     };
-    format!("{cluster}\n\n{time}; q ends\n")
+    format!("{cluster}\n\n{time}; press q to quit\n")
 }
 
 /// What there is to say as JSON, without what changes all the time.
@@ -106,7 +106,7 @@ mod tests {
         assert_eq!(changed.len(), 2, "{changed:?}");
         assert!(changed[0].ends_with("1 of 2 data nodes are up; data2 is silent"), "{changed:?}");
         assert_eq!(changed[1], "data2 is silent");
-        assert!(page(&Ok(shown.clone()), "now").ends_with("data2 is silent\n\nnow; q ends\n"));
+        assert!(page(&Ok(shown.clone()), "now").ends_with("data2 is silent\n\nnow; press q to quit\n"));
         assert_eq!(lines(&Err(Failure("gone\nhint".into()))), ["gone"]);
         let told = object(&Ok(shown.clone()));
         shown.nodes[0].age_ms = Some(5);

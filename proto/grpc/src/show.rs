@@ -134,11 +134,11 @@ pub fn aligned<const COLUMNS: usize>(rows: &[[String; COLUMNS]]) -> String {
 fn headline(shown: &ShowResponse) -> String {
     let leader = shown.nodes.iter().find(|node| node.id == shown.leader);
     let leader =
-        leader.map_or("nobody leads".into(), |node| format!("{} leads in term {}", node.name, shown.term));
+        leader.map_or("no leader".into(), |node| format!("{} is leader in term {}", node.name, shown.term));
     let (replicas, tables) =
         (counted(shown.replicas as usize, "replica"), counted(shown.tables as usize, "table"));
     format!(
-        "cluster «{}»: view {}, {replicas}, {tables}; {leader}; version {}\n{}",
+        "cluster '{}': view {}, {replicas}, {tables}; {leader}; version {}\n{}",
         shown.cluster,
         ViewNumber(shown.view),
         shown.version,
@@ -213,7 +213,7 @@ pub fn json(shown: &ShowResponse) -> Value {
 pub fn words(shown: &ShowResponse) -> String {
     if !is_informed(shown) {
         let why = match empty_one(shown) {
-            None => "no data node has reported to the management node that was asked".into(),
+            None => "no data node has reported to the queried management node".into(),
             Some(node) => {
                 let others = shown.nodes.iter().filter(|other| {
                     other.kind() == NodeKind::Management && other.id != node.id && !is_good(other)
@@ -221,27 +221,26 @@ pub fn words(shown: &ShowResponse) -> String {
                 let others = Some(states(others)).filter(|others| !others.is_empty());
                 let others = others.map(|others| format!(": {others}")).unwrap_or_default();
                 format!(
-                    "{} has an empty directory and waits for all other management nodes{others}",
+                    "{} has an empty directory and is waiting for all other management nodes{others}",
                     node.name
                 )
             }
         };
-        return format!("it is not known yet whether it serves: {why}");
+        return format!("cluster state is not known yet: {why}");
     }
     let up = data_nodes(shown).filter(|node| node.state() == NodeState::Up).count();
     let missing = shown.nodes.iter().filter(|node| !is_good(node));
     let mut missing = states(missing);
     if have_forgotten(shown) {
-        missing += ". Bring the directories of the empty ones back; or, if they are lost for good, stop all management nodes, empty \
-                    the directories that are left, start them again, and run `twofold mgm rebuild`";
+        missing += ". Restore the directories of the empty nodes; or, if they are permanently lost, stop \
+         all management nodes, empty the remaining directories, start the nodes again, and run \
+         `twofold mgm rebuild`";
     }
     let how = match health(shown) {
-        Health::Good => "all serves",
-        Health::Degraded if shown.leader == 0 => {
-            "it serves on, but without failover, for no management node leads"
-        }
-        Health::Degraded => "it serves, but something is missing",
-        Health::Bad => "it does not serve",
+        Health::Good => "cluster is healthy",
+        Health::Degraded if shown.leader == 0 => "cluster is serving without failover (no management leader)",
+        Health::Degraded => "cluster is degraded",
+        Health::Bad => "cluster is unavailable",
     };
     let missing = if missing.is_empty() { missing } else { format!("; {missing}") };
     format!("{how}: {up} of {} data nodes are up{missing}", data_nodes(shown).count())
@@ -304,7 +303,7 @@ mod tests {
         shown.nodes[2].state = NodeState::Syncing.into();
         shown.nodes[1].leaving = true;
         let expected = "\
-cluster «local»: view 7, 2 replicas, 2 tables; mgm1 leads in term 3; version 0.1.0
+cluster 'local': view 7, 2 replicas, 2 tables; mgm1 is leader in term 3; version 0.1.0
 
 NODE   ID  KIND        GROUP  STATE        ADDRESS         WORKERS
 mgm1   1   management  -      leader       127.0.0.1:2001  -
@@ -321,12 +320,10 @@ web console: http://127.0.0.1:1188/
     fn health_is_that_of_the_worst_group() {
         let mut shown = shown();
         assert_eq!(health(&shown), Health::Good);
-        assert!(status(&shown).ends_with("\nall serves: 2 of 2 data nodes are up\n"));
+        assert!(status(&shown).ends_with("\ncluster is healthy: 2 of 2 data nodes are up\n"));
         shown.nodes[2].state = NodeState::Silent.into();
         assert_eq!(health(&shown), Health::Degraded);
-        assert!(
-            status(&shown).ends_with("but something is missing: 1 of 2 data nodes are up; data2 is silent\n")
-        );
+        assert!(status(&shown).ends_with("cluster is degraded: 1 of 2 data nodes are up; data2 is silent\n"));
         shown.nodes[1].state = NodeState::Down.into();
         assert_eq!(health(&shown), Health::Bad);
     }
@@ -336,14 +333,13 @@ web console: http://127.0.0.1:1188/
         let mut shown = ShowResponse { leader: 0, ..shown() };
         shown.nodes[0].state = NodeState::Follower.into();
         assert_eq!(health(&shown), Health::Degraded);
-        let expected =
-            "it serves on, but without failover, for no management node leads: 2 of 2 data nodes are up";
+        let expected = "cluster is serving without failover (no management leader): 2 of 2 data nodes are up";
         assert_eq!(words(&shown), expected);
-        assert!(status(&shown).contains("nobody leads"));
+        assert!(status(&shown).contains("no leader"));
         shown.nodes[1].state = NodeState::Down.into();
         shown.nodes[2].state = NodeState::Down.into();
         shown.nodes[1].age_ms = Some(7);
-        assert!(health(&shown) == Health::Bad && words(&shown).starts_with("it does not serve: 0 of 2"));
+        assert!(health(&shown) == Health::Bad && words(&shown).starts_with("cluster is unavailable: 0 of 2"));
     }
 
     #[test]
@@ -352,7 +348,7 @@ web console: http://127.0.0.1:1188/
         for place in [1, 2] {
             shown.nodes[place].state = NodeState::Down.into();
         }
-        assert!(health(&shown) == Health::Bad && words(&shown).starts_with("it is not known yet"));
+        assert!(health(&shown) == Health::Bad && words(&shown).starts_with("cluster state is not known yet"));
         shown.trouble = "group 0 does not serve".into();
         assert!(words(&shown).contains("data1 is down"));
     }
@@ -365,12 +361,12 @@ web console: http://127.0.0.1:1188/
         assert!(!words(&shown).contains("mgm rebuild"), "one of two may yet be told");
         shown.nodes.insert(2, node(3, "mgm3", NodeKind::Management, NodeState::Empty, None));
         let said = words(&shown);
-        assert!(said.contains("2 of 2 data nodes are up; mgm2 is empty, mgm3 is empty. Bring"), "{said}");
+        assert!(said.contains("2 of 2 data nodes are up; mgm2 is empty, mgm3 is empty. Restore"), "{said}");
         assert!(said.ends_with("`twofold mgm rebuild`") && health(&shown) == Health::Degraded, "{said}");
         shown.nodes[0].state = NodeState::Down.into();
         assert!(!words(&shown).contains("mgm rebuild"), "it may know all");
         shown.node = 2;
-        let said = "it is not known yet whether it serves: mgm2 has an empty directory and waits for all other management nodes: mgm1 is \
+        let said = "cluster state is not known yet: mgm2 has an empty directory and is waiting for all other management nodes: mgm1 is \
                     down, mgm3 is empty";
         assert_eq!(words(&shown), said);
     }
@@ -393,7 +389,7 @@ web console: http://127.0.0.1:1188/
         let line = "restart 3: the cluster went back (2026-10-14T17:46:40Z)";
         assert_eq!(table(&shown).lines().nth(1), Some(line));
         assert_eq!(status(&shown).lines().nth(1), Some(line));
-        assert!(status(&shown).starts_with("cluster «local»: view 7, 2 replicas, 1 table; "));
+        assert!(status(&shown).starts_with("cluster 'local': view 7, 2 replicas, 1 table; "));
         assert_eq!(health(&shown), Health::Good, "it serves");
         assert_eq!(json(&shown)["system_restart"]["at_ms"], 1_792_000_000_123u64);
     }

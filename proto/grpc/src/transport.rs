@@ -31,7 +31,7 @@ pub const GRPC: &[u8] = b"h2";
 pub fn only_grpc(call: Request<()>) -> Result<Request<()>, Status> {
     match call.metadata().get(CONTENT_TYPE.as_str()).is_some_and(|said| is_grpc(said.as_bytes())) {
         true => Ok(call),
-        false => Err(Status::invalid_argument("this is for clients of gRPC alone")),
+        false => Err(Status::invalid_argument("this endpoint accepts only gRPC requests")),
     }
 }
 

@@ -26,7 +26,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Where API nodes are.
 #[derive(Args, Clone, Debug)]
 pub struct Api {
-    /// API nodes, their gRPC ports: HOST or HOST:PORT, separated by commas; all are called, and the first that answers is asked
+    /// gRPC addresses of API nodes, as comma-separated HOST or HOST:PORT; the first to respond is used
     #[arg(
         long,
         global = true,
@@ -43,7 +43,7 @@ pub struct Api {
 /// Who asks.
 #[derive(Args, Clone, Debug, Default)]
 pub struct Login {
-    /// Who you are, where the cluster asks: a user of SQL
+    /// SQL user name, if the cluster requires authentication
     #[arg(long, global = true, env = "TWOFOLD_USER", value_name = "NAME")]
     user: Option<String>,
     /// File whose first line is the user's password
@@ -66,18 +66,18 @@ pub struct Table {
 
 #[derive(Subcommand, Debug)]
 enum TableCommand {
-    /// Lists the tables, with their rows, the memory of one copy and of all with indexes, and how much more rows the fullest worker
-    /// has than the average
+    /// Lists tables with their row count, size of one replica, total memory (all replicas and indexes) and
+    /// skew (rows on the fullest worker relative to the average)
     List {
-        /// Prints them as JSON, with what was read and written
+        /// Print JSON, including read and write counts
         #[arg(long)]
         json: bool,
     },
-    /// Shows the columns of a table, its size, and how its partitions are spread
+    /// Shows a table's columns, size and partition distribution
     Show {
-        /// Its name
+        /// Table name
         table: String,
-        /// Prints size and spread as JSON
+        /// Print size and distribution as JSON
         #[arg(long)]
         json: bool,
     },
@@ -86,79 +86,79 @@ enum TableCommand {
         after_help = "Example: twofold table create fruit name:text:30 price:int32 note:text:200:null --key name"
     )]
     Create {
-        /// Its name
+        /// Table name
         table: String,
-        /// Its columns: bool, int8 to int64, uint8 to uint64, float32, float64, date, datetime, timestamp,
-        /// text:LENGTH, binary:LENGTH; with `:null` at the end where a value may be missing
+        /// Column definitions. Types: bool, int8 to int64, uint8 to uint64, float32, float64, date, datetime,
+        /// timestamp, text:LENGTH, binary:LENGTH; append `:null` for a nullable column
         #[arg(required = true, value_name = "NAME:TYPE[:LENGTH][:null]")]
         columns: Vec<String>,
-        /// The primary key's columns
+        /// Primary key columns
         #[arg(long, required = true, value_delimiter = ',', value_name = "COLUMN,…")]
         key: Vec<String>,
-        /// That there is one of that name already is no error
+        /// Do not fail if the table already exists
         #[arg(long)]
         if_not_exists: bool,
     },
     /// Drops a table with all its rows
     Drop {
-        /// Its name
+        /// Table name
         table: String,
-        /// That there is none is no error
+        /// Do not fail if the table does not exist
         #[arg(long)]
         if_exists: bool,
     },
 }
 
-/// Prints a row. Ends with code 3 if there is none
+/// Prints a row. Exits with 3 if it does not exist
 #[derive(Args, Debug)]
 pub struct Get {
     #[command(flatten)]
     api: Api,
-    /// The table's name
+    /// Table name
     table: String,
-    /// The primary key's values, in its order
+    /// Primary key values, in key order
     #[arg(required = true)]
     key: Vec<String>,
-    /// As JSON
+    /// Print JSON
     #[arg(long)]
     json: bool,
 }
 
-/// Puts a row, whether there is one of its key or not
+/// Inserts or replaces a row
 #[derive(Args, Debug)]
 pub struct Set {
     #[command(flatten)]
     api: Api,
-    /// The table's name
+    /// Table name
     table: String,
-    /// Its columns; those not named take their default
+    /// Column values; omitted columns take their defaults
     #[arg(required = true, value_name = "COLUMN=VALUE")]
     columns: Vec<String>,
 }
 
-/// Deletes a row. Ends with code 3 if there is none
+/// Deletes a row. Exits with 3 if it does not exist
 #[derive(Args, Debug)]
 pub struct Delete {
     #[command(flatten)]
     api: Api,
-    /// The table's name
+    /// Table name
     table: String,
-    /// The primary key's values, in its order
+    /// Primary key values, in key order
     #[arg(required = true)]
     key: Vec<String>,
 }
 
-/// Prints the rows of a table, in no order
+/// Prints the rows of a table, in no particular order
 #[derive(Args, Debug)]
 pub struct Scan {
     #[command(flatten)]
     api: Api,
-    /// The table's name
+    /// Table name
     table: String,
-    /// At most so many rows
+    /// Maximum number of rows
     #[arg(long, value_name = "COUNT", default_value_t = 100)]
     limit: u64,
-    /// As JSON, a line for each
+    /// Print JSON, one row per line
     #[arg(long)]
     json: bool,
 }
@@ -170,7 +170,7 @@ fn found(found: bool) -> ExitCode {
     if found {
         return ExitCode::SUCCESS;
     }
-    eprintln!("there is no such row");
+    eprintln!("no such row");
     ExitCode::from(EXIT_NO_ROW)
 }
 
@@ -192,7 +192,8 @@ pub async fn connect(api_nodes: &[Address], login: &Login) -> Result<Client, Fai
     let mut channel = Channel::open(Peer::Api, api_nodes, PATIENCE).await?;
     if let Some(user) = &login.user {
         if !channel.keeps_secrets() {
-            let text = "a password is not sent to another machine without TLS: say --tls, a directory with the cluster's ca.pem";
+            let text = "refusing to send a password to a remote host without TLS: specify --tls with a \
+             directory that contains the cluster's ca.pem";
             return Err(Failure(text.into()));
         }
         let read = |file: &PathBuf| {
@@ -208,7 +209,7 @@ pub async fn connect(api_nodes: &[Address], login: &Login) -> Result<Client, Fai
 async fn describe(client: &mut Client, name: &str) -> Result<TableDefinition, Failure> {
     let answer = client.describe_table(DescribeTableRequest { name: name.into() }).await?;
     let table = answer.into_inner().table;
-    table.ok_or_else(|| Failure(format!("the answer about table {name} is empty")))
+    table.ok_or_else(|| Failure(format!("the API node returned no definition for table {name}")))
 }
 
 impl Table {

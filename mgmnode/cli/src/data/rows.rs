@@ -19,7 +19,9 @@ fn key(table: &TableDefinition, typed: &[String]) -> Result<Vec<Value>, Failure>
     if columns.len() != typed.len() {
         let (name, count) = (&table.name, counted(typed.len(), "value"));
         let columns = columns.join(", ");
-        return Err(Failure(format!("the key of table {name} is ({columns}), but it got {count}")));
+        return Err(Failure(format!(
+            "the primary key of table {name} is ({columns}), but you specified {count}"
+        )));
     }
     columns.iter().zip(typed).map(|(column, text)| values::value(table, column, text)).collect()
 }
@@ -34,7 +36,7 @@ async fn execute(client: &mut Client, table: &str, kind: Kind) -> Result<Option<
         Err(status) => return Err(status.into()),
     };
     let result = results.into_iter().next();
-    result.map(Some).ok_or_else(|| Failure("the answer has no result".into()))
+    result.map(Some).ok_or_else(|| Failure("the API node returned no result".into()))
 }
 
 pub(super) async fn get(
@@ -64,10 +66,10 @@ pub(super) async fn set(client: &mut Client, name: &str, columns: &[String]) -> 
     let mut row = BTreeMap::new();
     for text in columns {
         let Some((column, typed)) = text.split_once('=') else {
-            return Err(Failure(format!("«{text}»: write COLUMN=VALUE")));
+            return Err(Failure(format!("'{text}': expected COLUMN=VALUE")));
         };
         if row.insert(column.to_string(), values::value(&table, column, typed)?).is_some() {
-            return Err(Failure(format!("column {column} is named twice")));
+            return Err(Failure(format!("column {column} is specified more than once")));
         }
     }
     execute(client, name, Kind::Write(pb::Write { row, ..pb::Write::default() })).await?;

@@ -142,7 +142,7 @@ pub async fn tables(client: &mut Client, as_json: bool) -> Result<String, Failur
 /// A table's size, and how its partitions are spread over the workers that serve them.
 pub async fn spread(client: &mut Client, table: &str, as_json: bool) -> Result<String, Failure> {
     let total = Total::query(client, Some(table)).await?.into_iter().next();
-    let total = total.ok_or_else(|| Failure(format!("there is no table `{table}`")))?;
+    let total = total.ok_or_else(|| Failure(format!("table `{table}` does not exist")))?;
     let sum = |column: &str| format!("CAST(SUM(f.{column}) AS UNSIGNED)");
     let sql = format!(
         "SELECT n.name, f.worker, COUNT(*), {}, MAX(f.rows), {}, {}, {} FROM twofold.FRAGMENTS f \
@@ -172,7 +172,7 @@ pub async fn spread(client: &mut Client, table: &str, as_json: bool) -> Result<S
         return Ok(format!("{told:#}\n"));
     }
     let Total { rows, bytes, memory, .. } = total;
-    let mut text = format!("{rows} rows, {}; {} with copies and indexes\n", size(bytes), size(memory));
+    let mut text = format!("{rows} rows, {}; {} with replicas and indexes\n", size(bytes), size(memory));
     if !workers.is_empty() {
         let head = ["NODE", "WORKER", "PARTITIONS", "ROWS", "FULLEST", "BYTES", "READS", "WRITES"];
         let cells = |row: &Row| {

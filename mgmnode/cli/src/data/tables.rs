@@ -64,7 +64,7 @@ pub(super) async fn create(
         let there = describe(client, &table.name).await?;
         if shown(&there) != shown(&table) {
             eprintln!(
-                "table `{}` was there already, and is another:\n{}",
+                "table `{}` already exists with a different definition:\n{}",
                 table.name,
                 shown(&there).trim_end()
             );

@@ -39,7 +39,7 @@ pub fn type_name(column: &ColumnDefinition) -> String {
 
 /// A column from `name:type[:length][:null]`.
 pub fn column(text: &str) -> Result<ColumnDefinition, Failure> {
-    let wrong = |what: String| Failure(format!("column «{text}»: {what}"));
+    let wrong = |what: String| Failure(format!("column '{text}': {what}"));
     let mut parts: Vec<&str> = text.split(':').collect();
     let nullable = parts.len() > 2 && parts.last() == Some(&"null");
     if nullable {
@@ -48,18 +48,18 @@ pub fn column(text: &str) -> Result<ColumnDefinition, Failure> {
     let (name, kind, length) = match parts[..] {
         [name, kind] => (name, kind, None),
         [name, kind, length] => (name, kind, Some(length)),
-        _ => return Err(wrong("write NAME:TYPE[:LENGTH][:null], as in price:int32".into())),
+        _ => return Err(wrong("expected NAME:TYPE[:LENGTH][:null], as in price:int32".into())),
     };
     let Some((_, kind)) = TYPES.iter().find(|(known, _)| *known == kind.to_ascii_lowercase()) else {
         let known: Vec<&str> = TYPES.iter().map(|(known, _)| *known).collect();
-        return Err(wrong(format!("there is no type «{kind}»; there are {}", known.join(", "))));
+        return Err(wrong(format!("unknown type '{kind}'; valid types: {}", known.join(", "))));
     };
     let max_length = match (has_length(*kind), length) {
         (true, Some(length)) => {
-            length.parse().map_err(|_| wrong(format!("«{length}» is no length; write a number")))?
+            length.parse().map_err(|_| wrong(format!("invalid length '{length}'; expected a number")))?
         }
-        (true, None) => return Err(wrong("its type needs a length, as in name:text:30".into())),
-        (false, Some(_)) => return Err(wrong("its type has no length".into())),
+        (true, None) => return Err(wrong("this type requires a length, as in name:text:30".into())),
+        (false, Some(_)) => return Err(wrong("this type does not take a length".into())),
         (false, None) => 0,
     };
     Ok(ColumnDefinition {
@@ -73,11 +73,11 @@ pub fn column(text: &str) -> Result<ColumnDefinition, Failure> {
 
 /// The value of a column from what was typed. The server says what does not fit into the column.
 pub fn value(table: &TableDefinition, column: &str, text: &str) -> Result<Value, Failure> {
-    let wrong = |what: &str| Failure(format!("column {column}: «{text}» is no {what}"));
+    let wrong = |what: &str| Failure(format!("column {column}: '{text}' is not a valid {what}"));
     let Some(definition) = table.columns.iter().find(|definition| definition.name == column) else {
         let names: Vec<&str> = table.columns.iter().map(|definition| definition.name.as_str()).collect();
         return Err(Failure(format!(
-            "table {} has no column {column}; it has {}",
+            "table {} has no column {column}; its columns are {}",
             table.name,
             names.join(", ")
         )));
@@ -86,9 +86,9 @@ pub fn value(table: &TableDefinition, column: &str, text: &str) -> Result<Value,
         return Ok(Value { kind: Some(Kind::NullValue(true)) });
     }
     let kind = match definition.r#type() {
-        ColumnType::Bool => Kind::BoolValue(text.parse().map_err(|_| wrong("true or false"))?),
+        ColumnType::Bool => Kind::BoolValue(text.parse().map_err(|_| wrong("boolean (true or false)"))?),
         ColumnType::Uint8 | ColumnType::Uint16 | ColumnType::Uint32 | ColumnType::Uint64 => {
-            Kind::UintValue(text.parse().map_err(|_| wrong("whole number from 0 on"))?)
+            Kind::UintValue(text.parse().map_err(|_| wrong("unsigned integer"))?)
         }
         ColumnType::Float32 | ColumnType::Float64 => {
             Kind::FloatValue(text.parse().map_err(|_| wrong("number"))?)
@@ -96,7 +96,7 @@ pub fn value(table: &TableDefinition, column: &str, text: &str) -> Result<Value,
         ColumnType::Text => Kind::TextValue(text.into()),
         ColumnType::Binary => Kind::BytesValue(text.as_bytes().to_vec().into()),
         // Days and microseconds are numbers too.
-        _ => Kind::IntValue(text.parse().map_err(|_| wrong("whole number"))?),
+        _ => Kind::IntValue(text.parse().map_err(|_| wrong("integer"))?),
     };
     Ok(Value { kind: Some(kind) })
 }
@@ -163,16 +163,16 @@ mod tests {
     #[test]
     fn columns_that_mean_nothing_are_refused_in_words() {
         for (text, what) in [
-            ("id", "write NAME:TYPE"),
-            ("id:int:4:5", "write NAME:TYPE"),
-            ("id:int", "there is no type «int»; there are bool, int8"),
-            ("name:text", "its type needs a length"),
-            ("name:text:null", "its type needs a length"),
-            ("name:text:x", "«x» is no length"),
-            ("id:int32:4", "its type has no length"),
+            ("id", "expected NAME:TYPE"),
+            ("id:int:4:5", "expected NAME:TYPE"),
+            ("id:int", "unknown type 'int'; valid types: bool, int8"),
+            ("name:text", "this type requires a length"),
+            ("name:text:null", "this type requires a length"),
+            ("name:text:x", "invalid length 'x'"),
+            ("id:int32:4", "this type does not take a length"),
         ] {
             let said = refused(column(text));
-            assert!(said.starts_with(&format!("column «{text}»: {what}")), "{said}");
+            assert!(said.starts_with(&format!("column '{text}': {what}")), "{said}");
         }
     }
 
@@ -197,11 +197,14 @@ mod tests {
     #[test]
     fn values_that_do_not_fit_are_refused_in_words() {
         let table = table();
-        assert_eq!(refused(value(&table, "id", "-1")), "column id: «-1» is no whole number from 0 on");
-        assert_eq!(refused(value(&table, "on", "yes")), "column on: «yes» is no true or false");
+        assert_eq!(refused(value(&table, "id", "-1")), "column id: '-1' is not a valid unsigned integer");
+        assert_eq!(
+            refused(value(&table, "on", "yes")),
+            "column on: 'yes' is not a valid boolean (true or false)"
+        );
         assert_eq!(
             refused(value(&table, "idd", "1")),
-            "table t has no column idd; it has id, name, data, rate, on, day"
+            "table t has no column idd; its columns are id, name, data, rate, on, day"
         );
     }
 }

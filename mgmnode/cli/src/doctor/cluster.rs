@@ -28,7 +28,7 @@ pub fn config(config: &ClusterConfig) -> Finding {
     Finding::fine(
         "config",
         format!(
-            "cluster «{}»: {} management, {} data and {} API nodes, {}",
+            "cluster '{}': {} management, {} data and {} API nodes, {}",
             config.name,
             config.management_nodes.len(),
             config.data_nodes.len(),
@@ -44,13 +44,13 @@ pub fn state(shown: Option<&ShowResponse>, is_seen: bool) -> Finding {
         return match is_seen {
             true => Finding::warning(
                 "cluster",
-                "nodes run here, but no management node answers",
-                "start the management nodes: without them the cluster cannot replace a node that fails",
+                "nodes are running on this machine, but no management node responds",
+                "start the management nodes: without them the cluster cannot fail over",
             ),
-            false => Finding::fine("cluster", "it does not run: no management node answers"),
+            false => Finding::fine("cluster", "not running: no management node responds"),
         };
     };
-    let change = "`twofold show` tells how each node is, and the log of one that is down why";
+    let change = "check node states with `twofold show`, and read the log of any node that is down";
     match show::health(shown) {
         Health::Good => Finding::fine("cluster", show::words(shown)),
         Health::Degraded => Finding::warning("cluster", show::words(shown), change),
@@ -81,7 +81,7 @@ pub async fn ask(config: &ClusterConfig) -> Vec<Asked> {
 }
 
 fn not_told_by(silent: &[&str]) -> String {
-    if silent.is_empty() { String::new() } else { format!("; not told by {}", silent.join(", ")) }
+    if silent.is_empty() { String::new() } else { format!("; not reported by {}", silent.join(", ")) }
 }
 
 /// How far the clocks of the nodes are from this machine's, as far as that is certain.
@@ -94,16 +94,17 @@ pub fn clocks(all: &[Asked]) -> Finding {
         };
         told += 1;
         if let Some(text) = difference(clock, *before, *after) {
-            wrong.push(format!("{name}'s is {text}"));
+            wrong.push(format!("{name} is {text}"));
         }
     }
     let (nodes, silent) = (counted(told, "node"), not_told_by(&silent));
     match wrong.is_empty() {
-        true => Finding::fine("clocks", format!("those of {nodes} are within 1 s of this machine's{silent}")),
+        true => Finding::fine("clocks", format!("{nodes} within 1 s of this machine's clock{silent}")),
         false => Finding::warning(
             "clocks",
-            format!("of {nodes}, compared with this machine's: {}{silent}", wrong.join(", ")),
-            "have all machines synchronize their clocks (chrony, systemd-timesyncd): times and expiries are told by them",
+            format!("{nodes} compared with this machine's clock: {}{silent}", wrong.join(", ")),
+            "synchronize the clocks of all machines (chrony, systemd-timesyncd): timestamps and row \
+             expiry depend on them",
         ),
     }
 }
@@ -136,7 +137,8 @@ pub fn versions(all: &[Asked]) -> Finding {
         _ => Finding::warning(
             "versions",
             measured,
-            "install one version everywhere, then restart the nodes of others (`twofold node restart --rolling`)",
+            "install the same version everywhere, then restart the nodes that run a different one \
+             (`twofold node restart --rolling`)",
         ),
     }
 }
@@ -144,7 +146,7 @@ pub fn versions(all: &[Asked]) -> Finding {
 /// Whether the certificates that are in use are good for a while, if there are any. `own`: until when that of this command is.
 pub fn certificates(all: &[Asked], own: Option<OffsetDateTime>, now: OffsetDateTime) -> Option<Finding> {
     let mut ends: Vec<(OffsetDateTime, String)> =
-        own.into_iter().map(|end| (end, "this command's".into())).collect();
+        own.into_iter().map(|end| (end, "the client certificate".into())).collect();
     let mut silent = Vec::new();
     for Asked { name, answer, .. } in all {
         let Some(answer) = answer else {
@@ -165,16 +167,17 @@ pub fn certificates(all: &[Asked], own: Option<OffsetDateTime>, now: OffsetDateT
         .iter()
         .filter(|(end, _)| *end <= soon)
         .map(|(end, whose)| {
-            format!("{whose} {} on {}", if *end < now { "has ended" } else { "ends" }, end.date())
+            format!("{whose} {} on {}", if *end < now { "expired" } else { "expires" }, end.date())
         })
         .collect();
     Some(match near.is_empty() {
-        true => Finding::fine("tls", format!("all certificates are good until {}{silent}", first.date())),
+        true => Finding::fine("tls", format!("all certificates are valid until {}{silent}", first.date())),
         false => Finding::warning(
             "tls",
-            format!("certificates end soon: {}{silent}", near.join(", ")),
-            "renew those of the cluster by `twofold certs init`, where they were made, and those of an API node's --tls-cert where you \
-             have them from. Put them in the place of the old ones: the nodes read them anew within seconds, without a restart",
+            format!("certificates expire soon: {}{silent}", near.join(", ")),
+            "renew cluster certificates by running `twofold certs init` where they were created, and \
+             an API node's --tls-cert with its issuer. Replace the old files: nodes reload them \
+             within seconds, without a restart",
         ),
     })
 }
@@ -200,11 +203,12 @@ mod tests {
         assert_eq!(certificates(&[asked("mgm1", Some(String::new()))], None, day(1000)), None, "without TLS");
         let all = [node("mgm1", 1100), node("data1", 1015), asked("api1", None)];
         let found = certificates(&all, Some(day(1050)), day(1000)).unwrap();
-        let expected = Finding::fine("tls", "all certificates are good until 1972-10-12; not told by api1");
+        let expected =
+            Finding::fine("tls", "all certificates are valid until 1972-10-12; not reported by api1");
         assert_eq!(found, expected);
         let found = certificates(&all, Some(day(999)), day(1001)).unwrap();
         assert_eq!(found.level, Level::Warning);
-        let expected = "certificates end soon: this command's has ended on 1972-09-26, data1's /tls ends on 1972-10-12; not told by api1";
+        let expected = "certificates expire soon: the client certificate expired on 1972-09-26, data1's /tls expires on 1972-10-12; not reported by api1";
         assert_eq!(found.measured, expected);
     }
 
@@ -235,6 +239,6 @@ mod tests {
         all.extend([asked("api1", Some("99.0.0")), asked("data2", None)]);
         let found = versions(&all);
         assert_eq!(found.level, Level::Warning);
-        assert_eq!(found.measured, format!("{same}; 99.0.0: api1; not told by data2"));
+        assert_eq!(found.measured, format!("{same}; 99.0.0: api1; not reported by data2"));
     }
 }

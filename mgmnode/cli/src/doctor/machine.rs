@@ -97,12 +97,12 @@ pub fn nodes(config: &ClusterConfig) -> Nodes {
 pub fn ports(nodes: &Nodes, serves: impl Fn(&str) -> bool) -> Vec<Finding> {
     let Nodes { here, unseen, free, held, faults, .. } = nodes;
     if here.is_empty() && unseen.is_empty() {
-        return vec![Finding::fine("ports", "no node of the config is on this machine")];
+        return vec![Finding::fine("ports", "no configured node is on this machine")];
     }
     let found = |fault: &Fault| {
         let (key, node) = (fault.port.key, &fault.port.node);
         let change = match fault.holder {
-            Some(pid) => format!("end process {pid}, or change {key} of {node} in the config"),
+            Some(pid) => format!("stop process {pid}, or change {key} of {node} in the config"),
             None => format!("change host or {key} of {node} in the config"),
         };
         Finding::problem("ports", fault.to_string(), change)
@@ -111,19 +111,19 @@ pub fn ports(nodes: &Nodes, serves: impl Fn(&str) -> bool) -> Vec<Finding> {
     if faults.is_empty() && !here.is_empty() {
         let names: Vec<&str> = here.iter().map(|(name, _)| name.as_str()).collect();
         let names = names.join(", ");
-        let fine = format!("of {names}: {free} free, {held} held by these nodes themselves");
+        let fine = format!("{names}: {free} free, {held} held by these nodes");
         findings.push(Finding::fine("ports", fine));
     }
     if !unseen.is_empty() {
         let text = format!(
-            "of {}: in use by processes of another user, into which this one cannot see",
+            "{}: ports in use by another user's processes, which cannot be inspected",
             unseen.join(", ")
         );
         findings.push(match unseen.iter().all(|name| serves(name)) {
             true => {
-                Finding::fine("ports", format!("{text}; these nodes serve; as root this command tells more"))
+                Finding::fine("ports", format!("{text}; these nodes are serving; run as root for details"))
             }
-            false => Finding::warning("ports", text, "run this command as root to see whose they are"),
+            false => Finding::warning("ports", text, "run this command as root to identify the processes"),
         });
     }
     findings
@@ -146,7 +146,7 @@ pub fn disks(config: &ClusterConfig, nodes: &Nodes, given: Option<&Path>) -> Vec
     if running.is_empty() && data.count() > 0 {
         return vec![Finding::fine(
             "disk",
-            "not measured: no data node runs here; --dir DIR says where one is to be",
+            "not measured: no data node is running on this machine; specify a data directory with --dir DIR",
         )];
     }
     running.iter().map(|path| disk(path, Duration::from_millis(config.flush_ms.into()))).collect()
@@ -156,7 +156,8 @@ fn disk(path: &Path, flush: Duration) -> Finding {
     let mut times = match flushes(path) {
         Ok(times) => times,
         Err(error) => {
-            let change = "name a directory in which the user of the data node may write, on a disk with room";
+            let change =
+                "specify a directory that is writable by the data node's user, on a disk with free space";
             return Finding::problem("disk", format!("{}: {error}", path.display()), change);
         }
     };
@@ -164,18 +165,19 @@ fn disk(path: &Path, flush: Duration) -> Finding {
     let (median, slowest) = (times[times.len() / 2], times[times.len() - 1]);
     let ms = |time: Duration| time.as_secs_f64() * 1e3;
     let measured = format!(
-        "fdatasync in {} takes {:.1} ms (median of {}; the slowest {:.1} ms)",
+        "fdatasync in {} takes {:.1} ms (median of {}; slowest {:.1} ms)",
         path.display(),
         ms(median),
         times.len(),
         ms(slowest)
     );
     if median > flush {
-        let change = "commits come to disk later than flush_ms says: take a faster disk, or raise flush_ms";
+        let change = "flushes take longer than flush_ms: use a faster disk, or raise flush_ms";
         Finding::warning("disk", measured, change)
     } else if median > FLUSH_MAX {
         let change = format!(
-            "commits with durability `disk` wait for it: take a disk that needs less than {} ms, such as an SSD of its own",
+            "commits with durability `disk` wait for fdatasync: use a disk with a latency below {} \
+             ms, such as a dedicated SSD",
             FLUSH_MAX.as_millis()
         );
         Finding::warning("disk", measured, change)
@@ -234,7 +236,7 @@ fn room_for(data_memory: u64, nodes: u64, room: u64) -> Finding {
     let gib = |bytes: u64| format!("{:.1} GiB", bytes as f64 / f64::from(1 << 30));
     let needed = data_memory * nodes;
     let measured = format!(
-        "{} with {} of data_memory each may take {}; there are {} for them",
+        "{} with {} of data_memory each may use {}; {} available",
         counted(nodes as usize, "data node"),
         gib(data_memory),
         gib(needed),
@@ -244,7 +246,8 @@ fn room_for(data_memory: u64, nodes: u64, room: u64) -> Finding {
         true => Finding::fine("memory", measured),
         false => {
             let change = format!(
-                "the system would kill them before they are full: lower data_memory below {}, or end what else takes memory",
+                "the OS would kill the data nodes before they are full: lower data_memory below {}, \
+                 or stop other processes to free memory",
                 gib(room / nodes)
             );
             Finding::warning("memory", measured, change)
@@ -274,7 +277,8 @@ pub fn open_files(nodes: &Nodes) -> Vec<Finding> {
         let allowed_text = if allowed == u64::MAX { "any number of".into() } else { allowed.to_string() };
         let measured =
             format!("{whose} may open {allowed_text} files; {name} needs {OPEN_FILES} for 10000 connections");
-        let change = "raise the hard limit (`ulimit -Hn`, LimitNOFILE= of systemd), or start it with fewer --max-connections";
+        let change = "raise the hard limit (`ulimit -Hn`, LimitNOFILE= in systemd), or lower the API node's \
+         --max-connections";
         Some(match allowed >= OPEN_FILES {
             true => Finding::fine("files", measured),
             false => Finding::warning("files", measured, change),

@@ -26,13 +26,13 @@ use crate::{
 pub struct Doctor {
     #[command(flatten)]
     at: Management,
-    /// The cluster's config, to check before it runs; else the management nodes are asked for theirs
+    /// Config file to check before startup [default: fetched from the management nodes]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// The directory of a data node, to measure its disk; else that of each data node that runs here
+    /// Data directory whose disk to measure [default: those of the data nodes running on this machine]
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// As JSON
+    /// Print JSON
     #[arg(long)]
     json: bool,
 }
@@ -125,10 +125,10 @@ fn text(findings: &[Finding]) -> String {
 fn read(file: &Path) -> Result<ClusterConfig, Finding> {
     let name = file.display().to_string();
     let text = std::fs::read_to_string(file).map_err(|error| {
-        Finding::problem("config", format!("{name}: {error}"), "name a file that is there and can be read")
+        Finding::problem("config", format!("{name}: {error}"), "specify an existing, readable file")
     })?;
     let wrong = |error: config::ConfigError| {
-        Finding::problem("config", error.to_string(), "`twofold config explain` tells all settings")
+        Finding::problem("config", error.to_string(), "`twofold config explain` describes all settings")
     };
     config::read(&name, &text).map_err(wrong)
 }
@@ -150,18 +150,18 @@ async fn examine(management: &[Address], file: Option<&Path>, dir: Option<&Path>
     let running = ask(&own.unwrap_or_else(|| management.to_vec())).await;
     let (config, shown) = match (given, running) {
         (None, Err(Failure(text))) => {
-            let change = "start the management nodes; or say --config FILE to check before the cluster runs";
+            let change = "start the management nodes, or specify --config FILE to check before startup";
             return vec![Finding::problem("config", text, change)];
         }
         (Some(config), Err(_)) => (config, None),
         (None, Ok((shown, config))) => (config, Some(shown)),
         (Some(given), Ok((shown, config))) if given == config => (config, Some(shown)),
         (Some(_), Ok(_)) => {
-            let change = "compare it with what `twofold config show` prints: the management nodes were started with another \
-                          file or before it was changed, or another cluster has their ports";
+            let change = "compare the file with `twofold config show`: the management nodes were started \
+             with a different or older file, or another cluster is using their ports";
             return vec![Finding::problem(
                 "config",
-                "the cluster that runs has another config than this file",
+                "the running cluster's config differs from this file",
                 change,
             )];
         }

@@ -32,7 +32,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(20);
 pub fn find(config: &ClusterConfig, text: &str) -> Result<(String, NodeKind), Failure> {
     let wanted = status::find(config, text).map_err(|error| Failure(error.text))?;
     let found = status::nodes(config).find(|(id, ..)| *id == wanted);
-    let (_, kind, name) = found.ok_or_else(|| Failure(format!("there is no node «{text}»")))?;
+    let (_, kind, name) = found.ok_or_else(|| Failure(format!("unknown node '{text}'")))?;
     Ok((name, kind))
 }
 
@@ -41,7 +41,7 @@ fn running(directory: &Directory, name: &str, kind: NodeKind) -> Result<Vec<Proc
     let (process, angel) = report::processes(directory, name, kind);
     let all: Vec<Process> = angel.into_iter().chain(process).collect();
     match all.is_empty() {
-        true => Err(Failure(format!("{name} does not run; `cluster restart {name}` starts it"))),
+        true => Err(Failure(format!("{name} is not running; start it with `cluster restart {name}`"))),
         false => Ok(all),
     }
 }
@@ -63,7 +63,7 @@ pub async fn end(nodes: &[(String, Process)]) -> Result<(), Failure> {
             sleep(LOOK_AGAIN).await;
         }
         if process.activity() != Activity::Gone {
-            eprintln!("{name} has not ended in {} s, killing it", STOP_PATIENCE.as_secs());
+            eprintln!("{name} did not exit within {} s; killing it", STOP_PATIENCE.as_secs());
             // First the angel: it would start another.
             let children = process.children();
             for member in [process].into_iter().chain(&children) {
@@ -88,7 +88,7 @@ pub async fn stop(path: &Path) -> Result<(), Failure> {
     let config = directory.config()?;
     let running = directory.running();
     if running.is_empty() {
-        println!("no node runs");
+        println!("no nodes are running");
         return Ok(());
     }
     stop_all(&directory, &config).await?;
@@ -117,7 +117,7 @@ pub async fn kill(path: &Path, node: &str, host: bool) -> Result<(), Failure> {
         processes.remove(0);
         if processes.is_empty() {
             return Err(Failure(format!(
-                "{name} is being started by its angel, there is nothing to kill yet"
+                "{name} is being started by its angel; there is no process to kill yet"
             )));
         }
     }
@@ -128,8 +128,8 @@ pub async fn kill(path: &Path, node: &str, host: bool) -> Result<(), Failure> {
         gone(process).await;
     }
     let back = match (kind, host) {
-        (NodeKind::Data, false) => "its angel starts it again".into(),
-        _ => format!("`cluster restart {name}` starts it again"),
+        (NodeKind::Data, false) => "its angel will restart it".into(),
+        _ => format!("start it with `cluster restart {name}`"),
     };
     println!("{name} has been killed; {back}");
     Ok(())
@@ -142,7 +142,7 @@ pub fn pause(path: &Path, node: &str) -> Result<(), Failure> {
     for process in running(&directory, &name, kind)? {
         process.signal(Signal::STOP)?;
     }
-    println!("{name} is paused; `cluster resume {name}` lets it go on");
+    println!("{name} is paused; resume it with `cluster resume {name}`");
     Ok(())
 }
 
@@ -158,7 +158,7 @@ pub fn resume(path: &Path, node: &str) -> Result<(), Failure> {
     for process in processes.iter().rev() {
         process.signal(Signal::CONT)?;
     }
-    println!("{name} goes on");
+    println!("{name} has been resumed");
     Ok(())
 }
 
@@ -168,7 +168,7 @@ pub fn logs(path: &Path, node: &str, lines: Option<u32>, follow: bool) -> Result
     let (name, _) = find(&directory.config()?, node)?;
     let log = directory.log(&name);
     if !log.exists() {
-        return Err(Failure(format!("{name} has not been started yet, it has no log")));
+        return Err(Failure(format!("{name} has no log because it has never been started")));
     }
     let from = lines.map_or("+1".into(), |lines| lines.to_string());
     let mut tail = Command::new("tail");
@@ -185,8 +185,11 @@ pub fn wipe(path: &Path) -> Result<(), Failure> {
     let config = directory.config()?;
     let running: Vec<String> = directory.running().into_iter().map(|(name, _)| name).collect();
     if !running.is_empty() {
-        let verb = if running.len() == 1 { "runs" } else { "run" };
-        return Err(Failure(format!("{} still {verb}; `cluster stop` first", running.join(", "))));
+        let verb = if running.len() == 1 { "is" } else { "are" };
+        return Err(Failure(format!(
+            "{} {verb} still running; run `cluster stop` first",
+            running.join(", ")
+        )));
     }
     let place = directory.path().display().to_string();
     directory.wipe(&config)?;

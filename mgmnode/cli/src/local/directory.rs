@@ -97,7 +97,8 @@ impl Directory {
     }
 
     fn expect(path: &Path) -> Result<(), Failure> {
-        let missing = || format!("there is no cluster in {}; `cluster start` makes one", path.display());
+        let missing =
+            || format!("there is no cluster in {}; create one with `cluster start`", path.display());
         if Directory::is_there(path) { Ok(()) } else { Err(Failure(missing())) }
     }
 
@@ -269,9 +270,7 @@ fn lock(directory: &Path) -> Result<File, Failure> {
             Err(TryLockError::WouldBlock) if Instant::now() < until => sleep(LOCK_AGAIN),
             Err(TryLockError::WouldBlock) => {
                 let directory = directory.display();
-                return Err(Failure(format!(
-                    "another `cluster` command is at work on {directory}; try again"
-                )));
+                return Err(Failure(format!("another `cluster` command is using {directory}; try again")));
             }
             Err(TryLockError::Error(error)) => return Err(failed(&path)(error)),
         }
@@ -285,8 +284,9 @@ fn read_processes(path: &Path) -> Result<BTreeMap<String, Process>, Failure> {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(BTreeMap::new()),
         Err(error) => return Err(failed(path)(error)),
     };
-    let damaged =
-        || Failure(format!("{} is damaged; end the processes of this cluster and remove it", path.display()));
+    let damaged = || {
+        Failure(format!("{} is damaged; stop this cluster's processes and remove the file", path.display()))
+    };
     let noted: Value = serde_json::from_str(&text).map_err(|_| damaged())?;
     let nodes = noted.get("nodes").and_then(Value::as_object).ok_or_else(damaged)?;
     if noted.get("boot") != Some(&json!(process::boot())) {

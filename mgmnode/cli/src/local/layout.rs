@@ -34,13 +34,13 @@ const DATA_NODES_MAX: u16 = API_ID - DATA_ID;
 /// How many nodes of each kind; they are kept with the directory.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 pub struct Shape {
-    /// Data nodes: a multiple of the replicas [default: 2]
+    /// Number of data nodes, a multiple of --replicas [default: 2]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=i64::from(DATA_NODES_MAX)))]
     pub data_nodes: Option<u16>,
     /// Copies of each row, 1 to 4 [default: 2]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u8).range(1..=4))]
     pub replicas: Option<u8>,
-    /// Worker threads of each data node [default: the cores of this machine, shared among them]
+    /// Worker threads per data node [default: this machine's cores divided among the data nodes]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=i64::from(WORKERS_MAX)))]
     pub workers: Option<u16>,
     /// Management nodes: 1, 3 or 5 [default: 1]
@@ -59,7 +59,7 @@ impl Shape {
     pub fn config(&self) -> String {
         let offset = self.offset.unwrap_or(0);
         let mut text = format!(
-            "# Written by `cluster start`; yours to change while the cluster is stopped. `twofold config explain` tells\n\
+            "# Written by `cluster start`; you can edit it while the cluster is stopped. `twofold config explain` describes\n\
              # all settings.\n\
              [cluster]\nname = \"local\"\nreplicas = {}\n",
             self.replicas.unwrap_or(2),
@@ -115,7 +115,7 @@ impl Shape {
         let mut found = Vec::new();
         let mut compare = |option: &str, asked: Option<u16>, there: usize| {
             if let Some(asked) = asked.filter(|&asked| usize::from(asked) != there) {
-                found.push(format!("--{option} {asked}, but it has {there}"));
+                found.push(format!("--{option} {asked} requested, but the cluster has {there}"));
             }
         };
         compare("data-nodes", self.data_nodes, config.data_nodes.len());
@@ -206,7 +206,10 @@ mod tests {
         let other = Shape { data_nodes: Some(4), offset: Some(0), ..USUAL };
         assert_eq!(
             other.contradictions(&config),
-            ["--data-nodes 4, but it has 2", "--offset 0, but it has 100"]
+            [
+                "--data-nodes 4 requested, but the cluster has 2",
+                "--offset 0 requested, but the cluster has 100"
+            ]
         );
     }
 }

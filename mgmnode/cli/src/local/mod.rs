@@ -21,10 +21,10 @@ use report::Health;
 const EXIT_NOT_ALL_SERVE: u8 = 3;
 const EXIT_NONE_RUNS: u8 = 4;
 
-/// Starts and handles a cluster of processes on this machine.
+/// Starts and manages a local cluster.
 #[derive(Args, Debug)]
 pub struct Cluster {
-    /// Where the cluster keeps its config, its files and its logs
+    /// Directory for the cluster's config, data and logs
     #[arg(long, global = true, env = "TWOFOLD_CLUSTER_DIR", default_value = "run", value_name = "DIR")]
     dir: PathBuf,
     #[command(subcommand)]
@@ -33,16 +33,16 @@ pub struct Cluster {
 
 #[derive(Subcommand, Debug)]
 enum Command {
-    /// Starts all nodes, waits until they serve, prints their addresses
+    /// Starts all nodes, waits until they are serving, and prints their addresses
     ///
-    /// What is not said here is taken from the cluster that DIR had before, or is as usual.
+    /// Omitted options are taken from the existing cluster in DIR, or from the defaults.
     Start {
         #[command(flatten)]
         shape: Shape,
-        /// All nodes speak TLS, each with a certificate of its own, which this makes
+        /// Enable TLS and generate a certificate for each node
         #[arg(long)]
         with_tls: bool,
-        /// Without the rows that the data nodes have on disk: they are gone for good, the tables stay
+        /// Permanently discard all rows on the data nodes' disks; table definitions are kept
         #[arg(long)]
         initial: bool,
         /// How long to wait for the nodes, in seconds
@@ -51,37 +51,37 @@ enum Command {
     },
     /// Shows each node: its state, process and ports
     ///
-    /// Exits with 0 if all serve, 3 if some do not, 4 if none runs.
+    /// Exits with 0 if all nodes are serving, 3 if some are not, 4 if none is running.
     Status {
-        /// As JSON
+        /// Print JSON
         #[arg(long)]
         json: bool,
     },
     /// Stops all nodes
     Stop,
-    /// Kills a node (SIGKILL). The angel of a data node starts it again; another node needs `restart`
+    /// Kills a node (SIGKILL). A data node is restarted by its angel; other nodes need `restart`
     Kill {
-        /// Its name, as `status` shows it
+        /// Node name, as shown by `status`
         node: String,
-        /// As if its host had failed: kills the angel of a data node too
+        /// Simulate a host failure: also kill the data node's angel
         #[arg(long)]
         host: bool,
     },
-    /// Has a node hang (SIGSTOP), its angel too
+    /// Suspends a node and its angel (SIGSTOP)
     Pause {
-        /// Its name, as `status` shows it
+        /// Node name, as shown by `status`
         node: String,
     },
-    /// Lets a paused node go on
+    /// Resumes a paused node
     Resume {
-        /// Its name, as `status` shows it
+        /// Node name, as shown by `status`
         node: String,
     },
-    /// Stops a node, if it runs, and starts it; waits until it serves
+    /// Starts or restarts a node and waits until it is serving
     Restart {
-        /// Its name, as `status` shows it
+        /// Node name, as shown by `status`
         node: String,
-        /// Without what it has on disk: it copies everything from its buddies
+        /// Discard the node's local data and copy it from its buddies
         #[arg(long)]
         initial: bool,
         /// How long to wait for the node, in seconds
@@ -90,12 +90,12 @@ enum Command {
     },
     /// Prints the log of a node
     Logs {
-        /// Its name, as `status` shows it
+        /// Node name, as shown by `status`
         node: String,
-        /// The last lines alone
+        /// Print only the last COUNT lines
         #[arg(long, value_name = "COUNT")]
         lines: Option<u32>,
-        /// Waits for what comes
+        /// Keep printing new lines
         #[arg(long)]
         follow: bool,
     },

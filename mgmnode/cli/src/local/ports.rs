@@ -89,7 +89,7 @@ impl fmt::Display for Fault {
                 write!(f, "is in use by process {pid} ({name})")
             }
             (ErrorKind::AddrInUse, None) => write!(f, "is in use"),
-            _ => write!(f, "cannot be listened on: {}", self.error),
+            _ => write!(f, "cannot be bound: {}", self.error),
         }
     }
 }
@@ -153,7 +153,7 @@ mod tests {
         // TEST-NET-1, RFC 5737.
         let port = Port { host: "192.0.2.1".into(), ..port(2202) };
         let text = faults(vec![port])[0].to_string();
-        assert!(text.starts_with("192.0.2.1:2202 (port of data1) cannot be listened on: "), "{text}");
+        assert!(text.starts_with("192.0.2.1:2202 (port of data1) cannot be bound: "), "{text}");
     }
 
     #[test]

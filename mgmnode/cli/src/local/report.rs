@@ -120,7 +120,7 @@ fn is_of_another_life(said: &twofold_grpc::management::Node, process: Option<&Pr
 /// If the directory cannot be read, or has a config with faults.
 pub async fn status(path: &Path, as_json: bool) -> Result<Health, Failure> {
     if !Directory::is_there(path) {
-        eprintln!("there is no cluster in {}; `cluster start` makes one", path.display());
+        eprintln!("there is no cluster in {}; create one with `cluster start`", path.display());
         return Ok(Health::NoneRuns);
     }
     let directory = Directory::look(path)?;

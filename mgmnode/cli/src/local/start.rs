@@ -54,7 +54,8 @@ pub async fn start(path: &Path, shape: &Shape, options: Options) -> Result<(), F
             if !contradictions.is_empty() {
                 let (dir, what) = (directory.path().display(), contradictions.join("; "));
                 return Err(Failure(format!(
-                    "{dir} has a cluster already, and it was asked for {what}; `cluster wipe` it first, or take another --dir"
+                    "{dir} already contains a different cluster: {what}; run `cluster wipe` first, or \
+                     use another --dir"
                 )));
             }
             config
@@ -72,7 +73,8 @@ pub async fn start(path: &Path, shape: &Shape, options: Options) -> Result<(), F
     if !running.is_empty() {
         let names = running.join(", ");
         return Err(Failure(format!(
-            "it runs already: {names}; see `cluster status`, or `cluster restart NODE` for one that is missing"
+            "the cluster is already running: {names}; see `cluster status`, or start a stopped node \
+             with `cluster restart NODE`"
         )));
     }
     check_ports(&config, &ids(&config))?;
@@ -116,14 +118,14 @@ pub async fn restart(path: &Path, node: &str, initial: bool, patience: Duration)
     let config = directory.config()?;
     let (name, kind) = find(&config, node)?;
     if initial && kind != NodeKind::Data {
-        return Err(Failure(format!("{name} is no data node: only those can start without what they had")));
+        return Err(Failure(format!("cannot use --initial: {name} is not a data node")));
     }
     let manages = |(_, kind, name): (NodeId, NodeKind, String)| {
         kind == NodeKind::Management && directory.process(&name).is_some()
     };
     if kind != NodeKind::Management && !status::nodes(&config).any(manages) {
         return Err(Failure(format!(
-            "no management node runs, and {name} cannot take part without one; `cluster start` starts all nodes"
+            "{name} cannot join because no management node is running; `cluster start` starts all nodes"
         )));
     }
     if kind == NodeKind::Data && directory.process(&name).is_some() {
@@ -136,7 +138,7 @@ pub async fn restart(path: &Path, node: &str, initial: bool, patience: Duration)
     check_ports(&config, &[id])?;
     let launched = launch(&mut directory, &config, id, kind, &name, initial)?;
     wait(&directory, &config, &mut [launched], patience).await?;
-    println!("{name} has been started anew and serves");
+    println!("{name} has been restarted and is serving");
     Ok(())
 }
 
@@ -160,7 +162,8 @@ fn guard_last(nodes: &[Node], config: &ClusterConfig, name: &str) -> Result<(), 
     let is_last = group.iter().all(|node| node.serves() == (node.name == name));
     match is_last {
         true => Err(Failure(format!(
-            "{name} is the last of its group that serves: the cluster would stop until it is back; first have another one of {} up",
+            "{name} is the last serving node of its group: the cluster would be unavailable until it \
+             is back; first bring up another node of the group ({})",
             group.iter().map(|node| node.name.as_str()).collect::<Vec<_>>().join(", ")
         ))),
         false => Ok(()),
@@ -178,7 +181,7 @@ fn check_ports(config: &ClusterConfig, ids: &[NodeId]) -> Result<(), Failure> {
         false => {
             let lines: Vec<String> = faults.iter().map(ToString::to_string).collect();
             Err(Failure(format!(
-                "{}\nend what uses them, or add to all ports with --offset",
+                "{}\nstop the processes using these ports, or shift all ports with --offset",
                 lines.join("\n")
             )))
         }
@@ -205,7 +208,7 @@ fn binary(kind: NodeKind) -> Result<PathBuf, Failure> {
     let path = std::env::current_exe()?.with_file_name(name);
     match path.exists() {
         true => Ok(path),
-        false => Err(Failure(format!("{} is missing; `cargo build` makes it", path.display()))),
+        false => Err(Failure(format!("{} is missing; run `cargo build`", path.display()))),
     }
 }
 
@@ -266,7 +269,7 @@ impl Launched {
     fn ended(&mut self) -> Option<String> {
         let status = self.child.try_wait().ok()??;
         let said = self.said().unwrap_or_default();
-        Some(format!("{} has ended ({status}):\n{said}", self.name))
+        Some(format!("{} exited ({status}):\n{said}", self.name))
     }
 
     /// The last lines of its log.
@@ -297,11 +300,7 @@ async fn wait(
         }
         let shown = health::show(config).await;
         if let Some(shown) = shown.as_ref().filter(|shown| is_lost(shown)) {
-            return Err(Failure(format!(
-                "{}
-the processes go on running",
-                shown.trouble
-            )));
+            return Err(Failure(format!("{}\nthe processes were left running", shown.trouble)));
         }
         let nodes = report::nodes(directory, config, shown.as_ref());
         let is_awaited = |node: &&Node| launched.iter().any(|launched| launched.id == node.id);
@@ -318,7 +317,7 @@ the processes go on running",
                 if let Some(launched) = awaited
                     && !health::serves(node).await
                 {
-                    missing.push(format!("{} does not answer clients yet", launched.name));
+                    missing.push(format!("{} is not serving clients yet", launched.name));
                 }
             }
         }
@@ -328,7 +327,7 @@ the processes go on running",
         if Instant::now() >= until {
             let (seconds, what) = (patience.as_secs(), missing.join(", "));
             let notes = shown.as_ref().map(show::notes).unwrap_or_default();
-            let text = format!("after {seconds} s {what}; `cluster logs NODE` tells more\n{notes}");
+            let text = format!("timed out after {seconds} s: {what}; see `cluster logs NODE`\n{notes}");
             return Err(Failure(text.trim_end().into()));
         }
         sleep(LOOK_AGAIN).await;

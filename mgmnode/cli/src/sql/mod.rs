@@ -17,20 +17,20 @@ use cut::{Cutter, Statement};
 use print::{Printer, Style};
 use session::Session;
 
-/// Runs SQL: what is typed, what `--execute` says, or what comes from standard input
+/// Runs SQL interactively, from `--execute`, or from standard input
 ///
-/// In a terminal it is a shell, with a session that lasts. Elsewhere, and with `--execute`, it prints tab-separated values as
-/// `mysql --batch` does, and ends with code 1 at the first error, which it tells with its line.
+/// In a terminal, opens a shell with a persistent session. Otherwise, or with `--execute`, prints
+/// tab-separated values like `mysql --batch`; at the first error it reports the line number and exits with 1.
 #[derive(Args, Debug)]
 pub struct Sql {
     #[command(flatten)]
     api: Api,
-    /// The database that names without one mean
+    /// Default database
     database: Option<String>,
-    /// Statements to run, with `;` between them
+    /// Statements to run, separated by `;`
     #[arg(short, long, value_name = "STATEMENTS")]
     execute: Vec<String>,
-    /// Rows as JSON: an object on each line
+    /// Print rows as JSON, one object per line
     #[arg(long)]
     json: bool,
 }

@@ -18,10 +18,8 @@ pub struct Session {
 fn broken(status: &Status) -> Failure {
     // Without a code it is no word of the server's.
     match status.metadata().contains_key("twofold-code") {
-        true => Failure(format!("{}; the session is over", status.message())),
-        false => {
-            Failure(format!("the session broke, and what it had open is rolled back: {}", status.message()))
-        }
+        true => Failure(format!("{}; the session was closed", status.message())),
+        false => Failure(format!("session lost; any open transaction is rolled back: {}", status.message())),
     }
 }
 
@@ -47,7 +45,7 @@ impl Session {
         let _ = self.requests.send(SqlRequest { sql, database, ..SqlRequest::default() }).await;
         loop {
             let response = self.responses.message().await.map_err(|status| broken(&status))?;
-            let response = response.ok_or_else(|| Failure("the API node has ended the session".into()))?;
+            let response = response.ok_or_else(|| Failure("the API node closed the session".into()))?;
             let outcome = response.outcome.clone();
             print!("{}", printer.take(response));
             if let Some(outcome) = outcome {

@@ -30,11 +30,11 @@ use super::{
 };
 
 const HELP: &str = "\
-Statements end with ; or, to see each row as a list of its columns, with \\G. They may have several lines.
-use DATABASE   says which database names without one mean
-Ctrl-C         gives up the line, or the statement that runs; what was open is rolled back then
-quit, Ctrl-D   ends, and rolls back what is open
-SHOW DATABASES, SHOW TABLES and DESCRIBE table tell what there is.";
+Statements end with ; or, for vertical output, with \\G. They can span multiple lines.
+use DATABASE   sets the default database
+Ctrl-C         discards the line, or cancels the running statement and rolls back any open transaction
+quit, Ctrl-D   exits and rolls back any open transaction
+SHOW DATABASES, SHOW TABLES and DESCRIBE table show the schema.";
 
 /// Text is read until its last statement ends.
 struct Lines;
@@ -105,7 +105,7 @@ struct Shell<'a> {
 
 /// Serves whoever types, until they have enough.
 pub async fn run(api: &Api, database: String) -> Result<(), Failure> {
-    let wrong = |error: ReadlineError| Failure(format!("the terminal cannot be used: {error}"));
+    let wrong = |error: ReadlineError| Failure(format!("cannot use the terminal: {error}"));
     let config = Config::builder().auto_add_history(false).build();
     let mut editor = Editor::<Lines, FileHistory>::with_config(config).map_err(wrong)?;
     editor.set_helper(Some(Lines));
@@ -116,9 +116,7 @@ pub async fn run(api: &Api, database: String) -> Result<(), Failure> {
     }
     let mut shell = Shell { api, session: None, database: String::new(), in_transaction: false };
     shell.session = Some(Session::open(api).await?);
-    println!(
-        "Twofold SQL. Statements end with ; and may have several lines. Say help for more, quit to end."
-    );
+    println!("Twofold SQL. Statements end with ; and can span lines. Type 'help' for help, 'quit' to exit.");
     if !database.is_empty() {
         shell.use_database(database).await;
     }
@@ -130,7 +128,7 @@ pub async fn run(api: &Api, database: String) -> Result<(), Failure> {
             (editor, read)
         })
         .await
-        .map_err(|error| Failure(format!("the terminal cannot be read: {error}")))?;
+        .map_err(|error| Failure(format!("cannot read from the terminal: {error}")))?;
         editor = returned;
         let text = match read {
             Ok(text) => text,
@@ -207,7 +205,7 @@ impl Shell<'_> {
                 return outcome.error.is_none();
             }
             Ok(None) => {
-                eprintln!("given up: a new session begins, and what was open is rolled back");
+                eprintln!("cancelled: the session is reset and any open transaction is rolled back");
                 self.lose();
             }
             Err(Failure(text)) => {
