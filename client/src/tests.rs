@@ -343,7 +343,7 @@ fn errors_say_what_to_do() {
     );
     let bytes = error.token().unwrap().to_bytes();
     assert_eq!(crate::Token::from_bytes(&bytes).unwrap(), error.token().unwrap());
-    assert_eq!(error.to_string(), "TF-3004: nobody has answered; ask for the status of the transaction");
+    assert_eq!(error.to_string(), "TF-3004: nobody has answered; query the status of the transaction");
     let mut longer = bytes;
     longer.put_u8(0);
     assert_eq!(crate::Token::from_bytes(&longer).unwrap_err().code(), ErrorCode::Malformed);

@@ -282,12 +282,12 @@ fn tables_have_indexes_and_collations() {
         .await;
         wrong.columns[1].collation = String::new();
         wrong.columns[0].collation = "utf8mb4_0900_ai_ci".into();
-        refused(&wrong, "column `id`: a collation is for text").await;
+        refused(&wrong, "column `id`: a collation applies only to text").await;
         wrong.columns[0].collation = String::new();
         wrong.indexes[0].columns[0] = "visit".into();
         refused(&wrong, "table `other`: index `by_visits`: there is no column `visit`").await;
         wrong.indexes = vec![index("empty", &[], true)];
-        refused(&wrong, "index `empty`: it is unique, and has no columns").await;
+        refused(&wrong, "index `empty`: a unique index needs at least one column").await;
     });
 }
 

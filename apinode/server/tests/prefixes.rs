@@ -134,7 +134,7 @@ fn what_does_not_fit_is_refused_in_words() {
             ),
             (
                 "delete user:x\r\n",
-                "CLIENT_ERROR table `users`, column `id`, 'x': the value has another type than the column, which takes whole numbers from -2147483648 to 2147483647\r\n",
+                "CLIENT_ERROR table `users`, column `id`, 'x': the value does not match the column's type, which takes whole numbers from -2147483648 to 2147483647\r\n",
             ),
             (
                 "set user:2147483648 0 0 5\r\na|b|1\r\n",
@@ -143,7 +143,7 @@ fn what_does_not_fit_is_refused_in_words() {
             ("set user:1 5 0 5\r\na|b|1\r\n", "CLIENT_ERROR table `users` does not store flags; use 0\r\n"),
             (
                 "set user:1 0 0 5\r\na|b|x\r\n",
-                "CLIENT_ERROR table `users`, column `age`, 'x': the value has another type than the column, which takes whole numbers from 0 to 255\r\n",
+                "CLIENT_ERROR table `users`, column `age`, 'x': the value does not match the column's type, which takes whole numbers from 0 to 255\r\n",
             ),
             (
                 "append user:1 0 0 1\r\nx\r\nincr user:1 1\r\nma user:1\r\n",

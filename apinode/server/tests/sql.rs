@@ -708,7 +708,7 @@ fn statements_of_a_user_have_a_bound_together() {
     let mut slow = Client::connect_as(address, "ann").unwrap();
     slow.command(3, sorted(10_000_000).as_bytes());
     let end = std::time::Instant::now() + Duration::from_secs(60);
-    let refusal = "TF-3003: the user's statements exceed their total memory limit of 40 MiB on this API node; try again more slowly";
+    let refusal = "TF-3003: the user's statements exceed their total memory limit of 40 MiB on this API node; try again at a lower request rate";
     loop {
         match ann.query(&sorted(5_000_000)) {
             Heard::Failed { number: 1297, text } => break assert_eq!(text, refusal),

@@ -168,7 +168,7 @@ fn a_get_that_fails_says_only_that() {
     let mut client = Client::new();
     client.batch("version\r\nget a b c\r\nget d\r\n");
     let answer = client.answer(&[hit(0, "x"), failure(ErrorCode::Overloaded), hit(0, "y"), hit(0, "z")]);
-    let error = "SERVER_ERROR TF-3003: out of order; try again more slowly\r\n";
+    let error = "SERVER_ERROR TF-3003: out of order; try again at a lower request rate\r\n";
     assert_eq!(answer, format!("VERSION 1.6.18-twofold-0.1.0\r\n{error}VALUE d 0 1\r\nz\r\nEND\r\n"));
     // What was sent cannot be taken back; the get ends with the error all the same.
     let keys: Vec<String> = (0..129).map(|n| format!("k{n}")).collect();
@@ -363,7 +363,7 @@ fn what_others_change_meanwhile_is_seen() {
     }
     assert_eq!(
         client.answer(&[failure(ErrorCode::Overloaded)]),
-        "SERVER_ERROR TF-3003: out of order; try again more slowly\r\n"
+        "SERVER_ERROR TF-3003: out of order; try again at a lower request rate\r\n"
     );
     // What was stored is gone, or is another, when its «cas unique» is asked for.
     for (found, told) in [

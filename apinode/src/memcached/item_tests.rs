@@ -132,7 +132,7 @@ fn a_value_that_does_not_fit_its_columns_is_refused_in_words() {
     for (value, what) in [
         (
             "Ada|London|x",
-            "`age`, 'x': the value has another type than the column, which takes whole numbers from 0 to 255",
+            "`age`, 'x': the value does not match the column's type, which takes whole numbers from 0 to 255",
         ),
         (
             "Ada|London|256",
@@ -140,11 +140,11 @@ fn a_value_that_does_not_fit_its_columns_is_refused_in_words() {
         ),
         (
             "Ada|London|",
-            "`age`, '': the value has another type than the column, which takes whole numbers from 0 to 255",
+            "`age`, '': the value does not match the column's type, which takes whole numbers from 0 to 255",
         ),
         (
             "123456789012345678901||1",
-            "`name`, '123456789012345678901': the value is longer than the column, which takes text of at most 20 characters",
+            "`name`, '123456789012345678901': the value is too long for the column, which takes text of at most 20 characters",
         ),
     ] {
         assert_eq!(refused(value, 0), format!("CLIENT_ERROR table `users`, column {what}"));
@@ -155,7 +155,7 @@ fn a_value_that_does_not_fit_its_columns_is_refused_in_words() {
     let key = |key: &'static [u8]| items.row_key(key, &mut Vec::new()).map(|_| ()).unwrap_err();
     assert_eq!(
         &*key(b"user:a\nb"),
-        "CLIENT_ERROR table `users`, column `id`, 'a b': the value has another type than the column, which takes whole numbers from 0 to 18446744073709551615"
+        "CLIENT_ERROR table `users`, column `id`, 'a b': the value does not match the column's type, which takes whole numbers from 0 to 18446744073709551615"
     );
 }
 

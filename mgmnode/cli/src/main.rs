@@ -455,7 +455,7 @@ mod tests {
             (&["config", "explain", "--mgm", "db1"], "--mgm"),
             (&["cluster", "--mgm", "db1", "status"], "--mgm"),
             (&["show", "--api", "db1"], "--api"),
-            (&["show", "--mgm", "db1:x"], "say HOST or HOST:PORT"),
+            (&["show", "--mgm", "db1:x"], "use HOST or HOST:PORT"),
         ] {
             let refused =
                 Arguments::try_parse_from([&["twofold"], bad].concat()).map(drop).unwrap_err().to_string();

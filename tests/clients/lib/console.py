@@ -51,7 +51,7 @@ def test_the_cluster_is_shown():
         while items.recv(65536):
             pass
     page = open_page(viewport={"width": 1280, "height": 900})
-    expect(page.locator("#health")).to_have_text("All serves: 2 of 2 data nodes are up")
+    expect(page.locator("#health")).to_have_text("Cluster is healthy: 2 of 2 data nodes are up")
     for name, state in [("data1", "up"), ("data2", "up"), ("api1", "up")]:
         expect(row(page, name).locator(".state")).to_have_text(state)
     expect(page.locator("#others .state").filter(has_text="leader")).to_have_count(1)
@@ -76,12 +76,12 @@ def test_a_node_that_dies_is_shown_at_once():
     expect(row(page, "data1").locator(".state")).to_have_text("up")
     cluster("kill", "data1", "--host")
     expect(row(page, "data1").locator(".state")).to_have_text(re.compile("silent|down"))
-    expect(page.locator("#health")).to_contain_text("It serves, but something is missing: 1 of 2 data nodes are up")
+    expect(page.locator("#health")).to_contain_text("Cluster is degraded: 1 of 2 data nodes are up")
     expect(page.locator("#log")).to_contain_text("data1 was dropped")
     expect(page.locator("#skew")).to_contain_text("3,840 partitions are served")
     picture(page, "node-down")
     cluster("restart", "data1")
-    expect(page.locator("#health")).to_have_text("All serves: 2 of 2 data nodes are up")
+    expect(page.locator("#health")).to_have_text("Cluster is healthy: 2 of 2 data nodes are up")
 
 
 def test_a_node_is_restarted_by_keyboard():
@@ -100,7 +100,7 @@ def test_a_node_is_restarted_by_keyboard():
         page.keyboard.press("Enter")
         expect(dialog).to_be_hidden()
         expect(row(page, "data2").locator(".state")).not_to_have_text("up")
-        expect(page.locator("#health")).to_have_text("All serves: 2 of 2 data nodes are up")
+        expect(page.locator("#health")).to_have_text("Cluster is healthy: 2 of 2 data nodes are up")
 
 
 def test_other_pages_cannot_restart_nodes():
@@ -128,7 +128,7 @@ def test_another_management_node_goes_on():
     for name in ["mgm1", "mgm2", "mgm3"]:
         cluster("restart", name)
     expect(page.locator("#lost")).to_be_hidden()
-    expect(page.locator("#health")).to_have_text("All serves: 2 of 2 data nodes are up")
+    expect(page.locator("#health")).to_have_text("Cluster is healthy: 2 of 2 data nodes are up")
 
 
 def test_no_script_has_failed():

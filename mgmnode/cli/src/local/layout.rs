@@ -186,10 +186,10 @@ mod tests {
     #[test]
     fn counts_that_make_no_cluster_are_refused_in_words() {
         let refused = read(&Shape { data_nodes: Some(3), ..USUAL }).unwrap_err();
-        assert!(refused.starts_with("3 data nodes cannot keep 2 replicas"), "{refused}");
+        assert!(refused.starts_with("3 data nodes cannot form node groups of 2 replicas"), "{refused}");
         assert!(
             refused.ends_with(
-                "have 2 or 4 data nodes, or other replicas; see --data-nodes, --replicas and --mgm-nodes"
+                "configure 2 or 4 data nodes, or change `replicas`; see --data-nodes, --replicas and --mgm-nodes"
             ),
             "{refused}"
         );

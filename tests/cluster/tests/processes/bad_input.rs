@@ -59,7 +59,7 @@ fn ports_in_use_are_named_with_the_one_who_has_them() {
     drop(listener);
     assert!(cluster.try_start(&[]).status.success());
     // It runs already, and a second one of the same ports does not start.
-    refused(&cluster.try_start(&[]), 1, &["it runs already: api1, data1, data2, mgm1"]);
+    refused(&cluster.try_start(&[]), 1, &["the cluster is already running: api1, data1, data2, mgm1"]);
 }
 
 #[test]
@@ -67,22 +67,30 @@ fn commands_for_nodes_that_are_not_there() {
     let cluster = Cluster::prepare();
     refused(&cluster.command(&["stop"]), 1, &["there is no cluster in", "cluster start"]);
     assert_eq!(cluster.command(&["status"]).status.code(), Some(4));
-    refused(&cluster.try_start(&["--data-nodes", "3"]), 1, &["3 data nodes cannot keep 2 replicas"]);
+    refused(
+        &cluster.try_start(&["--data-nodes", "3"]),
+        1,
+        &["3 data nodes cannot form node groups of 2 replicas"],
+    );
     refused(&cluster.try_start(&["--mgm-nodes", "2"]), 1, &["2 management nodes"]);
     refused(&cluster.try_start(&["--mgm-nodes", "60000"]), 2, &["--mgm-nodes", "60000", "1..=5"]);
     assert!(cluster.try_start(&["--data-nodes", "1", "--replicas", "1"]).status.success());
-    refused(&cluster.command(&["kill", "data2"]), 1, &["there is no node «data2»", "data1"]);
+    refused(&cluster.command(&["kill", "data2"]), 1, &["there is no node 'data2'", "data1"]);
     refused(&cluster.command(&["resume", "data1"]), 1, &["data1 is not paused"]);
     refused(&cluster.command(&["wipe"]), 1, &["data1", "still run"]);
-    refused(&cluster.command(&["restart", "mgm1", "--initial"]), 1, &["mgm1 is no data node"]);
-    refused(&cluster.command(&["restart", "data1"]), 1, &["data1 is the last of its group"]);
+    refused(&cluster.command(&["restart", "mgm1", "--initial"]), 1, &["mgm1 is not a data node"]);
+    refused(&cluster.command(&["restart", "data1"]), 1, &["data1 is the last serving node of its group"]);
     cluster.done(&["kill", "api1"]);
-    refused(&cluster.command(&["kill", "api1"]), 1, &["api1 does not run"]);
+    refused(&cluster.command(&["kill", "api1"]), 1, &["api1 is not running"]);
     assert_eq!(cluster.command(&["status"]).status.code(), Some(3));
     cluster.done(&["restart", "api1"]);
     cluster.wait();
     cluster.done(&["stop"]);
-    refused(&cluster.try_start(&["--replicas", "2"]), 1, &["--replicas 2, but it has 1", "wipe"]);
+    refused(
+        &cluster.try_start(&["--replicas", "2"]),
+        1,
+        &["--replicas 2 requested, but the cluster has 1", "wipe"],
+    );
     cluster.done(&["wipe"]);
     assert_eq!(fs::read_dir(cluster.dir()).map_or(0, Iterator::count), 0);
 }
@@ -116,9 +124,9 @@ fn configs_with_faults() {
     fs::write(&config, faults).unwrap();
     let name = config.display().to_string();
     let words = [
-        format!("{name}:2: `replicas` is 9; it has to be a number from 1 to 4"),
+        format!("{name}:2: `replicas` is 9; it must be a number from 1 to 4"),
         format!("{name}:3: unknown key `laese_ms` in [cluster]; did you mean `lease_ms`?"),
-        format!("{name}:9: id 11 is taken by the node at line 5"),
+        format!("{name}:9: id 11 is already used by the node at line 5"),
         format!("{name}:11: `host` is \"a b\""),
     ];
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
@@ -157,9 +165,9 @@ fn strangers_and_doubles_are_refused() {
     fs::create_dir(dir("taken")).unwrap();
     fs::copy(&manifest, dir("taken").join("manifest")).unwrap();
     let output = node("twofold-datanode", &dir("taken"), &["--mgm", &management, "--id", "12"]);
-    refused(&output, WRONG_SETTING, &["has the data of node 11", "--initial"]);
+    refused(&output, WRONG_SETTING, &["contains the data of node 11", "--initial"]);
     let output = node("twofold-datanode", &dir("c"), &["--mgm", &management, "--id", "77"]);
-    refused(&output, WRONG_SETTING, &["node 77 is no data node of cluster «local»", "11, 12"]);
+    refused(&output, WRONG_SETTING, &["node 77 is not a data node of cluster 'local'", "11, 12"]);
     // The other kinds of nodes.
     let api = |id: &str| {
         let program = binary("twofold-apinode");
@@ -168,7 +176,7 @@ fn strangers_and_doubles_are_refused() {
     };
     let port = cluster.port("api1", "metrics_port");
     refused(&api("21"), WRONG_SETTING, &[&format!("127.0.0.1:{port}"), "in use"]);
-    refused(&api("77"), WRONG_SETTING, &["node 77 is no API node of cluster «local»", "21"]);
+    refused(&api("77"), WRONG_SETTING, &["node 77 is not an API node of cluster 'local'", "21"]);
     let config = cluster.file("twofold.toml").display().to_string();
     let port = cluster.port("mgm1", "port");
     let output = node("twofold-mgmnode", &dir("d"), &["--config", &config, "--id", "1"]);
@@ -220,7 +228,7 @@ fn the_last_of_a_group_does_not_stop() {
     cluster.done(&["kill", "data2", "--host"]);
     assert!(cluster.twofold(&["set", "memcached", "key=a", "value=kept"]).status.success());
     refused(&cluster.twofold(&["node", "stop", "data1"]), 1, &["TF-5004", "data1"]);
-    refused(&cluster.command(&["restart", "data1"]), 1, &["data1 is the last of its group"]);
+    refused(&cluster.command(&["restart", "data1"]), 1, &["data1 is the last serving node of its group"]);
     assert_eq!(cluster.pid("data1"), former);
     assert!(text(&cluster.twofold(&["get", "memcached", "a"])).contains("value=kept"));
     cluster.done(&["restart", "data2"]);

@@ -46,7 +46,7 @@ fn dbt2_goes_on_when_a_data_node_dies_and_all_conditions_hold() {
     // What one driver has loaded and run on the other one finds as its own.
     for (loader, driver, node) in [("native", "sql", "data1"), ("sql", "native", "data2")] {
         load(&cluster, loader, "2");
-        assert!(!done(&cluster, driver, &["check"]).contains("not looked at"));
+        assert!(!done(&cluster, driver, &["check"]).contains("skipped"));
         let (json, html) = (cluster.file(&format!("{driver}.json")), cluster.file(&format!("{driver}.html")));
         let former = cluster.pid(node);
         let at = kill(node);

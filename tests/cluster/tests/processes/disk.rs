@@ -45,7 +45,11 @@ fn a_cluster_that_is_stopped_loses_nothing() {
         cluster.done(&["stop"]);
         cluster.done(&["start"]);
         journaled.verify(&cluster);
-        told(&cluster, 0, &["all serves", &format!("restart {round}: the cluster went back to epoch ")]);
+        told(
+            &cluster,
+            0,
+            &["cluster is healthy", &format!("restart {round}: the cluster went back to epoch ")],
+        );
     }
     // Nobody had to copy: each had all on disk.
     let log = fs::read_to_string(cluster.file("data1.log")).expect("it has one");
@@ -146,7 +150,7 @@ fn the_last_of_a_group_has_the_rows() {
         sleep(WINDOW);
         cluster.done(&["kill", last, "--host"]);
         let output = cluster.command(&["restart", first, "--timeout", "2"]);
-        assert!(text(&output).contains("does not serve"), "{}", text(&output));
+        assert!(text(&output).contains("group 0 is unavailable"), "{}", text(&output));
         cluster.done(&["restart", last]);
         cluster.wait();
         journaled.verify(&cluster);
@@ -163,7 +167,7 @@ fn damaged_redo_is_named_and_made_good_by_the_buddy() {
     cluster.done(&["start"]);
     let log = fs::read_to_string(cluster.file("data1.log")).expect("it has one");
     assert!(
-        log.contains("redo is damaged from redo-") && log.contains("all is copied from the buddies"),
+        log.contains("redo is damaged from redo-") && log.contains("copying it from this node's buddies"),
         "{log}"
     );
     journaled.verify(&cluster);
@@ -179,9 +183,9 @@ fn damaged_redo_is_named_and_made_good_by_the_buddy() {
     let output = cluster.command(&["start", "--timeout", "3"]);
     assert!(!output.status.success());
     let said = text(&output);
-    assert!(said.contains("came back without what the cluster had") && said.contains("--initial"), "{said}");
+    assert!(said.contains("restarted without the cluster's data") && said.contains("--initial"), "{said}");
     cluster.done(&["start", "--initial"]);
-    told(&cluster, 0, &["all serves", "began with its tables and without rows"]);
+    told(&cluster, 0, &["cluster is healthy", "started with its tables but without rows"]);
 }
 
 #[test]

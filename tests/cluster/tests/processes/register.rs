@@ -28,7 +28,7 @@ fn rebuild(cluster: &Cluster, options: &[&str]) -> std::process::Output {
 fn rebuilt(cluster: &Cluster, options: &[&str], tables: &str) {
     let output = rebuild(cluster, options);
     let said = text(&output);
-    let words = ["the register was rebuilt: view 1.", tables];
+    let words = ["metadata store rebuilt: view 1.", tables];
     assert!(output.status.success() && words.iter().all(|word| said.contains(word)), "{said}");
 }
 
@@ -44,15 +44,19 @@ fn all_directories_of_management_nodes_are_lost_under_load() {
     refused(&rebuild(&cluster, &[]), 1, &["TF-5008", "there is nothing to rebuild"]);
     let mut journal = Journal::start(&cluster, "register");
     lose(&cluster, &["mgm1", "mgm2", "mgm3"]);
-    let words = ["TF-5006: the management nodes have lost their register", "twofold mgm rebuild"];
+    let words = ["TF-5006: the management nodes have lost their metadata store", "twofold mgm rebuild"];
     told(&cluster, 2, &words);
     let output = cluster.twofold(&["table", "create", "refused", "id:int32", "--key", "id"]);
     refused(&output, 1, &["TF-5006"]);
-    refused(&rebuild(&cluster, &["--without", "data2"]), 1, &["data2 (12) cannot be given up: it runs"]);
-    refused(&rebuild(&cluster, &["--without", "data7"]), 1, &["there is no node «data7»"]);
+    refused(
+        &rebuild(&cluster, &["--without", "data2"]),
+        1,
+        &["data2 (12) cannot be excluded: it is running"],
+    );
+    refused(&rebuild(&cluster, &["--without", "data7"]), 1, &["there is no node 'data7'"]);
     let lines = journal.lines();
     rebuilt(&cluster, &[], ", 3 tables");
-    told(&cluster, 0, &["all serves"]);
+    told(&cluster, 0, &["cluster is healthy"]);
     create(&cluster, "vegetables");
     // Whoever dies is replaced, and copies.
     let former = cluster.pid("data1");
@@ -74,11 +78,11 @@ fn a_stopped_cluster_goes_on_without_the_directories_of_its_management_nodes() {
     for node in ["mgm1", "mgm2", "mgm3"] {
         fs::remove_dir_all(cluster.file(node)).expect("it has a directory");
     }
-    refused(&cluster.command(&["start"]), 1, &["TF-5006", "twofold mgm rebuild", "go on running"]);
+    refused(&cluster.command(&["start"]), 1, &["TF-5006", "twofold mgm rebuild", "were left running"]);
     rebuilt(&cluster, &[], ", 2 tables");
     cluster.wait();
     journaled.verify(&cluster);
-    told(&cluster, 0, &["all serves", "restart 2: the cluster went back to epoch 1."]);
+    told(&cluster, 0, &["cluster is healthy", "restart 2: the cluster went back to epoch 1."]);
 }
 
 #[test]
@@ -89,11 +93,11 @@ fn a_data_node_that_is_gone_is_given_up() {
     cluster.done(&["kill", "data2", "--host"]);
     lose(&cluster, &["mgm1"]);
     told(&cluster, 2, &["TF-5006"]);
-    refused(&rebuild(&cluster, &[]), 1, &["nothing is heard of data2 (12)", "--without 12"]);
+    refused(&rebuild(&cluster, &[]), 1, &["no heartbeat from data2 (12)", "--without 12"]);
     // Another disk, on which there is nothing, does not speak for it.
     fs::remove_dir_all(cluster.file("data2")).expect("it has a directory");
     cluster.command(&["restart", "data2", "--timeout", "2"]);
-    refused(&rebuild(&cluster, &[]), 1, &["data2 (12) runs and remembers nothing", "--without 12"]);
+    refused(&rebuild(&cluster, &[]), 1, &["data2 (12) is running but has no metadata", "--without 12"]);
     rebuilt(&cluster, &["--without", "12"], ", 2 tables");
     journaled.verify(&cluster);
     cluster.wait();

@@ -59,6 +59,6 @@ fn a_table_is_copied_in_one_transaction() {
     assert_eq!(text(&cluster.twofold(&["sql", "-e", "SELECT COUNT(*) AS n FROM d.t"])), "n\n262144\n");
     for node in ["data1.log", "data2.log"] {
         let log = fs::read_to_string(cluster.file(node)).expect("it has one");
-        assert!(!log.contains("does not answer"), "{log}");
+        assert!(!log.contains("is not responding"), "{log}");
     }
 }

@@ -32,7 +32,7 @@ fn nodes_know_each_other_by_certificates() {
     let own = cluster.file("certs/client");
     let ask = |arguments: &[&str]| twofold(&cluster, &own, arguments);
     assert!(done(&ask(&["show"])).contains("https://127.0.0.1:"));
-    refused(&cluster.twofold(&["show"]), 1, &["no management node answers"]);
+    refused(&cluster.twofold(&["show"]), 1, &["cannot reach management node"]);
     done(&ask(&[
         "sql",
         "-e",
@@ -58,7 +58,7 @@ fn nodes_know_each_other_by_certificates() {
     let dir = of_others.path().display().to_string();
     done(&run(Command::new(binary("twofold")).args(["certs", "--dir", &dir, "init", &config])));
     let stranger = twofold(&cluster, &of_others.path().join("client"), &["show"]);
-    refused(&stranger, 1, &["is not of the authority of ca.pem"]);
+    refused(&stranger, 1, &["is not signed by the authority in ca.pem"]);
 }
 
 #[test]
@@ -78,11 +78,11 @@ fn who_has_no_certificate_says_a_name_and_a_password() {
         cluster.twofold(&[arguments, &login].concat())
     };
     // For some seconds calls of one connection are known to be of who began it; each command here has its own.
-    refused(&cluster.twofold(&["table", "list"]), 1, &["TF-1019", "has to say who it is"]);
+    refused(&cluster.twofold(&["table", "list"]), 1, &["TF-1019", "authentication required"]);
     refused(
         &as_user("ann", "secrte", &["table", "list"]),
         1,
-        &["there is no user 'ann'@'localhost' with this password"],
+        &["authentication failed for user 'ann'@'localhost'"],
     );
     let listed = done(&as_user("ann", "secret", &["table", "list"]));
     assert!(listed.contains("shop.fruit") && !listed.contains("memcached"), "{listed}");
@@ -91,7 +91,7 @@ fn who_has_no_certificate_says_a_name_and_a_password() {
     refused(
         &as_user("bob", "x", &["get", "shop.fruit", "pear"]),
         1,
-        &["TF-1020", "may not use table `shop.fruit`"],
+        &["TF-1020", "has no access to table `shop.fruit`"],
     );
     refused(
         &as_user("bob", "x", &["sql", "-e", "SELECT * FROM shop.fruit"]),
@@ -135,7 +135,7 @@ fn nobody_listens_to_strangers_unless_told_to() {
             .args(["--mgm", &management, "--bind", "0.0.0.0"])
             .args(arguments))
     };
-    let words = ["whoever reaches 0.0.0.0:", "--tls DIR", "--insecure"];
+    let words = ["anyone who can reach 0.0.0.0:", "--tls DIR", "--insecure"];
     let dir = dir.path().display().to_string();
     refused(&node("twofold-datanode", &["--id", "12", "--dir", &dir]), 78, &words);
     refused(&node("twofold-apinode", &["--id", "21"]), 78, &words);

@@ -27,7 +27,7 @@ pub fn told(cluster: &Cluster, code: i32, words: &[&str]) -> String {
 #[test]
 fn a_system_restart_is_told_for_good() {
     let cluster = Cluster::start(&[]);
-    let fine = told(&cluster, 0, &["all serves", "1 table;"]);
+    let fine = told(&cluster, 0, &["cluster is healthy", "1 table;"]);
     assert!(!fine.contains("restart"), "{fine}");
     cluster.done(&["kill", "data1", "--host"]);
     told(&cluster, 1, &["data1 is down"]);
@@ -35,13 +35,13 @@ fn a_system_restart_is_told_for_good() {
     told(
         &cluster,
         2,
-        &["group 0 does not serve: nothing is heard of data2 (12)", "goes on when it can", "what is on disk"],
+        &["group 0 is unavailable: no heartbeat from data2 (12)", "resumes when it recovers", "from disk"],
     );
     let output = cluster.command(&["restart", "data1", "--timeout", "1"]);
-    refused(&output, 1, &["after 1 s data1 is starting", "start data2 (12), and the cluster goes on from"]);
+    refused(&output, 1, &["after 1 s: data1 is starting", "start data2 (12) to recover the cluster from"]);
     cluster.done(&["restart", "data2"]);
     cluster.wait();
-    let words = ["all serves", "restart 2: the cluster went back to epoch 1."];
+    let words = ["cluster is healthy", "restart 2: the cluster went back to epoch 1."];
     told(&cluster, 0, &words);
     // It is in the register.
     cluster.done(&["restart", "mgm1"]);
@@ -54,7 +54,7 @@ fn a_system_restart_is_told_for_good() {
     // The management node's log says it once, though it has been started anew since.
     let log = fs::read_to_string(cluster.file("mgm1.log")).unwrap();
     assert_eq!(log.matches("the cluster went back to epoch").count(), 1, "{log}");
-    assert!(log.contains("the register was read: view "), "{log}");
+    assert!(log.contains("loaded the metadata store: view "), "{log}");
 }
 
 /// Until the management nodes know that a life has ended they speak of it as `up`.
@@ -77,30 +77,31 @@ fn a_node_that_is_said_to_be_back_has_the_rows() {
         assert!(!text(&output).contains("no such row"), "{}", text(&output));
         (!output.status.success()).then(|| text(&output))
     });
-    told(&cluster, 0, &["all serves"]);
+    told(&cluster, 0, &["cluster is healthy"]);
 }
 
 #[test]
 fn the_last_that_was_forced_to_stop_is_down_and_waited_for() {
     let cluster = Cluster::start(&[]);
     assert!(cluster.twofold(&["node", "stop", "data2"]).status.success());
-    told(&cluster, 1, &["something is missing", "data2 is down"]);
+    told(&cluster, 1, &["cluster is degraded", "data2 is down"]);
     refused(
         &cluster.twofold(&["node", "stop", "data2"]),
         1,
-        &["TF-5007", "data2 (12) does not run; there is nothing to stop"],
+        &["TF-5007", "data2 (12) is not running; there is nothing to stop"],
     );
     refused(&cluster.twofold(&["node", "stop", "data1"]), 1, &["TF-5004", "--force"]);
     assert!(cluster.twofold(&["node", "stop", "data1", "--force"]).status.success());
-    let down = told(&cluster, 2, &["data1 (11), which was up in it last, has ended", "data1 is down"]);
+    let down =
+        told(&cluster, 2, &["data1 (11), which was the last up in the group, has exited", "data1 is down"]);
     assert!(!down.contains("leaving") && !down.contains("silent"), "{down}");
     let log = fs::read_to_string(cluster.file("data1.log")).unwrap();
-    assert!(log.contains("an administrator forced it") && !log.contains("TF-5004"), "{log}");
+    assert!(log.contains("forced by an administrator") && !log.contains("TF-5004"), "{log}");
     let output = cluster.command(&["restart", "data2", "--timeout", "4"]);
     refused(&output, 1, &["start data1 (11)", "Until then data2 (12) can only wait"]);
     told(&cluster, 2, &["data2 is starting"]);
     let log = fs::read_to_string(cluster.file("data2.log")).unwrap();
-    assert!(log.contains("it is node 11 that has the rows of its group"), "{log}");
+    assert!(log.contains("this node group's rows are held by node 11"), "{log}");
     cluster.done(&["restart", "data1"]);
     cluster.wait();
 }
@@ -119,18 +120,18 @@ fn a_node_that_hangs_hides_no_others_and_a_cluster_without_a_leader_serves_on() 
     assert!(began.elapsed() < Duration::from_secs(40), "{:?}", began.elapsed());
 
     cluster.done(&["kill", "mgm2"]);
-    told(&cluster, 1, &["it serves on, but without failover", "2 of 2 data nodes are up", "mgm2 is down"]);
+    told(&cluster, 1, &["cluster is serving without failover", "2 of 2 data nodes are up", "mgm2 is down"]);
     assert!(cluster.twofold(&["set", "--api", &api, "memcached", "key=a", "value=b"]).status.success());
 }
 
 #[test]
 fn api_nodes_that_do_not_run_count() {
     let cluster = Cluster::start(&["--api-nodes", "2"]);
-    told(&cluster, 0, &["all serves"]);
+    told(&cluster, 0, &["cluster is healthy"]);
     cluster.done(&["kill", "api2"]);
-    told(&cluster, 1, &["something is missing", "api2 is down"]);
+    told(&cluster, 1, &["cluster is degraded", "api2 is down"]);
     cluster.done(&["kill", "api1"]);
-    told(&cluster, 2, &["it does not serve", "api1 is down, api2 is down"]);
+    told(&cluster, 2, &["cluster is unavailable", "api1 is down, api2 is down"]);
 }
 
 #[test]
@@ -140,7 +141,7 @@ fn a_wrong_address_is_named_with_the_cause_and_what_to_look_at() {
     let twofold = |arguments: &[&str]| run(Command::new(binary("twofold")).args(arguments));
     let (management, api) = (address("mgm1", "port"), address("api1", "grpc_port"));
     let others = [
-        ("127.0.0.1:1".to_string(), "nothing listens there"),
+        ("127.0.0.1:1".to_string(), "connection refused"),
         (address("mgm1", "web_port"), "gRPC"),
         (address("data1", "port"), "gRPC"),
         (address("api1", "memcached_port"), "gRPC"),
@@ -150,7 +151,7 @@ fn a_wrong_address_is_named_with_the_cause_and_what_to_look_at() {
         others.iter().map(|(wrong, cause)| (wrong, *cause)).chain([(&api, "is not a management node")])
     {
         let words =
-            [&format!("no management node answers at {wrong}: "), cause, "1186", "--mgm or TWOFOLD_MGM"];
+            [&format!("cannot reach management node at {wrong}: "), cause, "1186", "--mgm or TWOFOLD_MGM"];
         let output = twofold(&["show", "--mgm", wrong]);
         refused(&output, 1, &words);
         assert!(!text(&output).contains("transport error"), "{}", text(&output));
@@ -158,7 +159,7 @@ fn a_wrong_address_is_named_with_the_cause_and_what_to_look_at() {
     for (wrong, cause) in
         others.iter().map(|(wrong, cause)| (wrong, *cause)).chain([(&management, "is not an API node")])
     {
-        let words = [&format!("no API node answers at {wrong}: "), cause, "50051", "--api or TWOFOLD_API"];
+        let words = [&format!("cannot reach API node at {wrong}: "), cause, "50051", "--api or TWOFOLD_API"];
         refused(&twofold(&["get", "--api", wrong, "memcached", "a"]), 1, &words);
     }
     // One that is dead does no harm where there is another.
@@ -166,7 +167,7 @@ fn a_wrong_address_is_named_with_the_cause_and_what_to_look_at() {
     assert!(twofold(&["status", "--mgm", &both]).status.success());
     assert!(twofold(&["table", "list", "--api", &format!("127.0.0.1:1,{api}")]).status.success());
     refused(&twofold(&["get", "--mgm", &management, "memcached", "a"]), 2, &["unexpected argument '--mgm'"]);
-    refused(&twofold(&["stop", "data1"]), 2, &["there is no `twofold stop`", "`twofold node stop NODE`"]);
+    refused(&twofold(&["stop", "data1"]), 2, &["unknown command `twofold stop`", "`twofold node stop NODE`"]);
 }
 
 #[test]
@@ -176,7 +177,7 @@ fn commands_say_what_they_did_and_leave_nothing_where_they_refuse() {
     let place = dir.display().to_string();
     let output =
         run(Command::new(binary("twofold")).args(["cluster", "--dir", &place, "start", "--data-nodes", "3"]));
-    refused(&output, 1, &["3 data nodes cannot keep 2 replicas", "--data-nodes"]);
+    refused(&output, 1, &["3 data nodes cannot form node groups of 2 replicas", "--data-nodes"]);
     assert!(!text(&output).contains("twofold.toml") && !dir.exists(), "{}", text(&output));
     let output = cluster.try_start(&["--mgm-nodes", "3"]);
     let said = text(&output);
@@ -207,10 +208,10 @@ fn commands_say_what_they_did_and_leave_nothing_where_they_refuse() {
         }
     });
     let said = |arguments: &[&str]| text(&cluster.command(arguments));
-    assert_eq!(said(&["restart", "mgm1"]), "mgm1 has been started anew and serves\n");
+    assert_eq!(said(&["restart", "mgm1"]), "mgm1 has been restarted and is serving\n");
     cluster.wait();
-    assert_eq!(said(&["pause", "api1"]), "api1 is paused; `cluster resume api1` lets it go on\n");
-    assert_eq!(said(&["resume", "api1"]), "api1 goes on\n");
+    assert_eq!(said(&["pause", "api1"]), "api1 is paused; resume it with `cluster resume api1`\n");
+    assert_eq!(said(&["resume", "api1"]), "api1 has been resumed\n");
     assert!(said(&["stop"]).starts_with("stopped 6 nodes\n"));
     assert!(said(&["wipe"]).starts_with("the cluster in "));
 }
