@@ -9,26 +9,35 @@
 
 use std::{cmp::Ordering, str::Chars, sync::LazyLock};
 
+use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 /// By what text compares. The catalog stores a variant by its position, so new ones go at the end.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize, Encode, Decode,
+)]
 pub enum Collation {
     /// By code points. The sort key of a text is its UTF-8.
     #[default]
+    #[n(0)]
     Binary,
     /// By the primary weights of the Unicode Collation Algorithm, as MySQL's `utf8mb4_0900_ai_ci`: neither case nor accents count,
     /// spaces at the end do.
+    #[n(1)]
     AiCi,
     /// By each character's own weight, as MySQL's `utf8mb4_general_ci`: neither case nor accents count, nor spaces at the end;
     /// characters beyond the first 65,536 are all equal.
+    #[n(2)]
     GeneralCi,
     /// By code points, as if the shorter text were padded with spaces: MySQL's `utf8mb4_bin`.
+    #[n(3)]
     PaddedBinary,
     /// [`Collation::PaddedBinary`] for columns limited to the Basic Multilingual Plane: MySQL's `utf8mb3_bin`.
+    #[n(4)]
     Mb3Binary,
     /// The weights of [`Collation::GeneralCi`], padded with spaces, for columns limited to the Basic Multilingual Plane:
     /// MySQL's `utf8mb3_general_ci`.
+    #[n(5)]
     Mb3GeneralCi,
 }
 

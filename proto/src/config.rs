@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -16,11 +17,13 @@ pub const MANAGEMENT_PORT: u16 = 1186;
 pub const GRPC_PORT: u16 = 50051;
 
 /// Where a process listens.
-#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize, Encode, Decode)]
 pub struct Address {
     /// Name or address of the host; an IPv6 address without brackets.
+    #[n(0)]
     pub host: String,
     /// TCP port.
+    #[n(1)]
     pub port: u16,
 }
 
@@ -71,99 +74,134 @@ impl fmt::Display for Address {
 }
 
 /// A data node.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, Encode, Decode)]
 pub struct DataNodeConfig {
     /// Its id.
+    #[n(0)]
     pub id: NodeId,
     /// Where other nodes and clients reach it.
+    #[n(1)]
     pub address: Address,
     /// Its workers; 0 means one for each core of its machine.
+    #[n(2)]
     pub workers: u16,
 }
 
 /// A management node.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, Encode, Decode)]
 pub struct ManagementNodeConfig {
     /// Its id.
+    #[n(0)]
     pub id: NodeId,
     /// Where nodes and the command line reach it.
+    #[n(1)]
     pub address: Address,
     /// Port of the web console and the metrics.
+    #[n(2)]
     pub web_port: u16,
 }
 
 /// An API node.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, Encode, Decode)]
 pub struct ApiNodeConfig {
     /// Its id.
+    #[n(0)]
     pub id: NodeId,
     /// The address that its frontends listen on.
+    #[n(1)]
     pub host: String,
     /// gRPC.
+    #[n(2)]
     pub grpc_port: u16,
     /// memcached.
+    #[n(3)]
     pub memcached_port: u16,
     /// The MySQL wire protocol.
+    #[n(4)]
     pub sql_port: u16,
     /// Prometheus.
+    #[n(5)]
     pub metrics_port: u16,
     /// Its threads; 0 means one for each core of its machine.
+    #[n(6)]
     pub threads: u16,
 }
 
 /// Where items live whose keys have a prefix, instead of in the table `memcached`.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, Encode, Decode)]
 pub struct MemcachedPrefix {
     /// What the keys begin with; the rest is the value of the key's column.
+    #[n(0)]
     pub prefix: String,
     /// The table.
+    #[n(1)]
     pub table: String,
     /// The column of the key, alone the table's primary key.
+    #[n(2)]
     pub key: String,
     /// The columns of the value: one at least; between the values of several stands `|`.
+    #[n(3)]
     pub values: Vec<String>,
     /// The column of the flags.
+    #[n(4)]
     pub flags: Option<String>,
 }
 
 /// The config of a cluster. Complete: defaults have been filled in.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, Encode, Decode)]
 pub struct ClusterConfig {
     /// Name of the cluster; nodes of another name are refused.
+    #[n(0)]
     pub name: String,
     /// Copies of each row, 1–4; the number of data nodes is a multiple of it.
+    #[n(1)]
     pub replicas: u8,
     /// Number of partitions: [`PARTITIONS`], fewer in the simulator.
+    #[n(2)]
     pub partitions: u16,
     /// Bytes of rows and indexes per data node.
+    #[n(3)]
     pub data_memory: u64,
     /// Bytes of redo per data node, past which writes are refused until a checkpoint has made some of it superfluous.
+    #[n(4)]
     pub redo_bytes: u64,
     /// How long a commit waits for its flush to disk at most, in milliseconds, where nobody waits for that.
+    #[n(5)]
     pub flush_ms: u32,
     /// How often data nodes send each other heartbeats, and report to the management nodes, in milliseconds.
+    #[n(6)]
     pub heartbeat_ms: u32,
     /// How long an acknowledged heartbeat is to let a node serve as primary, in milliseconds. What holds is in the view
     /// ([`crate::view::Leases`]), which follows.
+    #[n(7)]
     pub lease_ms: u32,
     /// After how many silent milliseconds a node is given up.
+    #[n(8)]
     pub failure_ms: u32,
     /// How often the president ends an epoch, in milliseconds.
+    #[n(9)]
     pub epoch_ms: u32,
     /// How long an operation waits for a lock, in milliseconds.
+    #[n(10)]
     pub lock_wait_timeout_ms: u32,
     /// How long an interactive transaction may be idle, in milliseconds.
+    #[n(11)]
     pub idle_transaction_ms: u32,
     /// Grows with each change: a data node that is told of two goes by the later. It is the time of the change, in milliseconds since
     /// 1970, if that is greater than the one before: so it is later, too, where a register has begun anew.
+    #[n(12)]
     pub version: u64,
     /// The management nodes, by ascending id: 1, 3 or 5.
+    #[n(13)]
     pub management_nodes: Vec<ManagementNodeConfig>,
     /// The data nodes, by ascending id. Groups are taken in this order.
+    #[n(14)]
     pub data_nodes: Vec<DataNodeConfig>,
     /// The API nodes, by ascending id.
+    #[n(15)]
     pub api_nodes: Vec<ApiNodeConfig>,
     /// Tables of memcached's items beside `memcached`, in the order of the file.
+    #[n(16)]
     pub memcached: Vec<MemcachedPrefix>,
 }
 

@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 /// What a caller does about an error.
@@ -19,10 +20,11 @@ pub enum ErrorClass {
 macro_rules! codes {
     ($($(#[$doc:meta])* $name:ident = $number:literal, $class:ident, $advice:literal;)*) => {
         /// The stable codes, written `TF-1001`.
-        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize, Encode, Decode)]
+        #[cbor(index_only)]
         #[repr(u16)]
         pub enum ErrorCode {
-            $($(#[$doc])* $name = $number,)*
+            $($(#[$doc])* #[n($number)] $name = $number,)*
         }
 
         impl ErrorCode {
@@ -163,11 +165,13 @@ pub fn counted(count: usize, thing: &str) -> String {
 }
 
 /// An error as it travels: the code, and a sentence that names the object.
-#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize, Encode, Decode)]
 pub struct Error {
     /// What kind of thing went wrong.
+    #[n(0)]
     pub code: ErrorCode,
     /// Which thing, and how; no newline, no full stop.
+    #[n(1)]
     pub text: String,
 }
 

@@ -2,13 +2,16 @@
 
 use std::fmt;
 
+use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 macro_rules! id {
     ($(#[$doc:meta])* $name:ident($inner:ty), $prefix:literal) => {
         $(#[$doc])*
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
-        pub struct $name(pub $inner);
+        #[derive(Encode, Decode)]
+        #[cbor(transparent)]
+        pub struct $name(#[n(0)] pub $inner);
 
         impl fmt::Debug for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -54,8 +57,11 @@ id!(
 );
 /// The number of a view: when its cluster began, in seconds since 1970 (32 bits), how often the register was rebuilt since (8 bits),
 /// and a counter (24 bits). So where a cluster is begun anew, and somebody remembers the former one, the new one counts.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
-pub struct ViewNumber(pub u64);
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize, Encode, Decode,
+)]
+#[cbor(transparent)]
+pub struct ViewNumber(#[n(0)] pub u64);
 
 impl ViewNumber {
     /// The first view of a cluster that begins at this time.
@@ -127,8 +133,11 @@ impl WorkerId {
 }
 
 /// A numbered, cluster-wide consistent cut of commits: 16 bits of restart number, 48 bits of counter.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
-pub struct Epoch(pub u64);
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize, Encode, Decode,
+)]
+#[cbor(transparent)]
+pub struct Epoch(#[n(0)] pub u64);
 
 impl Epoch {
     /// The epoch with this restart number and counter.

@@ -8,6 +8,7 @@ pub mod copies;
 pub mod error;
 pub mod figure;
 pub mod filter;
+pub mod format;
 pub mod ids;
 pub mod index;
 pub mod key;

@@ -471,11 +471,11 @@ fn write_header(frame: &mut [u8], flags: u8, number: u64, acknowledged: u64, epo
 
 /// First bytes of every connection between our processes, so that other protocols can share the port.
 pub const MAGIC: [u8; 8] = *b"TWOFOLD\x01";
-/// Version of this protocol. Neighbours one apart understand each other: the newer one says to the older what that one knows. A
-/// later version learns from [`Hello`] whom it answers, and appends its own number to [`HelloReply::Accepted`], where none means 3.
+/// The newest [cluster version](crate::format::ClusterVersion) that this build supports. Peers at most one apart
+/// accept each other, and use only the messages of the active cluster version.
 ///
-/// An incompatible change skips a number, so that both sides refuse the connection. Version 3 is incompatible with version 1.
-pub const PROTOCOL_VERSION: u16 = 3;
+/// Release 0.1.0 announces version 1 and is refused.
+pub const PROTOCOL_VERSION: u16 = 4;
 /// Bytes of a handshake message at most, after its length.
 pub const HANDSHAKE_BYTES_MAX: usize = 64 << 10;
 

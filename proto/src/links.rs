@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use crate::{
+    format::ClusterVersion,
     ids::{Endpoint, Epoch, Incarnation, NodeId, WorkerId},
-    link::{FrameHeader, Hello, HelloReply, Link, PROTOCOL_VERSION, Received},
+    link::{FrameHeader, Hello, HelloReply, Link, Received},
     machine::Machine,
     time::Time,
     wire::Malformed,
@@ -132,6 +133,7 @@ pub struct Links {
     own: Endpoint,
     incarnation: Incarnation,
     cluster: String,
+    supported: ClusterVersion,
     slots: Vec<Slot>,
     free: Vec<usize>,
     by_peer: BTreeMap<(Endpoint, Incarnation), LinkId>,
@@ -145,11 +147,22 @@ impl Links {
             own,
             incarnation,
             cluster: cluster.into(),
+            supported: ClusterVersion::NEWEST,
             slots: Vec::new(),
             free: Vec::new(),
             by_peer: BTreeMap::new(),
             dirty: Vec::new(),
         }
+    }
+
+    /// The newest cluster version that this end supports.
+    pub fn supported(&self) -> ClusterVersion {
+        self.supported
+    }
+
+    /// Makes this end act as an older release, to test mixed clusters.
+    pub fn limit_version(&mut self, supported: ClusterVersion) {
+        self.supported = supported;
     }
 
     /// This end.
@@ -224,7 +237,7 @@ impl Links {
     pub fn hello(&self, id: LinkId) -> Option<Hello> {
         let link = self.get(id)?;
         Some(Hello {
-            version: PROTOCOL_VERSION,
+            version: self.supported.0,
             cluster: self.cluster.clone(),
             from: self.own,
             incarnation: self.incarnation,
@@ -242,8 +255,13 @@ impl Links {
             && (hello.cluster.as_str(), hello.to) == ("", Endpoint::node(NodeId(0)));
         let (temporary, reason) = if hello.cluster != self.cluster && !learns {
             (false, format!("this is cluster '{}', not '{}'", self.cluster, hello.cluster))
-        } else if hello.version.abs_diff(PROTOCOL_VERSION) > 1 {
-            (false, format!("this node uses protocol version {}, not {}", PROTOCOL_VERSION, hello.version))
+        } else if hello.version.abs_diff(self.supported.0) > 1 {
+            let reason = format!(
+                "incompatible releases: the connecting program uses protocol version {}, and node {} uses \
+                 version {}; install the same release on both",
+                hello.version, self.own.node, self.supported
+            );
+            (false, reason)
         } else if hello.to != self.own && !learns {
             (false, format!("this is {:?}, not {:?}", self.own, hello.to))
         } else if hello.to_incarnation.0 != 0 && hello.to_incarnation != self.incarnation {
@@ -347,6 +365,7 @@ impl Links {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::link::PROTOCOL_VERSION;
 
     fn links() -> Links {
         Links::new(Endpoint::new(NodeId(1), WorkerId(0)), Incarnation(10), "local")

@@ -1,10 +1,12 @@
 //! The messages, named as NDB names them: REQ is answered by CONF or REF, ORD by nothing, REP reports.
 //!
-//! Those of the hot path are laid out by hand; the rest is bincode. The doc of each says who sends it to whom. What
+//! Those of the hot path are laid out by hand; the rest is bincode or [versioned](crate::format).
+//! The doc of each says who sends it to whom. What
 //! they mean together is in `docs/transactions.md` and `docs/membership.md`.
 
 use std::borrow::Cow;
 
+use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
@@ -166,11 +168,11 @@ kinds! {
 
     /// Data node to management nodes: a bincode [`ReportOrd`].
     ReportOrd = 70;
-    /// Management node to all, at the start of a link and on change: a bincode [`ClusterConfig`].
+    /// Management node to all, at the start of a link and on change: a [versioned](crate::format) [`ClusterConfig`].
     ConfigOrd = 71;
-    /// Management node to all, at the start of a link and on change: a bincode [`Catalog`].
+    /// Management node to all, at the start of a link and on change: a [versioned](crate::format) [`Catalog`].
     CatalogOrd = 72;
-    /// Client to management node: a bincode [`CatalogReq`].
+    /// Client to management node: a [versioned](crate::format) [`CatalogReq`].
     CatalogReq = 73;
     /// The answer: a bincode [`CatalogConf`].
     CatalogConf = 74;
@@ -188,8 +190,10 @@ kinds! {
     VoterConf = 80;
     /// Management leader without its register to a data node: what do you know of it?
     RegisterReq = 81;
-    /// The answer: a bincode [`RegisterConf`].
+    /// The answer: a [versioned](crate::format) [`RegisterConf`].
     RegisterConf = 82;
+    /// Management node to another that has connected to it: u16, the newest cluster version that the sender supports.
+    VersionRep = 83;
 }
 
 /// Appends the bincode of a control message.
@@ -1049,26 +1053,33 @@ pub struct GoneOrd {
 }
 
 /// The schemas.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, Encode, Decode)]
 pub struct Catalog {
     /// Grows with every change.
+    #[n(0)]
     pub version: u64,
     /// The tables, by id.
+    #[n(1)]
     pub tables: Vec<Table>,
     /// The id of the next table or index.
+    #[n(2)]
     pub next_table: u32,
     /// The last indexes that could not be built, for those who wait for them.
+    #[n(3)]
     pub failed_builds: Vec<FailedBuild>,
 }
 
 /// An index that could not be built, and was dropped.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, Encode, Decode)]
 pub struct FailedBuild {
     /// Its table.
+    #[n(0)]
     pub table: TableId,
     /// Its name.
+    #[n(1)]
     pub index: String,
     /// Why.
+    #[n(2)]
     pub error: Error,
 }
 
@@ -1088,71 +1099,95 @@ impl Catalog {
 }
 
 /// What a data node knows of the register, from its memory or its disk, whatever is newer.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, Encode, Decode)]
 pub struct RegisterConf {
     /// The newest view.
+    #[n(0)]
     pub view: View,
     /// The newest catalog.
+    #[n(1)]
     pub catalog: Catalog,
     /// Whether it has ever been in a view, as far as it remembers: it is in this one, or its disk has rows of a life that was
     /// in one. A directory that is empty or damaged remembers nothing.
+    #[n(2)]
     pub took_part: bool,
     /// The config that it goes by.
+    #[n(3)]
     pub config: ClusterConfig,
 }
 
 /// A change of the catalog.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, Encode, Decode)]
 pub struct CatalogReq {
     /// Comes back in the answer.
+    #[n(0)]
     pub request: u32,
     /// What to do.
+    #[n(1)]
     pub change: CatalogChange,
 }
 
 /// A change of the catalog.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, Encode, Decode)]
 pub enum CatalogChange {
     /// Create this table; id and version are filled in.
-    CreateTable(Table),
+    #[n(0)]
+    CreateTable(#[n(0)] Table),
     /// Drop the table of this name.
-    DropTable(String),
+    #[n(1)]
+    DropTable(#[n(0)] String),
     /// Give a table an index, which is built while reads and writes go on; id and state are filled in.
+    #[n(2)]
     CreateIndex {
         /// The table's name.
+        #[n(0)]
         table: String,
         /// The index.
+        #[n(1)]
         index: Index,
     },
     /// Drop an index, built or not.
+    #[n(3)]
     DropIndex {
         /// The table's name.
+        #[n(0)]
         table: String,
         /// The index's name, whatever the case of its letters.
+        #[n(1)]
         index: String,
     },
     /// From the management leader alone: the build of an index is over.
+    #[n(4)]
     EndBuild {
         /// The index.
+        #[n(0)]
         index: IndexId,
         /// The view; void under any other.
+        #[n(1)]
         view: ViewNumber,
         /// Why it could not be built: then it is dropped. Else it can be asked now.
+        #[cbor(n(2), decode_with = "crate::format::strict")]
         failure: Option<Error>,
     },
     /// Give a table columns; `since` is filled in. They come with its next version, once all data nodes know of it.
+    #[n(5)]
     AddColumns {
         /// The table's name.
+        #[n(0)]
         table: String,
         /// The columns.
+        #[n(1)]
         columns: Vec<Column>,
     },
     /// From the management leader alone: all that are in this view know this catalog, so what comes in steps takes its next one: versions
     /// of tables, and unique indexes.
+    #[n(6)]
     Advance {
         /// The view; void under any other.
+        #[n(0)]
         view: ViewNumber,
         /// The version of the catalog; void under any other.
+        #[n(1)]
         catalog: u64,
     },
 }

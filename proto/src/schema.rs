@@ -5,6 +5,7 @@
 
 use std::{collections::BTreeSet, fmt, ops, sync::Arc};
 
+use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -24,44 +25,62 @@ const INITIAL_BYTES_MAX: usize = 1 << 16;
 pub const SCHEMA_VERSIONS_MAX: u32 = u16::MAX as u32;
 
 /// The type of a column.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize, Encode, Decode)]
 pub enum ColumnType {
     /// True or false.
+    #[n(0)]
     Bool,
     /// Signed, 8 bits.
+    #[n(1)]
     I8,
     /// Signed, 16 bits.
+    #[n(2)]
     I16,
     /// Signed, 32 bits.
+    #[n(3)]
     I32,
     /// Signed, 64 bits.
+    #[n(4)]
     I64,
     /// Unsigned, 8 bits.
+    #[n(5)]
     U8,
     /// Unsigned, 16 bits.
+    #[n(6)]
     U16,
     /// Unsigned, 32 bits.
+    #[n(7)]
     U32,
     /// Unsigned, 64 bits.
+    #[n(8)]
     U64,
     /// IEEE 754, 32 bits, finite.
+    #[n(9)]
     F32,
     /// IEEE 754, 64 bits, finite.
+    #[n(10)]
     F64,
     /// Days since 1970-01-01, 32 bits, signed.
+    #[n(11)]
     Date,
     /// Microseconds since 1970-01-01 00:00 on a wall clock of no zone, 64 bits, signed.
+    #[n(12)]
     DateTime,
     /// Microseconds since 1970-01-01 00:00 UTC, 64 bits, signed.
+    #[n(13)]
     Timestamp,
     /// UTF-8.
+    #[n(14)]
     Text {
         /// Most characters.
+        #[n(0)]
         max_chars: u32,
     },
     /// Bytes.
+    #[n(15)]
     Binary {
         /// Most bytes.
+        #[n(0)]
         max_bytes: u32,
     },
 }
@@ -240,26 +259,35 @@ impl ColumnType {
 }
 
 /// A column of a table.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, Encode, Decode)]
 pub struct Column {
     /// Its name, unique in the table whatever the case of its letters.
+    #[n(0)]
     pub name: String,
     /// Its type.
+    #[n(1)]
     pub column_type: ColumnType,
     /// By what its values compare, if they are text: in conditions, keys and indexes.
+    #[n(2)]
     pub collation: Collation,
     /// Whether it may be NULL.
+    #[n(3)]
     pub nullable: bool,
     /// What it holds where nothing is said; without one, NULL if that is allowed.
+    #[cbor(n(4), decode_with = "crate::format::strict")]
     pub default: Option<Value>,
     /// What it holds in rows from before it was added, if that is not its default.
+    #[cbor(n(5), decode_with = "crate::format::strict")]
     pub initial: Option<Value>,
     /// The first version of the schema that has it.
+    #[n(6)]
     pub since: u32,
     /// What SQL has declared of it beyond its type, in SQL's own words; empty for columns that were made otherwise. Only the
     /// SQL frontend reads it.
+    #[n(7)]
     pub declared: String,
     /// What people say of it.
+    #[n(8)]
     pub comment: String,
 }
 
@@ -347,64 +375,85 @@ impl Column {
 }
 
 /// The definition of a table.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, Encode, Decode)]
 pub struct Table {
     /// Its id.
+    #[n(0)]
     pub id: TableId,
     /// Its name, unique in the cluster.
+    #[n(1)]
     pub name: String,
     /// The version of its schema, from 1; raised by each change of its columns. Indexes come and go without: whoever reads and
     /// writes rows need not know of them.
+    #[n(2)]
     pub version: u32,
     /// Its columns. Later versions add to the end alone. Those of the next version stand here before it comes, so that data nodes
     /// can read its rows before anybody writes one; a [`Schema`] has them apart.
+    #[n(3)]
     pub columns: Vec<Column>,
     /// The columns of the primary key, by index, in the key's order.
+    #[n(4)]
     pub primary_key: Vec<u16>,
     /// The columns that place a row: some of the primary key's, in its order. Two tables whose distribution keys
     /// have the same types place equal ones together.
+    #[n(5)]
     pub distribution_key: Vec<u16>,
     /// Of a fully replicated table, of which every node group has all rows: the table of the copies ([`crate::copies`]).
+    #[n(6)]
     pub copies: Option<TableId>,
     /// Its ordered indexes, by ascending id.
+    #[n(7)]
     pub indexes: Vec<Index>,
     /// What people say of it.
+    #[n(8)]
     pub comment: String,
 }
 
 /// An index. It is ordered: it has an entry for each row, in the order of some columns and then of the primary key.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, Encode, Decode)]
 pub struct Index {
     /// Its id.
+    #[n(0)]
     pub id: IndexId,
     /// Its name, unique in the table whatever the case of its letters.
+    #[n(1)]
     pub name: String,
     /// The columns before the primary key, in the index's order: none where the primary key itself is ordered.
+    #[n(2)]
     pub columns: Vec<u16>,
     /// Whether it may be asked.
+    #[n(3)]
     pub state: IndexState,
     /// Of a unique index, in which no two rows have the same values: the table of its entries ([`crate::unique`]).
+    #[n(4)]
     pub entries: Option<TableId>,
 }
 
 /// Whether an index may be asked. Data nodes put every write in its order from the moment that they know of it, whatever its state; the
 /// entries of a unique one ([`crate::unique`]) come step by step, each once all data nodes know of the one before.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, Encode, Decode)]
 pub enum IndexState {
     /// Of a unique one: data nodes learn of the table of its entries.
+    #[n(0)]
     Announced,
     /// Of a unique one: entries go with their rows, and none come.
+    #[n(1)]
     DeleteOnly,
     /// Data nodes enter the rows that were there before it.
+    #[n(2)]
     Building {
         /// The version of the catalog since which it is in this state.
+        #[n(0)]
         since: u64,
     },
     /// All that were `up` have entered all rows.
+    #[n(3)]
     Public,
     /// Of a unique one that was dropped, or cannot be built: entries come and go, as some data nodes may yet refuse values by them.
+    #[n(4)]
     Withdrawn,
     /// Then entries only go, so that none stays without its row until nobody knows them.
+    #[n(5)]
     Leaving,
 }
 

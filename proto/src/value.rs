@@ -2,6 +2,7 @@
 
 use std::{borrow::Cow, cmp::Ordering};
 
+use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -11,22 +12,29 @@ use crate::{
 
 /// A value that may borrow its bytes. The variants are families: a column's type says which it takes, and how wide
 /// they are in a row (see [`crate::schema::ColumnType`]).
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, Encode, Decode)]
 pub enum ValueRef<'a> {
     /// SQL's NULL.
+    #[n(0)]
     Null,
     /// Of `Bool` columns.
-    Bool(bool),
+    #[n(1)]
+    Bool(#[n(0)] bool),
     /// Of signed integer columns, and of dates (days since 1970) and times (microseconds since 1970).
-    Int(i64),
+    #[n(2)]
+    Int(#[n(0)] i64),
     /// Of unsigned integer columns.
-    UInt(u64),
+    #[n(3)]
+    UInt(#[n(0)] u64),
     /// Of `F32` and `F64` columns; finite.
-    Float(f64),
+    #[n(4)]
+    Float(#[n(0)] f64),
     /// Of `Text` columns.
-    Text(Cow<'a, str>),
+    #[n(5)]
+    Text(#[n(0)] Cow<'a, str>),
     /// Of `Binary` columns.
-    Binary(Cow<'a, [u8]>),
+    #[n(6)]
+    Binary(#[cbor(n(0), with = "minicbor::bytes")] Cow<'a, [u8]>),
 }
 
 /// Floats of columns are finite, so equality is total.

@@ -1,5 +1,6 @@
 //! Membership: which data nodes are in, and in what state.
 
+use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -10,13 +11,18 @@ use crate::{
 };
 
 /// What a member of a view may do.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize, Encode, Decode,
+)]
 pub enum MemberState {
     /// Gets every write and counts for nothing.
+    #[n(0)]
     Syncing,
     /// Counted by its buddies for commits and leases, but serves nothing.
+    #[n(1)]
     Ready,
     /// Does all.
+    #[n(2)]
     Up,
 }
 
@@ -32,47 +38,61 @@ impl MemberState {
 }
 
 /// One data node in a view.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize, Encode, Decode)]
 pub struct Member {
     /// Its id in the config.
+    #[n(0)]
     pub node: NodeId,
     /// The life of it that is meant; another life is not in the view.
+    #[n(1)]
     pub incarnation: Incarnation,
     /// What it may do.
+    #[n(2)]
     pub state: MemberState,
     /// How many workers it runs, 1 at least.
+    #[n(3)]
     pub workers: u16,
     /// Its former life with whose rows, on disk, it began a system restart as `up`. Until its disk is its own, what stands
     /// there is that life's.
+    #[n(4)]
     pub restored: Option<Incarnation>,
 }
 
 /// A numbered membership: an entry of the register. Void there if its predecessor is not the newest.
-#[derive(Clone, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize, Encode, Decode)]
 pub struct View {
     /// Its number; 0 is the view before the first, without members.
+    #[n(0)]
     pub number: ViewNumber,
     /// How many system restarts there were; the restart number of epochs.
+    #[n(1)]
     pub restart: u16,
     /// The members, by ascending node id.
+    #[n(2)]
     pub members: Vec<Member>,
     /// The views before it, the oldest first, [`HISTORY_MAX`] at most: who missed some must go through them one by one.
+    #[n(3)]
     pub history: Vec<PastView>,
     /// What system restarts went back to, the oldest first, [`CUTS_MAX`] at most.
+    #[n(4)]
     pub cuts: Vec<Cut>,
     /// The last view of the generation before, which the register was rebuilt from; 0 in the first generation.
+    #[n(5)]
     pub rebuilt_from: ViewNumber,
     /// How long leases last.
+    #[n(6)]
     pub leases: Leases,
 }
 
 /// How long leases last, in milliseconds. Members may know two views that follow each other, so a change takes two steps:
 /// `docs/membership.md`.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize, Encode, Decode)]
 pub struct Leases {
     /// How long an acknowledged heartbeat lets a member serve as primary.
+    #[n(0)]
     pub held_ms: u32,
     /// For how long a lease is waited for that somebody else may have: never less than anybody holds one.
+    #[n(1)]
     pub feared_ms: u32,
 }
 
@@ -113,11 +133,15 @@ impl Default for Leases {
 }
 
 /// What a system restart went back to.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize, Encode, Decode,
+)]
 pub struct Cut {
     /// The restart number from then on.
+    #[n(0)]
     pub restart: u16,
     /// The last epoch of before that counts: what was committed later never was. 0: nothing counts.
+    #[n(1)]
     pub epoch: Epoch,
 }
 
@@ -125,13 +149,16 @@ pub struct Cut {
 pub const CUTS_MAX: usize = 64;
 
 /// A view that another has followed.
-#[derive(Clone, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize, Encode, Decode)]
 pub struct PastView {
     /// Its number.
+    #[n(0)]
     pub number: ViewNumber,
     /// Its restart number.
+    #[n(1)]
     pub restart: u16,
     /// Its members.
+    #[n(2)]
     pub members: Vec<Member>,
 }
 

@@ -1,0 +1,219 @@
+//! The cluster version, and the versioned encoding of metadata. See `docs/stored-formats.md`.
+//!
+//! Manifests, Raft entries, Raft snapshots and the messages that carry a catalog or a configuration are encoded for a
+//! cluster version:
+//!
+//! ```text
+//! version 3       the frozen layout of release 0.1.0, without a header
+//! version 4 on    u8 0xff, u16 version, CBOR with numbered fields
+//! ```
+//!
+//! No version 3 value begins with 0xff, so a reader needs no context. The header also spreads the cluster version:
+//! a node adopts the version of the Raft entry or catalog that it receives.
+
+pub mod v3;
+
+use std::{any::type_name, fmt};
+
+use minicbor::{Decode, Decoder, Encode};
+
+use crate::{
+    collation::Collation,
+    link::{Link, PROTOCOL_VERSION},
+    message::{CatalogChange, Kind},
+    wire::{Malformed, Reader, Writer},
+};
+
+const HEADER_MARK: u8 = 0xff;
+
+/// Selects the stored formats and messages that a cluster uses. It never decreases.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct ClusterVersion(pub u16);
+
+impl ClusterVersion {
+    /// The stored formats of release 0.1.0.
+    pub const V3: ClusterVersion = ClusterVersion(3);
+    /// Adds extensible metadata, and the `utf8mb4_bin` and `utf8mb3` collations.
+    pub const V4: ClusterVersion = ClusterVersion(4);
+    /// The oldest version that this build supports.
+    pub const OLDEST: ClusterVersion = ClusterVersion::V3;
+    /// The newest version that this build supports. It announces this number in its handshakes.
+    pub const NEWEST: ClusterVersion = ClusterVersion(PROTOCOL_VERSION);
+
+    /// Returns the version if this build supports it.
+    ///
+    /// # Errors
+    /// [`FormatError::Unsupported`] otherwise.
+    pub fn check(self) -> Result<ClusterVersion, FormatError> {
+        match (ClusterVersion::OLDEST..=ClusterVersion::NEWEST).contains(&self) {
+            true => Ok(self),
+            false => Err(FormatError::Unsupported(self)),
+        }
+    }
+
+    /// Names a feature of `change` that this version lacks, with the version that introduced it.
+    pub fn missing_feature(self, change: &CatalogChange) -> Option<(String, ClusterVersion)> {
+        let columns = match change {
+            CatalogChange::CreateTable(table) => &table.columns,
+            CatalogChange::AddColumns { columns, .. } => columns,
+            CatalogChange::DropTable(_)
+            | CatalogChange::CreateIndex { .. }
+            | CatalogChange::DropIndex { .. }
+            | CatalogChange::EndBuild { .. }
+            | CatalogChange::Advance { .. } => return None,
+        };
+        columns.iter().find_map(|column| {
+            let since = match column.collation {
+                Collation::Binary | Collation::AiCi | Collation::GeneralCi => ClusterVersion::V3,
+                Collation::PaddedBinary | Collation::Mb3Binary | Collation::Mb3GeneralCi => {
+                    ClusterVersion::V4
+                }
+            };
+            let feature = || format!("the collation of column `{}`", column.name);
+            (since > self).then(|| (feature(), since))
+        })
+    }
+}
+
+/// A node uses the oldest formats until it learns that the cluster has moved on.
+impl Default for ClusterVersion {
+    fn default() -> ClusterVersion {
+        ClusterVersion::OLDEST
+    }
+}
+
+impl fmt::Display for ClusterVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// Why versioned bytes cannot be decoded.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum FormatError {
+    /// Another release wrote them.
+    Unsupported(ClusterVersion),
+    /// They are invalid for the version that they declare.
+    Malformed(Malformed),
+}
+
+impl fmt::Display for FormatError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            FormatError::Unsupported(version) => write!(
+                f,
+                "format version {version} is not supported by this release, which reads versions {} to {}; run \
+                 the release that wrote it",
+                ClusterVersion::OLDEST,
+                ClusterVersion::NEWEST
+            ),
+            FormatError::Malformed(malformed) => malformed.fmt(f),
+        }
+    }
+}
+
+impl std::error::Error for FormatError {}
+
+impl From<Malformed> for FormatError {
+    fn from(malformed: Malformed) -> FormatError {
+        FormatError::Malformed(malformed)
+    }
+}
+
+impl From<FormatError> for Malformed {
+    fn from(error: FormatError) -> Malformed {
+        match error {
+            FormatError::Unsupported(_) => Malformed("metadata: unsupported format version"),
+            FormatError::Malformed(malformed) => malformed,
+        }
+    }
+}
+
+/// A type with an encoding for every supported cluster version.
+pub trait Versioned: v3::Layout + Encode<()> + for<'b> Decode<'b, ()> {}
+
+impl<T: v3::Layout + Encode<()> + for<'b> Decode<'b, ()>> Versioned for T {}
+
+/// Encodes `value` with the header of `version`.
+pub fn encode<T: Versioned>(version: ClusterVersion, value: &T) -> Vec<u8> {
+    let mut out = Vec::new();
+    put(version, value, &mut out);
+    out
+}
+
+fn put<T: Versioned>(version: ClusterVersion, value: &T, out: &mut Vec<u8>) {
+    if version > ClusterVersion::V3 {
+        out.put_u8(HEADER_MARK);
+        out.put_u16(version.0);
+    }
+    put_body(version, value, out);
+}
+
+/// Appends `value` without a header, for containers that record the version themselves.
+///
+/// # Panics
+/// Never: writing to a vector cannot fail.
+pub fn put_body<T: Versioned>(version: ClusterVersion, value: &T, out: &mut Vec<u8>) {
+    match version {
+        ClusterVersion::V3 => value.write_v3(out),
+        _ => minicbor::encode(value, out).expect("writing to a vector cannot fail"),
+    }
+}
+
+fn split(bytes: &[u8]) -> (ClusterVersion, &[u8]) {
+    match bytes {
+        [HEADER_MARK, low, high, body @ ..] => (ClusterVersion(u16::from_le_bytes([*low, *high])), body),
+        _ => (ClusterVersion::V3, bytes),
+    }
+}
+
+/// The version that encoded bytes declare.
+pub fn version_of(bytes: &[u8]) -> ClusterVersion {
+    split(bytes).0
+}
+
+/// Decodes the output of [`encode`]. Memory use is proportional to the length of the input.
+///
+/// # Errors
+/// If the version is not supported, or the bytes are not exactly one value.
+pub fn decode<T: Versioned>(bytes: &[u8]) -> Result<T, FormatError> {
+    let (version, body) = split(bytes);
+    decode_body(version, body)
+}
+
+/// Decodes the output of [`put_body`].
+///
+/// # Errors
+/// As [`decode`].
+pub fn decode_body<T: Versioned>(version: ClusterVersion, body: &[u8]) -> Result<T, FormatError> {
+    if version.check()? == ClusterVersion::V3 {
+        let mut reader = Reader::new(body, type_name::<T>());
+        let value = T::read_v3(&mut reader)?;
+        reader.finish()?;
+        return Ok(value);
+    }
+    let mut decoder = Decoder::new(body);
+    match decoder.decode() {
+        Ok(value) if decoder.position() == body.len() => Ok(value),
+        _ => Err(Malformed(type_name::<T>()).into()),
+    }
+}
+
+/// Decodes an optional field that contains an enum. By default, minicbor reads an unknown variant there as `None`,
+/// which would silently drop a command or a column's default.
+///
+/// # Errors
+/// If the value is invalid or has an unknown variant.
+pub fn strict<'b, C, T: Decode<'b, C>>(
+    decoder: &mut Decoder<'b>,
+    context: &mut C,
+) -> Result<Option<T>, minicbor::decode::Error> {
+    Option::decode(decoder, context).map_err(minicbor::decode::Error::message)
+}
+
+impl Link {
+    /// Sends metadata in the encoding of `version`.
+    pub fn send_versioned<T: Versioned>(&mut self, kind: Kind, version: ClusterVersion, value: &T) {
+        self.send(kind as u8, 0, |out| put(version, value, out));
+    }
+}
