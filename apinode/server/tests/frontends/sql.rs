@@ -1,13 +1,11 @@
 //! SQL over the MySQL protocol, with a cluster in memory.
 
-mod common;
 mod dump;
 mod protocol;
-mod real_mariadb;
 
 use std::{net::SocketAddr, sync::atomic::Ordering, time::Duration};
 
-use common::{
+use crate::common::{
     Fake, Faults, Sent,
     mysql::{Client, Heard},
 };

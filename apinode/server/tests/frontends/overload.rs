@@ -1,7 +1,5 @@
 //! More than the cluster can do: what it can do is done all the same, the rest is refused soon, and not everything is taken in.
 
-mod common;
-
 use std::{
     cell::RefCell,
     collections::VecDeque,
@@ -14,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use common::{Fake, access, serve};
+use crate::common::{Fake, access, serve};
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
     net::{TcpListener, TcpStream},

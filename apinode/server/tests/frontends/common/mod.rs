@@ -1,8 +1,6 @@
 //! A cluster in memory: it executes what frontends ask as the data nodes would, one request after the other.
 
-#[allow(dead_code, reason = "each test binary uses a part of it")]
 pub mod conversation;
-#[allow(dead_code, reason = "each test binary uses a part of it")]
 pub mod mysql;
 
 use std::{
@@ -54,13 +52,11 @@ use twofold_storage::{
 };
 
 /// How clients of a server come in: as in a cluster without users.
-#[allow(dead_code, reason = "each test binary uses a part of it")]
 pub fn access(handle: &Handle) -> Access {
     Access::new(sql::Server::new(1, 10, sql::Settings::default()), handle.clone())
 }
 
 /// Serves memcached's protocol in a thread of this place.
-#[allow(dead_code, reason = "each test binary uses a part of it")]
 pub async fn serve(server: Arc<memcached::Server>, place: usize, listener: TcpListener, handle: Handle) {
     let access = access(&handle);
     server.serve(place, listener, handle, access).await;
@@ -119,7 +115,6 @@ pub struct Sent {
 /// Errors that the next requests fail with, first come first served.
 pub type Faults = Arc<Mutex<Vec<Error>>>;
 
-#[allow(dead_code, reason = "each test binary uses a part of it")]
 impl Fake {
     /// An empty one, which has the table for memcached's items.
     pub fn new() -> Fake {

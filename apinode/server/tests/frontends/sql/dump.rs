@@ -10,7 +10,7 @@ use std::{
 use crate::{
     common::{Fake, mysql::Client},
     real_mariadb::RealMariadb,
-    serve,
+    sql::serve,
 };
 
 /// Tables of a database that is dumped, with all that is easily lost.

@@ -1,8 +1,6 @@
 //! Keys with a prefix of the config: rows of another table.
 
-mod common;
-
-use common::conversation::Conversation;
+use crate::common::conversation::Conversation;
 use twofold_apinode::request::{Answer, Request};
 use twofold_proto::{
     collation::Collation,

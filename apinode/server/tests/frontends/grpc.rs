@@ -1,11 +1,10 @@
 //! The gRPC interface, as a client sees it.
 
-mod common;
 mod query;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use common::{Fake, Faults, access};
+use crate::common::{Fake, Faults, access};
 use tokio::{net::TcpListener, sync::mpsc};
 use tokio_stream::{StreamExt, wrappers::ReceiverStream};
 use tonic::{

@@ -1,10 +1,8 @@
 //! Many connections: which thread has them, and whose turn it is.
 
-mod common;
-
 use std::{cell::Cell, net::SocketAddr, rc::Rc, sync::Arc};
 
-use common::{Fake, serve};
+use crate::common::{Fake, serve};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},

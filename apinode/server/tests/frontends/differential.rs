@@ -4,10 +4,7 @@
 //! `h`, `l` and `me` tell is not kept here. By `TWOFOLD_SEED` a run begins with another conversation: the seed of one that
 //! fails is told.
 
-mod common;
-mod real_memcached;
-
-use common::conversation::Conversation;
+use crate::common::conversation::Conversation;
 
 /// Pseudorandom numbers: splitmix64 (Steele, Lea and Flood, 2014).
 struct Random(u64);
@@ -530,7 +527,8 @@ mod real {
         time::Duration,
     };
 
-    use super::{real_memcached::RealMemcached, *};
+    use super::*;
+    use crate::real_memcached::RealMemcached;
 
     const CONVERSATIONS: u64 = 1000;
 

@@ -1,15 +1,12 @@
 //! What memcached's clients say and hear. The answers in the table are those of memcached 1.6.18, but for its version.
 
-mod common;
-mod real_memcached;
-
 use std::{
     io::{Read, Write},
     net::{Shutdown, SocketAddr, TcpStream},
     time::{Duration, Instant},
 };
 
-use common::{Fake, conversation::Conversation};
+use crate::common::{Fake, conversation::Conversation};
 use twofold_apinode_server::memcached::Server;
 use twofold_proto::error::{Error, ErrorCode};
 
@@ -203,7 +200,7 @@ fn serve(fake: Fake) -> SocketAddr {
             let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
             let address = listener.local_addr().unwrap();
             sender.send(address).unwrap();
-            common::serve(Server::new(address.port(), 1, 4), 0, listener, fake.start()).await;
+            crate::common::serve(Server::new(address.port(), 1, 4), 0, listener, fake.start()).await;
         });
     });
     receiver.recv().unwrap()
@@ -238,7 +235,7 @@ fn conversations_over_sockets() {
 #[test]
 #[ignore = "it needs memcached"]
 fn memcached_says_the_same() {
-    let real = real_memcached::RealMemcached::start();
+    let real = crate::real_memcached::RealMemcached::start();
     let address = real.address();
     // It hangs up at once on one that hangs up in the middle of a request, and says nothing more.
     let whole = TABLE.iter().filter(|(said, _)| said.ends_with('\n'));
@@ -407,7 +404,7 @@ fn of_flushes_with_delay_one_waits() {
     twofold_runtime::thread::runtime().unwrap().block_on(async {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        tokio::task::spawn_local(common::serve(
+        tokio::task::spawn_local(crate::common::serve(
             Server::new(address.port(), 1, 4),
             0,
             listener,
