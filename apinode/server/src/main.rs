@@ -67,6 +67,7 @@ impl From<io::Error> for Failure {
 }
 
 fn main() -> ExitCode {
+    twofold_docgen::run_if_requested::<Arguments>();
     let arguments = Arguments::parse();
     if let Err(error) = logging::init(arguments.log_format, &arguments.log) {
         let hint = "specify a level (info) or per-module levels (twofold_runtime=debug)";

@@ -51,7 +51,7 @@ const DBT2_TERMINALS: &str = "--terminals 8";
 /// and prints a table of targets and results.
 ///
 /// This command starts the other servers from system packages; the cluster must already be running
-/// (scripts/compare starts one). All servers run on this machine. A round is void if the other server falls
+/// (see `twofold cluster`). All servers run on this machine. A round is void if the other server falls
 /// more than 30 % below its reference result, measured on a comparable idle machine. A workload without a
 /// valid round is void.
 #[derive(Args, Clone, Debug)]

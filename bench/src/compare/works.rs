@@ -298,11 +298,15 @@ pub const NOT_MEASURED: [(Part, &str, &str); 4] = [
         "durability `disk`, 64 callers: 10,000 commits/s",
         "twofold-bench lookup --mode callers --callers 64 --phases update --durability disk",
     ),
-    (Part::Lookup, "memory overhead per 100-byte row: 40 bytes", "scripts/bench memory"),
+    (
+        Part::Lookup,
+        "memory overhead per 100-byte row: 40 bytes",
+        "twofold-bench lookup, then compare rows and bytes in twofold.tables",
+    ),
     (
         Part::Dbt2,
         "data node killed mid-run: the run continues and all consistency conditions hold",
-        "twofold-bench dbt2 run --at '20:scripts/cluster kill data1', then dbt2 check",
+        "twofold-bench dbt2 run --at '20:twofold cluster kill data1', then dbt2 check",
     ),
     (
         Part::Dbt2,

@@ -183,7 +183,7 @@ struct RunArguments {
     cool_down: Duration,
 
     /// Run a shell command this many seconds after the start and mark it in the plots; can be repeated:
-    /// --at '10:scripts/cluster kill data1'
+    /// --at '10:twofold cluster kill data1'
     #[arg(long, value_name = "SECONDS:COMMAND", value_parser = event)]
     at: Vec<Event>,
 
@@ -214,7 +214,7 @@ fn database_name(text: &str) -> Result<String, String> {
 }
 
 fn event(text: &str) -> Result<Event, String> {
-    let wrong = || "expected SECONDS:COMMAND, such as '10:scripts/cluster kill data1'".to_string();
+    let wrong = || "expected SECONDS:COMMAND, such as '10:twofold cluster kill data1'".to_string();
     let (at, command) = text.split_once(':').ok_or_else(wrong)?;
     let at = seconds(at).map_err(|_| wrong())?.as_secs_f64();
     match command.trim() {

@@ -33,6 +33,7 @@ impl From<std::io::Error> for Failure {
 }
 
 fn main() -> ExitCode {
+    twofold_docgen::run_if_requested::<Arguments>();
     let arguments = Arguments::parse();
     if let Err(error) = logging::init(arguments.log_format, &arguments.log) {
         eprintln!(

@@ -259,6 +259,7 @@ fn end_when_nobody_reads() {
 
 fn main() -> ExitCode {
     end_when_nobody_reads();
+    twofold_docgen::run_if_requested::<Arguments>();
     let arguments = Arguments::parse();
     match run(arguments) {
         Ok(code) => code,

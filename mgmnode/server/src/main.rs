@@ -85,6 +85,7 @@ fn failure(error: impl Display) -> Failure {
 }
 
 fn main() -> ExitCode {
+    twofold_docgen::run_if_requested::<Arguments>();
     let arguments = Arguments::parse();
     if let Err(error) = logging::init(arguments.log_format, &arguments.log) {
         eprintln!("--log {}: {error}", arguments.log);

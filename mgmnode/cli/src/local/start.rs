@@ -208,7 +208,7 @@ fn binary(kind: NodeKind) -> Result<PathBuf, Failure> {
     let path = std::env::current_exe()?.with_file_name(name);
     match path.exists() {
         true => Ok(path),
-        false => Err(Failure(format!("{} is missing; run `cargo build`", path.display()))),
+        false => Err(Failure(format!("{} is missing; install it beside `twofold`", path.display()))),
     }
 }
 
