@@ -6,7 +6,7 @@ use tokio::{
     sync::{mpsc, watch},
     task::spawn_local,
 };
-use twofold_apinode::client::{Client, Effect, Input};
+use twofold_apinode::client::{Bounds, Client, Effect, Input, Setup};
 use twofold_proto::{config::ClusterConfig, ids::Endpoint};
 use twofold_runtime::{Directory, Driver, Local, Mailbox, Owner, clock::Clock, metrics::DriverMetrics};
 
@@ -109,8 +109,17 @@ pub struct Connect {
 
 /// Makes a client in this thread, and a handle on it. The driver is to be run.
 pub fn connect(connect: Connect, metrics: DriverMetrics) -> (Driver<Client, ClientOwner>, Handle) {
+    connect_bounded(connect, Bounds::default(), metrics)
+}
+
+/// Like [`connect`], with these limits on the client's memory.
+pub fn connect_bounded(
+    connect: Connect,
+    bounds: Bounds,
+    metrics: DriverMetrics,
+) -> (Driver<Client, ClientOwner>, Handle) {
     let Connect { own, config, directory, tables, mailbox } = connect;
-    let mut client = Client::new(setup(own, &config));
+    let mut client = Client::new(Setup { bounds, ..setup(own, &config) });
     let (waiting, handed_out) = (Waiting::default(), HandedOut::default());
     client.count_handed_out(Box::new(handed_out.clone()));
     let (handle, submissions) = Handle::new(tables.clone(), handed_out);

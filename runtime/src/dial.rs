@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use tokio::{net::TcpStream, task::AbortHandle, time};
+use tokio::{task::AbortHandle, time};
 use twofold_proto::{
     config::ClusterConfig,
     ids::{Endpoint, Incarnation, NodeId},
@@ -18,6 +18,7 @@ use crate::{
     handshake::{Failure, HANDSHAKE_TIMEOUT, prepare, say_hello},
     local,
     queue::Queue,
+    resolver, tcp,
     tls::{Arrival, Credentials, LINKS, host, said},
 };
 
@@ -29,7 +30,7 @@ const BACKOFF_REFUSED: Duration = Duration::from_secs(5);
 /// How long nothing is logged of a node that still cannot be reached; it doubles.
 const QUIET_MIN: Duration = Duration::from_secs(5);
 const QUIET_MAX: Duration = Duration::from_secs(600);
-/// How long a connection may take to come about.
+/// How long connecting to one IP address may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Where the nodes listen; shared by all drivers of a process, and changed when the config does.
@@ -67,6 +68,7 @@ impl Directory {
     pub fn publish(&self, config: &ClusterConfig) {
         let management = config.management_nodes.iter().map(|node| (node.id, &node.address));
         for (id, address) in management.chain(config.data_nodes.iter().map(|node| (node.id, &node.address))) {
+            resolver::prefetch(&address.to_string());
             self.set(id, address.to_string());
         }
     }
@@ -209,13 +211,9 @@ async fn attempt(hello: &Hello, directory: &Directory) -> Result<(Arrival, Incar
         return Err(Failure::Unreachable(format!("the address of node {} is unknown", hello.to.node)));
     };
     let late = |_| Failure::Unreachable(format!("{address}: no response"));
-    let connecting = async {
-        let stream = TcpStream::connect(&address).await?;
-        prepare(&stream)?;
-        Ok(stream)
-    };
     let unreachable = |error: std::io::Error| Failure::Unreachable(format!("{address}: {}", said(&error)));
-    let stream = time::timeout(CONNECT_TIMEOUT, connecting).await.map_err(late)?.map_err(unreachable)?;
+    let stream = tcp::connect(&address, CONNECT_TIMEOUT).await.map_err(unreachable)?;
+    prepare(&stream).map_err(unreachable)?;
     let shaking = async {
         if !directory.credentials.are_given()
             && let Some(mut local) = local::connect(&stream).await

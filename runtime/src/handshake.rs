@@ -3,7 +3,7 @@
 use std::{
     fmt,
     io::{self, Read, Write},
-    net::{TcpStream, ToSocketAddrs},
+    net::TcpStream,
     os::fd::AsFd,
     time::{Duration, Instant},
 };
@@ -15,7 +15,10 @@ use twofold_proto::{
     link::{FRAME_HEADER, FrameHeader, HANDSHAKE_BYTES_MAX, Hello, HelloReply, Link, MAGIC, Messages},
 };
 
-use crate::tls::{Credentials, Duplex, host, said};
+use crate::{
+    resolver,
+    tls::{Credentials, Duplex, host, said},
+};
 
 /// How long a handshake may take.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -180,6 +183,8 @@ impl Peer {
     ) -> Result<Peer, Failure> {
         let left = || time_left(address, deadline);
         let socket = connect(address, &left)?;
+        // Leaves the local port available to servers; see `crate::tcp`.
+        sockopt::set_socket_reuseaddr(&socket, true).map_err(io::Error::from)?;
         prepare(&socket)?;
         socket.set_write_timeout(Some(left()?))?;
         socket.set_read_timeout(Some(left()?))?;
@@ -225,7 +230,7 @@ fn time_left(address: &str, deadline: Instant) -> Result<Duration, Failure> {
 
 fn connect(address: &str, left: &impl Fn() -> Result<Duration, Failure>) -> Result<TcpStream, Failure> {
     let mut failure = Failure::Unreachable(format!("{address}: no such host"));
-    for socket_address in address.to_socket_addrs()? {
+    for socket_address in resolver::resolve_blocking(address, left()?)? {
         match TcpStream::connect_timeout(&socket_address, left()?) {
             Ok(stream) => return Ok(stream),
             Err(error) => failure = Failure::Unreachable(format!("{address}: {error}")),

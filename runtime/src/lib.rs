@@ -23,13 +23,16 @@ pub mod listener;
 mod local;
 pub mod logging;
 pub mod mailbox;
+pub mod memory;
 pub mod metrics;
 mod network;
 mod queue;
 pub mod recorder;
+pub mod resolver;
 pub mod scrape;
 pub mod signals;
 mod socket;
+pub mod tcp;
 pub mod thread;
 pub mod tls;
 

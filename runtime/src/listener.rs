@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     future::{pending, poll_fn},
-    io,
+    io::{self, ErrorKind},
     net::SocketAddr,
     pin::Pin,
     sync::Arc,
@@ -14,7 +14,7 @@ use std::{
 use futures_core::Stream;
 use tokio::{
     io::{AsyncRead, AsyncReadExt},
-    net::{TcpListener, TcpSocket, TcpStream, UnixListener, UnixStream, lookup_host},
+    net::{TcpListener, TcpSocket, TcpStream, UnixListener, UnixStream},
     sync::{Semaphore, mpsc},
     time,
 };
@@ -28,6 +28,8 @@ use crate::{
     local,
     mailbox::Door,
     network::refuse,
+    resolver,
+    tcp::{self, Occupant},
     tls::{Arrival, Credentials, Stream as Socket},
 };
 
@@ -40,6 +42,9 @@ const OTHERS_MAX: usize = 256;
 /// Wait where the first bytes came in pieces, or where accepting fails for want of descriptors.
 const PIECES_WAIT: Duration = Duration::from_millis(2);
 const ACCEPT_WAIT: Duration = Duration::from_millis(100);
+/// How often an unavailable address is tried, and how often that is logged.
+const BIND_EVERY: Duration = Duration::from_millis(250);
+const BIND_LOG_EVERY: Duration = Duration::from_secs(30);
 
 /// Binds a port with address reuse, so that a process started anew gets it at once.
 ///
@@ -48,15 +53,47 @@ const ACCEPT_WAIT: Duration = Duration::from_millis(100);
 pub async fn bind(address: &str) -> io::Result<TcpListener> {
     let named =
         |error: io::Error| io::Error::new(error.kind(), format!("cannot listen on {address}: {error}"));
-    let mut last =
-        io::Error::new(io::ErrorKind::NotFound, format!("cannot listen on {address}: no such host"));
-    for socket_address in lookup_host(address).await.map_err(named)? {
+    let mut last = io::Error::new(ErrorKind::NotFound, format!("cannot listen on {address}: no such host"));
+    for socket_address in resolver::resolve(address).await.map_err(named)? {
         match bind_to(socket_address) {
             Ok(listener) => return Ok(listener),
+            // A port conflict matters more than a further address that this machine lacks.
+            Err(_) if last.kind() == ErrorKind::AddrInUse => (),
             Err(error) => last = named(error),
         }
     }
     Err(last)
+}
+
+/// Like [`bind`], but waits while the name does not resolve, the IP address is not assigned to this machine, or an
+/// outgoing connection occupies the port. These conditions pass without a change of settings.
+///
+/// # Errors
+/// If the address is malformed or forbidden, or another server listens there.
+pub async fn bind_when_available(host: &str, port: u16) -> io::Result<TcpListener> {
+    let address = format!("{host}:{port}");
+    let mut log_at = time::Instant::now();
+    loop {
+        let error = match bind(&address).await {
+            Ok(listener) => return Ok(listener),
+            Err(error) => error,
+        };
+        let awaited = match error.kind() {
+            ErrorKind::NotFound => "the name to resolve",
+            ErrorKind::AddrNotAvailable => "the address to be assigned to this machine",
+            ErrorKind::AddrInUse
+                if matches!(tcp::occupant(port), Some(Occupant::Connection(_) | Occupant::Closed)) =>
+            {
+                "an outgoing connection to release the port"
+            }
+            _ => return Err(error),
+        };
+        if log_at <= time::Instant::now() {
+            tracing::warn!("{error}; waiting for {awaited}");
+            log_at = time::Instant::now() + BIND_LOG_EVERY;
+        }
+        time::sleep(BIND_EVERY).await;
+    }
 }
 
 fn bind_to(address: SocketAddr) -> io::Result<TcpListener> {
@@ -213,7 +250,7 @@ async fn begins_with_magic(stream: &TcpStream) -> io::Result<bool> {
     loop {
         let n = stream.peek(&mut first).await?;
         if n == 0 {
-            return Err(io::ErrorKind::UnexpectedEof.into());
+            return Err(ErrorKind::UnexpectedEof.into());
         }
         if first[..n] != MAGIC[..n] {
             return Ok(false);

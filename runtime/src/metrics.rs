@@ -2,8 +2,8 @@
 
 use std::{
     array,
-    collections::BTreeMap,
-    fmt, fs,
+    collections::{BTreeMap, BTreeSet},
+    fmt,
     future::ready,
     sync::{Arc, Mutex, PoisonError},
 };
@@ -33,6 +33,7 @@ use twofold_proto::{
 use crate::{
     Clock,
     http::{self, Body, Clients},
+    memory,
 };
 
 /// Of the names of all figures but those that every process has.
@@ -57,40 +58,52 @@ impl Collector for Machines {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let threads = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         // A name is described once, with the figures of all threads below it.
-        let mut names: BTreeMap<(&str, &str), Vec<(&str, &Figure)>> = BTreeMap::new();
+        let mut families: BTreeMap<(String, String), Vec<(&str, &Figure)>> = BTreeMap::new();
         for (thread, figures) in &*threads {
             for figure in figures {
-                names.entry((figure.group, figure.name)).or_default().push((thread, figure));
+                let (name, kind) = family(figure);
+                families.entry((name, kind.as_str().into())).or_default().push((thread, figure));
             }
         }
-        for ((group, name), figures) in names {
+        for figures in families.into_values() {
             let (_, first) = figures[0];
-            let kind = match first.kind {
-                FigureKind::Counter => MetricType::Counter,
-                FigureKind::Gauge => MetricType::Gauge,
-                FigureKind::Histogram(_) => MetricType::Histogram,
-            };
-            let name = format!("{group}_{name}");
+            let (name, kind) = family(first);
             let mut described = encoder.encode_descriptor(&name, first.help, None, kind)?;
             if let [("", figure @ Figure { label: None, .. })] = figures[..] {
-                encode_value(figure, described)?;
+                encode_value(figure, kind, described)?;
                 continue;
             }
             for (thread, figure) in figures {
                 let thread = Some(("thread", thread)).filter(|(_, name)| !name.is_empty());
                 let own = figure.label.as_ref().map(|(name, value)| (*name, &**value));
                 let labels: Vec<(&str, &str)> = thread.into_iter().chain(own).collect();
-                encode_value(figure, described.encode_family(&labels)?)?;
+                encode_value(figure, kind, described.encode_family(&labels)?)?;
             }
         }
         Ok(())
     }
 }
 
-fn encode_value(figure: &Figure, mut encoder: MetricEncoder<'_>) -> fmt::Result {
+/// The name and type of a figure's metric family.
+fn family(figure: &Figure) -> (String, MetricType) {
+    let name = format!("{}_{}", figure.group, figure.name);
     match figure.kind {
-        FigureKind::Counter => ConstCounter::new(figure.value).encode(encoder),
-        FigureKind::Gauge => ConstGauge::new(i64::try_from(figure.value).unwrap_or(i64::MAX)).encode(encoder),
+        // A gauge was released under the same name. OpenMetrics allows both series only if this one is untyped.
+        FigureKind::Counter if name == "worker_write_sets" => (name + "_total", MetricType::Unknown),
+        FigureKind::Counter => (name, MetricType::Counter),
+        FigureKind::Gauge => (name, MetricType::Gauge),
+        FigureKind::Histogram(_) => (name, MetricType::Histogram),
+    }
+}
+
+fn encode_value(figure: &Figure, kind: MetricType, mut encoder: MetricEncoder<'_>) -> fmt::Result {
+    match figure.kind {
+        FigureKind::Counter if matches!(kind, MetricType::Counter) => {
+            ConstCounter::new(figure.value).encode(encoder)
+        }
+        FigureKind::Counter | FigureKind::Gauge => {
+            ConstGauge::new(i64::try_from(figure.value).unwrap_or(i64::MAX)).encode(encoder)
+        }
         FigureKind::Histogram(counts) => {
             let buckets: [_; Times::BUCKETS] =
                 array::from_fn(|bucket| (Times::bound(bucket), counts[bucket]));
@@ -135,17 +148,34 @@ impl Collector for Process {
         let (name, help) = ("process_cpu_seconds", "CPU time, user and system");
         let described = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
         ConstCounter::new(seconds).encode(described)?;
-        let Some(resident) = resident_bytes() else { return Ok(()) };
+        let Some(resident) = memory::status_bytes("VmRSS:") else { return Ok(()) };
         let (name, help) = ("process_resident_memory_bytes", "Resident memory size");
-        ConstGauge::new(resident).encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)
+        ConstGauge::new(resident as i64).encode(encoder.encode_descriptor(
+            name,
+            help,
+            None,
+            MetricType::Gauge,
+        )?)
     }
 }
 
-/// `VmRSS` of proc_pid_status(5).
-fn resident_bytes() -> Option<i64> {
-    let status = fs::read_to_string("/proc/self/status").ok()?;
-    let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.trim().strip_suffix(" kB"))?;
-    Some(kib.parse::<i64>().ok()? << 10)
+/// The first name that two metric families of a page both claim, or the first series that appears twice. OpenMetrics
+/// parsers reject such a page.
+fn collision(page: &str) -> Option<String> {
+    let (mut names, mut series) = (BTreeSet::new(), BTreeSet::new());
+    page.lines().find_map(|line| {
+        let (subject, last) = line.rsplit_once(' ')?;
+        let Some(family) = subject.strip_prefix("# TYPE ") else {
+            return (!line.starts_with('#') && !series.insert(subject)).then(|| subject.into());
+        };
+        let suffixes: &[&str] = match last {
+            "counter" => &["", "_total", "_created"],
+            "histogram" => &["", "_bucket", "_count", "_sum", "_created"],
+            "info" => &["", "_info"],
+            _ => &[""],
+        };
+        suffixes.iter().map(|suffix| format!("{family}{suffix}")).find(|name| !names.insert(name.clone()))
+    })
 }
 
 impl Machines {
@@ -196,6 +226,7 @@ impl Metrics {
         let mut text = String::new();
         let registry = self.registry.lock().unwrap_or_else(PoisonError::into_inner);
         encode(&mut text, &registry).expect("a String takes any text");
+        debug_assert_eq!(collision(&text), None, "two metrics have the same name");
         text
     }
 
@@ -354,6 +385,28 @@ mod tests {
         }
 
         fn check(&self) {}
+    }
+
+    #[test]
+    fn colliding_names_are_detected() {
+        let collision_of = |figures: [(&'static str, FigureKind); 2]| {
+            let (machines, mut registry, mut page) =
+                (Machines::default(), Registry::default(), String::new());
+            machines.tell(
+                "w",
+                figures.map(|(name, kind)| Figure { kind, ..Figure::gauge("worker", name, "", 1) }).into(),
+            );
+            registry.register_collector(Box::new(machines));
+            encode(&mut page, &registry).unwrap();
+            collision(&page)
+        };
+        let (gauge, counter) = (FigureKind::Gauge, FigureKind::Counter);
+        let histogram = FigureKind::Histogram([0; Times::BUCKETS]);
+        assert_eq!(collision_of([("a", counter), ("a", gauge)]).unwrap(), "worker_a");
+        assert_eq!(collision_of([("a", counter), ("a_total", gauge)]).unwrap(), "worker_a_total");
+        assert_eq!(collision_of([("a", histogram), ("a_count", gauge)]).unwrap(), "worker_a_count");
+        assert_eq!(collision_of([("a", gauge), ("a", gauge)]).unwrap(), "worker_a{thread=\"w\"}");
+        assert_eq!(collision_of([("write_sets", counter), ("write_sets", gauge)]), None);
     }
 
     #[tokio::test]

@@ -8,12 +8,11 @@ use std::{
 
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    net::TcpStream,
     time::timeout,
 };
 use twofold_proto::{config::Address, time::Time};
 
-use crate::{http::HTTP, tls::Credentials};
+use crate::{http::HTTP, resolver, tcp, tls::Credentials};
 
 /// A node that does not answer within this is paused, overloaded or gone.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -57,8 +56,11 @@ pub struct Figure<'a> {
 /// # Errors
 /// If it does not answer, or not as our nodes do.
 pub async fn read(address: &Address, credentials: &Credentials) -> io::Result<Answer> {
+    let target = address.to_string();
+    // A slow lookup is not the node's fault, so it happens before the timeout starts.
+    resolver::resolve(&target).await?;
     let asked = async {
-        let stream = TcpStream::connect((address.host.as_str(), address.port)).await?;
+        let stream = tcp::connect(&target, PATIENCE).await?;
         let mut stream = credentials.connect(stream, &address.host, HTTP).await?;
         let request = format!("GET /metrics HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await?;

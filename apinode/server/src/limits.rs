@@ -22,6 +22,14 @@ const SECOND: Duration = Duration::from_secs(1);
 /// How long an operation may wait for its turn.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
+/// Bytes held by the statements of all users.
+static STATEMENT_MEMORY: Bounded = Bounded { most: AtomicUsize::new(0), taken: AtomicUsize::new(0) };
+
+/// Limits the bytes that all statements in this process hold together.
+pub fn limit_statement_memory(bytes: usize) {
+    STATEMENT_MEMORY.most.store(bytes, Ordering::Relaxed);
+}
+
 /// What users who are limited take now, of all threads.
 #[derive(Debug, Default)]
 pub struct Usage(Mutex<BTreeMap<Account, Arc<Taken>>>);
@@ -47,6 +55,10 @@ impl Bounded {
         let most = self.most();
         let room = |taken: usize| taken.checked_add(more).filter(|taken| *taken <= most);
         self.taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, room).map(drop).map_err(|_| most)
+    }
+
+    fn free(&self) -> usize {
+        self.most().saturating_sub(self.taken.load(Ordering::Relaxed))
     }
 
     fn give_back(&self, part: usize) {
@@ -185,8 +197,14 @@ impl Share {
 
 impl Allowance for Share {
     fn grant(&self, bytes: usize) -> Result<(), Error> {
+        STATEMENT_MEMORY.take(bytes).map_err(|most| {
+            let text =
+                format!("this API node's memory limit allows {} MiB for all statements together", most >> 20);
+            Error::new(ErrorCode::Overloaded, text)
+        })?;
         let Some(taken) = &self.0 else { return Ok(()) };
         taken.memory.take(bytes).map_err(|most| {
+            STATEMENT_MEMORY.give_back(bytes);
             let most = most >> 20;
             let text = format!(
                 "the user's statements exceed their total memory limit of {most} MiB on this API node"
@@ -196,6 +214,7 @@ impl Allowance for Share {
     }
 
     fn give_back(&self, bytes: usize) {
+        STATEMENT_MEMORY.give_back(bytes);
         if let Some(taken) = &self.0 {
             taken.memory.give_back(bytes);
         }
@@ -206,8 +225,7 @@ impl Allowance for Share {
     }
 
     fn free(&self) -> usize {
-        let Some(Taken { memory, .. }) = self.0.as_deref() else { return usize::MAX };
-        memory.most().saturating_sub(memory.taken.load(Ordering::Relaxed))
+        self.0.as_deref().map_or(usize::MAX, |taken| taken.memory.free()).min(STATEMENT_MEMORY.free())
     }
 }
 

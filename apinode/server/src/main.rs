@@ -2,23 +2,23 @@
 
 mod arguments;
 
-use std::{io, process::ExitCode, sync::Arc, thread::available_parallelism, time::Duration};
+use std::{io, net::SocketAddr, process::ExitCode, sync::Arc, thread::available_parallelism, time::Duration};
 
 use clap::Parser;
 use tokio::{
-    net::{TcpListener, TcpSocket, lookup_host},
+    net::{TcpListener, TcpSocket},
     sync::mpsc,
     task::spawn_local,
     time,
 };
 use tonic::transport::Server;
-use twofold_apinode::sql::wire::password::StoredPassword;
+use twofold_apinode::{client::Bounds, sql::wire::password::StoredPassword};
 use twofold_apinode_server::{
-    access::Access, certificate::Certificate, cluster, durations, grpc, memcached, sql,
+    access::Access, certificate::Certificate, cluster, durations, grpc, limits, memcached, sql,
 };
 use twofold_client::{
     admission::Admission,
-    connect::{Connect, Message, connect},
+    connect::{Connect, Message, connect_bounded},
     handle::SharedTables,
 };
 use twofold_proto::{
@@ -27,7 +27,14 @@ use twofold_proto::{
 };
 use twofold_runtime::{
     Credentials, Directory, EXIT_DO_NOT_RESTART, Mailbox, Metrics, bootstrap, descriptors, listener, logging,
-    metrics::DriverMetrics, recorder, signals::StopRequests, thread, tls,
+    memory::{
+        self,
+        sizing::{API_NODE_MIN, ApiBudgets},
+    },
+    metrics::DriverMetrics,
+    recorder,
+    signals::StopRequests,
+    thread, tls,
 };
 
 use arguments::Arguments;
@@ -122,14 +129,15 @@ async fn live(
     config: &Arc<ClusterConfig>,
     section: &ApiNodeConfig,
 ) -> Result<(), Failure> {
-    let mut stops = StopRequests::catch()?;
     let metrics = Metrics::new();
-    let address = format!("{}:{}", section.host, section.metrics_port);
-    let port = listener::bind(&address).await.map_err(setting)?;
+    let port = listener::bind_when_available(&section.host, section.metrics_port).await.map_err(setting)?;
     credentials.allow(port.local_addr()?, arguments.insecure).map_err(Failure::Setting)?;
     spawn_local(credentials.clone().follow());
     spawn_local(metrics.clone().serve((port, credentials.clone())));
-    let (mailboxes, mut reports) = start(arguments, credentials, config, section, &metrics).await?;
+    let sockets = bind_frontends(section).await?;
+    // Only now, so that a signal ends the wait for a port.
+    let mut stops = StopRequests::catch()?;
+    let (mailboxes, mut reports) = start(arguments, credentials, config, section, sockets, &metrics)?;
     let threads = mailboxes.len();
     let (mut serving, mut running) = (0, threads);
     let mut deadline = None;
@@ -176,25 +184,16 @@ async fn live(
 type Started = (Vec<Mailbox<Message>>, mpsc::UnboundedReceiver<Report>);
 
 /// Starts the threads.
-async fn start(
+fn start(
     arguments: &Arguments,
     credentials: &Credentials,
     config: &Arc<ClusterConfig>,
     section: &ApiNodeConfig,
+    sockets: Vec<Sockets>,
     metrics: &Metrics,
 ) -> Result<Started, Failure> {
-    let cores = || available_parallelism().map_or(1, |cores| cores.get() as u16);
-    let threads = if section.threads > 0 { section.threads } else { cores() };
-    let host = &section.host;
-    for port in [section.grpc_port, section.memcached_port, section.sql_port] {
-        // A socket that shares its port with nobody finds out whether another process has it.
-        let alone = bind(host, port, false).await.map_err(setting)?;
-        drop(
-            alone
-                .listen(1)
-                .map_err(|error| Failure::Setting(format!("cannot listen on {host}:{port}: {error}")))?,
-        );
-    }
+    let threads = sockets.len() as u16;
+    let bounds = apply_memory_limit(threads)?;
     let of = |protocols: u64| protocols * arguments.max_connections as u64 + OTHER_DESCRIPTORS;
     // Hardly ever has either protocol all of its connections: half of them will do where there cannot be more.
     if let Err(error) = descriptors::allow(of(2)).or_else(|_| descriptors::allow(of(1))) {
@@ -206,7 +205,11 @@ async fn start(
     let memcached = memcached::Server::new(section.memcached_port, threads.into(), arguments.max_connections);
     let settings = arguments.sql(credentials)?;
     // Without one of their own, clients are shown that of the node.
-    let shown = settings.certificate.clone().filter(|_| arguments.tls_cert.is_some());
+    let of_node = credentials.dir().map(|dir| dir.join(tls::CERTIFICATE));
+    let shown = settings
+        .certificate
+        .clone()
+        .filter(|_| arguments.tls_cert.is_some() && arguments.tls_cert != of_node);
     let own = credentials.clone();
     metrics.ask(move |tell| {
         own.figures(tell);
@@ -226,12 +229,7 @@ async fn start(
     tables.map_keys(&config.memcached);
     let (report, reports) = mpsc::unbounded_channel();
     let mut mailboxes = Vec::new();
-    for place in 0..threads {
-        let sockets = Sockets {
-            grpc: bind(host, section.grpc_port, true).await.map_err(setting)?,
-            memcached: bind(host, section.memcached_port, true).await.map_err(setting)?,
-            sql: bind(host, section.sql_port, true).await.map_err(setting)?,
-        };
+    for (place, sockets) in (0..).zip(sockets) {
         let mailbox = Mailbox::new();
         mailboxes.push(mailbox.clone());
         let connect = Connect {
@@ -245,7 +243,7 @@ async fn start(
         let (metrics, servers, report) = (metrics.driver(&name), servers.clone(), report.clone());
         let admission = admission.of_another_thread();
         thread::spawn(&name, move || async move {
-            let ended = serve(connect, metrics, sockets, servers, admission, &report).await;
+            let ended = serve(connect, bounds, metrics, sockets, servers, admission, &report).await;
             // The process that does not listen any more is about to end.
             let _ = report.send(Report::Ended(ended.map_err(|error| error.to_string())));
         })?;
@@ -257,15 +255,44 @@ fn setting(error: io::Error) -> Failure {
     Failure::Setting(error.to_string())
 }
 
-async fn bind(host: &str, port: u16, shared: bool) -> io::Result<TcpSocket> {
+/// Sizes the budgets to the memory limit, if there is one. Returns those of each thread's client.
+fn apply_memory_limit(threads: u16) -> Result<Bounds, Failure> {
+    let mut bounds = Bounds::default();
+    if let Some(limit) = memory::require(API_NODE_MIN).map_err(Failure::Setting)? {
+        tracing::info!("the memory limit is {limit}");
+        let budgets = ApiBudgets::new(limit.bytes, threads);
+        limits::limit_statement_memory(budgets.statements);
+        bounds.bytes = bounds.bytes.min(budgets.requests);
+        bounds.result_bytes = bounds.result_bytes.min(budgets.results);
+        memory::exit_before_oom("raise the limit, or lower --max-connections")?;
+    }
+    Ok(bounds)
+}
+
+/// Binds the sockets of all threads.
+async fn bind_frontends(section: &ApiNodeConfig) -> Result<Vec<Sockets>, Failure> {
+    let cores = || available_parallelism().map_or(1, |cores| cores.get() as u16);
+    let threads = if section.threads > 0 { section.threads } else { cores() };
+    let bind = async |port| -> Result<Vec<TcpSocket>, Failure> {
+        // Only a socket that does not share its port notices another API node there. It is closed at once.
+        let address =
+            listener::bind_when_available(&section.host, port).await.map_err(setting)?.local_addr()?;
+        Ok((0..threads).map(|_| bind_shared(address)).collect::<io::Result<_>>()?)
+    };
+    let grpc = bind(section.grpc_port).await?;
+    let memcached = bind(section.memcached_port).await?;
+    let sql = bind(section.sql_port).await?;
+    let all = grpc.into_iter().zip(memcached).zip(sql);
+    Ok(all.map(|((grpc, memcached), sql)| Sockets { grpc, memcached, sql }).collect())
+}
+
+fn bind_shared(address: SocketAddr) -> io::Result<TcpSocket> {
     let named =
-        |error: io::Error| io::Error::new(error.kind(), format!("cannot listen on {host}:{port}: {error}"));
-    let address = lookup_host((host, port)).await.map_err(named)?.next();
-    let address = address.ok_or_else(|| named(io::Error::other("no such host")))?;
+        |error: io::Error| io::Error::new(error.kind(), format!("cannot listen on {address}: {error}"));
     let open = || {
         let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
         socket.set_reuseaddr(true)?;
-        socket.set_reuseport(shared)?;
+        socket.set_reuseport(true)?;
         // Connections have this from their listener: one whose client's host is gone ends.
         socket.set_keepalive(true)?;
         socket.bind(address)?;
@@ -277,6 +304,7 @@ async fn bind(host: &str, port: u16, shared: bool) -> io::Result<TcpSocket> {
 /// What a thread does: its client, and, once the cluster serves, its listeners.
 async fn serve(
     own: Connect,
+    bounds: Bounds,
     metrics: DriverMetrics,
     sockets: Sockets,
     servers: Servers,
@@ -284,7 +312,7 @@ async fn serve(
     report: &mpsc::UnboundedSender<Report>,
 ) -> Result<(), Box<dyn std::error::Error>> {
     let place = own.own.worker.0.into();
-    let (driver, handle) = connect(own, metrics);
+    let (driver, handle) = connect_bounded(own, bounds, metrics);
     let handle = handle.with_admission(admission);
     let listen = async {
         let prepared = cluster::prepare(&handle).await;

@@ -371,7 +371,7 @@ impl Bench<'_> {
 async fn connect(server: SocketAddr, count: usize) -> Result<Vec<TcpStream>, String> {
     let mut streams = Vec::with_capacity(count);
     for _ in 0..count {
-        let stream = timeout(CONNECT_TIME, TcpStream::connect(server)).await;
+        let stream = timeout(CONNECT_TIME, twofold_runtime::tcp::connect_to(server)).await;
         let stream = stream
             .map_err(|_| format!("timed out connecting to {server}"))?
             .map_err(|error| format!("{server}: {error}"))?;

@@ -33,7 +33,7 @@ pub async fn connect(server: SocketAddr, count: usize) -> Result<Vec<Make>, Stri
     let mut made: Vec<Make> = Vec::with_capacity(count);
     for _ in 0..count {
         let named = |error: io::Error| format!("{server}: {error}");
-        let stream = TcpStream::connect(server).await.map_err(named)?;
+        let stream = twofold_runtime::tcp::connect_to(server).await.map_err(named)?;
         stream.set_nodelay(true).map_err(named)?;
         made.push(Box::new(move |common| {
             let (state, full) = (RefCell::default(), Notify::new());

@@ -11,7 +11,7 @@ use twofold_proto::{
     link::{Hello, PROTOCOL_VERSION},
     message::{GoneOrd, Kind, Life, put_control},
 };
-use twofold_runtime::{Credentials, angel, bootstrap, clock, send_once};
+use twofold_runtime::{Credentials, angel, bootstrap, clock, resolver, send_once};
 
 use crate::{Failure, arguments::Arguments, directory};
 
@@ -31,7 +31,10 @@ pub fn run(arguments: &Arguments) -> Result<u8, Failure> {
     // Not looked up again: what is started anew is what then is at this path, so a new binary takes effect.
     let program = env::current_exe()?;
     let node = NodeId(arguments.id);
+    let management = config.management_nodes.clone();
     let command = |incarnation: Incarnation| {
+        // Reporting this child's exit must not have to wait for DNS.
+        management.iter().for_each(|node| resolver::prefetch(&node.address.to_string()));
         let mut command = Command::new(&program);
         command.args(env::args_os().skip(1)).arg("--incarnation").arg(incarnation.to_string());
         // Out of reach of the terminal's signals: the angel passes them on, once.
@@ -66,7 +69,13 @@ fn tell(config: &ClusterConfig, credentials: &Credentials, gone: &GoneOrd) {
             let address = management.address.to_string();
             let body = &body;
             scope.spawn(move || {
-                let told = send_once(&address, credentials, &hello, Kind::GoneOrd as u8, body, TELL_TIMEOUT);
+                let send =
+                    || send_once(&address, credentials, &hello, Kind::GoneOrd as u8, body, TELL_TIMEOUT);
+                let known = resolver::resolve_blocking(&address, Duration::ZERO).ok();
+                let told = send().or_else(|error| {
+                    let has_moved = resolver::refresh_blocking(&address).ok() != known;
+                    if has_moved { send() } else { Err(error) }
+                });
                 if let Err(error) = told {
                     tracing::warn!(
                         "could not report the node's exit to management node {}: {error}",

@@ -5,6 +5,7 @@ mod angel;
 mod arguments;
 mod directory;
 mod disk;
+mod memory;
 mod node;
 mod writer;
 

@@ -19,7 +19,9 @@ use twofold_proto::{
 use twofold_runtime::{
     Clock, Credentials, Directory, Driver, EXIT_RESTART, Listener, Mailbox, Metrics, Owner, angel, bootstrap,
     clock::{random_seed, wall_clock_ms},
-    http, listener, recorder,
+    http, listener,
+    memory::exit_before_oom,
+    recorder, resolver,
     signals::StopRequests,
     thread,
 };
@@ -29,6 +31,7 @@ use crate::{
     arguments::Arguments,
     directory,
     disk::{DiskMailbox, mailbox as disk_mailbox, start as start_disk},
+    memory,
 };
 
 /// Bytes of a segment of redo.
@@ -62,6 +65,8 @@ pub fn run(arguments: &Arguments, incarnation: Incarnation) -> Result<u8, Failur
     let config = Arc::new(bootstrap::learn_config(&arguments.mgm, &credentials));
     let section = arguments.section(&config)?;
     directory::check_owner(&arguments.dir, section.id, &config.name)?;
+    memory::check(config.data_memory, workers(arguments, section)).map_err(Failure::Setting)?;
+    exit_before_oom("raise the limit: a data node must hold all rows of its node group")?;
     let exit = thread::run(|| live(arguments, &credentials, &config, section, incarnation))??;
     if exit.restart {
         tracing::info!("restarting: {}", exit.reason);
@@ -87,13 +92,18 @@ async fn live(
         std::io::ErrorKind::AddrInUse => Failure::PortTaken(error.to_string()),
         _ => Failure::Setting(error.to_string()),
     };
-    let port = listener::bind(&format!("{host}:{}", section.address.port)).await.map_err(setting)?;
+    // A member that cannot reach its peers within `failure_ms` is dropped, so their names are resolved before joining.
+    let management = config.management_nodes.iter().map(|node| &node.address);
+    let peers = resolver::warm(management.chain(config.data_nodes.iter().map(|node| &node.address)));
+    let (port, ()) = tokio::join!(listener::bind_when_available(host, section.address.port), peers);
+    let port = port.map_err(setting)?;
     credentials.allow(port.local_addr()?, arguments.insecure).map_err(Failure::Setting)?;
     spawn_local(credentials.clone().follow());
     let (metrics, own) = (Metrics::new(), credentials.clone());
     metrics.ask(move |tell| own.figures(tell));
     let mut stops = StopRequests::catch()?;
     let workers = workers(arguments, section);
+    metrics.ask(move |tell| memory::figures(workers, tell));
     let (mailbox, mut exits) = start(config, credentials, arguments, section, incarnation, &metrics, port)?;
     tracing::info!(
         "node {} of cluster '{}' is listening on {host}:{} with {workers} workers",
@@ -187,9 +197,10 @@ fn start(
     )?;
     let settings = Settings { config: config.clone(), id, incarnation, workers };
     let (mailbox, metrics) = (node.clone(), metrics.driver("node"));
+    let data_memory = config.data_memory;
     thread::spawn("node", move || {
         let machine = Node::new(Clock.now(), settings);
-        let owner = NodeOwner { workers: mailboxes, disk, exit };
+        let owner = NodeOwner { workers: mailboxes, disk, exit, data_memory };
         Driver::new(machine, owner, mailbox, directory, metrics).run()
     })?;
     spawn_local(listener.serve(port));
@@ -200,6 +211,22 @@ struct NodeOwner {
     workers: Vec<Mailbox<ToWorker>>,
     disk: DiskMailbox,
     exit: mpsc::UnboundedSender<Exit>,
+    /// The `data_memory` in effect on this node.
+    data_memory: u64,
+}
+
+impl NodeOwner {
+    /// Adopts a new `data_memory`, unless it is an increase beyond the memory limit. Exiting instead would let one
+    /// edit of the configuration file stop every data node at once.
+    fn adopt_data_memory(&mut self, wanted: u64) {
+        if wanted > self.data_memory
+            && let Err(error) = memory::check(wanted, self.workers.len() as u16)
+        {
+            tracing::error!("keeping the previous data_memory: {error}");
+        } else {
+            self.data_memory = wanted;
+        }
+    }
 }
 
 impl Owner<Node> for NodeOwner {
@@ -220,7 +247,14 @@ impl Owner<Node> for NodeOwner {
 
     fn effect(&mut self, effect: node::Effect) {
         match effect {
-            node::Effect::Worker { worker, message } => {
+            node::Effect::Worker { worker, mut message } => {
+                if let ToWorker::Config { config, data_memory } = &mut message {
+                    // All workers get the same config, in order.
+                    if worker == WorkerId(0) {
+                        self.adopt_data_memory(config.data_memory);
+                    }
+                    *data_memory = self.data_memory / self.workers.len() as u64;
+                }
                 // A worker that has ended does not answer, which the node notices.
                 let _ = self.workers[usize::from(worker.0)].send(message);
             }

@@ -31,7 +31,7 @@ use tonic::{
 use twofold_grpc::transport::connect;
 use twofold_proto::config::{Address, GRPC_PORT, MANAGEMENT_PORT};
 use twofold_runtime::{
-    Credentials,
+    Credentials, resolver,
     tls::{CERTIFICATE, said},
 };
 
@@ -209,6 +209,10 @@ impl Channel {
         for (place, address) in addresses.iter().cloned().enumerate() {
             attempts.spawn(async move {
                 let at = address.to_string();
+                if let Err(error) = resolver::resolve(&at).await {
+                    let why = format!("cannot resolve host name ({error})");
+                    return Err((place, format!("cannot reach {} at {at}: {why}", peer.name())));
+                }
                 let limit = patience.min(ANSWER_PATIENCE);
                 let answer = timeout(limit, Channel::greet(peer, address, patience)).await;
                 let answer = answer.unwrap_or_else(|_| Err(late(limit)));

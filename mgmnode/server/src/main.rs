@@ -1,6 +1,7 @@
 //! The management node's process.
 
 mod console;
+mod memory;
 mod owner;
 mod service;
 mod store;
@@ -18,13 +19,15 @@ use twofold_grpc::{
 };
 use twofold_mgmnode::{config, node::ManagementNode};
 use twofold_proto::{
-    config::{Address, ClusterConfig, ManagementNodeConfig},
+    config::{ClusterConfig, ManagementNodeConfig},
     error::ErrorCode,
     ids::{NodeId, WorkerId},
 };
 use twofold_runtime::{
     Credentials, Directory, Driver, EXIT_DO_NOT_RESTART, Listener, Mailbox, Metrics, clock, http, listener,
-    logging, recorder, signals, thread,
+    logging,
+    memory::{exit_before_oom, require, sizing},
+    recorder, resolver, signals, thread,
 };
 
 use crate::{
@@ -118,12 +121,15 @@ fn read_config(arguments: &Arguments) -> Result<(ClusterConfig, ManagementNodeCo
 fn run(arguments: &Arguments) -> Result<(), Failure> {
     let (config, own) = read_config(arguments)?;
     let address = own.address.to_string();
-    let web = Address { port: own.web_port, ..own.address }.to_string();
+    require(sizing::MANAGEMENT_NODE_MIN).map_err(setting)?;
+    exit_before_oom("raise the limit").map_err(failure)?;
+    config.management_nodes.iter().for_each(|node| resolver::prefetch(&node.address.to_string()));
     let credentials = Credentials::load(arguments.tls.as_deref()).map_err(setting)?;
     let runtime = thread::runtime().map_err(failure)?;
     // First of all: a second process for this id must not vote.
-    let socket = runtime.block_on(listener::bind(&address)).map_err(setting)?;
-    let web = runtime.block_on(listener::bind(&web)).map_err(setting)?;
+    let bind =
+        |port| runtime.block_on(listener::bind_when_available(&own.address.host, port)).map_err(setting);
+    let (socket, web) = (bind(own.address.port)?, bind(own.web_port)?);
     for port in [&socket, &web] {
         credentials.allow(port.local_addr().map_err(failure)?, arguments.insecure).map_err(setting)?;
     }
@@ -167,7 +173,6 @@ fn run(arguments: &Arguments) -> Result<(), Failure> {
         }
     };
     let served = runtime.block_on(serve(socket, door, &credentials, service, beside));
-    // The look-up of a host's name is not waited for.
     runtime.shutdown_background();
     served?;
     mailbox.stop();

@@ -272,6 +272,8 @@ impl Management for Service {
         request: Request<grpc::SetConfigRequest>,
     ) -> Result<Response<grpc::SetConfigResponse>, Status> {
         let grpc::SetConfigRequest { key, value } = request.into_inner();
+        let fits = crate::memory::check_setting(&self.config, &self.credentials, &key, value.as_deref());
+        fits.await.map_err(|error| refusal(&error))?;
         let text = self.tell(AdminCommand::Set { key, value }).await?;
         Ok(Response::new(grpc::SetConfigResponse { text }))
     }

@@ -8,10 +8,7 @@ use std::{
 };
 
 use hyper_util::rt::TokioIo;
-use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
-    net::TcpStream,
-};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::{
     Request, Status,
     codegen::http::header::CONTENT_TYPE,
@@ -19,7 +16,7 @@ use tonic::{
 };
 use tower::service_fn;
 use twofold_proto::config::Address;
-use twofold_runtime::{Credentials, tls::Stream};
+use twofold_runtime::{Credentials, resolver, tcp, tls::Stream};
 
 /// This protocol by ALPN.
 pub const GRPC: &[u8] = b"h2";
@@ -40,7 +37,7 @@ pub fn is_grpc(content_type: &[u8]) -> bool {
     content_type.starts_with(b"application/grpc")
 }
 
-/// Connects to a node. That, and each call, may take as long as `patience`.
+/// Connects to a node. That, and each call, may take as long as `patience`; name resolution does not count.
 ///
 /// # Errors
 /// If nobody answers there, or not as our nodes do.
@@ -50,13 +47,14 @@ pub async fn connect(
     patience: Duration,
 ) -> Result<Channel, Error> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
+    resolver::warm([address.to_string()]).await;
     let (address, credentials) = (address.clone(), credentials.clone());
     let dial = service_fn(move |_: Uri| {
-        let (Address { host, port }, credentials) = (address.clone(), credentials.clone());
+        let (address, credentials) = (address.clone(), credentials.clone());
         async move {
-            let stream = TcpStream::connect((&*host, port)).await?;
+            let stream = tcp::connect(&address.to_string(), patience).await?;
             stream.set_nodelay(true)?;
-            credentials.connect(stream, &host, GRPC).await.map(TokioIo::new)
+            credentials.connect(stream, &address.host, GRPC).await.map(TokioIo::new)
         }
     });
     endpoint.connect_timeout(patience).timeout(patience).connect_with_connector(dial).await

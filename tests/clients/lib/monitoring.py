@@ -4,6 +4,7 @@ import json
 import os
 import re
 import socket
+import ssl
 import subprocess
 import sys
 import tempfile
@@ -12,6 +13,7 @@ import urllib.parse
 import urllib.request
 
 import suite
+from prometheus_client.openmetrics.parser import text_string_to_metric_families
 
 PATIENCE = 60
 
@@ -90,6 +92,27 @@ def test_each_panel_has_something_to_show():
         ]
 
     eventually(empty)
+
+
+def test_the_reference_parser_accepts_the_page_of_every_node():
+    work()
+    table = 'a"b\\c'
+    sql = [os.environ["CLUSTER"].split()[0], "sql", "--api", f"127.0.0.1:{os.environ['GRPC_PORT']}", "-e"]
+    statements = f"CREATE DATABASE d; CREATE TABLE d.`{table}` (a INT PRIMARY KEY); INSERT INTO d.`{table}` VALUES (1)"
+    subprocess.run([*sql, statements], check=True, capture_output=True)
+    own = os.environ["TWOFOLD_TLS"]
+    tls = ssl.create_default_context(cafile=f"{own}/ca.pem")
+    tls.load_cert_chain(f"{own}/cert.pem", f"{own}/key.pem")
+
+    def missing():
+        expected = {"twofold_worker_write_sets", "twofold_worker_write_sets_total", "twofold_sql_statements_total", f"d.{table}"}
+        for target in ask("targets")["activeTargets"]:
+            with urllib.request.urlopen(target["scrapeUrl"], context=tls) as page:
+                for family in text_string_to_metric_families(page.read().decode()):
+                    expected -= {name for sample in family.samples for name in (sample.name, sample.labels.get("table"))}
+        return expected
+
+    eventually(missing)
 
 
 def config():

@@ -4,7 +4,6 @@ use std::{
     collections::BTreeMap,
     fs,
     io::{self, ErrorKind, Seek, Write},
-    net::TcpListener,
     path::{Path, PathBuf, absolute},
     time::{Duration, Instant},
 };
@@ -12,6 +11,10 @@ use std::{
 use rustix::process::{Resource, getrlimit};
 use twofold_mgmnode::status::{self, NodeKind};
 use twofold_proto::{config::ClusterConfig, error::counted};
+use twofold_runtime::memory::{
+    cgroup,
+    sizing::{self, MIB},
+};
 
 use crate::local::{
     ports::{self, Fault},
@@ -59,7 +62,7 @@ pub fn nodes(config: &ClusterConfig) -> Nodes {
     for (id, kind, name) in status::nodes(config) {
         let ports = ports::all(config, &[id]);
         // Only an address of this machine can be listened on.
-        let is_here = |port: &ports::Port| match TcpListener::bind((port.host.as_str(), 0)) {
+        let is_here = |port: &ports::Port| match (ports::Port { number: 0, ..port.clone() }).bind() {
             Err(error) => error.kind() != ErrorKind::AddrNotAvailable,
             Ok(_) => true,
         };
@@ -68,7 +71,9 @@ pub fn nodes(config: &ClusterConfig) -> Nodes {
         }
         let count = ports.len();
         let faults = ports::faults(ports);
-        if faults.iter().any(|fault| fault.error.kind() == ErrorKind::AddrInUse && fault.holder.is_none()) {
+        if faults.iter().any(|fault| {
+            fault.error.kind() == ErrorKind::AddrInUse && fault.holder.is_none() && !fault.is_temporary()
+        }) {
             nodes.unseen.push(name);
             continue;
         }
@@ -101,6 +106,12 @@ pub fn ports(nodes: &Nodes, serves: impl Fn(&str) -> bool) -> Vec<Finding> {
     }
     let found = |fault: &Fault| {
         let (key, node) = (fault.port.key, &fault.port.node);
+        if fault.is_temporary() {
+            let change = format!(
+                "{node} will wait for the port; to prevent this, add it to net.ipv4.ip_local_reserved_ports"
+            );
+            return Finding::warning("ports", fault.to_string(), change);
+        }
         let change = match fault.holder {
             Some(pid) => format!("stop process {pid}, or change {key} of {node} in the config"),
             None => format!("change host or {key} of {node} in the config"),
@@ -212,13 +223,51 @@ fn kibibytes(path: &str, name: &str) -> Option<u64> {
     Some(value.trim().strip_suffix(" kB")?.parse::<u64>().ok()? << 10)
 }
 
-/// What the processes of this container may take together; none if there is no bound.
-fn memory_limit() -> Option<u64> {
-    fs::read_to_string("/sys/fs/cgroup/memory.max").ok()?.trim().parse().ok()
+/// The cgroup that is furthest from holding all of its nodes, if any is too small. Nodes that are not running are
+/// assumed to start in this command's cgroup.
+fn cgroup_shortage(
+    config: &ClusterConfig,
+    nodes: &Nodes,
+    limits: impl Fn(Option<u32>) -> Vec<(PathBuf, u64)>,
+) -> Option<Finding> {
+    let mut groups: BTreeMap<(PathBuf, u64), BTreeMap<String, u64>> = BTreeMap::new();
+    for (id, kind, name) in
+        status::nodes(config).filter(|(.., name)| nodes.here.iter().any(|(here, _)| here == name))
+    {
+        let process = nodes.processes.get(&name);
+        let needed = match kind {
+            NodeKind::Management => sizing::MANAGEMENT_NODE_MIN,
+            NodeKind::Api => sizing::API_NODE_MIN,
+            NodeKind::Data => {
+                let given = process.and_then(|process| process.option("--workers")?.parse().ok());
+                let section = config.data_nodes.iter().find(|node| node.id == id && node.workers > 0);
+                let cores = || std::thread::available_parallelism().map_or(1, |cores| cores.get() as u16);
+                let workers = given.or(section.map(|node| node.workers)).unwrap_or_else(cores);
+                sizing::data_node(config.data_memory, workers)
+            }
+        };
+        for group in limits(process.map(|process| process.pid)) {
+            groups.entry(group).or_default().insert(name.clone(), needed);
+        }
+    }
+    let total = |members: &BTreeMap<String, u64>| members.values().copied().fold(0, u64::saturating_add);
+    let short = groups.into_iter().filter(|((_, limit), members)| total(members) > *limit);
+    let ((directory, limit), members) = short.max_by_key(|((_, limit), members)| total(members) - limit)?;
+    let measured = format!(
+        "{} may use {} MiB; the limit of cgroup {} is {} MiB",
+        members.keys().cloned().collect::<Vec<_>>().join(", "),
+        total(&members).div_ceil(MIB),
+        directory.display(),
+        limit / MIB
+    );
+    Some(Finding::warning("memory", measured, "raise the limit, or lower data_memory"))
 }
 
 /// Whether the data nodes that are here have room for `data_memory`.
 pub fn memory(config: &ClusterConfig, nodes: &Nodes) -> Option<Finding> {
+    if let Some(shortage) = cgroup_shortage(config, nodes, cgroup::limits) {
+        return Some(shortage);
+    }
     let data: Vec<&String> =
         nodes.here.iter().filter(|(_, kind)| *kind == NodeKind::Data).map(|(name, _)| name).collect();
     let resident = |name: &&String| {
@@ -228,7 +277,13 @@ pub fn memory(config: &ClusterConfig, nodes: &Nodes) -> Option<Finding> {
     // What they have taken already is theirs.
     let taken: u64 = data.iter().filter_map(resident).sum();
     let room = kibibytes("/proc/meminfo", "MemAvailable")? + taken;
-    let room = room.min(memory_limit().unwrap_or(u64::MAX));
+    // Nodes in one cgroup share its limit; the limits of separate cgroups add up.
+    let tightest = |name: &&String| {
+        let limits = cgroup::limits(nodes.processes.get(*name).map(|process| process.pid));
+        limits.into_iter().rev().min_by_key(|(_, bytes)| *bytes)
+    };
+    let limits: Option<BTreeMap<PathBuf, u64>> = data.iter().map(tightest).collect();
+    let room = limits.map_or(room, |limits| room.min(limits.values().sum()));
     (!data.is_empty()).then(|| room_for(config.data_memory, data.len() as u64, room))
 }
 
@@ -308,6 +363,18 @@ mod tests {
         assert!(short.level == Level::Warning && short.change.contains("below 1.0 GiB"), "{short:?}");
         assert!(kibibytes("/proc/meminfo", "MemAvailable").is_some_and(|bytes| bytes > 0));
         assert_eq!(kibibytes("/proc/meminfo", "Mem"), None);
+    }
+
+    #[test]
+    fn nodes_in_one_cgroup_have_to_fit_together() {
+        let node = |id| format!("[[data]]\nid = {id}\nhost = '127.0.0.{id}'\nworkers = 4\n");
+        let config = twofold_mgmnode::config::read("", &(node(11) + &node(12))).unwrap();
+        let here = ["data1", "data2"].map(|name| (name.into(), NodeKind::Data)).into();
+        let nodes = Nodes { here, ..Nodes::default() };
+        let shortage = |mib| cgroup_shortage(&config, &nodes, |_| vec![("/a".into(), mib * MIB)]);
+        assert_eq!(shortage(2816), None);
+        let expected = "data1, data2 may use 2816 MiB; the limit of cgroup /a is 2815 MiB";
+        assert_eq!(shortage(2815).unwrap().measured, expected);
     }
 
     #[test]

@@ -166,6 +166,8 @@ async fn examine(management: &[Address], file: Option<&Path>, dir: Option<&Path>
             )];
         }
     };
+    let addresses = twofold_mgmnode::status::web_addresses(&config).map(|(.., address)| address);
+    twofold_runtime::resolver::warm(addresses).await;
     let nodes = machine::nodes(&config);
     let mut findings =
         vec![cluster::config(&config), cluster::state(shown.as_ref(), !nodes.processes.is_empty())];

@@ -4,7 +4,6 @@ use std::{io, time::Duration};
 
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    net::TcpStream,
     time::timeout,
 };
 use tonic::{Code, transport::Channel};
@@ -15,6 +14,7 @@ use twofold_grpc::{
     v1::{ListTablesRequest, twofold_client::TwofoldClient},
 };
 use twofold_proto::config::{Address, ApiNodeConfig, ClusterConfig};
+use twofold_runtime::tcp;
 
 use crate::connect::credentials;
 
@@ -63,7 +63,7 @@ pub async fn serves(node: &ApiNodeConfig) -> bool {
 
 /// Whether the memcached port answers for a key that is hardly there.
 async fn get(node: &ApiNodeConfig) -> io::Result<bool> {
-    let mut stream = TcpStream::connect((node.host.as_str(), node.memcached_port)).await?;
+    let mut stream = tcp::connect(&format!("{}:{}", node.host, node.memcached_port), PATIENCE).await?;
     stream.write_all(b"get twofold:is-it-there\r\n").await?;
     let mut answer = [0; 5];
     stream.read_exact(&mut answer).await?;

@@ -4,6 +4,7 @@ mod commands;
 mod directory;
 pub mod health;
 mod layout;
+mod memory;
 pub mod ports;
 pub mod process;
 mod report;

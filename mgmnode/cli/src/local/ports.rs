@@ -1,18 +1,25 @@
 //! Whether a cluster's ports are free, and who has them if not.
 
 use std::{
-    fmt, fs,
+    fmt,
     io::{self, ErrorKind},
-    net::TcpListener,
+    net::SocketAddr,
+    time::{Duration, Instant},
 };
 
+use tokio::{net::TcpSocket, time::sleep};
 use twofold_mgmnode::status;
 use twofold_proto::{config::ClusterConfig, ids::NodeId};
+use twofold_runtime::{
+    resolver,
+    tcp::{self, Occupant},
+};
 
 use super::process;
 
-/// `0A` in `/proc/net/tcp`: the socket listens.
-const LISTENS: &str = "0A";
+/// Linux holds the port of a closed connection for 60 s, plus the slack of its timer.
+const TIME_WAIT: Duration = Duration::from_secs(70);
+const RETRY_EVERY: Duration = Duration::from_millis(250);
 
 /// One port of a node.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -25,6 +32,27 @@ pub struct Port {
     pub host: String,
     /// Its number.
     pub number: u16,
+}
+
+impl Port {
+    fn address(&self) -> String {
+        format!("{}:{}", self.host, self.number)
+    }
+
+    /// Binds the port without listening. A node can still listen there, but no outgoing connection is given the port.
+    pub fn bind(&self) -> io::Result<TcpSocket> {
+        let bind = |address: SocketAddr| {
+            let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+            socket.set_reuseaddr(true)?;
+            socket.bind(address).map(|()| socket)
+        };
+        let addresses = resolver::resolve_blocking(&self.address(), resolver::LOOKUP_TIMEOUT)?;
+        let none = Err(ErrorKind::NotFound.into());
+        addresses.into_iter().fold(none, |result: io::Result<_>, address| match result {
+            Err(error) if error.kind() != ErrorKind::AddrInUse => bind(address),
+            result => result,
+        })
+    }
 }
 
 /// The ports of a node that serve something.
@@ -75,8 +103,25 @@ pub struct Fault {
     pub port: Port,
     /// What the system says.
     pub error: io::Error,
-    /// Who listens there, if it can be seen.
+    /// The process that has the port, if it can be seen.
     pub holder: Option<u32>,
+    occupant: Option<Occupant>,
+}
+
+impl Fault {
+    fn new(port: Port, error: io::Error) -> Fault {
+        let occupant = if error.kind() == ErrorKind::AddrInUse { tcp::occupant(port.number) } else { None };
+        let holder = match occupant {
+            Some(Occupant::Listener(inode) | Occupant::Connection(inode)) => process::holder(inode),
+            _ => None,
+        };
+        Fault { port, error, holder, occupant }
+    }
+
+    /// Whether an outgoing connection has the port, rather than a server.
+    pub fn is_temporary(&self) -> bool {
+        matches!(self.occupant, Some(Occupant::Connection(_) | Occupant::Closed))
+    }
 }
 
 impl fmt::Display for Fault {
@@ -90,41 +135,56 @@ impl fmt::Display for Fault {
             }
             (ErrorKind::AddrInUse, None) => write!(f, "is in use"),
             _ => write!(f, "cannot be bound: {}", self.error),
+        }?;
+        match self.occupant {
+            Some(Occupant::Connection(_)) => write!(f, " for an outgoing connection"),
+            Some(Occupant::Closed) => write!(f, " by a closed connection, for up to a minute"),
+            _ => Ok(()),
         }
     }
 }
 
 /// Those that cannot be listened on.
 pub fn faults(ports: Vec<Port>) -> Vec<Fault> {
-    let fault = |port: Port| {
-        let error = TcpListener::bind((port.host.as_str(), port.number)).err()?;
-        let holder = match error.kind() {
-            ErrorKind::AddrInUse => listener(port.number).and_then(process::holder),
-            _ => None,
+    ports.into_iter().filter_map(|port| port.bind().err().map(|error| Fault::new(port, error))).collect()
+}
+
+/// Reserves ports for nodes that are about to start, until the result is dropped. Waits up to `patience` for outgoing
+/// connections on these ports to close, and then for the kernel to release them.
+pub async fn reserve(mut ports: Vec<Port>, patience: Duration) -> Result<Vec<TcpSocket>, Vec<Fault>> {
+    resolver::warm(ports.iter().map(Port::address)).await;
+    let (began, mut reserved, mut announced) = (Instant::now(), Vec::new(), false);
+    loop {
+        let mut faults = Vec::new();
+        for port in ports {
+            match port.bind() {
+                Ok(socket) => reserved.push(socket),
+                Err(error) => faults.push(Fault::new(port, error)),
+            }
+        }
+        let may_pass = |fault: &Fault| match fault.occupant {
+            Some(Occupant::Connection(_)) => began.elapsed() < patience,
+            Some(Occupant::Closed) => began.elapsed() < patience.saturating_add(TIME_WAIT),
+            _ => false,
         };
-        Some(Fault { port, error, holder })
-    };
-    ports.into_iter().filter_map(fault).collect()
-}
-
-/// The inode of a socket that listens on this port.
-fn listener(port: u16) -> Option<u64> {
-    let tables = ["/proc/net/tcp", "/proc/net/tcp6"];
-    tables.iter().find_map(|table| find_listener(&fs::read_to_string(table).ok()?, port))
-}
-
-/// In a table of proc_pid_net_tcp(5): address:port in hexadecimal, the state, the inode.
-fn find_listener(table: &str, port: u16) -> Option<u64> {
-    let port = format!(":{port:04X}");
-    table.lines().skip(1).find_map(|line| {
-        let fields: Vec<&str> = line.split_whitespace().collect();
-        let is_it = fields.get(1)?.ends_with(&port) && *fields.get(3)? == LISTENS;
-        is_it.then(|| fields.get(9)?.parse().ok())?
-    })
+        if faults.is_empty() {
+            return Ok(reserved);
+        }
+        if !faults.iter().all(may_pass) {
+            return Err(faults);
+        }
+        if !std::mem::replace(&mut announced, true) {
+            faults.iter().for_each(|fault| eprintln!("waiting: {fault}"));
+        }
+        ports = faults.into_iter().map(|fault| fault.port).collect();
+        sleep(RETRY_EVERY).await;
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::net::TcpListener;
+
     use twofold_ports::ReservedPort;
 
     use super::*;
@@ -154,14 +214,5 @@ mod tests {
         let port = Port { host: "192.0.2.1".into(), ..port(2202) };
         let text = faults(vec![port])[0].to_string();
         assert!(text.starts_with("192.0.2.1:2202 (port of data1) cannot be bound: "), "{text}");
-    }
-
-    #[test]
-    fn only_sockets_that_listen_are_found() {
-        let table = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n\
-             0: 0100007F:089A 0100007F:D431 01 00000000:00000000 00:00000000 00000000     0        0 11 1 0\n\
-             1: 0100007F:089A 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 12 1 0\n";
-        assert_eq!(find_listener(table, 2202), Some(12));
-        assert_eq!(find_listener(table, 2203), None);
     }
 }

@@ -10,10 +10,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use tokio::time::sleep;
+use tokio::{net::TcpSocket, time::sleep};
 use twofold_grpc::{management::ShowResponse, show};
 use twofold_mgmnode::status::{self, NodeKind};
 use twofold_proto::{config::ClusterConfig, error::ErrorCode, ids::NodeId};
+use twofold_runtime::memory::{LIMIT_VARIABLE, limit, sizing::MIB};
 
 use crate::{certs, client::Failure, connect::credentials};
 
@@ -22,7 +23,7 @@ use super::{
     directory::Directory,
     health,
     layout::Shape,
-    ports,
+    memory, ports,
     process::Process,
     report::{self, Node},
 };
@@ -60,14 +61,13 @@ pub async fn start(path: &Path, shape: &Shape, options: Options) -> Result<(), F
             }
             config
         }
-        None => {
-            let ports = shape.read().and_then(|config| check_ports(&config, &ids(&config)));
-            if let Err(failure) = ports {
+        None => match new_config(shape, patience).await {
+            Ok(text) => directory.create(&text)?,
+            Err(failure) => {
                 directory.abandon();
                 return Err(failure);
             }
-            directory.create(&shape.config())?
-        }
+        },
     };
     let running: Vec<String> = directory.running().into_iter().map(|(name, _)| name).collect();
     if !running.is_empty() {
@@ -77,7 +77,7 @@ pub async fn start(path: &Path, shape: &Shape, options: Options) -> Result<(), F
              with `cluster restart NODE`"
         )));
     }
-    check_ports(&config, &ids(&config))?;
+    let _reserved = reserve_ports(&config, &ids(&config), patience).await?;
     if with_tls || directory.certificate(certs::CLIENT).is_some() {
         directory.certify(&config)?;
     }
@@ -112,6 +112,20 @@ pub async fn start(path: &Path, shape: &Shape, options: Options) -> Result<(), F
     }
 }
 
+/// The `twofold.toml` of a new cluster, if this machine has the memory and the ports for it.
+async fn new_config(shape: &Shape, patience: Duration) -> Result<String, Failure> {
+    let (config, mut text) = (shape.read()?, shape.config());
+    if let Some(limit) = limit().map_err(Failure)?
+        && let Some(bytes) = memory::reduced_data_memory(&limit, &config)?
+    {
+        let setting = format!("data_memory = \"{}MiB\"", bytes / MIB);
+        eprintln!("using {setting} to fit the memory limit of {limit}");
+        text = text.replacen("[cluster]\n", &format!("[cluster]\n{setting}\n"), 1);
+    }
+    reserve_ports(&config, &ids(&config), patience).await?;
+    Ok(text)
+}
+
 /// Starts one node anew.
 pub async fn restart(path: &Path, node: &str, initial: bool, patience: Duration) -> Result<(), Failure> {
     let mut directory = Directory::open(path)?;
@@ -135,7 +149,7 @@ pub async fn restart(path: &Path, node: &str, initial: bool, patience: Duration)
         commands::end(&[(name.clone(), process)]).await?;
     }
     let id = status::find(&config, &name).map_err(|error| Failure(error.text))?;
-    check_ports(&config, &[id])?;
+    let _reserved = reserve_ports(&config, &[id], patience).await?;
     let launched = launch(&mut directory, &config, id, kind, &name, initial)?;
     wait(&directory, &config, &mut [launched], patience).await?;
     println!("{name} has been restarted and is serving");
@@ -174,18 +188,15 @@ async fn current(directory: &Directory, config: &ClusterConfig) -> Vec<Node> {
     report::nodes(directory, config, health::show(config).await.as_ref())
 }
 
-fn check_ports(config: &ClusterConfig, ids: &[NodeId]) -> Result<(), Failure> {
-    let faults = ports::faults(ports::all(config, ids));
-    match faults.is_empty() {
-        true => Ok(()),
-        false => {
-            let lines: Vec<String> = faults.iter().map(ToString::to_string).collect();
-            Err(Failure(format!(
-                "{}\nstop the processes using these ports, or shift all ports with --offset",
-                lines.join("\n")
-            )))
-        }
-    }
+async fn reserve_ports(
+    config: &ClusterConfig,
+    ids: &[NodeId],
+    patience: Duration,
+) -> Result<Vec<TcpSocket>, Failure> {
+    ports::reserve(ports::all(config, ids), patience).await.map_err(|faults| {
+        let lines: String = faults.iter().map(|fault| format!("{fault}\n")).collect();
+        Failure(format!("{lines}stop the processes using these ports, or shift all ports with --offset"))
+    })
 }
 
 /// A node that was started by this command.
@@ -248,6 +259,9 @@ fn launch(
     // What was meant for one node by hand is not for all of these.
     for (variable, _) in std::env::vars_os().filter(|(name, _)| is_setting(name)) {
         command.env_remove(variable);
+    }
+    if let Some(limit) = limit().map_err(Failure)? {
+        command.env(LIMIT_VARIABLE, format!("{}MiB", memory::share(&limit, config, kind) / MIB));
     }
     command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
     // It outlives this command and does not hear the terminal's interrupts.

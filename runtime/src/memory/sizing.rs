@@ -1,0 +1,66 @@
+//! How much memory each kind of node needs, in bytes.
+
+/// One mebibyte.
+pub const MIB: u64 = 1 << 20;
+/// The lowest limit under which a management node starts.
+pub const MANAGEMENT_NODE_MIN: u64 = 48 * MIB;
+/// The lowest limit under which an API node starts.
+pub const API_NODE_MIN: u64 = 96 * MIB;
+
+/// The program, its angel, and redo waiting for the disk.
+const DATA_NODE_BASE: u64 = 96 * MIB;
+const PER_WORKER: u64 = 8 * MIB;
+/// Rows being checkpointed, loaded or copied. These buffers hold no more than the data itself.
+const ROW_BUFFERS_MAX: u64 = 128 * MIB;
+
+/// What a full data node needs. An eighth of `data_memory` is allowed for fragmentation.
+pub fn data_node(data_memory: u64, workers: u16) -> u64 {
+    let fixed = DATA_NODE_BASE + PER_WORKER * u64::from(workers);
+    data_memory.saturating_add(fixed + data_memory.min(ROW_BUFFERS_MAX) + data_memory / 8)
+}
+
+/// The largest `data_memory`, in whole MiB, for which a [`data_node`] fits in `limit`.
+pub fn data_memory_max(limit: u64, workers: u16) -> u64 {
+    let free = limit.saturating_sub(data_node(0, workers));
+    let (small, large) = (free / 17 * 8, free.saturating_sub(ROW_BUFFERS_MAX) / 9 * 8);
+    small.max(large) / MIB * MIB
+}
+
+/// How an API node divides its limit. The remainder is for the program, connections and allocator overhead.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ApiBudgets {
+    /// Rows, keys and groups held by all SQL statements together.
+    pub statements: usize,
+    /// Requests in flight, per thread.
+    pub requests: usize,
+    /// Results not yet sent, per thread.
+    pub results: usize,
+}
+
+impl ApiBudgets {
+    /// The budgets under this limit. Each thread can always handle a full batch.
+    pub fn new(limit: u64, threads: u16) -> ApiBudgets {
+        let size = |bytes| usize::try_from(bytes).unwrap_or(usize::MAX);
+        let per_thread = limit / u64::from(threads.max(1));
+        ApiBudgets {
+            statements: size(limit / 4),
+            requests: size((per_thread / 16).max(2 * MIB)),
+            results: size((per_thread / 8).max(8 * MIB)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_largest_data_memory_fits_and_one_more_mebibyte_does_not() {
+        for limit in (128..5000).map(|mib| mib * MIB) {
+            let most = data_memory_max(limit, 4);
+            assert!(data_node(most, 4) <= limit && limit < data_node(most + MIB, 4), "{limit}");
+        }
+        assert_eq!(data_memory_max(MIB, 4), 0);
+        assert_eq!(data_node(1024 * MIB, 4), 1408 * MIB);
+    }
+}

@@ -1,0 +1,100 @@
+//! Outgoing TCP connections, and the local ports that they occupy.
+//!
+//! Linux gives each outgoing connection a port from the ephemeral range, which includes the default gRPC port. Unless
+//! the connection has `SO_REUSEADDR`, no server can bind that port while it is open, or for a minute afterwards.
+
+use std::{
+    fs,
+    io::{self, ErrorKind},
+    net::SocketAddr,
+    time::Duration,
+};
+
+use rustix::net::sockopt::set_socket_reuseaddr;
+use tokio::{net::TcpStream, time::timeout};
+
+use crate::resolver;
+
+/// The `LISTEN` state in `/proc/net/tcp`.
+const LISTEN: &str = "0A";
+
+/// Connects to `host:port`. Each of its addresses is tried for `patience`; name resolution does not count.
+///
+/// # Errors
+/// If the name does not resolve, or the error of the last address.
+pub async fn connect(address: &str, patience: Duration) -> io::Result<TcpStream> {
+    let mut last = ErrorKind::NotFound.into();
+    for address in resolver::resolve(address).await? {
+        match timeout(patience, connect_to(address)).await {
+            Ok(Ok(stream)) => return Ok(stream),
+            Ok(Err(error)) => last = error,
+            Err(_) => last = io::Error::new(ErrorKind::TimedOut, "no response"),
+        }
+    }
+    Err(last)
+}
+
+/// Connects without keeping servers from the connection's local port.
+///
+/// # Errors
+/// If the connection fails.
+pub async fn connect_to(address: SocketAddr) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect(address).await?;
+    set_socket_reuseaddr(&stream, true)?;
+    // With no listener on an ephemeral port, a socket can be given that very port and connect to itself.
+    if stream.local_addr()? == address {
+        return Err(ErrorKind::ConnectionRefused.into());
+    }
+    Ok(stream)
+}
+
+/// What occupies a port that cannot be bound.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Occupant {
+    /// A server, with its socket's inode.
+    Listener(u64),
+    /// An open connection, with its socket's inode.
+    Connection(u64),
+    /// No open connection. The kernel releases the port of a closed one after about a minute.
+    Closed,
+}
+
+/// The longest-lasting occupant of a local port; `None` if `/proc` is unavailable.
+pub fn occupant(port: u16) -> Option<Occupant> {
+    let tables = ["/proc/net/tcp", "/proc/net/tcp6"];
+    tables.iter().filter_map(|table| Some(find_occupant(&fs::read_to_string(table).ok()?, port))).min()
+}
+
+fn find_occupant(table: &str, port: u16) -> Occupant {
+    let port = format!(":{port:04X}");
+    let occupant = |line: &str| {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        let inode = fields.get(9)?.parse().ok().filter(|&inode| inode != 0 && fields[1].ends_with(&port))?;
+        Some(if fields[3] == LISTEN { Occupant::Listener(inode) } else { Occupant::Connection(inode) })
+    };
+    table.lines().filter_map(occupant).min().unwrap_or(Occupant::Closed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn listeners_and_open_and_closed_connections_are_distinguished() {
+        let table = "sl local_address rem_address st tx_queue rx_queue tr tm->when retrnsmt uid timeout inode\n\
+             0: 0100007F:089A 0100007F:D431 01 00000000:00000000 00:00000000 00000000 0 0 11 1 0\n\
+             1: 0100007F:089A 00000000:0000 0A 00000000:00000000 00:00000000 00000000 0 0 12 1 0\n\
+             2: 0100007F:D431 0100007F:089A 01 00000000:00000000 00:00000000 00000000 0 0 13 1 0\n\
+             3: 0100007F:D432 0100007F:089A 06 00000000:00000000 00:00000000 00000000 0 0 0 1 0\n";
+        assert_eq!(find_occupant(table, 0x089A), Occupant::Listener(12));
+        assert_eq!(find_occupant(table, 0xD431), Occupant::Connection(13));
+        assert_eq!(find_occupant(table, 0xD432), Occupant::Closed);
+    }
+
+    #[tokio::test]
+    async fn outgoing_connections_allow_their_port_to_be_reused() {
+        let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let stream = connect_to(server.local_addr().unwrap()).await.unwrap();
+        assert!(rustix::net::sockopt::socket_reuseaddr(&stream).unwrap());
+    }
+}
