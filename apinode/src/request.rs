@@ -322,13 +322,17 @@ impl TransactionToken {
         bytes
     }
 
-    /// Reads what [`TransactionToken::encode`] wrote.
+    /// Reads what [`TransactionToken::encode`] wrote. The signature that API nodes append for gRPC clients is ignored.
     ///
     /// # Errors
     /// [`ErrorCode::Malformed`] for any other bytes.
     pub fn decode(bytes: &[u8]) -> Result<TransactionToken, Error> {
-        let token = bytes.split_last_chunk().filter(|(body, sum)| check(body) == **sum);
-        let token = token.and_then(|(body, _)| control::<TransactionToken>(body).ok());
+        const SIGNATURE_BYTES: usize = 32;
+        let read = |bytes: &[u8]| {
+            let (body, _) = bytes.split_last_chunk().filter(|(body, sum)| check(body) == **sum)?;
+            control::<TransactionToken>(body).ok()
+        };
+        let token = read(bytes).or_else(|| read(bytes.split_last_chunk::<SIGNATURE_BYTES>()?.0));
         token.filter(|token| token.partition.0 < PARTITIONS).ok_or_else(|| {
             let text = format!("invalid transaction token ({} bytes)", bytes.len());
             Error::new(ErrorCode::Malformed, text)

@@ -25,6 +25,7 @@ use twofold_proto::{
     message::{Catalog, FailedBuild},
     schema::Schema,
     time::ClusterTime,
+    value::Value,
 };
 use twofold_runtime::clock::Clock;
 
@@ -35,6 +36,9 @@ use crate::{
 
 /// Requests that wait for the client's thread to take them; past these their senders wait.
 const WAITING_MAX: usize = 1024;
+
+/// The catalog entry that holds the key for signing transaction tokens. [`Tables`] hides it from all frontends.
+pub const TOKEN_KEY_TABLE: &str = "mysql.token_key";
 
 /// Counts the bytes of results that a client has handed to frontends, and that these have not written yet.
 #[derive(Clone, Default, Debug)]
@@ -105,6 +109,7 @@ pub struct Tables {
     pub prefixes: Vec<MemcachedPrefix>,
     by_name: BTreeMap<String, Arc<Schema>>,
     failed_builds: Vec<FailedBuild>,
+    token_key: Option<Arc<Schema>>,
 }
 
 impl Tables {
@@ -121,7 +126,16 @@ impl Tables {
         }
         let version = CatalogVersion { begun, number: catalog.version };
         let failed_builds = catalog.failed_builds.clone();
-        Ok(Tables { version, partitions, prefixes: Vec::new(), by_name, failed_builds })
+        let token_key = by_name.remove(TOKEN_KEY_TABLE);
+        Ok(Tables { version, partitions, prefixes: Vec::new(), by_name, failed_builds, token_key })
+    }
+
+    /// The key with which API nodes sign transaction tokens, once one of them has created it.
+    pub fn token_key(&self) -> Option<&[u8]> {
+        match &self.token_key.as_ref()?.columns.get(1)?.default {
+            Some(Value::Binary(key)) => Some(key),
+            _ => None,
+        }
     }
 
     /// Whether this is more than nothing.

@@ -8,14 +8,19 @@ use tokio::{
     task::spawn_local,
 };
 use twofold_apinode::sql::session::{Identity, OWN_DATABASE};
-use twofold_client::handle::{Handle, Tables};
+use twofold_client::handle::{Handle, TOKEN_KEY_TABLE, Tables};
 use twofold_proto::{
     error::{Error, ErrorCode},
     schema::Schema,
 };
 use twofold_runtime::tls::Stream;
 
-use crate::{certificate::accept, limits::Share, sql};
+use crate::{
+    certificate::accept,
+    limits::Share,
+    sql::{self, AccountWatch, SYSTEM_DATABASE},
+    tokens::Signer,
+};
 
 /// How a client has come.
 #[derive(Clone, Copy, Debug)]
@@ -44,7 +49,7 @@ impl Way {
 
 /// A name and a password.
 pub type Login = (String, Vec<u8>);
-type Answer = oneshot::Sender<Result<Arc<Known>, Error>>;
+type Answer = oneshot::Sender<Result<Arc<Principal>, Error>>;
 
 /// A client that is known.
 #[derive(Clone, Debug)]
@@ -55,11 +60,14 @@ pub struct Known {
     pub share: Share,
 }
 
-impl Known {
-    /// One who may do everything.
-    fn root() -> Arc<Known> {
-        Arc::new(Known { identity: Identity::root(), share: Share::default() })
-    }
+/// An authenticated gRPC or memcached client.
+#[derive(Debug)]
+pub(crate) struct Principal {
+    /// As of the login. Connections and streams keep a copy up to date with a clone of `watch`.
+    pub identity: Identity,
+    pub share: Share,
+    pub watch: AccountWatch,
+    pub signer: Signer,
 }
 
 /// The door for clients of one thread.
@@ -101,6 +109,19 @@ impl Access {
     /// # Errors
     /// [`ErrorCode::NotKnown`]; why the users could not be read.
     pub async fn identify(&self, login: Option<Login>, way: Way) -> Result<Arc<Known>, Error> {
+        let principal = self.authenticate(login, way).await?;
+        Ok(Arc::new(Known { identity: principal.identity.clone(), share: principal.share.clone() }))
+    }
+
+    /// Full access that does not depend on any account.
+    fn root(&self) -> Arc<Principal> {
+        let identity = Identity::root();
+        let signer = self.server.token_key().signer(&identity.account, 0).trusting();
+        Arc::new(Principal { identity, share: Share::default(), watch: AccountWatch::default(), signer })
+    }
+
+    /// Like [`Access::identify`], but the result follows later changes of the account.
+    pub(crate) async fn authenticate(&self, login: Option<Login>, way: Way) -> Result<Arc<Principal>, Error> {
         let settings = self.server.settings();
         let (is_local, refused) = (way.peer.ip().to_canonical().is_loopback(), |text: &str| {
             Err(Error::new(ErrorCode::NotKnown, text))
@@ -109,8 +130,8 @@ impl Access {
             return refused("this API node requires TLS");
         }
         match &login {
-            _ if way.is_certified => return Ok(Known::root()),
-            None if settings.insecure => return Ok(Known::root()),
+            _ if way.is_certified => return Ok(self.root()),
+            None if settings.insecure => return Ok(self.root()),
             Some(_) if !way.is_encrypted && !is_local && !settings.insecure => {
                 return refused("TLS is required to send a password");
             }
@@ -129,7 +150,12 @@ impl Access {
 /// [`ErrorCode::AccessDenied`].
 pub fn permit(identity: &Identity, table: &str) -> Result<(), Error> {
     let database = table.split_once('.').map_or(OWN_DATABASE, |(database, _)| database);
-    match identity.grants.allow(database) {
+    let is_allowed = match database {
+        // Row operations could rewrite `mysql.user`, so a grant on a pattern such as `%` is not enough.
+        SYSTEM_DATABASE => identity.grants.all && table != TOKEN_KEY_TABLE,
+        _ => identity.grants.allow(database),
+    };
+    match is_allowed {
         true => Ok(()),
         false => {
             let text = format!("user {} has no access to table `{table}`", identity.account);

@@ -12,3 +12,4 @@ pub mod limits;
 pub mod memcached;
 pub mod seats;
 pub mod sql;
+pub mod tokens;

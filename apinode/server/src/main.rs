@@ -317,6 +317,11 @@ async fn serve(
     let listen = async {
         let prepared = cluster::prepare(&handle).await;
         spawn_local(cluster::prepare_others(handle.clone(), prepared));
+        let token_key = servers.sql.token_key().clone();
+        token_key.load(&handle).await;
+        if place == 0 {
+            spawn_local(token_key.follow(handle.clone()));
+        }
         let access = Access::new(servers.sql.clone(), handle.clone());
         let items = sockets.memcached.listen(BACKLOG)?;
         spawn_local(servers.memcached.serve(place, items, handle.clone(), access.clone()));

@@ -49,10 +49,11 @@ use twofold_client::{
 use twofold_runtime::tls::Stream;
 
 use crate::{
-    access::{Access, Known, Permitted, Way},
+    access::{Access, Permitted, Principal, Way, permit},
     durations::{self, Slow},
     limits::Seat,
     seats::{Frontend, Seats},
+    sql::AccountWatch,
 };
 
 /// This protocol by ALPN.
@@ -249,24 +250,49 @@ impl Frontend for Thread {
         let Some((mut stream, (known, _seat))) = time::timeout(LOGIN_TIME, entered).await?? else {
             return Ok(());
         };
+        tokio::select! {
+            biased;
+            result = self.serve(connection, &mut stream, &known) => result,
+            _ = known.watch.ended() => Ok(()),
+        }
+    }
+
+    fn refusal() -> Vec<u8> {
+        // As memcached does.
+        b"ERROR Too many open connections\r\n".to_vec()
+    }
+}
+
+impl Thread {
+    /// Runs the commands of an authenticated client.
+    async fn serve(
+        self: &Rc<Thread>,
+        mut connection: Box<Connection>,
+        stream: &mut Stream,
+        known: &Principal,
+    ) -> io::Result<()> {
+        let (mut identity, mut watch) = (known.identity.clone(), known.watch.clone());
         // Operations of the last batch, and the places for as many in the next.
         let (mut operations, mut places) = (1, None);
         // Whether something was run since the last reading.
         let mut ran = true;
         loop {
-            let items = self.items(&known.identity);
+            if watch.update(&mut identity).is_err() {
+                return Ok(());
+            }
+            let items = self.items(&identity);
             let step = connection.step(self.handle.cluster_time(), items.as_deref());
             // Only what is run needs them.
             let mut admitted = places.take().filter(|_| matches!(step, Step::Execute(_)));
             // What waits for its answer lets nothing that is answered wait. A client that does not read stays here.
-            self.send(&mut connection, &mut stream).await?;
+            self.send(&mut connection, stream).await?;
             match step {
                 Step::Read => {
                     if !std::mem::take(&mut ran) {
                         // One that says much and asks for nothing would not wait otherwise.
                         yield_now().await;
                     }
-                    match self.read(connection, &mut stream, operations).await? {
+                    match self.read(connection, stream, operations).await? {
                         Some((read, admitted)) => (connection, places) = (read, Some(admitted)),
                         None => return Ok(()),
                     }
@@ -294,14 +320,14 @@ impl Frontend for Thread {
                     let options = Options { result_bytes: Some(RESULT_BYTES_MAX), ..Options::default() };
                     let (results, held) = self.handle.execute_admitted(batch, options, admitted).await;
                     connection.executed(&results);
-                    durations::MEMCACHED.ended(began, || slow(&connection, &stream, &results));
+                    durations::MEMCACHED.ended(began, || slow(&connection, stream, &results));
                     drop(results);
                     // The next step may add no more than a few lines to what they have become.
-                    self.send(&mut connection, &mut stream).await?;
+                    self.send(&mut connection, stream).await?;
                     drop(held);
                     ran = true;
                 }
-                Step::FlushAll { at } => match self.flush_all(&known.identity, at).await {
+                Step::FlushAll { at } => match self.flush_all(&identity, &watch, at).await {
                     Ok(()) => connection.said(Ok("OK")),
                     Err(error) => connection.said(Err(&error)),
                 },
@@ -311,13 +337,6 @@ impl Frontend for Thread {
         }
     }
 
-    fn refusal() -> Vec<u8> {
-        // As memcached does.
-        b"ERROR Too many open connections\r\n".to_vec()
-    }
-}
-
-impl Thread {
     /// The tables that somebody may use, as far as they are known now.
     fn items(&self, identity: &Identity) -> Bound {
         let tables = self.handle.tables().newest();
@@ -339,9 +358,9 @@ impl Thread {
         &self,
         stream: &mut Stream,
         input: &mut Vec<u8>,
-    ) -> io::Result<Option<(Arc<Known>, Seat)>> {
+    ) -> io::Result<Option<(Arc<Principal>, Seat)>> {
         let way = Way::of(stream)?;
-        let silent = match self.access.identify(None, way).await {
+        let silent = match self.access.authenticate(None, way).await {
             Ok(known) => Some(known),
             Err(error) if error.code == ErrorCode::NotKnown => None,
             Err(error) => {
@@ -360,7 +379,7 @@ impl Thread {
                     }
                 },
                 (Said::Login(bytes, name, password), _) => {
-                    let known = self.access.identify(Some((name, password)), way).await;
+                    let known = self.access.authenticate(Some((name, password)), way).await;
                     match (known.and_then(|known| Ok((known.share.connect()?, known))), &silent) {
                         (Ok((seat, known)), _) => {
                             input.drain(..bytes);
@@ -466,14 +485,19 @@ impl Thread {
         }
     }
 
-    async fn flush_all(self: &Rc<Thread>, identity: &Identity, at: ClusterTime) -> Result<(), Error> {
+    async fn flush_all(
+        self: &Rc<Thread>,
+        identity: &Identity,
+        watch: &AccountWatch,
+        at: ClusterTime,
+    ) -> Result<(), Error> {
         let schema = self.items(identity)?.own().schema().clone();
         let flush = self.server.flushes().say();
         let wait = at.0.saturating_sub(self.handle.cluster_time().0);
         if wait == 0 {
             return delete_all(&self.handle, schema).await;
         }
-        let this = self.clone();
+        let (this, mut identity, mut watch) = (self.clone(), identity.clone(), watch.clone());
         let task = spawn_local(async move {
             time::sleep(Duration::from_millis(wait)).await;
             {
@@ -484,7 +508,12 @@ impl Thread {
                 // It has begun: the next one lets it be.
                 flushes.waiting = None;
             }
-            if let Err(error) = delete_all(&this.handle, schema).await {
+            let flushed = async {
+                watch.update(&mut identity)?;
+                permit(&identity, &schema.name)?;
+                delete_all(&this.handle, schema).await
+            };
+            if let Err(error) = flushed.await {
                 tracing::warn!("memcached: flush_all delayed by {wait} ms failed: {error}");
             }
         });

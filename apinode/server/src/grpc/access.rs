@@ -26,9 +26,9 @@ use twofold_grpc::transport::{Accepted, GRPC, is_grpc};
 use twofold_proto::error::{Error, ErrorCode};
 
 use super::status::error_status;
-use crate::access::{Access, Known, Login, Way};
+use crate::access::{Access, Login, Principal, Way};
 
-/// For how long it is known who a connection's calls are of: what was granted or revoked since then does not count yet.
+/// How long a login is reused while its account is unchanged. A more specific account may have been created since.
 const KNOWN_TIME: Duration = Duration::from_secs(5);
 /// How long a client may take to say how it speaks.
 const HANDSHAKE_TIME: Duration = Duration::from_secs(10);
@@ -48,7 +48,7 @@ pub struct Caller {
 struct Checked {
     said: Option<HeaderValue>,
     until: Instant,
-    known: Arc<Known>,
+    known: Arc<Principal>,
 }
 
 /// The connections of a port, with TLS or without. To be called in a runtime for tasks that are not `Send`.
@@ -137,14 +137,16 @@ where
         }
         let (said, now) = (request.headers().get(AUTHORIZATION).cloned(), Instant::now());
         let checked = caller.checked.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        if let Some(checked) = checked.filter(|checked| checked.until > now && checked.said == said) {
+        if let Some(checked) = checked
+            .filter(|checked| checked.until > now && checked.said == said && checked.known.watch.is_current())
+        {
             request.extensions_mut().insert(checked.known);
             return Box::pin(self.service.call(request));
         }
         let (mut service, access) = (self.service.clone(), self.access.clone());
         Box::pin(async move {
             let identified =
-                async { access.identify(said.as_ref().map(login).transpose()?, caller.way).await };
+                async { access.authenticate(said.as_ref().map(login).transpose()?, caller.way).await };
             let known = match identified.await {
                 Ok(known) => known,
                 Err(error) => return Ok(error_status(error).into_http()),

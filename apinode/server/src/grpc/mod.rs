@@ -10,7 +10,7 @@ mod session;
 pub mod status;
 mod unwritten;
 
-use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Instant};
+use std::{borrow::Cow, collections::BTreeSet, net::SocketAddr, sync::Arc, time::Instant};
 
 use prost::bytes::Bytes;
 use tokio::{
@@ -34,7 +34,7 @@ use twofold_proto::{
 };
 
 use crate::{
-    access::{Access, Known, Permitted, permit},
+    access::{Access, Permitted, Principal, permit},
     durations::{self, Slow},
     sql,
 };
@@ -131,8 +131,17 @@ fn peer<T>(request: &Request<T>) -> Option<SocketAddr> {
 }
 
 /// Who calls.
-fn known<T>(request: &Request<T>) -> Arc<Known> {
-    request.extensions().get::<Arc<Known>>().cloned().expect("calls are let in by who knows it")
+fn known<T>(request: &Request<T>) -> Arc<Principal> {
+    request.extensions().get::<Arc<Principal>>().cloned().expect("calls are let in by who knows it")
+}
+
+/// The caller's present identity. A client can delay a call's message for long after its headers were authenticated.
+fn identity(known: &Principal) -> Result<Cow<'_, Identity>, Status> {
+    let mut identity = Cow::Borrowed(&known.identity);
+    if !known.watch.is_current() {
+        known.watch.clone().update(identity.to_mut()).map_err(error_status)?;
+    }
+    Ok(identity)
 }
 
 /// A call of SQL, with these requests.
@@ -304,7 +313,8 @@ impl twofold_server::Twofold for Twofold {
         known.share.take(request.operations.len()).await.map_err(error_status)?;
         let mut tries = 1;
         loop {
-            let response = self.try_execute(&request, &known.identity, call).await;
+            let identity = identity(&known)?;
+            let response = self.try_execute(&request, &identity, call).await;
             if tries == STALE_TRIES || !is_stale(&response) {
                 durations::GRPC.ended(began, || {
                     let error = match &response {
@@ -321,8 +331,11 @@ impl twofold_server::Twofold for Twofold {
                         ..slow("Execute", request.operations.iter().map(|operation| &*operation.table))
                     }
                 });
-                let executed = response.map_err(|failure| status(&failure))?;
-                return Ok(unwritten::response(executed.0, executed.1));
+                let (mut response, held) =
+                    response.map_err(|failure| known.signer.sign_status(status(&failure)))?;
+                known.signer.sign(&mut response.token);
+                response.results.iter_mut().for_each(|result| known.signer.sign(&mut result.token));
+                return Ok(unwritten::response(response, held));
             }
             tries += 1;
             sleep(STALE_WAIT).await;
@@ -341,7 +354,7 @@ impl twofold_server::Twofold for Twofold {
     async fn scan(&self, request: Request<pb::ScanRequest>) -> Reply<Self::ScanStream> {
         let (call, peer, known) = (call_deadline(request.metadata()), peer(&request), known(&request));
         known.share.take(1).await.map_err(error_status)?;
-        let scan = scan::Scan::new(&self.handle, &known.identity, request.get_ref()).map_err(error_status)?;
+        let scan = scan::Scan::new(&self.handle, &known, request.get_ref()).map_err(error_status)?;
         Ok(Response::new(scan.run(call, peer)))
     }
 
@@ -366,7 +379,7 @@ impl twofold_server::Twofold for Twofold {
         let (peer, known) = (peer(&request), known(&request));
         let request = request.into_inner();
         let table = results::table(&request.table.unwrap_or_default()).map_err(error_status)?;
-        permit(&known.identity, &table.name).map_err(error_status)?;
+        permit(&*identity(&known)?, &table.name).map_err(error_status)?;
         let allowed = request.if_not_exists.then_some(ErrorCode::TableExists);
         let what = Slow { peer, what: format!("CreateTable {}", table.name), ..Slow::default() };
         self.change(what, CatalogChange::CreateTable(table), allowed).await?;
@@ -376,7 +389,7 @@ impl twofold_server::Twofold for Twofold {
     async fn drop_table(&self, request: Request<pb::DropTableRequest>) -> Reply<pb::DropTableResponse> {
         let (peer, known) = (peer(&request), known(&request));
         let request = request.into_inner();
-        permit(&known.identity, &request.name).map_err(error_status)?;
+        permit(&*identity(&known)?, &request.name).map_err(error_status)?;
         let allowed = request.if_exists.then_some(ErrorCode::NoSuchTable);
         let what = Slow { peer, what: format!("DropTable {}", request.name), ..Slow::default() };
         self.change(what, CatalogChange::DropTable(request.name), allowed).await?;
@@ -385,7 +398,8 @@ impl twofold_server::Twofold for Twofold {
 
     async fn list_tables(&self, request: Request<pb::ListTablesRequest>) -> Reply<pb::ListTablesResponse> {
         let (tables, known) = (self.handle.tables().newest(), known(&request));
-        let names = tables.names().filter(|name| permit(&known.identity, name).is_ok());
+        let identity = identity(&known)?;
+        let names = tables.names().filter(|name| permit(&identity, name).is_ok());
         Ok(Response::new(pb::ListTablesResponse { names: names.map(String::from).collect() }))
     }
 
@@ -394,7 +408,8 @@ impl twofold_server::Twofold for Twofold {
         request: Request<pb::DescribeTableRequest>,
     ) -> Reply<pb::DescribeTableResponse> {
         let (tables, known) = (self.handle.tables().newest(), known(&request));
-        let tables = Permitted { tables: &tables, identity: &known.identity };
+        let identity = identity(&known)?;
+        let tables = Permitted { tables: &tables, identity: &identity };
         let schema = tables.table(&request.get_ref().name).map_err(error_status)?;
         let table = Some(results::definition(schema));
         Ok(Response::new(pb::DescribeTableResponse { table, version: schema.version }))
@@ -404,8 +419,10 @@ impl twofold_server::Twofold for Twofold {
         &self,
         request: Request<pb::TransactionStatusRequest>,
     ) -> Reply<pb::TransactionStatusResponse> {
-        known(&request).share.take(1).await.map_err(error_status)?;
-        let token = TransactionToken::decode(&request.get_ref().token).map_err(error_status)?;
+        let known = known(&request);
+        known.share.take(1).await.map_err(error_status)?;
+        identity(&known)?;
+        let token = known.signer.verify(&request.get_ref().token).map_err(error_status)?;
         let (state, epoch) = match self.handle.submit(Ask::Status(token)).await {
             Answer::Status(TransactionStatus::Decided(Outcome::Committed(epoch))) => {
                 (pb::State::Committed, epoch.0)
@@ -413,7 +430,7 @@ impl twofold_server::Twofold for Twofold {
             Answer::Status(TransactionStatus::Decided(Outcome::Aborted)) => (pb::State::Aborted, 0),
             Answer::Status(TransactionStatus::Pending) => (pb::State::Pending, 0),
             Answer::Status(TransactionStatus::Finished) => (pb::State::Finished, 0),
-            Answer::Failed(failure) => return Err(status(&failure)),
+            Answer::Failed(failure) => return Err(known.signer.sign_status(status(&failure))),
             other => return Err(status(&unexpected(&other))),
         };
         Ok(Response::new(pb::TransactionStatusResponse { state: state.into(), epoch }))

@@ -34,8 +34,8 @@ use super::{
     token_bytes,
     unwritten::{Item, Unwritten},
 };
-use crate::access::Known;
 use crate::sql::{self, Outcome, Output, Runner, Source, Stop, Thread, Writer};
+use crate::{access::Principal, tokens::Signer};
 
 /// Bytes of rows that are sent together, about.
 const RESPONSE_BYTES: usize = 64 << 10;
@@ -50,7 +50,7 @@ pub(super) type Requests = Pin<Box<dyn Stream<Item = Result<pb::SqlRequest, Stat
 pub(super) struct Call {
     pub requests: Requests,
     pub peer: Option<SocketAddr>,
-    pub known: Arc<Known>,
+    pub known: Arc<Principal>,
     /// How long its statements may take together, and how long it may take itself.
     pub limits: Option<(Duration, Duration)>,
     /// Whether it goes on when a statement has failed.
@@ -91,10 +91,11 @@ impl Call {
         let mut runner = Runner::new(thread, place.presence.clone());
         runner.deadline = self.limits.map(|(statements, _)| Instant::now() + statements);
         runner.session.identity = self.known.identity.clone();
+        runner.watch = self.known.watch.clone();
         runner.session.unicode_only = true;
         runner.share = Rc::new(self.known.share.clone());
         place.presence.is_of(&self.known.identity.account);
-        let session = Session { runner, responses: &responses, statement: 0 };
+        let session = Session { runner, responses: &responses, signer: &self.known.signer, statement: 0 };
         let live = async {
             let whole = session.serve(self.requests, self.goes_on);
             match self.limits {
@@ -111,11 +112,12 @@ impl Call {
             () = place.presence.ended() => {
                 Err(sql_status(&SqlError::new(codes::INTERRUPTED, "The session was killed"), 0))
             }
+            error = self.known.watch.ended() => Err(sql_status(&error.into(), 0)),
             ended = live => ended,
         };
         if let Err(status) = ended {
             // Nobody may be there to hear it.
-            let _ = responses.send((Err(status), None)).await;
+            let _ = responses.send((Err(self.known.signer.sign_status(status)), None)).await;
         }
     }
 }
@@ -123,6 +125,7 @@ impl Call {
 /// A client's session.
 struct Session<'r> {
     runner: Runner,
+    signer: &'r Signer,
     responses: &'r Responses,
     /// The place in its request of the statement that runs.
     statement: u16,
@@ -143,9 +146,11 @@ impl Session<'_> {
                 Err(Stop::Gone(_)) => break,
                 Err(Stop::Failed(error)) if goes_on => {
                     let failure = sql_failure(&error, self.statement);
+                    let mut token = token_bytes(failure.token);
+                    self.signer.sign(&mut token);
                     let outcome = pb::SqlOutcome {
                         error: Some(sql_error_message(&error, &failure)),
-                        token: token_bytes(failure.token),
+                        token,
                         ..self.outcome()
                     };
                     let response = pb::SqlResponse { outcome: Some(outcome), ..pb::SqlResponse::default() };

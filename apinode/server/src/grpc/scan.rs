@@ -27,8 +27,9 @@ use super::{
     unwritten::{Item, Unwritten},
 };
 use crate::{
-    access::Permitted,
+    access::{Permitted, Principal, permit},
     durations::{self, Slow},
+    sql::AccountWatch,
 };
 
 /// Responses that wait for the client to read them.
@@ -63,16 +64,16 @@ pub(super) struct Scan {
     schema: Arc<Schema>,
     columns: Vec<u16>,
     steps: Steps,
+    identity: Identity,
+    watch: AccountWatch,
 }
 
 impl Scan {
-    pub(super) fn new(
-        handle: &Handle,
-        identity: &Identity,
-        request: &pb::ScanRequest,
-    ) -> Result<Scan, Error> {
+    pub(super) fn new(handle: &Handle, known: &Principal, request: &pb::ScanRequest) -> Result<Scan, Error> {
+        let (mut identity, mut watch) = (known.identity.clone(), known.watch.clone());
+        watch.update(&mut identity)?;
         let tables = handle.tables().newest();
-        let schema = Permitted { tables: &tables, identity }.table(&request.table)?.clone();
+        let schema = Permitted { tables: &tables, identity: &identity }.table(&request.table)?.clone();
         let columns = columns(&schema, request.columns.as_ref())?;
         let filter = conditions(&schema, &request.filter)?;
         let program = program(&columns, &filter, None);
@@ -80,7 +81,7 @@ impl Scan {
         if let Some(range) = &request.by_index {
             steps = steps.by_index(by_index(range)?.ranges(&schema, tables.partitions)?);
         }
-        Ok(Scan { schema, columns, steps })
+        Ok(Scan { schema, columns, steps, identity, watch })
     }
 
     /// Runs it until it is through, nobody reads it, or its time is up.
@@ -127,6 +128,9 @@ impl Scan {
         {
             if sender.is_closed() {
                 break;
+            }
+            if self.watch.update(&mut self.identity).map_err(error_status)? {
+                permit(&self.identity, &self.schema.name).map_err(error_status)?;
             }
             if rows.is_empty() {
                 continue;

@@ -13,7 +13,10 @@ use tokio::{
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
-use twofold_apinode::request::{Answer, Begin, End, Failure, Request, Statement};
+use twofold_apinode::{
+    request::{Answer, Begin, End, Failure, Request, Statement},
+    sql::session::Identity,
+};
 use twofold_grpc::v1 as pb;
 use twofold_proto::{
     error::{Error, ErrorCode},
@@ -29,8 +32,9 @@ use super::{
     unwritten::{Item, Unwritten},
 };
 use crate::{
-    access::{Known, Permitted},
+    access::{Permitted, Principal},
     durations::{self, Slow},
+    sql::{AccountWatch, revoked},
 };
 use twofold_client::{
     assemble::Shape,
@@ -57,6 +61,8 @@ struct Open {
     savepoints: Vec<(String, u32)>,
     /// An end has been sent; nothing may follow.
     ending: bool,
+    /// Its user has lost a privilege since it began, so it can only be rolled back.
+    is_revoked: bool,
 }
 
 /// A request that was sent on.
@@ -71,8 +77,10 @@ struct Sent {
 
 struct Session {
     handle: Handle,
-    known: Arc<Known>,
+    known: Arc<Principal>,
     peer: Option<SocketAddr>,
+    identity: Identity,
+    watch: AccountWatch,
     open: BTreeMap<u64, Open>,
     answered: mpsc::UnboundedSender<(Sent, (Answer, Option<Held>))>,
     /// How many answers are to come through `answered`.
@@ -82,18 +90,30 @@ struct Session {
 /// Serves a session until its client ends it or is gone.
 pub(super) fn open(
     handle: Handle,
-    known: Arc<Known>,
+    known: Arc<Principal>,
     requests: Streaming<pb::SessionRequest>,
     limit: Option<Duration>,
     peer: Option<SocketAddr>,
 ) -> Unwritten<pb::SessionResponse> {
     let (sender, receiver) = mpsc::channel(RESPONSES);
     tokio::spawn(async move {
-        let Some(limit) = limit else { return serve(handle, known, requests, &sender, peer).await };
-        if timeout(limit, serve(handle, known, requests, &sender, peer)).await.is_err() {
+        let live = async {
+            let served = serve(handle, known.clone(), requests, &sender, peer);
+            let Some(limit) = limit else {
+                served.await;
+                return Ok(());
+            };
             let text = "the session exceeded its deadline; its open transactions are rolled back";
+            timeout(limit, served).await.map_err(|_| Error::new(ErrorCode::Timeout, text))
+        };
+        let ended = tokio::select! {
+            biased;
+            error = known.watch.ended() => Err(error),
+            ended = live => ended,
+        };
+        if let Err(error) = ended {
             // Nobody may be there to hear it.
-            let _ = sender.send((Err(error_status(Error::new(ErrorCode::Timeout, text))), None)).await;
+            let _ = sender.send((Err(error_status(error)), None)).await;
         }
     });
     Unwritten::new(ReceiverStream::new(receiver))
@@ -102,14 +122,16 @@ pub(super) fn open(
 /// Whatever ends this, transactions that are open then are given up.
 async fn serve(
     handle: Handle,
-    known: Arc<Known>,
+    known: Arc<Principal>,
     mut requests: Streaming<pb::SessionRequest>,
     responses: &Responses,
     peer: Option<SocketAddr>,
 ) {
     // Bounded by `UNANSWERED_MAX`.
     let (answered, mut answers) = mpsc::unbounded_channel();
-    let mut session = Session { handle, known, peer, open: BTreeMap::new(), answered, unanswered: 0 };
+    let (identity, watch) = (known.identity.clone(), known.watch.clone());
+    let mut session =
+        Session { handle, known, identity, watch, peer, open: BTreeMap::new(), answered, unanswered: 0 };
     let mut reading = true;
     while reading || session.unanswered > 0 {
         let response = tokio::select! {
@@ -176,9 +198,24 @@ impl Session {
         }
     }
 
+    /// Applies account changes, and rolls back the request's transaction if it began before a revocation.
+    fn check_account(&mut self, request: &pb::SessionRequest) -> Result<(), Error> {
+        if self.watch.update(&mut self.identity)? {
+            self.open.values_mut().for_each(|open| open.is_revoked = true);
+        }
+        let is_revoked =
+            self.open.get(&request.transaction).is_some_and(|open| open.is_revoked && !open.ending);
+        if is_revoked && request.end() != pb::End::Rollback {
+            self.open.remove(&request.transaction);
+            return Err(revoked());
+        }
+        Ok(())
+    }
+
     fn statement(&mut self, request: pb::SessionRequest) -> Result<(Statement, Vec<Shape>), Failure> {
+        self.check_account(&request)?;
         let tables = self.handle.tables().newest();
-        let tables = Permitted { tables: &tables, identity: &self.known.identity };
+        let tables = Permitted { tables: &tables, identity: &self.identity };
         let (options, isolation) = convert::options(&tables, request.options.as_ref(), None)?;
         let converted = convert::operations(&tables, self.handle.cluster_time(), &request.operations)?;
         let end = match pb::End::try_from(request.end) {
@@ -214,7 +251,13 @@ impl Session {
             }
             Entry::Vacant(vacant) => {
                 let transaction = self.handle.new_transaction();
-                vacant.insert(Open { transaction, next_statement: 1, savepoints: Vec::new(), ending: false });
+                vacant.insert(Open {
+                    transaction,
+                    next_statement: 1,
+                    savepoints: Vec::new(),
+                    ending: false,
+                    is_revoked: false,
+                });
                 Ok(())
             }
         }
@@ -222,7 +265,7 @@ impl Session {
 
     fn response(&mut self, sent: Sent, answer: Answer) -> pb::SessionResponse {
         let (request, transaction) = (sent.request, sent.transaction);
-        let response = match answer {
+        let mut response = match answer {
             Answer::Statement { state: now, epoch, token, timestamp, results } => pb::SessionResponse {
                 request,
                 transaction,
@@ -236,6 +279,8 @@ impl Session {
             Answer::Failed(failure) => failed(request, transaction, &failure),
             other => failed(request, transaction, &unexpected(&other)),
         };
+        self.known.signer.sign(&mut response.token);
+        response.results.iter_mut().for_each(|result| self.known.signer.sign(&mut result.token));
         durations::GRPC.ended(sent.began, || {
             let error = response.error.as_ref().map(|error| error.message.clone());
             let tables = sent.shapes.iter().map(|shape| &*shape.schema.name);

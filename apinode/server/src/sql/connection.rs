@@ -33,6 +33,7 @@ use super::{
     Stop, Thread,
     connections::host,
     cursor::Cursor,
+    logins::lost_access,
     output::{Output, PacketWriter, WRITE_BYTES, flush},
     prepared::PreparedStatements,
     run::{Outcome, Runner},
@@ -238,7 +239,7 @@ impl Connection {
             return Err(SqlError::new(codes::ACCESS_DENIED, text).into());
         };
         let most = user.limits.connections;
-        self.runner.is_of(user, &login.user, peer);
+        self.runner.is_of(user, &login.user, peer, has_tls);
         // It gives up the one that it had as another user.
         self.seat = Seat::default();
         self.seat = self.runner.share.connect().map_err(|_| {
@@ -329,6 +330,7 @@ impl Connection {
                 self.put_ok();
             }
             Command::Kill(number) => {
+                self.runner.update_grants()?;
                 let identity = &self.runner.session.identity;
                 self.runner.thread.server.connections.kill(number.into(), false, identity)?;
                 self.put_ok();
@@ -467,6 +469,11 @@ impl Connection {
             let text = format!("The statement ({number}) has no open cursor.");
             return Err(SqlError::new(codes::NO_OPEN_CURSOR, text).into());
         };
+        self.runner.update_grants()?;
+        if lost_access(&cursor.grants, &self.runner.session.identity.grants) {
+            let text = "Access denied; the cursor was closed because a privilege of its user was revoked";
+            return Err(SqlError::new(codes::DATABASE_DENIED, text).into());
+        }
         let answers = self.answers();
         for _ in 0..rows {
             if !cursor.put_next(&mut self.packets) {
@@ -515,7 +522,8 @@ impl Connection {
         }
         let answers = Answers { warnings, ..self.answers() }.with_more(more);
         match (outcome?, asked, cursor) {
-            (Outcome::Rows, Asked::Cursor(number), Some(cursor)) => {
+            (Outcome::Rows, Asked::Cursor(number), Some(mut cursor)) => {
+                cursor.grants = self.runner.session.identity.grants.clone();
                 self.keep_cursor(number, cursor, answers)?
             }
             (Outcome::Rows, ..) => answers.put_end(&mut self.packets),

@@ -46,11 +46,22 @@ pub(crate) struct Presence {
 
 #[derive(Debug)]
 struct Doing {
-    user: String,
+    account: Option<Account>,
     database: Option<String>,
     command: &'static str,
     since: Instant,
     text: String,
+}
+
+impl Doing {
+    fn user(&self) -> &str {
+        self.account.as_ref().map_or("unauthenticated user", |account| &account.user)
+    }
+
+    /// Whether `identity` may see and kill the connection. The same name at another host is another account.
+    fn is_open_to(&self, identity: &Identity) -> bool {
+        identity.grants.all || self.account.as_ref() == Some(&identity.account)
+    }
 }
 
 /// A connection's place among the others, until it is dropped.
@@ -66,7 +77,7 @@ impl Drop for Place<'_> {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -95,12 +106,12 @@ impl Connections {
         let Some(presence) = found else {
             return Err(SqlError::new(codes::NO_SUCH_CONNECTION, format!("Unknown thread id: {number}")));
         };
-        if !by.grants.all && lock(&presence.doing).user != by.account.user {
+        if !lock(&presence.doing).is_open_to(by) {
             return Err(SqlError::new(codes::NOT_OWNER, format!("You are not owner of thread {number}")));
         }
         presence.interrupted.store(true, Ordering::Relaxed);
         if !statement_alone {
-            presence.ended.notify_one();
+            presence.end();
         }
         Ok(())
     }
@@ -111,10 +122,10 @@ impl Connections {
         let text = |text: &str| Datum::Text(text.chars().take(shown).collect());
         let row = |presence: &Presence| {
             let doing = lock(&presence.doing);
-            (to.grants.all || doing.user == to.account.user).then(|| {
+            doing.is_open_to(to).then(|| {
                 vec![
                     Datum::UInt(presence.number.into()),
-                    doing.user.as_str().into(),
+                    doing.user().into(),
                     presence
                         .peer
                         .map_or(Datum::Null, |peer| Datum::Text(format!("{}:{}", host(peer), peer.port()))),
@@ -148,7 +159,7 @@ impl Presence {
     /// One of our own, which nobody sees.
     pub fn of_ours() -> Presence {
         let doing = Doing {
-            user: "unauthenticated user".into(),
+            account: None,
             database: None,
             command: "Connect",
             since: Instant::now(),
@@ -165,7 +176,7 @@ impl Presence {
 
     /// Whose it is now.
     pub fn is_of(&self, account: &Account) {
-        lock(&self.doing).user.clone_from(&account.user);
+        lock(&self.doing).account = Some(account.clone());
     }
 
     /// It runs a statement, since then.
@@ -183,7 +194,7 @@ impl Presence {
     /// What it runs, which was slow.
     pub fn slow(&self) -> Slow {
         let doing = lock(&self.doing);
-        Slow { user: Some(doing.user.clone()), peer: self.peer, what: doing.text.clone(), ..Slow::default() }
+        Slow { user: Some(doing.user().into()), peer: self.peer, what: doing.text.clone(), ..Slow::default() }
     }
 
     /// It waits for its client.
@@ -205,6 +216,11 @@ impl Presence {
             true => Err(SqlError::new(codes::INTERRUPTED, "Query execution was interrupted")),
             false => Ok(()),
         }
+    }
+
+    /// Closes the connection, which rolls its transaction back.
+    pub fn end(&self) {
+        self.ended.notify_one();
     }
 
     /// Waits until the connection is killed.

@@ -1,15 +1,17 @@
 //! Server-side cursors. As in MySQL, the statement runs to its end and its rows wait for COM_STMT_FETCH, so an open cursor holds no
 //! locks and the connection can run other statements.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, sync::Arc};
 
-use twofold_apinode::sql::{budget::Kept, wire::packet::Packets};
+use twofold_apinode::sql::{account::Grants, budget::Kept, wire::packet::Packets};
 
 /// The rows that the client has not fetched, as payloads of the binary protocol.
 #[derive(Debug)]
 pub(crate) struct Cursor {
     rows: VecDeque<Box<[u8]>>,
     memory: Kept,
+    /// The grants under which the rows were read; set when the statement ends.
+    pub grants: Arc<Grants>,
 }
 
 /// The memory of one row, with the allocator's overhead and its slot in the queue.
@@ -20,7 +22,7 @@ fn size(row: &[u8]) -> usize {
 impl Cursor {
     /// An empty cursor that charges its rows to this reservation.
     pub fn new(memory: Kept) -> Cursor {
-        Cursor { rows: VecDeque::new(), memory }
+        Cursor { rows: VecDeque::new(), memory, grants: Arc::default() }
     }
 
     /// Appends a row; `false` if there is no memory to spare for it.

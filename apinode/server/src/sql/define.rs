@@ -50,7 +50,7 @@ const BREATH: Duration = Duration::from_millis(100);
 /// How long it is waited for a management leader to say that a table is there which is known here.
 const KNOWN_PATIENCE: Duration = Duration::from_secs(1);
 /// The database of our own tables.
-const SYSTEM: &str = "mysql";
+pub(crate) const SYSTEM: &str = "mysql";
 
 fn databases_table() -> Table {
     Table::new(

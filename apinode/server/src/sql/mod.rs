@@ -8,6 +8,7 @@ mod define;
 mod explain;
 mod insert;
 mod join;
+mod logins;
 mod output;
 mod prepared;
 mod run;
@@ -54,9 +55,13 @@ use crate::{
     certificate::Certificate,
     limits::Usage,
     seats::{Frontend, Seats},
+    tokens::TokenKey,
 };
 use connections::Connections;
 use counters::Counters;
+pub(crate) use define::SYSTEM as SYSTEM_DATABASE;
+use logins::Logins;
+pub(crate) use logins::{AccountWatch, revoked};
 pub(crate) use output::{Output, Writer};
 pub(crate) use run::{Outcome, Runner};
 pub(crate) use statement::{Source, shares};
@@ -85,6 +90,8 @@ pub struct Server {
     seats: Arc<Seats>,
     settings: Settings,
     pub(crate) connections: Connections,
+    logins: Logins,
+    token_key: TokenKey,
     counters: Counters,
     pub(crate) usage: Usage,
     statements: AtomicU64,
@@ -98,6 +105,8 @@ impl Server {
             seats: Seats::new(threads, connections_max),
             settings,
             connections: Connections::default(),
+            logins: Logins::default(),
+            token_key: TokenKey::default(),
             counters: Counters::new(),
             usage: Usage::default(),
             statements: AtomicU64::new(0),
@@ -111,12 +120,18 @@ impl Server {
         seats.serve(place, listener, self.thread(handle)).await;
     }
 
+    /// The key that signs transaction tokens.
+    pub fn token_key(&self) -> &TokenKey {
+        &self.token_key
+    }
+
     pub(crate) fn settings(&self) -> &Settings {
         &self.settings
     }
 
     /// What sessions of one thread share.
     pub(crate) fn thread(self: Arc<Server>, handle: Handle) -> Rc<Thread> {
+        tokio::task::spawn_local(self.clone().poll_accounts(handle.clone()));
         Rc::new(Thread { server: self, handle, plans: RefCell::default() })
     }
 

@@ -32,6 +32,7 @@ use super::{
     Stop, Thread,
     connections::Presence,
     define,
+    logins::{AccountWatch, revoked},
     output::Output,
     transaction::{Open, encoded, options, unknown_savepoint},
 };
@@ -49,6 +50,9 @@ pub(crate) struct Runner {
     pub thread: Rc<Thread>,
     pub presence: Arc<Presence>,
     pub session: Session,
+    pub watch: AccountWatch,
+    /// The user has lost a privilege, and the work begun before that has not been rolled back yet.
+    is_revoked: bool,
     /// What its user may take.
     pub share: Rc<Share>,
     pub open: Option<Open>,
@@ -76,6 +80,8 @@ impl Runner {
             thread,
             presence,
             session,
+            watch: AccountWatch::default(),
+            is_revoked: false,
             share,
             open: None,
             found_rows: false,
@@ -91,6 +97,21 @@ impl Runner {
         runner
     }
 
+    /// Applies the account changes that this node knows of.
+    ///
+    /// # Errors
+    /// 1045 if the login is no longer valid.
+    pub fn update_grants(&mut self) -> Result<(), SqlError> {
+        self.is_revoked |= self.watch.update(&mut self.session.identity)?;
+        Ok(())
+    }
+
+    /// Whether the user has lost a privilege since the last call.
+    pub fn take_revocation(&mut self) -> Result<bool, SqlError> {
+        self.update_grants()?;
+        Ok(std::mem::take(&mut self.is_revoked))
+    }
+
     /// Between the steps of a statement: lets others run, and the transaction stay.
     ///
     /// # Errors
@@ -98,6 +119,10 @@ impl Runner {
     pub async fn breathe(&mut self) -> Result<(), SqlError> {
         tokio::task::consume_budget().await;
         self.presence.check()?;
+        if self.take_revocation()? {
+            self.open = None;
+            return Err(revoked().into());
+        }
         if self.deadline.is_some_and(|deadline| deadline <= Instant::now()) {
             return Err(Error::new(ErrorCode::Timeout, "the statement exceeded its deadline").into());
         }
@@ -144,6 +169,7 @@ impl Runner {
         parsed: &Parsed,
         values: &[Datum],
     ) -> Result<(Rc<Statement>, Option<PlaceholderTypes>), SqlError> {
+        self.update_grants()?;
         match self.bind_now(parsed, values) {
             // It may have been granted since the client came.
             Err(error) if error.code == codes::DATABASE_DENIED && self.learn_grants().await? => {

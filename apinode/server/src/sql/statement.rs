@@ -6,7 +6,7 @@ use tokio::time::{self, Duration};
 use twofold_apinode::{
     request::CatalogVersion,
     sql::{
-        bind::Statement,
+        bind::{Statement, Transaction},
         charset::Charset,
         error::{SqlError, codes},
         parse::{parse, rows::take_literals},
@@ -18,6 +18,7 @@ use twofold_proto::error::counted;
 use super::{
     Plan, Stop,
     connections::Presence,
+    logins::revoked,
     output::Output,
     prepared::Prepared,
     run::{Outcome, Runner, error_warnings},
@@ -80,6 +81,11 @@ impl Runner {
             None => self.share.take(1).await.map_err(SqlError::from)?,
             Some(_) => self.share.spend(1),
         }
+        if let Err(error) = self.check_account(&mut source).await {
+            self.session.warnings = error_warnings(&error);
+            running.end = Some(Err(error.clone()));
+            return Err(error.into());
+        }
         let (version, in_transaction) = (self.version(), self.open.is_some());
         let mut attempt = Attempt { left: BIND_ATTEMPTS, version, in_transaction };
         let template = match &source {
@@ -120,6 +126,17 @@ impl Runner {
                 };
                 return result;
             }
+        }
+    }
+
+    /// Rolls back a transaction that began before a revocation. Any statement but ROLLBACK then fails, to tell the client.
+    async fn check_account(&mut self, source: &mut Source<'_>) -> Result<(), SqlError> {
+        if !self.take_revocation()? || self.open.take().is_none() {
+            return Ok(());
+        }
+        match self.planned(source, &[], self.version()).await.as_deref() {
+            Ok(Statement::Transaction(Transaction::Rollback { .. })) => Ok(()),
+            _ => Err(revoked().into()),
         }
     }
 

@@ -1,36 +1,46 @@
 //! Users. They are rows of `mysql.user`, so all API nodes know them at once. `root` is there without a row, too: from this
 //! machine and without a password, or from everywhere with that of a file.
 
-use std::{net::SocketAddr, rc::Rc, sync::Arc};
+use std::{net::SocketAddr, rc::Rc, sync::Arc, time::Duration};
 
+use twofold_apinode::request;
 use twofold_apinode::sql::{
     account::{
         Account, AccountStatement, Described, Grants, LOCALHOST, Limits, Options, Privilege, ROOT, Who,
     },
-    bind::Statement,
+    bind::{BoundTable, Statement, TableName},
     budget::Kept,
     error::{SqlError, codes},
     expression::{Context, Level},
     parse::{parse, text::quoted},
+    plan::rows,
     session::Identity,
     value::Datum,
     wire::password::StoredPassword,
 };
+use twofold_client::handle::Handle;
 use twofold_proto::{
     error::{Error, ErrorCode},
+    key::encode_key,
+    operation::{Columns, Operation, OperationKind},
     schema::{Column, ColumnType, Index, Table},
-    value::Value,
+    value::{Value, ValueRef},
 };
 
 use super::{
-    Stop, Thread,
-    connections::host,
+    Server, Stop, Thread,
+    connections::{Presence, host},
     define,
+    logins::{AccountWatch, PROPAGATION_TIME},
     output::Output,
     run::{Outcome, Runner},
     show::text_columns,
+    transaction::encoded,
 };
-use crate::access::{Known, Login, Way};
+use crate::{
+    access::{Login, Principal, Way},
+    tokens::random,
+};
 
 const TABLE: &str = "mysql.user";
 /// What stands between the names of databases in a row. No name has it.
@@ -38,9 +48,11 @@ const BETWEEN: char = '.';
 /// All columns that there are: an earlier version may have made the table.
 const SELECT: &str = "SELECT * FROM mysql.user WHERE user = ? FOR UPDATE";
 const REPLACE: &str = "REPLACE INTO mysql.user (user, host, authentication_string, all_privileges, grant_option, require_tls, \
-                       granted_databases, max_user_connections, max_operations_per_second, max_memory) \
-                       VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)";
+                       granted_databases, max_user_connections, max_operations_per_second, max_memory, account_id) \
+                       VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)";
 const DELETE: &str = "DELETE FROM mysql.user WHERE user = ? AND host = ?";
+/// The deadline for reading accounts to check them for changes.
+const READ_TIME: Duration = Duration::from_secs(1);
 
 fn table() -> Table {
     let text = |name: &str, max_chars| Column::new(name, ColumnType::Text { max_chars });
@@ -61,6 +73,7 @@ fn table() -> Table {
                 Column::new("max_user_connections", ColumnType::U32),
                 Column::new("max_operations_per_second", ColumnType::U32),
                 Column::new("max_memory", ColumnType::U32).with_default(Value::UInt(0)),
+                Column::new("account_id", ColumnType::U64).with_default(Value::UInt(0)),
             ],
             vec![0, 1],
         )
@@ -68,9 +81,11 @@ fn table() -> Table {
 }
 
 /// A user.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Debug)]
 pub(super) struct User {
     pub account: Account,
+    /// Random, to tell the account from a dropped one of the same name. 0 for `root@localhost` and rows older than the column.
+    pub id: u64,
     /// Without one it may come from this machine alone.
     pub password: Option<StoredPassword>,
     pub require_tls: bool,
@@ -79,9 +94,10 @@ pub(super) struct User {
 }
 
 impl User {
-    fn new(account: Account) -> User {
+    pub fn new(account: Account) -> User {
         User {
             account,
+            id: 0,
             password: None,
             require_tls: false,
             grants: Arc::default(),
@@ -105,6 +121,7 @@ impl User {
         let databases = databases.split(BETWEEN).filter(|name| !name.is_empty()).map(str::to_owned).collect();
         Some(User {
             account: Account::new(name, host.text()),
+            id: limits.get(3).and_then(Datum::to_i128).and_then(|id| id.try_into().ok()).unwrap_or(0),
             password: StoredPassword::parse(&password.text()),
             require_tls: flag(require_tls),
             grants: Arc::new(Grants { all: flag(all), grant_option: flag(grant_option), databases }),
@@ -141,6 +158,7 @@ impl User {
             Datum::UInt(self.limits.connections.into()),
             Datum::UInt(self.limits.operations.into()),
             Datum::UInt(self.limits.memory.into()),
+            Datum::UInt(self.id),
         ]
     }
 
@@ -182,7 +200,7 @@ impl User {
 }
 
 /// The user of a client that says its name and password as they are; `root` without one, where it says nothing.
-pub(crate) async fn identify(thread: Rc<Thread>, login: Option<Login>, way: Way) -> Result<Known, Error> {
+pub(crate) async fn identify(thread: Rc<Thread>, login: Option<Login>, way: Way) -> Result<Principal, Error> {
     let is_silent = login.is_none();
     let (name, password) = login.unwrap_or_else(|| (ROOT.into(), Vec::new()));
     let found = match Runner::of_ours(thread.clone()).find_user(&name, way.peer).await {
@@ -202,7 +220,56 @@ pub(crate) async fn identify(thread: Rc<Thread>, login: Option<Login>, way: Way)
         Error::new(ErrorCode::NotKnown, text)
     })?;
     let share = thread.server.usage.share(&user.account, user.limits);
-    Ok(Known { identity: Identity { said, account: user.account, grants: user.grants }, share })
+    let watch = thread.server.watch(&user, way.is_encrypted, None);
+    let signer = thread.server.token_key.signer(&user.account, user.id);
+    let signer = if is_silent && user.grants.all { signer.trusting() } else { signer };
+    Ok(Principal {
+        identity: Identity { said, account: user.account, grants: user.grants },
+        share,
+        watch,
+        signer,
+    })
+}
+
+impl Server {
+    fn watch(&self, user: &User, is_encrypted: bool, connection: Option<Arc<Presence>>) -> AccountWatch {
+        // With --sql-password-file, root does not come from the table.
+        if user.account.user == ROOT && self.settings.password.is_some() {
+            return AccountWatch::default();
+        }
+        self.logins.register(user, is_encrypted, connection)
+    }
+}
+
+/// Reads the committed row of each account. It takes no locks and skips admission, so that load does not delay a revocation.
+pub(super) async fn read_users(
+    handle: &Handle,
+    accounts: &[Account],
+) -> Result<Vec<Result<Option<User>, SqlError>>, SqlError> {
+    let implicit = |account: &Account| {
+        (account.user == ROOT && account.host == LOCALHOST).then(|| User::root(LOCALHOST))
+    };
+    let Ok(schema) = handle.tables().newest().table(TABLE).cloned() else {
+        return Ok(accounts.iter().map(implicit).map(Ok).collect());
+    };
+    let columns: Vec<u16> = (0..schema.columns.len() as u16).collect();
+    let mut reads = Vec::new();
+    for Account { user, host } in accounts {
+        let mut key = Vec::new();
+        let values = [ValueRef::from(user.as_str()), ValueRef::from(host.as_str())];
+        encode_key(&schema, &values, &mut key).map_err(|refusal| refusal.error(&schema, None))?;
+        let mut read = Operation::new(OperationKind::Read, &schema, key).map_err(Error::from)?;
+        read.before = Columns::List(columns.clone());
+        reads.push(read);
+    }
+    let options = request::Options { deadline: Some(READ_TIME), ..request::Options::default() };
+    let (results, _held) = handle.execute_admitted(encoded(&reads), options, Ok(None)).await;
+    let table = BoundTable::new(TableName::from_catalog(TABLE), None, schema);
+    let users = accounts.iter().zip(results.iter()).map(|(account, result)| {
+        let row = rows::row(&table, &columns, result?)?;
+        Ok(row.and_then(|row| User::from_row(&account.user, &row)).or_else(|| implicit(account)))
+    });
+    Ok(users.collect())
 }
 
 /// A user's grants are changed by this.
@@ -254,29 +321,24 @@ impl Runner {
     }
 
     /// The connection is this user's from now on.
-    pub(super) fn is_of(&mut self, user: User, said: &str, peer: SocketAddr) {
+    pub(super) fn is_of(&mut self, user: User, said: &str, peer: SocketAddr, is_encrypted: bool) {
+        self.watch = self.thread.server.watch(&user, is_encrypted, Some(self.presence.clone()));
         self.presence.is_of(&user.account);
         self.share = Rc::new(self.thread.server.usage.share(&user.account, user.limits));
         let said = Account::new(said, host(peer));
         self.session.identity = Identity { said, account: user.account, grants: user.grants };
     }
 
-    /// Learns anew what the connection's user may use; whether that has changed.
+    /// Reads the user's grants without waiting for the next poll. Returns whether they changed.
     pub(super) async fn learn_grants(&mut self) -> Result<bool, SqlError> {
-        let account = self.session.identity.account.clone();
-        if account.user == ROOT && self.thread.server.settings.password.is_some() {
-            return Ok(false);
+        let Some(known) = self.watch.user() else { return Ok(false) };
+        let mut rows = read_users(self.handle(), std::slice::from_ref(&known.account)).await?;
+        if rows.pop().transpose()?.flatten() != Some(known) {
+            self.thread.server.refresh_accounts(self.handle()).await;
         }
-        let users = match Runner::of_ours(self.thread.clone()).users(&account.user).await {
-            Ok(users) => users,
-            Err(Stop::Failed(error)) => return Err(error),
-            Err(Stop::Gone(error)) => return Err(SqlError::new(codes::INTERNAL, error.to_string())),
-        };
-        let grants = users.into_iter().find(|user| user.account == account).map(|user| user.grants);
-        let grants = grants.unwrap_or_default();
-        let changed = grants != self.session.identity.grants;
-        self.session.identity.grants = grants;
-        Ok(changed)
+        let before = self.session.identity.grants.clone();
+        self.update_grants()?;
+        Ok(before != self.session.identity.grants)
     }
 
     /// Runs a statement on our own tables, with these values.
@@ -387,11 +449,17 @@ impl Runner {
             return Ok(Outcome::Done(Default::default()));
         }
         define::ensure(self.handle(), table).await?;
+        let _keep_open = self.watch.keep_open();
         let entered = ours.enter();
-        let result = ours.change_users(statement, &who, context).await;
+        let result = ours.change_users(statement, &who, &self.watch, context).await;
         ours.leave(entered, result).await?;
-        // It may have been about this very user.
-        self.learn_grants().await?;
+        self.thread.server.refresh_accounts(self.handle()).await;
+        if matches!(
+            statement,
+            AccountStatement::Alter { .. } | AccountStatement::Drop { .. } | AccountStatement::Revoke { .. }
+        ) {
+            tokio::time::sleep(PROPAGATION_TIME).await;
+        }
         Ok(Outcome::Done(Default::default()))
     }
 
@@ -399,6 +467,7 @@ impl Runner {
         &mut self,
         statement: &AccountStatement,
         who: &dyn Fn(&Who) -> Account,
+        caller: &AccountWatch,
         context: &Context<'_>,
     ) -> Result<(), Stop> {
         let note = |error: SqlError| context.warnings.borrow_mut().push(Level::Note, error);
@@ -413,11 +482,9 @@ impl Runner {
                         failed.push(account);
                         continue;
                     }
-                    let mut user = User::new(account);
+                    let mut user = User { id: u64::from_le_bytes(random()), ..User::new(account) };
                     user.describe(described, options);
                     self.put_user(&user).await?;
-                    // Here at once; at other API nodes with the user's next connection.
-                    self.thread.server.usage.share(&user.account, user.limits);
                 }
             }
             AccountStatement::Alter { users, options, if_exists } => {
@@ -428,10 +495,10 @@ impl Runner {
                         failed.push(account);
                         continue;
                     };
+                    let before = user.clone();
                     user.describe(described, options);
+                    caller.announce(&before, &user)?;
                     self.put_user(&user).await?;
-                    // Here at once; at other API nodes with the user's next connection.
-                    self.thread.server.usage.share(&user.account, user.limits);
                 }
             }
             AccountStatement::Drop { users, if_exists } => {

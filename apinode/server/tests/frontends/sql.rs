@@ -911,7 +911,8 @@ fn users_are_made_and_use_what_is_granted() {
     assert_eq!(refused("root").0, 1045);
     assert_eq!(ann.query("DROP USER root@localhost").number(), 1235);
     ann.done("SET PASSWORD FOR root@localhost = ''");
-    assert_eq!(refused("root").0, 0);
+    assert_eq!(root.payload(), b"", "the password change closed this connection");
+    let mut root = Client::connect(address);
     root.done("REVOKE ALL ON *.* FROM ann");
     assert_eq!(ann.query("CREATE USER x").number(), 1227, "taken away at once, too");
     assert_eq!(ann.query("USE d").number(), 1044);

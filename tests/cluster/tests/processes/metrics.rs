@@ -44,7 +44,7 @@ fn every_process_tells_what_it_has_done() {
         (&["data1", "data2"], "port", "twofold_node_up", 2..=2),
         (&["data1", "data2"], "port", "twofold_node_president", 1..=1),
         (&["mgm1"], "web_port", "twofold_register_members_up", 2..=2),
-        (&["mgm1"], "web_port", "twofold_register_tables", 1..=1),
+        (&["mgm1"], "web_port", "twofold_register_tables", 2..=2),
         // Reads that come together are one request.
         (&["api1"], "metrics_port", "twofold_client_answered_total", ITEMS + 1..=2 * ITEMS + OTHERS),
         (&["api1"], "metrics_port", "twofold_memcached_cmd_set_total", ITEMS..=ITEMS),

@@ -55,7 +55,7 @@ fn all_directories_of_management_nodes_are_lost_under_load() {
     );
     refused(&rebuild(&cluster, &["--without", "data7"]), 1, &["there is no node 'data7'"]);
     let lines = journal.lines();
-    rebuilt(&cluster, &[], ", 3 tables");
+    rebuilt(&cluster, &[], ", 4 tables");
     told(&cluster, 0, &["cluster is healthy"]);
     create(&cluster, "vegetables");
     // Whoever dies is replaced, and copies.
@@ -79,7 +79,7 @@ fn a_stopped_cluster_goes_on_without_the_directories_of_its_management_nodes() {
         fs::remove_dir_all(cluster.file(node)).expect("it has a directory");
     }
     refused(&cluster.command(&["start"]), 1, &["TF-5006", "twofold mgm rebuild", "were left running"]);
-    rebuilt(&cluster, &[], ", 2 tables");
+    rebuilt(&cluster, &[], ", 3 tables");
     cluster.wait();
     journaled.verify(&cluster);
     told(&cluster, 0, &["cluster is healthy", "restart 2: the cluster went back to epoch 1."]);
@@ -98,7 +98,7 @@ fn a_data_node_that_is_gone_is_given_up() {
     fs::remove_dir_all(cluster.file("data2")).expect("it has a directory");
     cluster.command(&["restart", "data2", "--timeout", "2"]);
     refused(&rebuild(&cluster, &[]), 1, &["data2 (12) is running but has no metadata", "--without 12"]);
-    rebuilt(&cluster, &["--without", "12"], ", 2 tables");
+    rebuilt(&cluster, &["--without", "12"], ", 3 tables");
     journaled.verify(&cluster);
     cluster.wait();
     cluster.done(&["kill", "data1", "--host"]);

@@ -27,7 +27,7 @@ pub fn told(cluster: &Cluster, code: i32, words: &[&str]) -> String {
 #[test]
 fn a_system_restart_is_told_for_good() {
     let cluster = Cluster::start(&[]);
-    let fine = told(&cluster, 0, &["cluster is healthy", "1 table;"]);
+    let fine = told(&cluster, 0, &["cluster is healthy", "2 tables;"]);
     assert!(!fine.contains("restart"), "{fine}");
     cluster.done(&["kill", "data1", "--host"]);
     told(&cluster, 1, &["data1 is down"]);

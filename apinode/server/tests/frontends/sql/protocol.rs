@@ -231,3 +231,22 @@ fn read_only_covers_exactly_the_transactions_it_was_set_for() {
     assert_eq!(exchange(&mut client, QUERY, b"COMMIT AND CHAIN"), [[0, 0, 0, 0x03, 0x20, 0, 0]]);
     assert_eq!(client.query("DELETE FROM t").number(), 1792);
 }
+
+#[test]
+fn a_revocation_closes_cursors_and_lets_rollback_succeed() {
+    let address = serve(Fake::new(), 10);
+    let mut root = client_of(address);
+    root.done("INSERT INTO t VALUES (1, 'a', 1), (2, 'b', 1)");
+    root.done("CREATE USER ann");
+    root.done("GRANT ALL ON d.* TO ann");
+    let mut ann = Client::connect_as(address, "ann").unwrap();
+    ann.done("BEGIN");
+    exchange(&mut ann, PREPARE, b"SELECT id FROM d.t WHERE n = ?");
+    execute(&mut ann, true, 1, &[1]);
+    let mut fetch = || exchange(&mut ann, FETCH, &[1, 0, 0, 0, 1, 0, 0, 0]).remove(0);
+    root.done("GRANT ALL ON other.* TO ann");
+    assert_eq!(fetch()[0], 0, "a grant leaves the cursor open");
+    root.done("REVOKE ALL ON d.* FROM ann");
+    assert_eq!(fetch()[..3], [0xff, 0x14, 0x04], "error 1044");
+    ann.done("ROLLBACK");
+}
