@@ -21,3 +21,7 @@ pub mod run;
 pub mod scenario;
 pub mod workload;
 pub mod world;
+
+// With the system allocator, a sixth of a run is spent in malloc and free.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

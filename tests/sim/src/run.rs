@@ -88,6 +88,8 @@ struct Run<'a> {
     world: World,
     random: Random,
     workloads: Vec<Box<dyn Workload>>,
+    /// Names of the workloads' tables.
+    tables: Vec<String>,
     users: Vec<User>,
     faults: Faults,
     fault_due: Option<u64>,
@@ -131,6 +133,7 @@ pub fn run(scenario: &Scenario, sink: Option<Sink>) -> Result<Report, Violation>
         inquiry: Inquiry::new(random.fork()),
         random,
         workloads: Vec::new(),
+        tables: Vec::new(),
         users: Vec::new(),
         fault_due: None,
         restart: 0,
@@ -213,19 +216,29 @@ impl Run<'_> {
 
     fn advance(&mut self, until: Time) {
         let mut outputs = Vec::new();
+        let steps = self.world.trace.steps;
         self.world.advance(until, &mut outputs);
         self.faults.watch(&mut self.world);
-        self.note_restart();
+        // Only a step can change a node's view.
+        if self.world.trace.steps != steps {
+            self.note_restart();
+        }
+        if !outputs.is_empty() {
+            self.on_outputs(outputs);
+        }
+        if self.world.now() >= self.next_look {
+            self.next_look = self.world.now() + LOOK_EVERY;
+            self.world.check_primaries();
+        }
+    }
+
+    fn on_outputs(&mut self, outputs: Vec<Output>) {
         // A user of a client that died with its answer has not seen it.
         let died = |of: usize| move |output: &Output| matches!(output, Output::Died { process, .. } if *process == of);
         let unseen = |output: &Output| matches!(output, Output::Answer { process, .. } if outputs.iter().any(died(*process)));
         let seen = outputs.iter().map(|output| !unseen(output)).collect::<Vec<_>>();
         for (output, _) in outputs.into_iter().zip(seen).filter(|(_, seen)| *seen) {
             self.on_output(output);
-        }
-        if self.world.now() >= self.next_look {
-            self.next_look = self.world.now() + LOOK_EVERY;
-            self.world.check_primaries();
         }
     }
 
@@ -361,12 +374,8 @@ impl Run<'_> {
         places.filter(|&place| self.client_is_ready(place, &[])).collect()
     }
 
-    fn tables(&self) -> Vec<String> {
-        self.workloads.iter().flat_map(|workload| workload.tables()).map(|table| table.name).collect()
-    }
-
     fn wake(&mut self, place: usize) {
-        if !self.client_is_ready(self.users[place].client, &self.tables()) {
+        if !self.client_is_ready(self.users[place].client, &self.tables) {
             return self.sleep(place, Duration::from_millis(10));
         }
         let step = self.with_user(place, |workload, number, context| workload.next(number, context));
@@ -443,11 +452,13 @@ impl Run<'_> {
     fn employ(&mut self, mix: &[(crate::scenario::Mix, usize)]) {
         self.ending = false;
         self.workloads.clear();
+        self.tables.clear();
         self.users.clear();
         let clients = self.world.places(Kind::Client);
         for &(mix, count) in mix {
             let workload = self.workloads.len();
             self.workloads.push(self.scenario.workload(mix, count));
+            self.tables.extend(self.workloads[workload].tables().into_iter().map(|table| table.name));
             for number in 0..count {
                 let client = clients[self.users.len() % clients.len()];
                 // No token or wake of an earlier round is one of this.
@@ -581,7 +592,7 @@ impl Run<'_> {
             && are_all_up(&self.world)
             && self.is_idle()
             && self.inquiry.is_settled()
-            && self.client_is_ready(self.world.places(Kind::Client)[0], &self.tables())
+            && self.client_is_ready(self.world.places(Kind::Client)[0], &self.tables)
             && self.are_indexes_built()
     }
 

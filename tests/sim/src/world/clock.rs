@@ -38,8 +38,9 @@ impl Clock {
 
     /// What the host's CLOCK_BOOTTIME shows.
     pub fn local(&self, now: Time) -> Time {
-        let passed = u128::from(now.0 - self.since.0) * u128::from(self.speed) / 1_000_000;
-        Time(self.local + passed as u64)
+        // Split to avoid a slow 128-bit division.
+        let passed = now.0 - self.since.0;
+        Time(self.local + passed / 1_000_000 * self.speed + passed % 1_000_000 * self.speed / 1_000_000)
     }
 
     /// The first true time at which the host's clock shows this, or now.

@@ -93,9 +93,9 @@ pub struct Driver {
 }
 
 impl Driver {
-    /// The driver of a machine of a process with so many machines.
-    pub fn new(actor: Actor, senders: usize) -> Driver {
-        Driver {
+    /// The driver of a machine of a process with so many machines. Boxed, because every event moves it.
+    pub fn new(actor: Actor, senders: usize) -> Box<Driver> {
+        Box::new(Driver {
             actor,
             mail: (0..=senders).map(|_| VecDeque::new()).collect(),
             sockets: BTreeMap::new(),
@@ -109,7 +109,7 @@ impl Driver {
             confirmations: 0,
             turn_at: None,
             flush_at: None,
-        }
+        })
     }
 
     /// Puts a message into the box for this sender; it is read after those before it.
@@ -470,7 +470,7 @@ impl World {
                     self.step(id, driver, Input::Link(input));
                 }
                 Item::Reply(reply) => self.answered(id, driver, end, reply),
-                Item::Bytes(bytes) => self.take_in(id, driver, end, &bytes),
+                Item::Bytes(bytes) => self.take_in(id, driver, end, bytes),
                 Item::End => return self.ended(id, driver, end),
             }
             if self.has_ended(id) {
@@ -528,11 +528,15 @@ impl World {
     }
 
     /// Steps the machine with the frames that are whole.
-    fn take_in(&mut self, id: MachineId, driver: &mut Driver, end: End, bytes: &[u8]) {
+    fn take_in(&mut self, id: MachineId, driver: &mut Driver, end: End, bytes: Vec<u8>) {
         let Some(socket) = driver.sockets.get_mut(&end) else { return };
         let Role::Of(link) = socket.role else { return };
         let mut buffer = std::mem::take(&mut socket.partial);
-        buffer.extend_from_slice(bytes);
+        if buffer.is_empty() {
+            buffer = bytes;
+        } else {
+            buffer.extend(bytes);
+        }
         let mut rest = &buffer[..];
         loop {
             let header = match FrameHeader::parse(rest) {

@@ -9,11 +9,11 @@ pub mod machine;
 pub mod network;
 mod operator;
 pub mod process;
+mod queue;
 pub mod trace;
 
 use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BTreeSet, BinaryHeap},
+    collections::{BTreeMap, BTreeSet},
     fmt,
     sync::Arc,
 };
@@ -39,6 +39,7 @@ use self::{
     machine::{Actor, Input, Message},
     network::{End, Item, Network},
     process::{Kind, Process, State},
+    queue::Queue,
     trace::{Sink, Trace},
 };
 
@@ -168,9 +169,7 @@ impl Totals {
 pub struct World {
     now: Time,
     random: Random,
-    queue: BinaryHeap<Reverse<(Time, u64)>>,
-    events: BTreeMap<u64, Event>,
-    sequence: u64,
+    queue: Queue,
     serial: u64,
     pub(crate) network: Network,
     processes: Vec<Process>,
@@ -208,9 +207,7 @@ impl World {
         let mut world = World {
             now: Time(1_000_000_000),
             random,
-            queue: BinaryHeap::new(),
-            events: BTreeMap::new(),
-            sequence: 0,
+            queue: Queue::default(),
             serial: 0,
             network: Network::default(),
             processes: Vec::new(),
@@ -272,9 +269,7 @@ impl World {
     }
 
     pub(crate) fn schedule(&mut self, at: Time, event: Event) {
-        self.sequence += 1;
-        self.queue.push(Reverse((at.max(self.now), self.sequence)));
-        self.events.insert(self.sequence, event);
+        self.queue.push(self.now, at, event);
     }
 
     /// A rare path was taken.
@@ -295,16 +290,11 @@ impl World {
     /// Lets the next thing happen. What comes out is appended to `outputs`. False if it would be after `until`, which
     /// is then now.
     pub fn advance(&mut self, until: Time, outputs: &mut Vec<Output>) -> bool {
-        match self.queue.peek() {
-            Some(Reverse((at, _))) if *at <= until => {}
-            _ => {
-                self.now = self.now.max(until);
-                return false;
-            }
-        }
-        let Reverse((at, number)) = self.queue.pop().expect("just seen");
+        let Some((at, event)) = self.queue.pop(until) else {
+            self.now = self.now.max(until);
+            return false;
+        };
         self.now = self.now.max(at);
-        let event = self.events.remove(&number).expect("events are in both");
         self.happen(event);
         outputs.append(&mut self.outputs);
         true
@@ -556,7 +546,7 @@ impl World {
         for (place, process) in self.processes.iter().enumerate() {
             let local = process.clock.local(self.now);
             for (index, driver) in process.machines.iter().enumerate() {
-                let Some(Driver { actor: Actor::Worker(worker), .. }) = driver else { continue };
+                let Some(Driver { actor: Actor::Worker(worker), .. }) = driver.as_deref() else { continue };
                 for partition in (0..self.config.partitions).map(PartitionId) {
                     if !worker.would_serve(partition, local) {
                         continue;

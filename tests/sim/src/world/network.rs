@@ -16,7 +16,7 @@ const WINDOW_BYTES: usize = 256 << 10;
 /// One end of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct End {
-    connection: u64,
+    connection: usize,
     /// The side that dialed is 0.
     side: u8,
 }
@@ -67,8 +67,8 @@ struct Side {
 /// The network of all hosts.
 #[derive(Debug, Default)]
 pub struct Network {
-    connections: BTreeMap<u64, [Side; 2]>,
-    next: u64,
+    /// Indexed by connection number; `None` once both ends have closed.
+    connections: Vec<Option<Box<[Side; 2]>>>,
     /// From which host to which nothing gets through.
     blocked: BTreeSet<(usize, usize)>,
     /// How many times slower than usual it is from one host to another.
@@ -121,7 +121,8 @@ impl Network {
 
     fn unstall(&mut self, directions: &BTreeSet<(usize, usize)>) -> Vec<End> {
         let mut waiting = Vec::new();
-        for (&connection, sides) in &mut self.connections {
+        for (connection, sides) in self.connections.iter_mut().enumerate() {
+            let Some(sides) = sides else { continue };
             for side in 0..2 {
                 let direction = (sides[1 - side].host, sides[side].host);
                 if directions.contains(&direction) && std::mem::take(&mut sides[side].stalled) {
@@ -146,18 +147,17 @@ impl Network {
             stalled: false,
             torn: false,
         };
-        self.next += 1;
-        self.connections.insert(self.next, [side(dialer), side(acceptor)]);
-        End { connection: self.next, side: 0 }
+        self.connections.push(Some(Box::new([side(dialer), side(acceptor)])));
+        End { connection: self.connections.len() - 1, side: 0 }
     }
 
     fn side(&mut self, end: End) -> Option<&mut Side> {
-        Some(&mut self.connections.get_mut(&end.connection)?[usize::from(end.side)])
+        Some(&mut self.connections[end.connection].as_deref_mut()?[usize::from(end.side)])
     }
 
     /// The machine at this end, while it is open.
     pub fn machine(&self, end: End) -> Option<MachineId> {
-        let side = &self.connections.get(&end.connection)?[usize::from(end.side)];
+        let side = &self.connections[end.connection].as_deref()?[usize::from(end.side)];
         side.open.then_some(side.machine)
     }
 
@@ -167,18 +167,22 @@ impl Network {
             let hosts = (sides[0].host, sides[1].host);
             hosts == (a, b) || hosts == (b, a)
         };
-        let ends = self.connections.iter().filter(|(_, sides)| is(sides));
-        ends.map(|(&connection, _)| End { connection, side: 0 }).collect()
+        self.matching(is)
+    }
+
+    fn matching(&self, is: impl Fn(&[Side; 2]) -> bool) -> Vec<End> {
+        let ends = self.connections.iter().enumerate().filter(|(_, sides)| sides.as_deref().is_some_and(&is));
+        ends.map(|(connection, _)| End { connection, side: 0 }).collect()
     }
 
     /// The hosts at both ends, while it is there.
     pub fn hosts(&self, end: End) -> Option<[usize; 2]> {
-        self.connections.get(&end.connection).map(|sides| [sides[0].host, sides[1].host])
+        self.connections[end.connection].as_deref().map(|sides| [sides[0].host, sides[1].host])
     }
 
     /// All connections.
     pub fn all(&self) -> Vec<End> {
-        self.connections.keys().map(|&connection| End { connection, side: 0 }).collect()
+        self.matching(|_| true)
     }
 
     /// How many bytes can be written at this end now.
@@ -195,7 +199,7 @@ impl Network {
 
     /// Sends something from this end. Returns when it is due at the other.
     pub fn send(&mut self, random: &mut Random, now: Time, from: End, item: Item) -> Option<Time> {
-        let sides = self.connections.get(&from.connection)?;
+        let sides = self.connections[from.connection].as_deref()?;
         let (here, there) = (sides[usize::from(from.side)].host, sides[usize::from(1 - from.side)].host);
         let due = now + self.latency(random, here, there);
         let to = self.side(from.other()).filter(|side| side.open)?;
@@ -211,7 +215,7 @@ impl Network {
 
     /// Something is due at this end: moves it there. Returns the machine that has it to read.
     pub fn arrive(&mut self, now: Time, end: End) -> Option<MachineId> {
-        let sides = self.connections.get(&end.connection)?;
+        let sides = self.connections[end.connection].as_deref()?;
         let direction = (sides[usize::from(1 - end.side)].host, sides[usize::from(end.side)].host);
         let blocked = self.blocked.contains(&direction);
         let side = self.side(end).filter(|side| side.open)?;
@@ -269,14 +273,14 @@ impl Network {
 
     /// This end is gone; the other one does not know yet.
     pub fn close(&mut self, end: End) {
-        let Some(sides) = self.connections.get_mut(&end.connection) else { return };
+        let Some(sides) = self.connections[end.connection].as_deref_mut() else { return };
         let side = &mut sides[usize::from(end.side)];
         side.open = false;
         side.in_flight.clear();
         side.arrived.clear();
         side.bytes = 0;
         if sides.iter().all(|side| !side.open) {
-            self.connections.remove(&end.connection);
+            self.connections[end.connection] = None;
         }
     }
 

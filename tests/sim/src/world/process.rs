@@ -81,7 +81,7 @@ pub struct Process {
     /// Of its host.
     pub(super) clock: Clock,
     pub(super) host: usize,
-    pub(super) machines: Vec<Option<Driver>>,
+    pub(super) machines: Vec<Option<Box<Driver>>>,
     /// It has asked to end.
     pub(super) exit: Option<bool>,
     /// What it was asked to end for.

@@ -109,7 +109,7 @@ impl World {
         self.serial += 1;
         let serial = self.serial;
         let process = &mut self.processes[place];
-        let count = |driver: &Option<Driver>| match driver.as_ref().map(|driver| &driver.actor) {
+        let count = |driver: &Option<Box<Driver>>| match driver.as_ref().map(|driver| &driver.actor) {
             Some(Actor::Worker(worker)) => trigger.count(worker.counters()),
             _ => 0,
         };
