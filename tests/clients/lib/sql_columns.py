@@ -51,14 +51,14 @@ def test_a_column_comes_while_others_write():
     run(c, "UPDATE t SET a = 0")
     counters = Counters()
     with Others(counters.alone, counters.alone, counters.together, counters.insert) as others:
-        time.sleep(0.3)
+        others.wait_for(100)
         start = time.monotonic()
         run(c, "ALTER TABLE t ADD COLUMN n INT NOT NULL DEFAULT 7, ADD KEY (n)")
         took = time.monotonic() - start
         counters.is_there = True
         for number_of in range(5):
             run(c, f"ALTER TABLE t ADD COLUMN more{number_of} VARCHAR(10) DEFAULT 'x'")
-        time.sleep(0.3)
+        others.wait_for(100)
     unexpected = [failure for failure in others.failures if failure[0] not in (1205, 1213)]
     assert not unexpected and others.done > 20, (unexpected[:3], others.done)
     print(f"{others.done} writes, the longest took {others.longest * 1000:.0f} ms; ALTER {took:.2f} s", file=sys.stderr)

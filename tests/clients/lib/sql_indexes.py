@@ -40,8 +40,17 @@ class Others:
                 self.done += 1
             except pymysql.MySQLError as error:
                 self.failures.append(error.args)
+            except AssertionError as error:
+                self.failures.append((repr(error),))
             self.longest = max(self.longest, time.monotonic() - start)
         c.close()
+
+    def wait_for(self, count):
+        """Waits until `count` more actions have succeeded."""
+        target, deadline = self.done + count, time.monotonic() + 120
+        while self.done < target:
+            assert time.monotonic() < deadline, (self.done, target, self.failures[:3])
+            time.sleep(0.005)
 
     def __enter__(self):
         self.threads = [threading.Thread(target=self._loop, args=(action,)) for action in self.actions]
@@ -65,10 +74,10 @@ def test_an_index_is_built_while_writes_go_on():
     query = "SELECT id FROM t WHERE a = 5 ORDER BY id"
     assert "by_a" not in plan(c, query)
     with Others(write, write) as others:
-        time.sleep(0.2)
+        others.wait_for(50)
         run(c, "CREATE INDEX by_a ON t (a)")
         assert "by_a" in plan(c, query)
-        time.sleep(0.2)
+        others.wait_for(50)
     assert not others.failures and others.done > 20, (others.failures[:3], others.done)
     print(f"{others.done} times three writes, the longest took {others.longest * 1000:.0f} ms", file=sys.stderr)
     # What the index has is what the table has.
@@ -114,6 +123,7 @@ def test_statements_do_not_notice_that_indexes_come_and_go():
     with Others(read, read, change) as others:
         for _ in range(10):
             run(c, "CREATE INDEX by_a ON t (a)")
+            others.wait_for(2)
             run(c, "DROP INDEX by_a ON t")
     unexpected = [failure for failure in others.failures if failure[0] not in (1205, 1213)]
     assert not unexpected and others.done > 10, (unexpected[:3], others.done)
@@ -129,6 +139,7 @@ def test_statements_that_meet_another_table_of_the_name():
         for columns in ("id INT PRIMARY KEY", "x INT, id INT PRIMARY KEY") * 5:
             run(c, "DROP TABLE t")
             run(c, f"CREATE TABLE t ({columns})")
+            others.wait_for(2)
     unexpected = [failure for failure in others.failures if failure[0] != 1146]
     assert not unexpected and others.done > 10, (unexpected[:3], others.done)
 

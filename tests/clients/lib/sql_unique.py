@@ -148,17 +148,17 @@ def test_an_index_comes_while_others_fight_for_values():
     owners = Owners(rows)
     # At first nobody gives a row what another one has, so that the first build cannot but succeed.
     with Others(owners.swap, owners.swap, owners.come_and_go) as others:
-        time.sleep(0.2)
+        others.wait_for(50)
         start = time.monotonic()
         run(c, "CREATE UNIQUE INDEX mail ON t (mail)")
         took = time.monotonic() - start
-        time.sleep(0.2)
+        others.wait_for(50)
     unexpected = [failure for failure in others.failures if failure[0] not in (1205, 1213)]
     assert not unexpected and others.done > 20, (unexpected[:3], others.done)
     print(f"{others.done} changes, the longest took {others.longest * 1000:.0f} ms; CREATE {took:.2f} s", file=sys.stderr)
     with Others(owners.move, owners.move, owners.swap, owners.come_and_go) as others:
         for _ in range(4):
-            time.sleep(0.2)
+            others.wait_for(50)
             run(c, "ALTER TABLE t ADD UNIQUE KEY again (mail)")
             run(c, "DROP INDEX mail ON t")
             run(c, "ALTER TABLE t ADD UNIQUE KEY mail (mail)")
