@@ -1,7 +1,6 @@
 """Starts a cluster as packaging/compose.yaml says: by the same command lines, with other ports and folders."""
 
 import os
-import random
 import re
 import shlex
 import subprocess
@@ -22,7 +21,7 @@ class Machine:
 
     def __init__(self, directory):
         # Above the ports that the system gives to outgoing connections; see `twofold cluster start --help`.
-        offset = random.randrange(11000, 15000)
+        offset = int(os.environ["OFFSET"])
         self.directory, self.processes = directory, {}
         self.mgm, self.api = f"127.0.0.1:{1186 + offset}", f"127.0.0.1:{50051 + offset}"
         with open("packaging/twofold.toml") as file:

@@ -34,6 +34,10 @@ fn build() -> PathBuf {
         Some(profile) => profile,
         None => panic!("{} names no profile", folder.display()),
     };
+    // Set by scripts/test. Another build would replace programs that other tests are running.
+    if env::var("TWOFOLD_PREBUILT").is_ok_and(|built| built == profile) {
+        return folder;
+    }
     let mut cargo = Command::new(env!("CARGO"));
     cargo.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
     cargo

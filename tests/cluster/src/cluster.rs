@@ -1,11 +1,11 @@
-//! One cluster at a time, with a directory and ports of its own.
+//! A cluster with a directory and ports of its own.
 
 use std::{
-    fs,
+    env,
+    fs::{self, File},
     net::{Ipv4Addr, TcpListener, TcpStream},
     path::{Path, PathBuf},
     process::{Command, Output},
-    sync::{Mutex, MutexGuard, PoisonError},
     thread::panicking,
 };
 
@@ -14,48 +14,48 @@ use tempfile::TempDir;
 
 use crate::{PATIENCE, binary, eventually, run};
 
-/// Offsets that move all ports of a cluster between and beyond those that the system gives to outgoing connections.
-const OFFSET_MIN: u16 = 11_000;
+/// These offsets avoid the ephemeral ports. The range is narrower than the gap between any two kinds of port, so clusters
+/// with different offsets never overlap. `tests/clients/lib/cluster` uses the same offsets and lock files.
+const OFFSET_MIN: u16 = 14_000;
 const OFFSET_MAX: u16 = 15_000;
 /// No cluster of a test has so many ports of a kind.
 const OFFSET_STEP: u16 = 25;
 /// Lines of each log that are printed when a test fails.
 const LOG_LINES_SHOWN: usize = 40;
 
-/// Two clusters at a time would disturb each other on few cores.
-static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
-
 /// A cluster that runs as long as this lives.
 pub struct Cluster {
     dir: TempDir,
     offset: u16,
-    _alone: MutexGuard<'static, ()>,
+    _offset_lock: File,
 }
 
-/// An offset whose ports are free. What takes them in between makes the start fail with words.
-fn free_offset() -> u16 {
+/// Reserves an offset until the file is closed. Probing alone would hand out the ports of a cluster that is restarting.
+fn reserve_offset() -> (u16, File) {
     let is_free = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
-    let first_ports = [1186, 2202, 50_051, 11_211, 9464];
-    // Where tests of several checkouts run at once they rather not try the same ones.
-    let steps = (OFFSET_MAX - OFFSET_MIN) / OFFSET_STEP;
-    let begin = std::process::id() as u16 % steps;
-    (0..steps)
-        .map(|step| OFFSET_MIN + (begin + step) % steps * OFFSET_STEP)
-        .find(|offset| {
-            first_ports.iter().all(|port| (0..OFFSET_STEP).all(|place| is_free(port + offset + place)))
-        })
-        .expect("this machine has free ports")
+    let first_ports = [1186, 2202, 3306, 9464, 11_211, 50_051];
+    let mut reserved = None;
+    eventually(|| {
+        reserved = (OFFSET_MIN..OFFSET_MAX).step_by(OFFSET_STEP.into()).find_map(|offset| {
+            let lock = File::create(env::temp_dir().join(format!("twofold-offset-{offset}.lock"))).ok()?;
+            lock.try_lock().ok()?;
+            let mut ports = first_ports.iter().flat_map(|port| port + offset..port + offset + OFFSET_STEP);
+            ports.all(is_free).then_some((offset, lock))
+        });
+        reserved.is_none().then(|| "no port offset is free".into())
+    });
+    reserved.expect("the wait has succeeded")
 }
 
 impl Cluster {
-    /// Waits for its turn; nothing is started yet.
+    /// Reserves a directory and ports; nothing is started yet.
     ///
     /// # Panics
     /// If the system gives no directory.
     pub fn prepare() -> Cluster {
-        let alone = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+        let (offset, lock) = reserve_offset();
         let dir = tempfile::tempdir().expect("a directory for the cluster");
-        Cluster { dir, offset: free_offset(), _alone: alone }
+        Cluster { dir, offset, _offset_lock: lock }
     }
 
     /// Starts a cluster with these options of `cluster start`.

@@ -105,13 +105,11 @@ fn what_was_cut_off_redo_comes_back_from_checkpoints() {
 
 /// The power goes for all nodes at once, and with it what no disk was told to keep.
 #[test]
+#[ignore = "needs permission to mount a file system"]
 fn what_is_on_disk_outlives_a_power_cut() {
     let cluster = Cluster::prepare();
     let nodes = ["mgm1", "data1", "data2"];
-    let Some(disk) = Forgetful::mount(&cluster, &nodes) else {
-        eprintln!("{NOT_RUN}");
-        return;
-    };
+    let disk = Forgetful::mount(&cluster, &nodes).expect("cannot mount an ext4 image");
     let output = cluster.try_start(&[]);
     assert!(output.status.success(), "{}", text(&output));
     for round in 0..2 {
@@ -189,12 +187,10 @@ fn damaged_redo_is_named_and_made_good_by_the_buddy() {
 }
 
 #[test]
+#[ignore = "needs permission to mount a file system"]
 fn a_full_disk_stops_nobody() {
     let cluster = Cluster::prepare();
-    let Some(_small) = Small::mount(&cluster, "data1", 80) else {
-        eprintln!("{NOT_RUN}");
-        return;
-    };
+    let _small = Small::mount(&cluster, "data1", 80).expect("cannot mount a tmpfs");
     let output = cluster.try_start(&[]);
     assert!(output.status.success(), "{}", text(&output));
     let mut journal = Journal::with_load(&cluster, "full", Load { seconds: 20, ..Load::default() });
@@ -218,9 +214,6 @@ fn a_full_disk_stops_nobody() {
     });
     journal.finish(&cluster);
 }
-
-/// What a test says that cannot mount. The simulator fills disks and cuts their power wherever it runs.
-const NOT_RUN: &str = "NOT RUN: this user may not mount a file system";
 
 /// Runs a command of the system; whether it succeeded.
 fn done(program: &str, arguments: &[&str], path: &Path) -> bool {

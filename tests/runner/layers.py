@@ -1,0 +1,175 @@
+"""What each layer builds and runs, and which layers overlap."""
+
+import json
+import os
+import subprocess
+from dataclasses import dataclass
+from pathlib import Path
+
+from jobs import Job, Stage
+
+LAYERS = {
+    "lint": "rustfmt, clippy, shellcheck, ruff and the purity rules",
+    "docs": "rustdoc warnings and documentation tests",
+    "unit": "the crates' unit and integration tests",
+    "model": "the model checker",
+    "sim": "the simulator",
+    "processes": "real binaries, sockets and kills",
+    "clients": "real clients of each protocol",
+    "sql": "recorded and generated SQL, compared with MySQL 8.4",
+}
+QUICK_LAYERS = {"lint", "unit", "sim", "processes", "sql"}
+QUICK_PROCESS_TESTS = ("client::", "sql::", "upgrade::")
+# These assert that a busy worker never misses a heartbeat, so they must not compete with other clusters.
+SERIAL_PROCESS_TESTS = {"sql::a_table_is_copied_in_one_transaction"}
+
+# Cargo test targets that form a layer of their own. All others belong to `unit`.
+TARGET_LAYERS = {
+    ("tests/model", "protocol"): "model",
+    ("tests/sim", "seeds"): "sim",
+    ("tests/cluster", "processes"): "processes",
+}
+# What a target's #[ignore] tests need, as an argument of tests/runner/prerequisite.
+PREREQUISITES = {"frontends": "reference-servers", "processes": "mounts"}
+PREBUILT = {"TWOFOLD_PROFILE": "dev", "TWOFOLD_PREBUILT": "dev"}
+TARGET_DIR = Path(os.environ.get("CARGO_TARGET_DIR", "target"))
+
+
+@dataclass(frozen=True, order=True)
+class TestBinary:
+    crate: str
+    target: str
+    path: str
+
+    @property
+    def layer(self) -> str:
+        return TARGET_LAYERS.get((self.crate, self.target), "unit")
+
+    def job(self, name: str, *arguments: str) -> Job:
+        return Job(f"{self.layer} {name}", [self.path, *arguments], Path(self.crate), PREBUILT)
+
+    def ignored_flags(self) -> list[str]:
+        """Enables the #[ignore] tests unless their prerequisite is missing, in which case they count as skipped."""
+        needed = PREREQUISITES.get(self.target)
+        missing = needed and subprocess.run(["tests/runner/prerequisite", needed], check=False).returncode
+        return [] if missing else ["--include-ignored"]
+
+    def tests(self) -> list[str]:
+        listing = subprocess.check_output([self.path, "--list", "--format=terse"], text=True)
+        return [line.removesuffix(": test") for line in listing.splitlines()]
+
+
+def cargo_build(targets: list[str]) -> set[TestBinary]:
+    # --workspace with any test or example target always resolves the same features, so no crate compiles twice.
+    command = ["cargo", "build", "--locked", "--workspace", "--message-format=json-render-diagnostics", *targets]
+    return {
+        TestBinary(os.path.relpath(Path(unit["manifest_path"]).parent), unit["target"]["name"], unit["executable"])
+        for unit in map(json.loads, subprocess.check_output(command).splitlines())
+        if unit.get("executable") and unit["profile"]["test"]
+    }
+
+
+def build(layers: set[str]) -> list[TestBinary]:
+    """Builds what the layers need, and returns their test binaries."""
+    programs = ["--bins", "--examples"] if layers & {"processes", "clients", "sql"} else []
+    named = [f"--test={target}" for (_, target), layer in TARGET_LAYERS.items() if layer in layers]
+    binaries: set[TestBinary] = set()
+    # --tests omits the process tests and overrides --test, so it needs its own invocation.
+    if "unit" in layers:
+        binaries |= cargo_build(["--tests", *programs])
+    if named or programs:
+        binaries |= cargo_build(named + programs)
+    return sorted(binary for binary in binaries if binary.layer in layers)
+
+
+def command_job(name: str, command: str, **environment: str) -> Job:
+    return Job(name, command.split(), environment=environment)
+
+
+def clippy(name: str, *options: str) -> Job:
+    return Job(f"lint clippy {name}", ["cargo", "clippy", "--locked", *options, "--", "-D", "warnings"])
+
+
+def cargo_jobs(layers: set[str], quick: bool) -> list[Job]:
+    jobs = []
+    if "lint" in layers:
+        jobs += [
+            command_job("lint format", "cargo fmt --all --check"),
+            clippy("workspace", "--workspace", "--all-targets"),
+            clippy("process tests", "--workspace", "--test=processes"),
+        ]
+    if "lint" in layers and not quick:
+        jobs += [
+            # The tests are built with the simulator's `mutations` feature. This checks the build without it.
+            clippy("default features"),
+            command_job("lint format purity fixture", "cargo fmt --manifest-path=tests/lint/Cargo.toml --check"),
+            command_job("lint purity", "scripts/lib/purity"),
+            command_job("lint fuzz targets", "scripts/fuzz --check"),
+        ]
+    if "docs" in layers:
+        # A server binary has the name of its node's library, so their pages would collide in one invocation.
+        jobs += [
+            command_job(f"docs {kind}", f"cargo doc --workspace --no-deps --{kind}", RUSTDOCFLAGS="-D warnings")
+            for kind in ("bins", "lib")
+        ]
+        jobs.append(command_job("docs tests", "cargo test --workspace --doc --no-fail-fast -- --include-ignored"))
+    return jobs
+
+
+def script_jobs(layers: set[str], quick: bool) -> list[Job]:
+    jobs = []
+    if "sql" in layers:
+        jobs.append(command_job("sql recorded", "tests/sql/run recorded", **PREBUILT))
+    if "sql" in layers and not quick:
+        jobs.append(command_job("sql generated", "tests/sql/run generated --seed 1 --count 20000", **PREBUILT))
+    if "clients" in layers:
+        programs = [path for path in Path("tests/clients").iterdir() if path.is_file() and os.access(path, os.X_OK)]
+        jobs += [command_job(f"clients {path.name}", str(path), **PREBUILT) for path in sorted(programs)]
+    if "lint" in layers:
+        jobs.append(command_job("lint scripts", "scripts/lib/lint-scripts"))
+    return jobs
+
+
+def plan(layers: set[str], binaries: list[TestBinary], quick: bool, clusters: int) -> list[list[Stage]]:
+    """Returns lanes to run concurrently.
+
+    Tests with real timers mostly wait, but a starved node misses its heartbeats. CPU-bound work therefore runs beside
+    them at idle priority.
+    """
+    serial: list[Job] = []
+    processes: list[Job] = []
+    compute: list[Job] = []
+    for binary in binaries:
+        flags = binary.ignored_flags()
+        if binary.layer == "unit":
+            serial.append(binary.job(f"{binary.crate} {binary.target}", *flags))
+        elif binary.layer == "processes":
+            tests = [test for test in binary.tests() if not quick or test.startswith(QUICK_PROCESS_TESTS)]
+            for test in tests:
+                stage = serial if test in SERIAL_PROCESS_TESTS else processes
+                stage.append(binary.job(test, "--exact", test, *flags))
+        elif quick and binary.layer == "sim":
+            compute.append(binary.job("fresh seeds", "fresh_seeds"))
+        else:
+            compute.append(binary.job(binary.target, *flags))
+    if "unit" in layers:
+        serial.append(command_job("unit runner", "python3 -B tests/runner/test_jobs.py", PYTHONPATH="tests/clients/lib"))
+    return [
+        [Stage(serial), Stage(interleave(script_jobs(layers, quick), processes), width=clusters)],
+        [Stage(cargo_jobs(layers, quick), idle=True)],
+        [Stage(compute, idle=True)],
+    ]
+
+
+def interleave(*lists: list[Job]) -> list[Job]:
+    """Spreads each list evenly over the result, so that the CPU-heavy clients rarely coincide."""
+    positioned = [(index / len(jobs), job) for jobs in lists for index, job in enumerate(jobs)]
+    return [job for _, job in sorted(positioned, key=lambda pair: pair[0])]
+
+
+def soak_jobs() -> list[Job]:
+    return [
+        command_job("soak sql", "tests/sql/run generated --count 200000", **PREBUILT),
+        command_job("soak fuzz", "scripts/fuzz --minutes 3"),
+        command_job("soak install", "tests/install/run"),
+    ]
