@@ -8,7 +8,10 @@
 //! | `bit_expr` | `\|`, then `&`, then `<<` `>>`, then `+` `-`, then `*` `/` `%` `DIV` `MOD`, then `^`, each from the left |
 //! | `simple_expr` | unary `+` `-` `~` `!` `BINARY`, then `COLLATE` |
 
-use std::cell::Cell;
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+};
 
 use sqlparser::{
     ast::{self, BinaryOperator, Expr, UnaryOperator},
@@ -18,7 +21,7 @@ use sqlparser::{
 };
 
 use super::{
-    DEPTH_MAX,
+    DEPTH_MAX, QUERIES_MAX,
     lexer::{is_word, keyword},
     operand::{call, operand},
 };
@@ -27,6 +30,9 @@ use super::{
 pub(super) const HEIGHT_MAX: usize = 256;
 /// AND or OR operators in one chain.
 pub(super) const CHAIN_MAX: usize = 1024;
+/// How often one expression may be parsed again. `sqlparser` tries alternatives by backtracking, which can double the
+/// work at each level of nesting.
+const RETRIES_MAX: usize = 1 << QUERIES_MAX;
 
 /// Counters that outlive a call into `sqlparser`, which calls back for arguments, lists and subqueries.
 #[derive(Debug, Default)]
@@ -35,6 +41,25 @@ pub(super) struct Nesting {
     depth: Cell<usize>,
     /// The greatest height among the expressions read during the innermost such call.
     height: Cell<usize>,
+    /// The index of the furthest token at which an expression has started.
+    furthest: Cell<usize>,
+    /// How often backtracking has started an expression again, by token index.
+    retries: RefCell<BTreeMap<usize, usize>>,
+}
+
+impl Nesting {
+    /// Counts an attempt to parse the expression that starts at token `index`.
+    fn attempt(&self, index: usize) -> Parse<()> {
+        if index > self.furthest.get() {
+            self.furthest.set(index);
+            return Ok(());
+        }
+        let mut retries = self.retries.borrow_mut();
+        let count = retries.entry(index).or_default();
+        *count += 1;
+        // The only error that stops `sqlparser` from trying further alternatives.
+        if *count > RETRIES_MAX { Err(ParserError::RecursionLimitExceeded) } else { Ok(()) }
+    }
 }
 
 /// An expression, and the most operators on a path through it.
@@ -69,6 +94,7 @@ impl Node {
 
 /// Reads one `expr`.
 pub(super) fn expression(parser: &mut Parser<'_>, nesting: &Nesting) -> Parse<Expr> {
+    nesting.attempt(parser.index())?;
     let is_default = keyword(&parser.get_current_token().token) == Keyword::DEFAULT;
     let node = Grammar { parser, nesting, is_default }.or()?;
     nesting.height.set(nesting.height.get().max(node.height));

@@ -30,6 +30,8 @@ use super::{
 
 /// How deep expressions and queries may stand in each other.
 const DEPTH_MAX: usize = 48;
+/// Nested parentheses of any kind. `sqlparser` does not apply [`DEPTH_MAX`] to all of its recursive rules.
+const PARENTHESES_MAX: usize = 2 * DEPTH_MAX;
 /// How deep queries may stand in each other: each takes more of the stack than an expression does.
 const QUERIES_MAX: usize = 8;
 /// Queries of a statement, and sets of theirs: each is a step that the next one stands on.
@@ -389,6 +391,10 @@ fn check_queries(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
     let (mut selects, mut sets, mut joins) = (0, 0, 0);
     for token in tokens {
         match &token.token {
+            Token::LParen if open.len() == PARENTHESES_MAX => {
+                let text = format!("Thread stack overrun: parentheses nested deeper than {PARENTHESES_MAX}");
+                return Err(SqlError::new(codes::STACK_OVERRUN, text));
+            }
             Token::LParen => {
                 open.push(false);
                 just_opened += 1;
@@ -546,6 +552,21 @@ mod tests {
         assert_eq!(number(format!("1{}", " OR a = 1 + 2".repeat(1000))), 0);
         assert_eq!(number(format!("1{}", ", 1 + 2 AND 1".repeat(1000))), 0);
         assert_eq!(number(format!("CASE{} END", " WHEN a = 1 THEN 2".repeat(1000))), 0);
+    }
+
+    #[test]
+    fn nesting_outside_expressions_is_bounded() {
+        let columns = "NESTED '$' COLUMNS(".repeat(20_000);
+        let error = parse(&format!("SELECT 1 FROM JSON_TABLE('1', '$' COLUMNS({columns}")).unwrap_err();
+        assert_eq!(error.number(), 1436);
+    }
+
+    #[test]
+    fn backtracking_is_bounded() {
+        // Each level is tried as a subquery and then as a list.
+        let error = parse(&format!("SELECT {}1 1", "1 IN (VALUES (".repeat(15))).unwrap_err();
+        assert_eq!(error.number(), 1436);
+        parse("SELECT * FROM (((SELECT 1) x JOIN t ON 1) JOIN u ON 1)").unwrap();
     }
 
     #[test]
