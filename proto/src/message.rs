@@ -17,6 +17,7 @@ use crate::{
         Endpoint, Epoch, Incarnation, IndexId, NodeId, PartitionId, TableId, TransactionId, ViewNumber,
         WorkerId,
     },
+    limits::MESSAGE_BYTES_MAX,
     link::Link,
     schema::{Column, Index, Table},
     time::ClusterTime,
@@ -213,8 +214,11 @@ pub fn control<T: DeserializeOwned>(body: &[u8]) -> Result<T, Malformed> {
 
 /// Reads the bincode at the start of a control message, and returns the bytes after it as well.
 pub fn control_with_tail<T: DeserializeOwned>(body: &[u8]) -> Result<(T, &[u8]), Malformed> {
-    let (value, read) = bincode::serde::decode_from_slice(body, bincode::config::standard())
-        .map_err(|_| Malformed(std::any::type_name::<T>()))?;
+    // bincode allocates a string's claimed length before reading it. Its limit counts decoded bytes, and one byte
+    // on the wire can decode to eight.
+    let config = bincode::config::standard().with_limit::<{ 8 * MESSAGE_BYTES_MAX }>();
+    let (value, read) =
+        bincode::serde::decode_from_slice(body, config).map_err(|_| Malformed(std::any::type_name::<T>()))?;
     Ok((value, &body[read..]))
 }
 
@@ -1221,4 +1225,18 @@ pub struct Published {
     pub view: View,
     /// The catalog.
     pub catalog: Catalog,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_huge_string_length_is_malformed() {
+        for length in [1 << 46, u64::MAX] {
+            let mut body = Vec::new();
+            put_control(&mut body, &(Life { node: NodeId(1), incarnation: Incarnation(1) }, length));
+            assert!(control::<GoneOrd>(&body).is_err());
+        }
+    }
 }

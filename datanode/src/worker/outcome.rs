@@ -229,7 +229,7 @@ impl Outcomes {
         let state = self.sessions.entry(session).or_default();
         let mark = state.mark.map_or(mark, |known| known.max(mark));
         state.mark = Some(mark);
-        state.read = state.read.split_off(&(mark + 1));
+        state.read = state.read.split_off(&mark.saturating_add(1));
         self.forget(session, |record| record.commit_number <= mark);
     }
 

@@ -131,3 +131,10 @@ fn past_the_memory_bound_only_short_replies_are_kept() {
     outcomes.complete(Epoch(1), Time::from_millis(10_000));
     assert_eq!((outcomes.len(), outcomes.reply_bytes()), (0, 0), "the session never connected");
 }
+
+#[test]
+fn the_largest_mark_is_accepted() {
+    let mut cluster = Cluster::new(1);
+    cluster.send(0, Kind::MarkOrd, &u64::MAX.to_le_bytes());
+    assert!(cluster.nodes[0].worker.outcomes.has_confirmed(SESSION, u64::MAX));
+}
