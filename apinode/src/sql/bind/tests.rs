@@ -76,7 +76,7 @@ fn refused(query: &str) -> String {
     if error.number() != 1235 {
         return error.to_string();
     }
-    error.text.split_once("support '").unwrap().1.trim_end_matches('\'').to_owned()
+    error.text.split_once("support '").unwrap().1.strip_suffix('\'').unwrap().to_owned()
 }
 
 #[test]
