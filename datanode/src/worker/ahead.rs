@@ -195,6 +195,8 @@ impl Worker {
             return Some(Target::WriteSet(PartitionId(reader.u16().ok()?), reader.u64().ok()?));
         } else if message.kind == Kind::CommitOrd as u8 {
             let header = WriteSetHeader::parse(&mut reader).ok()?;
+            // The store indexes by partition, and nothing has validated this one yet.
+            self.partitions.get(usize::from(header.partition.0))?;
             (0..header.participants).try_for_each(|_| Participant::parse(&mut reader).map(drop)).ok()?;
             let Image { table, tag, .. } = Image::parse(&mut reader).ok()?;
             return Some(Target::Read(Place { table, partition: header.partition, tag }));

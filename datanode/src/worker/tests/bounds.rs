@@ -543,3 +543,14 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_message_for_an_unknown_partition_only_ends_the_session() {
+    for kind in [Kind::CommitOrd, Kind::WriteSetReq, Kind::DecideOrd] {
+        let mut cluster = Cluster::new(1);
+        let mut body = vec![0; 128];
+        body[..2].copy_from_slice(&cluster.config.partitions.to_le_bytes());
+        cluster.send(0, kind, &body);
+        assert!(cluster.nodes[0].worker.peers.is_empty(), "{kind:?}");
+    }
+}
