@@ -71,6 +71,8 @@ pub enum Mutation {
     GuessReplies,
     /// Cluster time follows the president's wall clock forward at any rate.
     FollowClockJumps,
+    /// An upgraded data node writes its newest format before the upgrade is finalized.
+    MigrateBeforeFinalize,
 }
 
 impl Mutation {
@@ -108,5 +110,6 @@ impl Mutation {
         Mutation::ForgetReplies,
         Mutation::GuessReplies,
         Mutation::FollowClockJumps,
+        Mutation::MigrateBeforeFinalize,
     ];
 }

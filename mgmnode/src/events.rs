@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 
+use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 /// Entries that are kept.
@@ -11,11 +12,13 @@ pub const ENTRIES_MAX: usize = 1000;
 pub const TEXT_BYTES_MAX: usize = 1000;
 
 /// Something that has happened.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, Encode, Decode)]
 pub struct Event {
     /// Whether somebody should look at it.
+    #[n(0)]
     pub warning: bool,
     /// What, and why.
+    #[n(1)]
     pub text: String,
 }
 
@@ -32,19 +35,24 @@ impl Event {
 }
 
 /// An entry of the log.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, Encode, Decode)]
 pub struct Entry {
     /// When: milliseconds since 1970 by the clock of the management leader, and more than that of the entry before. So it names the entry.
+    #[n(0)]
     pub at_ms: u64,
     /// What.
+    #[n(1)]
     pub event: Event,
 }
 
 /// The newest entries.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, Encode, Decode)]
 pub struct EventLog {
+    #[n(0)]
     entries: VecDeque<Entry>,
 }
+
+twofold_proto::v3_structs! { EventLog { entries }; }
 
 impl EventLog {
     /// Takes in what happened at this time, and gives it as it stands here.

@@ -4,6 +4,7 @@
 pub mod choice;
 pub mod config;
 pub mod events;
+mod format;
 pub mod log;
 pub mod membership;
 pub mod node;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use twofold_proto::{
     config::ClusterConfig,
@@ -14,16 +15,22 @@ use twofold_proto::{
 const DROPPED_MAX: usize = 64;
 
 /// The views of the register, as far as the next one depends on them.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, Encode, Decode)]
 pub struct Membership {
+    #[n(0)]
     view: View,
     /// The view in which the `up` lives of a group, and so the primaries of its partitions, changed last.
+    #[n(1)]
     settled: BTreeMap<GroupId, ViewNumber>,
     /// Lives that were in a view and are no more, oldest first. They never come back: a link is a pair of lives.
+    #[n(2)]
     dropped: BTreeMap<NodeId, VecDeque<Incarnation>>,
     /// The members that were `up` in the last view with members: what they had on disk is the cluster's data.
+    #[n(3)]
     up_before: Vec<Member>,
 }
+
+twofold_proto::v3_structs! { Membership { view, settled, dropped, up_before }; }
 
 impl Membership {
     /// For tests: as if views had led here.

@@ -17,6 +17,7 @@ mod telling;
 #[cfg(test)]
 mod tests;
 mod trouble;
+mod upgrade;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,6 +25,7 @@ use twofold_proto::{
     config::ClusterConfig,
     error::{Error, ErrorCode},
     figure::Figure,
+    format,
     ids::{Endpoint, Epoch, GroupId, Incarnation, NodeId, ViewNumber},
     link::{FrameHeader, Message, Messages, Received},
     links::{LinkEffect, LinkId, LinkInput, Linked, Links},
@@ -34,10 +36,14 @@ use twofold_proto::{
     wire::Malformed,
 };
 
-pub use self::requests::{AdminCommand, AdminReply};
 use self::{
     enquiry::Enquiry, guard::Behind, peers::Peer, rebuild::Rebuild, reports::Reporter,
     requests::PendingChange, settings::PendingSetting, signs::RollCall, trouble::StandStill,
+    upgrade::Upgrade,
+};
+pub use self::{
+    requests::{AdminCommand, AdminReply},
+    upgrade::Versions,
 };
 use crate::{
     choice,
@@ -154,6 +160,7 @@ pub struct ManagementNode {
     untold: Vec<Event>,
     /// The management and API nodes that were connected lately.
     others: BTreeSet<NodeId>,
+    upgrade: Upgrade,
 }
 
 impl ManagementNode {
@@ -172,6 +179,9 @@ impl ManagementNode {
             let text = format!("node {id} is not a management node; the configuration has {voters:?}");
             return Err(Error::new(ErrorCode::NoSuchNode, text));
         }
+        stored.check_format().map_err(|reason| {
+            Error::new(ErrorCode::NotSupported, format!("cannot read the metadata store: {reason}"))
+        })?;
         let present = stored_config(stored);
         if let Some(ClusterConfig { name, .. }) =
             present.as_ref().filter(|present| present.name != config.name)
@@ -240,6 +250,7 @@ impl ManagementNode {
             compared: false,
             untold: Vec::new(),
             others: BTreeSet::new(),
+            upgrade: Upgrade::default(),
         })
     }
 
@@ -362,12 +373,15 @@ impl ManagementNode {
                 }
                 self.empty.remove(&peer.node);
                 if self.replica.standing().log == log {
-                    self.replica.receive(raft);
+                    if self.can_follow(&raft, effects) {
+                        self.replica.receive(raft);
+                    }
                 } else if !self.replica.is_blank() && self.strangers.insert(peer.node) {
                     effects.push(Effect::Notice(Notice::OtherLog { node: peer.node }));
                 }
                 Ok(())
             }
+            Kind::VersionRep => self.receive_version(link, message.body),
             Kind::VoterReq => self.voter_request(link, peer.node, incarnation, message.body, effects),
             Kind::VoterConf => self.voter_answer(peer.node, incarnation, message.body, effects),
             Kind::ReportOrd => {
@@ -412,14 +426,16 @@ impl ManagementNode {
     fn apply(&mut self, committed: Committed, effects: &mut Vec<Effect>) {
         let before =
             (self.register.config().cloned(), self.register.view().clone(), self.register.catalog().version);
+        let version = self.register.version();
         let mut notices = Vec::new();
         let is_news = !matches!(committed, Committed::Command { replayed: true, .. });
         match committed {
             Committed::Snapshot(bytes) => {
-                self.register = Register::decode(&bytes).expect("a snapshot that was agreed on can be read");
+                self.register = Register::decode(&bytes).expect("snapshots are checked on arrival");
             }
             Committed::Command { bytes, .. } => {
-                let proposal: Proposal = control(&bytes).expect("a command that was agreed on can be read");
+                let proposal: Proposal = format::decode(&bytes).expect("entries are checked on arrival");
+                self.register.raise_version(format::version_of(&bytes));
                 let applied = proposal.command.map(|command| self.register.apply(command));
                 if applied.as_ref().is_none_or(Applied::is_done) {
                     let log =
@@ -429,6 +445,10 @@ impl ManagementNode {
                 self.applied(applied, effects);
             }
         }
+        let upgraded = self.register.version() > version;
+        if upgraded {
+            self.version_raised(effects);
+        }
         let (config, view, catalog) = before;
         if self.register.config() != config.as_ref() {
             self.publish(Kind::ConfigOrd);
@@ -436,7 +456,7 @@ impl ManagementNode {
         if self.register.view() != &view {
             self.publish(Kind::ViewOrd);
         }
-        if self.register.catalog().version != catalog {
+        if self.register.catalog().version != catalog || upgraded {
             self.publish(Kind::CatalogOrd);
         }
         if is_news {
@@ -497,6 +517,7 @@ impl ManagementNode {
             self.fail_undecided_changes();
             self.fail_rebuild(effects);
             self.fail_setting(effects);
+            self.fail_finalize(effects);
             if leads.is_some() {
                 self.tell(Event::news(format!(
                     "{} is the management leader in term {term}",
@@ -547,7 +568,9 @@ impl ManagementNode {
         };
         let before = self.register.view();
         let predecessor = before.number;
+        let mut version = self.register.version();
         if predecessor == ViewNumber::default() {
+            version = self.initial_version();
             view.number = ViewNumber::first(self.beginning(now));
         }
         let mut events = choice::events(config, self.register.membership(), &facts, &view);
@@ -560,7 +583,7 @@ impl ManagementNode {
             }
             false => Command::View { predecessor, view },
         };
-        self.view_proposed = self.propose(command, events);
+        self.view_proposed = self.propose_at(version, Some(command), events);
         self.view_proposed
     }
 
@@ -630,6 +653,12 @@ impl Machine for ManagementNode {
                 at_risk.count() as u64,
             );
         }
+        gauge("cluster_version", "Cluster version in use", self.register.version().0.into());
+        gauge(
+            "supported_version",
+            "Newest cluster version that this node supports",
+            self.links.supported().0.into(),
+        );
         gauge("catalog", "Version of the catalog", catalog.version);
         gauge("tables", "Tables", catalog.tables.len() as u64);
         gauge("peers", "Processes connected to this node", self.peers.len() as u64);

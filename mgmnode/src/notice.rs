@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use twofold_proto::{error::counted, ids::NodeId, message::Life, view::View};
+use twofold_proto::{error::counted, format::FormatError, ids::NodeId, message::Life, view::View};
 
 use crate::events::Entry;
 
@@ -55,6 +55,13 @@ pub enum Notice {
         /// What.
         what: String,
     },
+    /// The leader sent an entry or snapshot that this build cannot apply. Nothing of it was stored.
+    Unreadable {
+        /// The sender.
+        leader: NodeId,
+        /// Why it cannot be applied.
+        error: FormatError,
+    },
 }
 
 impl Notice {
@@ -67,6 +74,7 @@ impl Notice {
             | Notice::OtherLog { .. }
             | Notice::CatchesUp
             | Notice::Nonsense { .. }
+            | Notice::Unreadable { .. }
             | Notice::FileDiffers(_)
             | Notice::Gone { .. } => true,
             Notice::Logged(entry) => entry.event.warning,
@@ -123,6 +131,9 @@ impl fmt::Display for Notice {
             ),
             Notice::Gone { life, how } if how.is_empty() => write!(f, "node {} has exited", life.node),
             Notice::Gone { life, how } => write!(f, "node {} has exited: {how}", life.node),
+            Notice::Unreadable { leader, error } => {
+                write!(f, "cannot follow management node {leader}: {error}")
+            }
             Notice::Nonsense { node, what } => write!(f, "disconnected node {node}: {what}"),
         }
     }

@@ -2,15 +2,17 @@
 
 use std::{collections::BTreeMap, fmt};
 
+use minicbor::{Decode, Encode};
 use protobuf::Message;
 use raft::eraftpb;
 use serde::{Deserialize, Serialize};
 use twofold_proto::{
     config::ClusterConfig,
     error::{Error, ErrorCode},
+    format::{self, ClusterVersion},
     ids::{Epoch, Incarnation, IndexId, NodeId, TableId, ViewNumber},
     limits::{MESSAGE_BYTES_MAX, TABLES_MAX},
-    message::{Catalog, CatalogChange, FailedBuild, control, put_control},
+    message::{Catalog, CatalogChange, FailedBuild},
     schema::{Column, Index, IndexState, Table},
     view::View,
     wire::Malformed,
@@ -36,101 +38,131 @@ const EVENTS_BYTES_MAX: usize = events::ENTRIES_MAX * (events::TEXT_BYTES_MAX + 
 const _: () = assert!(CATALOG_BYTES_MAX + COMMAND_BYTES_MAX + EVENTS_BYTES_MAX < MESSAGE_BYTES_MAX);
 
 /// Who proposed a change, so that it finds its answer.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize, Encode, Decode)]
 pub struct Origin {
     /// The management node.
+    #[n(0)]
     pub node: NodeId,
     /// Which life of it.
+    #[n(1)]
     pub incarnation: Incarnation,
     /// Counted by that life.
+    #[n(2)]
     pub number: u64,
 }
 
 /// An entry of Raft's log.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, Encode, Decode)]
 pub struct Proposal {
     /// What is to be done, if anything.
+    #[cbor(n(0), decode_with = "twofold_proto::format::strict")]
     pub command: Option<Command>,
     /// When it was proposed, in milliseconds since 1970 by the clock of the management leader; 0 if it did not know.
+    #[n(1)]
     pub at_ms: u64,
     /// What the cluster's log says of it, unless it is void.
+    #[n(2)]
     pub events: Vec<Event>,
 }
 
 impl Proposal {
-    /// The entry's bytes.
+    /// The entry's bytes in the format of release 0.1.0. [`format::encode`] writes any version.
     pub fn encode(&self) -> Vec<u8> {
-        let mut bytes = Vec::new();
-        put_control(&mut bytes, self);
-        bytes
+        format::encode(ClusterVersion::V3, self)
     }
 }
 
 /// A change of the register.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, Encode, Decode)]
 pub enum Command {
     /// What a management node's file says is the config from now on, but for what was set; void if it cannot follow the one before.
-    Config(Box<ClusterConfig>),
+    #[n(0)]
+    Config(#[n(0)] Box<ClusterConfig>),
     /// A setting of `[cluster]` has this value from now on, whatever files say; void if it cannot.
+    #[n(1)]
     Set {
         /// Which.
+        #[n(0)]
         key: String,
         /// The value, as a file has it.
+        #[n(1)]
         value: String,
         /// [`ClusterConfig::version`] with it.
+        #[n(2)]
         version: u64,
     },
     /// The next view; void if the predecessor is not the newest.
+    #[n(2)]
     View {
         /// The view that it was made from.
+        #[n(0)]
         predecessor: ViewNumber,
         /// The view.
+        #[n(1)]
         view: View,
     },
     /// A change of the catalog.
+    #[n(3)]
     Catalog {
         /// Who wants the result.
+        #[n(0)]
         origin: Origin,
         /// The change.
+        #[n(1)]
         change: CatalogChange,
     },
     /// The first view after a system restart. Void as [`Command::View`] is.
+    #[n(4)]
     Restart {
         /// The view that it was made from.
+        #[n(0)]
         predecessor: ViewNumber,
         /// The view.
+        #[n(1)]
         view: View,
         /// When, in milliseconds since 1970 by the clock of the management leader; 0 if it did not know.
+        #[n(2)]
         at_ms: u64,
     },
     /// The register goes on from what the data nodes know of it. Void as [`Command::View`] is.
+    #[n(5)]
     Rebuild {
         /// The newest view that this register had.
+        #[n(0)]
         predecessor: ViewNumber,
         /// The view to go on from, of the next generation.
+        #[n(1)]
         view: View,
         /// The catalog to go on from.
+        #[n(2)]
         catalog: Catalog,
     },
     /// Files count again for a setting of `[cluster]` that was set; void if it cannot be as they say.
+    #[n(6)]
     Unset {
         /// Which.
+        #[n(0)]
         key: String,
         /// The value, as the leader's file has it.
+        #[n(1)]
         value: String,
         /// [`ClusterConfig::version`] with it.
+        #[n(2)]
         version: u64,
     },
 }
 
 /// That all data nodes of a group had ended, and what the cluster went back to.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, Encode, Decode)]
 pub struct SystemRestart {
     /// When, in milliseconds since 1970 by the clock of the management leader; 0 if it did not know.
+    #[n(0)]
     pub at_ms: u64,
     /// The restart number of the views since.
+    #[n(1)]
     pub restart: u16,
     /// The last epoch that counts of those before. `None`: the cluster began without rows.
+    #[n(2)]
     pub epoch: Option<Epoch>,
 }
 
@@ -161,16 +193,30 @@ impl Applied {
 }
 
 /// The state that the commands make.
-#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize, Encode, Decode)]
 pub struct Register {
+    #[n(0)]
     config: Option<ClusterConfig>,
     /// Settings of `[cluster]` that people have set, with their values as a file has them.
+    #[n(1)]
     set: BTreeMap<String, String>,
+    #[n(2)]
     membership: Membership,
+    #[n(3)]
     catalog: Catalog,
     /// The last one; it stays true until the next.
+    #[n(4)]
     system_restart: Option<SystemRestart>,
+    #[n(5)]
     log: EventLog,
+    /// The highest version of any applied entry. A snapshot records it in its header.
+    #[cbor(skip)]
+    #[serde(skip)]
+    version: ClusterVersion,
+}
+
+twofold_proto::v3_structs! {
+    Register { config, set, membership, catalog, system_restart, log } later { version };
 }
 
 impl SystemRestart {
@@ -239,14 +285,22 @@ impl Register {
 
     /// All of it, for a snapshot.
     pub fn encode(&self) -> Vec<u8> {
-        let mut bytes = Vec::new();
-        put_control(&mut bytes, self);
-        bytes
+        format::encode(self.version, self)
     }
 
     /// Reads a snapshot.
     pub fn decode(bytes: &[u8]) -> Result<Register, Malformed> {
-        control(bytes)
+        Ok(Register { version: format::version_of(bytes), ..format::decode(bytes)? })
+    }
+
+    /// The cluster version.
+    pub fn version(&self) -> ClusterVersion {
+        self.version
+    }
+
+    /// Records that an entry of this version was committed.
+    pub(crate) fn raise_version(&mut self, version: ClusterVersion) {
+        self.version = self.version.max(version);
     }
 
     /// Applies a command.
@@ -396,8 +450,7 @@ impl Register {
 
     /// Whether the catalog may have what was put into it.
     fn check_size(&self, what: &str) -> Result<(), Error> {
-        let mut bytes = Vec::new();
-        put_control(&mut bytes, &self.catalog);
+        let bytes = format::encode(self.version, &self.catalog);
         if bytes.len() <= CATALOG_BYTES_MAX {
             return Ok(());
         }
@@ -533,7 +586,7 @@ pub(crate) fn stored_config(stored: &Stored) -> Option<ClusterConfig> {
     }
     stored.entries.values().find_map(|entry| {
         let entry = eraftpb::Entry::parse_from_bytes(entry).ok()?;
-        match control::<Proposal>(&entry.data).ok()?.command? {
+        match format::decode::<Proposal>(&entry.data).ok()?.command? {
             Command::Config(config) => Some(*config),
             _ => None,
         }

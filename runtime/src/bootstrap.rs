@@ -7,9 +7,10 @@ use std::{
 
 use twofold_proto::{
     config::ClusterConfig,
+    format,
     ids::{Endpoint, Incarnation, NodeId, WorkerId},
     link::{Hello, PROTOCOL_VERSION},
-    message::{Kind, control},
+    message::Kind,
 };
 
 use crate::{clock::incarnation, handshake::receive_once, tls::Credentials};
@@ -90,7 +91,7 @@ fn ask(address: &str, credentials: &Credentials) -> Result<ClusterConfig, String
     };
     let body = receive_once(address, credentials, &hello, Kind::ConfigOrd as u8, ASK_TIMEOUT)
         .map_err(|error| named(&error))?;
-    control(&body).map_err(|error| named(&error))
+    format::decode(&body).map_err(|error| named(&error))
 }
 
 #[cfg(test)]

@@ -92,7 +92,8 @@ impl Client {
         };
         change.stage = Stage::Sent(id);
         let request = CatalogReq { request: number, change: change.change.clone() };
-        self.links.get_mut(id).expect("just seen").send_control(Kind::CatalogReq, &request);
+        let link = self.links.get_mut(id).expect("just seen");
+        link.send_versioned(Kind::CatalogReq, self.cluster_version, &request);
     }
 
     /// A management node has answered (`CatalogConf`).

@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use twofold_proto::{
     config::ClusterConfig,
+    format,
     ids::{Endpoint, Epoch, Incarnation, PartitionId, WorkerId},
     link::{FrameHeader, Message, Messages, Received},
     links::{LinkEffect, LinkId, LinkInput},
@@ -218,9 +219,13 @@ impl Client {
 
     fn on_management_message(&mut self, link: LinkId, kind: Kind, body: &[u8]) -> Result<(), Malformed> {
         match kind {
-            Kind::ConfigOrd => self.adopt_config(message::control(body)?),
+            Kind::ConfigOrd => self.adopt_config(format::decode(body)?),
             Kind::ViewOrd => self.adopt_view(message::control(body)?),
-            Kind::CatalogOrd => self.adopt_catalog(message::control(body)?),
+            Kind::CatalogOrd => {
+                let catalog = format::decode(body)?;
+                self.cluster_version = self.cluster_version.max(format::version_of(body));
+                self.adopt_catalog(catalog);
+            }
             Kind::CatalogConf => self.on_catalog_conf(link, message::control(body)?),
             // What management nodes tell everybody may grow; the rest is not for clients.
             _ => {}

@@ -55,6 +55,7 @@ use twofold_proto::{
     counters,
     error::{Error, ErrorCode},
     figure::{Figure, FigureKind, Times},
+    format::ClusterVersion,
     ids::{Endpoint, Epoch, Incarnation, PartitionId, TransactionId},
     limits::{CLIENT_LINK_BYTES_MAX, TRANSACTION_BYTES_MAX},
     links::{LinkEffect, LinkId, LinkInput, Linked, Links},
@@ -247,6 +248,8 @@ pub struct Client {
     config: Option<Arc<ClusterConfig>>,
     catalog: Arc<Catalog>,
     has_catalog: bool,
+    /// The highest version in which a catalog has arrived.
+    cluster_version: ClusterVersion,
     /// The version of the last [`Effect::Catalog`].
     told_catalog: Option<CatalogVersion>,
     view: Arc<View>,
@@ -313,6 +316,7 @@ impl Client {
             config: None,
             catalog: Arc::default(),
             has_catalog: false,
+            cluster_version: ClusterVersion::default(),
             told_catalog: None,
             view: Arc::default(),
             map: PartitionMap::default(),

@@ -416,6 +416,7 @@ impl World {
             | ToDisk::Loaded(_)
             | ToDisk::Begin(..)
             | ToDisk::Rows(..)
+            | ToDisk::Upgrade(_)
             | ToDisk::End(..) => {}
         }
     }

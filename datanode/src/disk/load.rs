@@ -76,6 +76,7 @@ impl Disk {
             return self.run(Epoch::default(), effects);
         };
         self.manifest = open.manifest().expect("something was found").clone();
+        self.version = self.version.max(open.version);
         self.manifest.branches.push(Branch { at: Position::new(segment, 0), limit: horizon.limit });
         let begin = self.manifest.redo.segment();
         let checkpoints = self.manifest.checkpoints.iter();

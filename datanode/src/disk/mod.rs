@@ -27,6 +27,7 @@ use std::{collections::VecDeque, sync::Arc};
 use twofold_proto::{
     config::ClusterConfig,
     figure::Figure,
+    format::ClusterVersion,
     ids::{Epoch, Incarnation, NodeId, ViewNumber, WorkerId},
     machine::Machine,
     message::Catalog,
@@ -175,6 +176,8 @@ pub enum ToDisk {
     Rows(WorkerId, Vec<u8>),
     /// The checkpoint is whole, and reflects nothing of a later epoch.
     End(WorkerId, Epoch),
+    /// The node has learned a higher cluster version: write its formats from now on.
+    Upgrade(ClusterVersion),
 }
 
 /// From the disk to a worker.
@@ -231,6 +234,10 @@ pub enum Word {
     Congested(bool),
     /// Nothing more can be written.
     Failed(String),
+    /// The manifest's version, if it is above the oldest. Precedes [`Word::Found`].
+    Version(ClusterVersion),
+    /// The files are intact, but this build cannot read them. The disk does nothing more.
+    Unreadable(String),
 }
 
 /// What happens to a disk.
@@ -309,6 +316,8 @@ pub struct Disk {
     settings: Settings,
     stage: Stage,
     manifest: Manifest,
+    /// The version in which the manifest is written.
+    version: ClusterVersion,
     /// Whether the manifest has changed since it was last written.
     manifest_changed: bool,
     /// Files that the manifest, as it is now, does without.
@@ -342,6 +351,7 @@ impl Disk {
         Disk {
             stage: Stage::Opening(Open::default()),
             manifest,
+            version: ClusterVersion::default(),
             manifest_changed: false,
             unneeded: Vec::new(),
             log: Log::new(settings.workers),
@@ -426,7 +436,7 @@ impl Disk {
         self.manifest_changed = false;
         let Manifest { life, view, catalog, .. } = &self.manifest;
         let word = Word::Remembered { life: *life, view: view.number, catalog: catalog.version };
-        let request = Request::Replace(MANIFEST.into(), self.manifest.encode());
+        let request = Request::Replace(MANIFEST.into(), self.manifest.encode_for(self.version));
         let mut unneeded = std::mem::take(&mut self.unneeded);
         unneeded.extend(self.take_unneeded());
         self.request(Lane::Log, Purpose::Manifest(Box::new(word), unneeded), request, effects);
@@ -450,6 +460,11 @@ impl Disk {
             }
             ToDisk::Config(config) => {
                 (self.settings.redo_bytes, self.settings.flush) = (config.redo_bytes, config.flush());
+            }
+            ToDisk::Upgrade(version) => {
+                // Replacing the manifest is the whole migration, so a crash leaves either version intact.
+                self.manifest_changed |= version > self.version && self.is_whole();
+                self.version = self.version.max(version);
             }
             ToDisk::Durable(epoch) => self.durable = self.durable.max(epoch),
             ToDisk::Append { worker, records, urgent } => self.append(now, worker, records, urgent),

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use twofold_proto::{
+    format::ClusterVersion,
     ids::{Epoch, Incarnation, WorkerId},
     time::ClusterTime,
 };
 use twofold_storage::disk::{
     frame::{FrameHeader, Frames, NoFrame},
-    manifest::Manifest,
+    manifest::{Manifest, ManifestError},
     redo::{Position, Record, records},
 };
 
@@ -65,6 +66,22 @@ impl Chain {
     }
 }
 
+/// Why a file cannot be used.
+enum Unusable {
+    /// The node discards its data and copies it from a buddy.
+    Damaged(String),
+    /// The checksum is right, so another release wrote it. The node exits and leaves its files alone.
+    Unreadable(String),
+}
+
+impl Unusable {
+    fn frame_format(file: &str, format: u16) -> Unusable {
+        Unusable::Unreadable(format!(
+            "{file}: frame format {format} is not supported by this release; run the release that wrote it"
+        ))
+    }
+}
+
 /// What is known so far.
 #[derive(Debug, Default)]
 pub(super) struct Open {
@@ -72,6 +89,8 @@ pub(super) struct Open {
     /// All files that are ours, until the next life needs none of them.
     files: Vec<String>,
     manifest: Option<Manifest>,
+    /// The manifest's version.
+    pub(super) version: ClusterVersion,
     /// Segments yet to be looked through, the last one first; and parts of checkpoints.
     left: Vec<u64>,
     parts: Vec<u64>,
@@ -158,12 +177,17 @@ impl Open {
     }
 
     /// Looks through a part of a checkpoint.
-    fn check_part(&self, number: u64, bytes: &[u8]) -> Result<(), String> {
+    fn check_part(&self, number: u64, bytes: &[u8]) -> Result<(), Unusable> {
         let mut frames = self.frames(number, bytes);
         while frames.read_next().is_ok() {}
+        if let Err(NoFrame::Format(format)) = frames.read_next() {
+            return Err(Unusable::frame_format(&part_name(number), format));
+        }
         match frames.offset == bytes.len() {
             true => Ok(()),
-            false => Err(format!("{} is damaged at byte {}", part_name(number), frames.offset)),
+            false => {
+                Err(Unusable::Damaged(format!("{} is damaged at byte {}", part_name(number), frames.offset)))
+            }
         }
     }
 
@@ -175,7 +199,7 @@ impl Open {
     }
 
     /// Looks through a segment.
-    fn scan(&mut self, number: u64, bytes: &[u8]) -> Result<(), String> {
+    fn scan(&mut self, number: u64, bytes: &[u8]) -> Result<(), Unusable> {
         let mut frames = self.frames(number, bytes);
         let end = loop {
             match frames.read_next() {
@@ -185,17 +209,22 @@ impl Open {
                     self.left.clear();
                     self.unflushed.retain(|segment| *segment < number);
                     self.chain.flushed = self.chain.flushed.max(header.flushed);
-                    return self.chain.whole();
+                    return self.chain.whole().map_err(Unusable::Damaged);
                 }
                 Ok((at, header, payload)) => {
                     let at = Position::new(number, at);
-                    if !self.chain.take(&header, Position::new(number, frames.offset))? {
+                    if !self
+                        .chain
+                        .take(&header, Position::new(number, frames.offset))
+                        .map_err(Unusable::Damaged)?
+                    {
                         continue;
                     }
                     let life = self.lives.entry(header.life).or_default();
                     life.workers = header.workers;
                     for record in records(payload) {
-                        let record = record.map_err(|error| format!("{}: {error}", place(at)))?;
+                        let record = record
+                            .map_err(|error| Unusable::Unreadable(format!("{}: {error}", place(at))))?;
                         match record {
                             Record::Complete(epoch) => _ = life.complete.insert(header.worker, epoch),
                             Record::Time(time) => self.time = self.time.max(time),
@@ -207,14 +236,11 @@ impl Open {
             }
         };
         match end {
-            NoFrame::Format(format) => Err(format!(
-                "{}: format {format} was written by a different version of Twofold",
-                place(Position::new(number, frames.offset))
-            )),
+            NoFrame::Format(format) => Err(Unusable::frame_format(&segment_name(number), format)),
             NoFrame::End | NoFrame::Broken => {
                 let flushed = frames.flushed_behind().unwrap_or_default();
                 self.chain.flushed = self.chain.flushed.max(flushed);
-                self.chain.whole()
+                self.chain.whole().map_err(Unusable::Damaged)
             }
         }
     }
@@ -263,9 +289,13 @@ impl Disk {
                 // Without one nothing here was ever whole.
                 open.left.clear();
             }
-            Answer::Bytes(bytes) if open.manifest.is_none() => match Manifest::decode(&bytes) {
-                Ok(manifest) => self.on_manifest(manifest),
-                Err(error) => self.unusable(format!("{MANIFEST}: {error}")),
+            Answer::Bytes(bytes) if open.manifest.is_none() => match Manifest::read(&bytes) {
+                Ok((manifest, version)) => {
+                    open.version = version;
+                    self.on_manifest(manifest);
+                }
+                Err(ManifestError::Damaged(error)) => self.unusable(format!("{MANIFEST}: {error}")),
+                Err(ManifestError::Unreadable(error)) => self.refuse(format!("{MANIFEST}: {error}"), effects),
             },
             Answer::Bytes(bytes) => {
                 let looked = match open.left.pop() {
@@ -275,8 +305,10 @@ impl Disk {
                         open.check_part(number, &bytes)
                     }
                 };
-                if let Err(fault) = looked {
-                    self.unusable(fault);
+                match looked {
+                    Ok(()) => {}
+                    Err(Unusable::Damaged(fault)) => self.unusable(fault),
+                    Err(Unusable::Unreadable(reason)) => self.refuse(reason, effects),
                 }
             }
             Answer::Done => {}
@@ -298,6 +330,11 @@ impl Disk {
         if let Some(name) = missing {
             self.unusable(format!("{name}: the file is missing"));
         }
+    }
+
+    fn refuse(&mut self, reason: String, effects: &mut Vec<Effect>) {
+        self.stage = Stage::Failed;
+        effects.push(Effect::Node(Word::Unreadable(reason)));
     }
 
     /// Nothing of what is here can be relied on.
@@ -325,6 +362,9 @@ impl Disk {
         if open.fault.is_none() {
             open.chain.flushed = open.chain.flushed.max(open.begin);
             open.fault = open.chain.whole().and_then(|()| open.reaches_checkpoints()).err();
+        }
+        if open.version > ClusterVersion::OLDEST {
+            effects.push(Effect::Node(Word::Version(open.version)));
         }
         let word = match &open.fault {
             Some(fault) => Word::Damaged(fault.clone()),

@@ -1,3 +1,5 @@
+mod versions;
+
 use std::collections::{BTreeMap, VecDeque};
 
 use twofold_proto::{
@@ -163,6 +165,7 @@ impl Tested {
         self.words.clear();
         self.step(Input::Timer);
         self.io_all();
+        self.words.retain(|word| !matches!(word, Word::Version(_)));
         self.words.pop().expect("it says what it found")
     }
 

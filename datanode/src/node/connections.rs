@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use twofold_proto::{
     config::ClusterConfig,
+    format,
     ids::{Endpoint, ViewNumber, WorkerId},
     link::{FrameHeader, Hello, HelloReply, Link, Message, Messages, Received},
     links::{LinkEffect, LinkId, LinkInput},
@@ -272,18 +273,19 @@ impl Node {
         effects: &mut Vec<Effect>,
     ) -> Result<(), Malformed> {
         match kind {
-            Kind::ConfigOrd => self.learn_config(now, &control(body)?, effects),
+            Kind::ConfigOrd => self.learn_config(now, &format::decode(body)?, effects),
             Kind::CatalogOrd => {
-                let catalog: Catalog = control(body)?;
+                let catalog: Catalog = format::decode(body)?;
+                self.learn_version(format::version_of(body), effects);
                 if let Some(register) = self.registers.get_mut(&id) {
                     register.catalog = Some(catalog);
                 }
                 self.learn_catalog(id, effects);
             }
             Kind::RegisterReq if self.storage.is_open() => {
-                let known = self.tell_register(now);
+                let (known, version) = (self.tell_register(now), self.storage.version());
                 if let Some(link) = self.line(id) {
-                    link.send_control(Kind::RegisterConf, &known);
+                    link.send_versioned(Kind::RegisterConf, version, &known);
                 }
             }
             // It is asked again once it has reported.

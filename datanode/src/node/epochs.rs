@@ -44,7 +44,7 @@ pub(super) struct Epochs {
     /// What the president was last told.
     told: Option<EpochDoneRep>,
     #[cfg(feature = "mutations")]
-    mutation: Option<crate::mutation::Mutation>,
+    pub(super) mutation: Option<crate::mutation::Mutation>,
 }
 
 impl Epochs {

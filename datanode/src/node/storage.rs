@@ -1,6 +1,7 @@
 //! What the node has to do with its disk: what is restored, and when the disk counts. See `docs/disk.md`.
 
 use twofold_proto::{
+    format::ClusterVersion,
     ids::{Epoch, ViewNumber},
     limits::REBUILD_WITHIN,
     message::{Catalog, RegisterConf, Restorable},
@@ -48,9 +49,18 @@ pub(super) struct Storage {
     known: (ViewNumber, u64),
     /// The view that was told for a register that is to be rebuilt, and until when that may be done.
     told: Option<(ViewNumber, Time)>,
+    /// The version of the manifest found at startup.
+    found_version: ClusterVersion,
+    /// The highest cluster version that a management node has published.
+    published_version: ClusterVersion,
 }
 
 impl Storage {
+    /// The highest cluster version known here. A rebuilt metadata store continues from it.
+    pub(super) fn version(&self) -> ClusterVersion {
+        self.found_version.max(self.published_version)
+    }
+
     /// Whether it is known what can be restored.
     pub(super) fn is_open(&self) -> bool {
         !matches!(self.stage, Stage::Opening)
@@ -117,10 +127,28 @@ impl Node {
                 }
                 self.refresh_lease(now, effects);
             }
+            Word::Version(version) => self.storage.found_version = version,
+            Word::Unreadable(text) => {
+                let reason = format!("cannot open the data directory: {text}. No file was changed");
+                self.leave(now, Exit { restart: false, refused: true, reason }, effects);
+            }
             Word::Congested(congested) => self.storage.congested = congested,
             Word::Failed(text) => self.on_disk_failed(now, text, effects),
         }
         self.news = true;
+    }
+
+    /// Adopts the cluster version that came with a catalog. The disk must have it before it stores that catalog.
+    pub(super) fn learn_version(&mut self, version: ClusterVersion, effects: &mut Vec<Effect>) {
+        #[cfg(feature = "mutations")]
+        let version = match self.epochs.mutation {
+            Some(crate::mutation::Mutation::MigrateBeforeFinalize) => self.links.supported(),
+            _ => version,
+        };
+        if version > self.storage.published_version {
+            self.storage.published_version = version;
+            effects.push(Effect::Disk(ToDisk::Upgrade(version)));
+        }
     }
 
     /// The first view with this life says what is to be loaded: all up to the epoch that the cluster went back to, or nothing.

@@ -11,6 +11,7 @@ mod rolling;
 mod screen;
 mod sql;
 mod top;
+mod upgrade;
 mod watch;
 
 use std::{path::PathBuf, process::ExitCode, time::Duration};
@@ -109,6 +110,13 @@ enum Command {
         at: Management,
         #[command(subcommand)]
         command: NodeCommand,
+    },
+    /// Shows the progress of an upgrade, and finalizes it.
+    Upgrade {
+        #[command(flatten)]
+        at: Management,
+        #[command(subcommand)]
+        command: upgrade::Command,
     },
     /// Repairs the management nodes.
     Mgm {
@@ -297,6 +305,7 @@ fn run(arguments: Arguments) -> Result<ExitCode, Failure> {
             let request = SetConfigRequest { key, value: None };
             println!("{}", call(&at, async |client| client.set(request).await)?.text);
         }
+        Command::Upgrade { at, command } => finish(command.run(&at.mgm))?,
         Command::Log(command) => finish(command.run())?,
         Command::Show { at, json } => {
             let shown = finish(client::show(&at.mgm))?;

@@ -1,6 +1,7 @@
 //! The management node's process.
 
 mod console;
+mod format_file;
 mod memory;
 mod owner;
 mod service;
@@ -14,7 +15,7 @@ use tokio::{net::TcpListener, time};
 use tokio_stream::StreamExt;
 use tonic::service::interceptor::InterceptedService;
 use twofold_grpc::{
-    management::management_server::ManagementServer,
+    management::{management_server::ManagementServer, upgrade_server::UpgradeServer},
     transport::{Accepted, GRPC, only_grpc},
 };
 use twofold_mgmnode::{config, node::ManagementNode};
@@ -133,9 +134,15 @@ fn run(arguments: &Arguments) -> Result<(), Failure> {
     for port in [&socket, &web] {
         credentials.allow(port.local_addr().map_err(failure)?, arguments.insecure).map_err(setting)?;
     }
-    let (store, stored) = Store::open(&arguments.dir).map_err(failure)?;
+    let (store, stored) = Store::open(&arguments.dir).map_err(|error| match error.kind() {
+        std::io::ErrorKind::Unsupported => setting(error),
+        _ => failure(error),
+    })?;
     let machine = ManagementNode::new(config.clone(), NodeId(arguments.id), clock::incarnation(), &stored)
-        .map_err(|error| if error.code == ErrorCode::BadConfig { setting(error) } else { failure(error) })?;
+        .map_err(|error| match error.code {
+            ErrorCode::BadConfig | ErrorCode::NotSupported => setting(error),
+            _ => failure(error),
+        })?;
     let directory = Directory::with_credentials(credentials.clone());
     for node in &config.management_nodes {
         directory.set(node.id, node.address.to_string());
@@ -209,6 +216,7 @@ async fn serve(
         .map_err(failure)?;
     let people = tonic::transport::Server::builder()
         .add_service(reflection)
+        .add_service(InterceptedService::new(UpgradeServer::from_arc(service.clone()), only_grpc))
         .add_service(InterceptedService::new(ManagementServer::from_arc(service), only_grpc))
         .serve_with_incoming(others);
     tokio::select! {

@@ -8,7 +8,7 @@ use tokio::{
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status, metadata::MetadataValue};
-use twofold_grpc::management::{self as grpc, management_server::Management};
+use twofold_grpc::management::{self as grpc, management_server::Management, upgrade_server::Upgrade};
 use twofold_mgmnode::{
     events::Entry,
     node::{AdminCommand, AdminReply},
@@ -151,20 +151,23 @@ impl Service {
         self.tell(AdminCommand::Stop { node, restart, force }).await.map(drop)
     }
 
+    /// Fails with `error`, adding the leader's address if the caller should ask the leader.
+    async fn refuse<T>(&self, error: Error) -> Result<T, Status> {
+        let mut refusal = refusal(&error);
+        let leader = if error.code == ErrorCode::NoLeader { self.leader().await? } else { None };
+        let address = leader.and_then(|leader| self.address(leader));
+        if let Some(address) = address.and_then(|address| MetadataValue::try_from(address).ok()) {
+            refusal.metadata_mut().insert("twofold-leader", address);
+        }
+        Err(refusal)
+    }
+
     /// Has something done; a refusal tells where the leader is.
     async fn tell(&self, command: AdminCommand) -> Result<String, Status> {
         match self.ask(command).await? {
             AdminReply::Done => Ok(String::new()),
             AdminReply::Text(text) => Ok(text),
-            AdminReply::Refused(error) => {
-                let mut refusal = refusal(&error);
-                let leader = if error.code == ErrorCode::NoLeader { self.leader().await? } else { None };
-                let address = leader.and_then(|leader| self.address(leader));
-                if let Some(address) = address.and_then(|address| MetadataValue::try_from(address).ok()) {
-                    refusal.metadata_mut().insert("twofold-leader", address);
-                }
-                Err(refusal)
-            }
+            AdminReply::Refused(error) => self.refuse(error).await,
             other => Err(Status::internal(format!("unexpected reply to a command: {other:?}"))),
         }
     }
@@ -288,5 +291,43 @@ impl Management for Service {
         let (sender, receiver) = mpsc::channel(LOG_AHEAD);
         tokio::spawn(self.clone().send_log(entries, request, logged, sender));
         Ok(Response::new(ReceiverStream::new(receiver)))
+    }
+}
+
+#[tonic::async_trait]
+impl Upgrade for Service {
+    async fn get_versions(
+        &self,
+        _: Request<grpc::GetVersionsRequest>,
+    ) -> Result<Response<grpc::GetVersionsResponse>, Status> {
+        let versions = match self.ask(AdminCommand::Versions).await? {
+            AdminReply::Versions(versions) => versions,
+            other => {
+                return Err(Status::internal(format!("unexpected reply to a version request: {other:?}")));
+            }
+        };
+        let nodes = versions.nodes.iter().map(|(name, version)| grpc::NodeVersion {
+            name: name.clone(),
+            supports: version.map(|version| version.0.into()),
+        });
+        Ok(Response::new(grpc::GetVersionsResponse {
+            cluster_version: versions.active.0.into(),
+            target_version: versions.target().0.into(),
+            nodes: nodes.collect(),
+            blockers: versions.blockers(),
+        }))
+    }
+
+    async fn finalize(
+        &self,
+        _: Request<grpc::FinalizeRequest>,
+    ) -> Result<Response<grpc::FinalizeResponse>, Status> {
+        match self.ask(AdminCommand::Finalize).await? {
+            AdminReply::Finalized(version) => {
+                Ok(Response::new(grpc::FinalizeResponse { cluster_version: version.0.into() }))
+            }
+            AdminReply::Refused(error) => self.refuse(error).await,
+            other => Err(Status::internal(format!("unexpected reply to a finalize request: {other:?}"))),
+        }
     }
 }

@@ -13,6 +13,8 @@ use std::{
 
 use twofold_mgmnode::log::{LogWrite, Stored};
 
+use crate::format_file::FormatFile;
+
 const HARD_STATE: &[u8] = b"hard state";
 const SNAPSHOT: &[u8] = b"snapshot";
 /// Term and index, big endian.
@@ -33,6 +35,7 @@ pub type Sync = Box<dyn FnMut(&File) -> io::Result<()> + Send>;
 pub struct Store {
     sled: sled::Db,
     database: File,
+    format: FormatFile,
     sync: Sync,
 }
 
@@ -78,6 +81,7 @@ impl Store {
         let directory = directory.join("register");
         let with_name = named(&directory);
         fs::create_dir_all(&directory).map_err(&with_name)?;
+        let format = FormatFile::check(&directory).map_err(&with_name)?;
         delete_unfinished(&directory).map_err(&with_name)?;
         let sled = sled::Config::new()
             .path(&directory)
@@ -90,7 +94,7 @@ impl Store {
         for made in directory.ancestors().take(2) {
             sync(&File::open(made)?)?;
         }
-        let mut store = Store { sled, database, sync };
+        let mut store = Store { sled, database, format, sync };
         let stored = store.read()?;
         (store.sync)(&store.database)?;
         Ok((store, stored))
@@ -127,6 +131,7 @@ impl Store {
     /// written.
     pub fn write(&mut self, writes: &[LogWrite]) -> io::Result<()> {
         for write in writes {
+            self.format.raise(write.version(), &mut self.sync)?;
             let mut batch = sled::Batch::default();
             for item in self.sled.scan_prefix(ENTRY).keys() {
                 let key = item?;
@@ -256,6 +261,29 @@ mod tests {
         *fails.lock().unwrap() = true;
         let error = store.write(&[write(0..u64::MAX, &[(1, b"a")], None)]).unwrap_err();
         assert_eq!(error.to_string(), "broken");
+    }
+
+    #[test]
+    fn the_format_file_is_raised_before_newer_data_wherever_a_write_stops() {
+        // A Raft entry whose data (field 4) has the header of version 4.
+        let newer = [write(0..u64::MAX, &[(2, &[0x22, 3, 0xff, 4, 0])], None)];
+        for syncs in 0..=3 {
+            let folder = tempfile::tempdir().unwrap();
+            let format = || fs::read_to_string(folder.path().join("register/format")).ok();
+            let (mut store, _) = Store::open(folder.path()).unwrap();
+            store.write(&[write(0..u64::MAX, &[(1, b"a")], None)]).unwrap();
+            assert_eq!(format(), None);
+            let mut allowed = 0..syncs;
+            store.sync = Box::new(move |_| allowed.next().map(drop).ok_or(io::Error::other("killed")));
+            assert_eq!(store.write(&newer).is_ok(), syncs == 3);
+            drop(store);
+
+            // The first two syncs are those of the format file and its directory.
+            let (mut store, stored) = reopen(folder.path());
+            assert_eq!((stored.entries.len(), format().is_some()), (1 + syncs / 2, syncs > 0));
+            store.write(&newer).unwrap();
+            assert_eq!(format().as_deref(), Some("4\n"));
+        }
     }
 
     #[test]

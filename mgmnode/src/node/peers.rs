@@ -2,6 +2,7 @@
 
 use raft::eraftpb;
 use twofold_proto::{
+    format::ClusterVersion,
     ids::{Endpoint, Incarnation, NodeId, WorkerId},
     link::{Hello, HelloReply},
     links::{LinkEffect, LinkId},
@@ -32,6 +33,8 @@ pub(super) struct Peer {
     pub unconnected_since: Option<Time>,
     /// Something was not said as it did not read; it gets all of it once it does.
     pub missed: bool,
+    /// The newest cluster version that it has announced.
+    pub supported: ClusterVersion,
 }
 
 fn refusal(temporary: bool, reason: String) -> HelloReply {
@@ -51,7 +54,13 @@ impl ManagementNode {
     fn connect_to(&mut self, node: NodeId, effects: &mut Vec<Effect>) {
         let to = Endpoint::node(node);
         let link = self.links.add(to, Incarnation(0));
-        let peer = Peer { endpoint: to, incarnation: Incarnation(0), unconnected_since: None, missed: false };
+        let peer = Peer {
+            endpoint: to,
+            incarnation: Incarnation(0),
+            unconnected_since: None,
+            missed: false,
+            supported: ClusterVersion::OLDEST,
+        };
         self.peers.insert(link, peer);
         effects.push(Effect::Link(LinkEffect::Connect { link, to }));
     }
@@ -68,17 +77,24 @@ impl ManagementNode {
                 incarnation: hello.incarnation,
                 unconnected_since: None,
                 missed: false,
+                supported: ClusterVersion(hello.version),
             };
             self.peers.insert(link, peer);
         }
         effects.push(Effect::Link(LinkEffect::Answer { connection, link, reply }));
         if let Some(link) = link {
+            if self.is_management(hello.from.node) {
+                self.send_version(link);
+            }
             self.publish_all(link);
         }
     }
 
     /// What speaks against a peer. Two lives of a data node are let in: it is their reports that tell which one lives.
     fn objection(&self, hello: &Hello) -> Option<HelloReply> {
+        if let Some(reason) = self.version_objection(hello) {
+            return Some(refusal(false, reason));
+        }
         let Endpoint { node, worker } = hello.from;
         let config = self.config();
         if self.is_management(node) && (worker != WorkerId::NODE || node <= self.id) {
@@ -305,11 +321,11 @@ impl ManagementNode {
             Kind::ConfigOrd => {
                 // What is still to be settled would be taken for the cluster's by nodes that start meanwhile.
                 if let Some(config) = self.register.config().filter(|_| is_settled) {
-                    link.send_control(kind, config);
+                    link.send_versioned(kind, self.register.version(), config);
                 }
             }
             Kind::ViewOrd => link.send_control(kind, self.register.view()),
-            Kind::CatalogOrd => link.send_control(kind, self.register.catalog()),
+            Kind::CatalogOrd => link.send_versioned(kind, self.register.version(), self.register.catalog()),
             other => unreachable!("{other:?} is not published"),
         }
     }

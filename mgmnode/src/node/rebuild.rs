@@ -9,9 +9,10 @@ use std::collections::BTreeMap;
 
 use twofold_proto::{
     error::{Error, ErrorCode},
+    format::{self, ClusterVersion},
     ids::{Endpoint, NodeId, ViewNumber},
     limits::REBUILD_WITHIN,
-    message::{Catalog, Kind, Life, RegisterConf, control},
+    message::{Catalog, Kind, Life, RegisterConf},
     time::Time,
     wire::Malformed,
 };
@@ -36,6 +37,8 @@ pub(super) struct Rebuild {
     asked: BTreeMap<Life, Option<RegisterConf>>,
     /// Who is given up. Those of them that run are asked nevertheless.
     without: Vec<NodeId>,
+    /// The highest cluster version among the answers.
+    version: ClusterVersion,
 }
 
 /// The catalog that a rebuilt register goes on from: newer than any that is known.
@@ -124,8 +127,13 @@ impl ManagementNode {
                 link.send_control(Kind::RegisterReq, &());
             }
         }
-        self.rebuild =
-            Some(Rebuild { request, deadline: now + REBUILD_WITHIN, asked, without: without.to_vec() });
+        self.rebuild = Some(Rebuild {
+            request,
+            deadline: now + REBUILD_WITHIN,
+            asked,
+            without: without.to_vec(),
+            version: self.register.version(),
+        });
         Ok(())
     }
 
@@ -145,20 +153,22 @@ impl ManagementNode {
         body: &[u8],
         effects: &mut Vec<Effect>,
     ) -> Result<(), Malformed> {
-        let known: RegisterConf = control(body)?;
-        let Some(answer) = self.rebuild.as_mut().and_then(|rebuild| rebuild.asked.get_mut(&from)) else {
-            return Ok(());
-        };
+        let known: RegisterConf = format::decode(body)?;
+        let Some(rebuild) = &mut self.rebuild else { return Ok(()) };
+        let Some(answer) = rebuild.asked.get_mut(&from) else { return Ok(()) };
         *answer = Some(known);
+        rebuild.version = rebuild.version.max(format::version_of(body));
         let Some(rebuild) = &self.rebuild else { return Ok(()) };
+        let version = rebuild.version;
         let answers = rebuild.asked.iter().map(|(life, known)| Some((life.node, known.as_ref()?)));
         let Some(told) = answers.collect() else { return Ok(()) };
         let command = self.rebuilt(told, &rebuild.without);
-        let proposed =
-            command.and_then(|command| match self.propose(command, vec![Event::warning(REBUILT)]) {
+        let proposed = command.and_then(|command| {
+            match self.propose_at(version, Some(command), vec![Event::warning(REBUILT)]) {
                 true => Ok(()),
                 false => Err(self.no_leader()),
-            });
+            }
+        });
         if let Err(error) = proposed {
             self.end_rebuild(Err(error), effects);
         }

@@ -5,16 +5,17 @@ use std::collections::BTreeSet;
 use twofold_proto::{
     config::Address,
     error::{Error, ErrorCode},
+    format::{self, ClusterVersion},
     ids::{Endpoint, Incarnation, NodeId},
     links::LinkId,
-    message::{CatalogChange, CatalogConf, CatalogReq, Kind, Life, ReportOrd, control},
+    message::{CatalogChange, CatalogConf, CatalogReq, Kind, Life, ReportOrd},
     schema::{Index, IndexState, Table},
     time::{Duration, Time},
     view::{Member, MemberState},
     wire::Malformed,
 };
 
-use super::{Effect, ManagementNode};
+use super::{Effect, ManagementNode, Versions};
 use crate::{
     events::{Entry, Event},
     register::{COMMAND_BYTES_MAX, Command, Origin},
@@ -63,6 +64,10 @@ pub enum AdminCommand {
         /// The data nodes that are given up: they have ended, or remember nothing; what only they knew may be lost.
         without: Vec<NodeId>,
     },
+    /// Report the cluster version and the versions that the nodes support.
+    Versions,
+    /// Raise the cluster version to the newest that the nodes support.
+    Finalize,
 }
 
 /// The answer.
@@ -80,6 +85,10 @@ pub enum AdminReply {
     Log(Vec<Entry>),
     /// Nothing was done, and why.
     Refused(Error),
+    /// The answer to [`AdminCommand::Versions`].
+    Versions(Versions),
+    /// The cluster version after [`AdminCommand::Finalize`].
+    Finalized(ClusterVersion),
 }
 
 /// A change of the catalog that was proposed here.
@@ -142,7 +151,7 @@ impl ManagementNode {
     }
 
     pub(super) fn catalog_request(&mut self, now: Time, link: LinkId, body: &[u8]) -> Result<(), Malformed> {
-        let CatalogReq { request, change } = control(body)?;
+        let CatalogReq { request, change } = format::decode(body)?;
         let refusal = if self.leading.is_none() {
             Some(self.no_leader())
         } else if self.changes.len() >= CHANGES_MAX {
@@ -153,7 +162,7 @@ impl ManagementNode {
         } else if matches!(change, CatalogChange::EndBuild { .. } | CatalogChange::Advance { .. }) {
             Some(Error::new(ErrorCode::Malformed, "only the management leader can complete a schema change"))
         } else {
-            self.objection_to_change(now)
+            self.objection_to_change(now).or_else(|| self.feature_objection(&change))
         };
         if let Some(error) = refusal {
             self.answer(link, request, Err(error));
@@ -163,7 +172,8 @@ impl ManagementNode {
         let number = self.last_change;
         let origin = Origin { node: self.id, incarnation: self.links.incarnation(), number };
         let events = catalog_event(&change).into_iter().collect();
-        let command = self.proposal(Some(Command::Catalog { origin, change }), events).encode();
+        let proposal = self.proposal(Some(Command::Catalog { origin, change }), events);
+        let command = format::encode(self.register.version(), &proposal);
         if command.len() > COMMAND_BYTES_MAX {
             let text =
                 format!("the schema change is {} bytes; the limit is {COMMAND_BYTES_MAX}", command.len());
@@ -344,6 +354,8 @@ impl ManagementNode {
                 self.call_roll(now, request);
                 None
             }
+            AdminCommand::Versions => Some(AdminReply::Versions(self.versions())),
+            AdminCommand::Finalize => self.finalize(now, request),
             AdminCommand::Leader => Some(AdminReply::Leader(self.leader())),
             AdminCommand::Stop { node, restart, force } => Some(match self.stop(now, node, restart, force) {
                 Ok(()) => AdminReply::Done,

@@ -18,8 +18,7 @@ const UNTOLD_MAX: usize = 100;
 impl ManagementNode {
     /// Proposes a command, if any; `events`: what the log says if it is taken. Returns whether it was proposed.
     pub(super) fn propose(&mut self, command: impl Into<Option<Command>>, events: Vec<Event>) -> bool {
-        let proposal = self.proposal(command.into(), events);
-        self.replica.propose(proposal.encode())
+        self.propose_at(self.register.version(), command.into(), events)
     }
 
     pub(super) fn proposal(&self, command: Option<Command>, events: Vec<Event>) -> Proposal {

@@ -8,13 +8,15 @@ mod indexes;
 mod rebuild;
 mod settings;
 mod told;
+mod upgrade;
 
 use twofold_proto::{
     error::ErrorCode,
+    format,
     ids::{Endpoint, NodeId, ViewNumber, WorkerId},
     link::{Hello, HelloReply, PROTOCOL_VERSION},
     links::LinkEffect,
-    message::{CatalogChange, GoneOrd, Kind, control},
+    message::{CatalogChange, GoneOrd, Kind},
     schema::{Column, ColumnType},
     view::View,
 };
@@ -68,7 +70,7 @@ fn a_config_that_is_to_be_changed_is_told_to_nobody() {
     let probe = driver.probe(life("21a"), WorkerId(0), "local", [1, 2]);
     driver.until("a leader", |driver| driver.probe_ref(probe).config().is_some());
     let told = driver.probe_ref(probe).received.iter().filter(|(_, kind, _)| *kind == Kind::ConfigOrd);
-    let memory = told.map(|(_, _, body)| control::<ClusterConfig>(body).unwrap().data_memory);
+    let memory = told.map(|(_, _, body)| format::decode::<ClusterConfig>(body).unwrap().data_memory);
     assert!(memory.into_iter().all(|bytes| bytes == changed.data_memory));
 }
 

@@ -5,62 +5,96 @@
 
 use std::ops::Range;
 
+use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use twofold_proto::{
+    format::{self, ClusterVersion, FormatError},
     ids::{Epoch, Incarnation, NodeId, WorkerId},
-    message::{Catalog, control, put_control},
+    message::Catalog,
     view::View,
     wire::{Malformed, Reader, Writer},
 };
 
-use super::{FORMAT, frame::FileMark, redo::Position};
+use super::{frame::FileMark, redo::Position};
 
 /// The manifest.
-#[derive(Clone, PartialEq, Serialize, Deserialize, Debug)]
+#[derive(Clone, PartialEq, Serialize, Deserialize, Debug, Encode, Decode)]
 pub struct Manifest {
     /// The cluster's name.
+    #[n(0)]
     pub cluster: String,
     /// The node.
+    #[n(1)]
     pub node: NodeId,
     /// Random, and a secret: by it frames are told from what somebody has stored in rows. It stays as long as anything that was written
     /// with it.
+    #[n(2)]
     pub key: u64,
     /// The valid checkpoints.
+    #[n(3)]
     pub checkpoints: Vec<Checkpoint>,
     /// Where redo is needed from on: what has no record there stands in the checkpoints.
+    #[n(4)]
     pub redo: Position,
     /// Where lives began that did not load all that stood there, in order.
+    #[n(5)]
     pub branches: Vec<Branch>,
     /// The life that adopted `view` and `catalog`.
+    #[n(6)]
     pub life: Incarnation,
     /// The newest view that it has adopted.
+    #[n(7)]
     pub view: View,
     /// The newest catalog that it has adopted.
+    #[n(8)]
     pub catalog: Catalog,
 }
 
 /// A life that began with the state of an epoch, whatever was written after it.
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Debug, Encode, Decode)]
 pub struct Branch {
     /// Where its redo begins.
+    #[n(0)]
     pub at: Position,
     /// Of what stands before, nothing later than this counts.
+    #[n(1)]
     pub limit: Epoch,
 }
 
 /// A checkpoint: the rows of one worker.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, Debug)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, Debug, Encode, Decode)]
 pub struct Checkpoint {
     /// The life that wrote it.
+    #[n(0)]
     pub life: Incarnation,
     /// Its worker.
+    #[n(1)]
     pub worker: WorkerId,
     /// The numbers of its parts' files.
+    #[n(2)]
     pub parts: Range<u64>,
     /// What its worker has logged before, the rows reflect; what it has logged since, they may.
+    #[n(3)]
     pub begin: Position,
     /// They reflect nothing of a later epoch.
+    #[n(4)]
     pub newest: Epoch,
+}
+
+twofold_proto::v3_structs! {
+    Position { 0 };
+    Branch { at, limit };
+    Checkpoint { life, worker, parts, begin, newest };
+    Manifest { cluster, node, key, checkpoints, redo, branches, life, view, catalog };
+}
+
+/// Why a manifest cannot be used.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ManifestError {
+    /// The file is truncated or fails its checksum.
+    Damaged(Malformed),
+    /// The file is intact, but this build cannot decode it. The directory must be left untouched.
+    Unreadable(FormatError),
 }
 
 impl Manifest {
@@ -74,29 +108,45 @@ impl Manifest {
         self.branches.iter().filter(|branch| end <= branch.at).map(|branch| branch.limit).min()
     }
 
-    /// The file.
+    /// The file in the format of release 0.1.0.
     pub fn encode(&self) -> Vec<u8> {
+        self.encode_for(ClusterVersion::V3)
+    }
+
+    /// The file: a u32 checksum of the rest, the u16 version, and the body. Every version keeps this header.
+    pub fn encode_for(&self, version: ClusterVersion) -> Vec<u8> {
         let mut out = vec![0; 4];
-        out.put_u16(FORMAT);
-        put_control(&mut out, self);
+        out.put_u16(version.0);
+        format::put_body(version, self, &mut out);
         let checksum = crc32fast::hash(&out[4..]);
         out[..4].copy_from_slice(&checksum.to_le_bytes());
         out
     }
 
+    /// Reads the file and its version.
+    ///
+    /// # Errors
+    /// If it is damaged or unreadable.
+    pub fn read(bytes: &[u8]) -> Result<(Manifest, ClusterVersion), ManifestError> {
+        use ManifestError::{Damaged, Unreadable};
+        let mut reader = Reader::new(bytes, "manifest");
+        if reader.u32().map_err(Damaged)? != crc32fast::hash(reader.rest()) {
+            return Err(Damaged(Malformed("manifest: checksum mismatch")));
+        }
+        let version = ClusterVersion(reader.u16().map_err(Damaged)?);
+        Ok((format::decode_body(version, reader.rest()).map_err(Unreadable)?, version))
+    }
+
     /// Reads the file.
     ///
     /// # Errors
-    /// If it is damaged, or of another format.
+    /// If it is damaged or unreadable; [`Manifest::read`] distinguishes the two.
     pub fn decode(bytes: &[u8]) -> Result<Manifest, Malformed> {
-        let mut reader = Reader::new(bytes, "manifest");
-        if reader.u32()? != crc32fast::hash(reader.rest()) {
-            return Err(Malformed("manifest: checksum mismatch"));
+        match Manifest::read(bytes) {
+            Ok((manifest, _)) => Ok(manifest),
+            Err(ManifestError::Damaged(error)) => Err(error),
+            Err(ManifestError::Unreadable(error)) => Err(error.into()),
         }
-        if reader.u16()? != FORMAT {
-            return Err(Malformed("manifest: unsupported format"));
-        }
-        control(reader.rest())
     }
 }
 
@@ -122,13 +172,19 @@ mod tests {
             view: View::default(),
             catalog: Catalog::default(),
         };
-        let bytes = manifest.encode();
-        assert_eq!(Manifest::decode(&bytes), Ok(manifest));
-        for at in 0..bytes.len() {
-            let mut damaged = bytes.clone();
-            damaged[at] ^= 1;
-            assert!(Manifest::decode(&damaged).is_err(), "byte {at}");
-            assert!(Manifest::decode(&bytes[..at]).is_err(), "{at} bytes");
+        for version in [ClusterVersion::V3, ClusterVersion::V4] {
+            let bytes = manifest.encode_for(version);
+            assert_eq!(Manifest::read(&bytes), Ok((manifest.clone(), version)));
+            for at in 0..bytes.len() {
+                let mut damaged = bytes.clone();
+                damaged[at] ^= 1;
+                assert!(matches!(Manifest::read(&damaged), Err(ManifestError::Damaged(_))), "byte {at}");
+                assert!(matches!(Manifest::read(&bytes[..at]), Err(ManifestError::Damaged(_))), "{at} bytes");
+            }
+        }
+        for other in [2, ClusterVersion::NEWEST.0 + 1].map(ClusterVersion) {
+            let refusal = ManifestError::Unreadable(FormatError::Unsupported(other));
+            assert_eq!(Manifest::read(&manifest.encode_for(other)), Err(refusal));
         }
     }
 }

@@ -5,11 +5,11 @@
 //! - [`redo`]: the records in a frame.
 //! - [`manifest`]: which checkpoints are valid, and where redo begins.
 //!
-//! Everything carries [`FORMAT`].
+//! Frames carry [`FORMAT`]. The manifest carries the cluster version, which covers the whole directory.
 
 pub mod frame;
 pub mod manifest;
 pub mod redo;
 
-/// The version of these formats. Another one is refused.
+/// The version of frames and their records. Another one is refused.
 pub const FORMAT: u16 = 3;

@@ -4,6 +4,7 @@
 //! too, of all rows. Records say what became of keys, not how, and carry versions: replayed twice, or over what came later,
 //! they do no harm. The log is not in the order of epochs; who restores to an epoch leaves out what is later.
 
+use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use twofold_proto::{
     ids::{Epoch, PartitionId, Version},
@@ -13,8 +14,11 @@ use twofold_proto::{
 };
 
 /// A place in the log: segment and offset, in order.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Serialize, Deserialize)]
-pub struct Position(pub u64);
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Serialize, Deserialize, Encode, Decode,
+)]
+#[cbor(transparent)]
+pub struct Position(#[n(0)] pub u64);
 
 impl Position {
     /// This many bytes behind the segment's beginning.

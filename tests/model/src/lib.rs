@@ -9,6 +9,7 @@ mod coordinator;
 mod properties;
 mod register;
 pub mod state;
+pub mod upgrade;
 mod worker;
 
 use std::ops::Deref;

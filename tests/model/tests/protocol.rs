@@ -160,3 +160,21 @@ mutations! {
     copies_without_the_reply: CopyWithoutReply in Config::rejoin() => "a commit has its reply";
     accepts_what_it_disowned: AcceptDisowned in Config::one_group().questioned() => "one outcome";
 }
+
+#[test]
+fn finalizing_an_upgrade_is_safe_and_needs_every_rule() {
+    use stateright::{Checker, HasDiscoveries, Model};
+    use twofold_model::upgrade::{Rule, Upgrade};
+
+    let check = |rule| Upgrade(rule).checker().finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
+    check(None).assert_properties();
+    for (rule, property) in [
+        (Rule::WaitForAllNodes, "only a rollback leaves a node behind"),
+        (Rule::RefuseNewerMessages, "an old release never runs on new data"),
+        (Rule::RefuseNewerFiles, "an old release never runs on new data"),
+        (Rule::MarkBeforeWriting, "an old release never runs on new data"),
+        (Rule::MigrateAfterCommit, "any node can be rolled back until finalization"),
+    ] {
+        assert!(check(Some(rule)).discovery(property).is_some(), "{rule:?}");
+    }
+}

@@ -63,6 +63,8 @@ pub struct Faults {
     strand: bool,
     /// Above all, data nodes are cut off from management nodes alone.
     silence: bool,
+    /// An operator upgrades the cluster between faults.
+    upgrade: bool,
     /// Who is soon to be the last of its group, and when at the latest.
     last: Option<(usize, Time)>,
     /// When members of a group all died at once, for the first time since the users learned of a restart.
@@ -116,6 +118,7 @@ impl Faults {
             clocks_set: 0,
             strand: scenario.strand,
             silence: scenario.silence,
+            upgrade: scenario.is_upgrade(),
             last: None,
             lost_at: None,
             losses: 0,
@@ -151,6 +154,9 @@ impl Faults {
         self.set(world);
         if self.stopped {
             return;
+        }
+        if self.upgrade {
+            self.continue_upgrade(world);
         }
         let choice = self.random.below(100);
         let name = match self.profile {
@@ -233,6 +239,18 @@ impl Faults {
         };
         if let Some(name) = name {
             *self.happened.entry(name).or_default() += 1;
+        }
+    }
+
+    /// Tries to finalize just before a fault strikes, and restarts the next old process if the cluster can spare it.
+    fn continue_upgrade(&mut self, world: &mut World) {
+        world.try_finalize();
+        let Some(place) = world.next_to_upgrade().filter(|_| self.random.one_in(2)) else { return };
+        if world.processes()[place].kind != Kind::Data {
+            world.kill(place, false);
+        } else if self.may_lose(world, place) {
+            self.disturb(place, world.now());
+            world.stop(place);
         }
     }
 

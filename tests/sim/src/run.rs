@@ -126,6 +126,9 @@ pub fn run(scenario: &Scenario, sink: Option<Sink>) -> Result<Report, Violation>
     let mutation = scenario.mutation.filter(|_| !scenario.control);
     let mut world = World::new(scenario.config.clone(), &scenario.workers, random.fork(), mutation, sink);
     world.redo_is_slow = scenario.leave_alone || scenario.strand;
+    if scenario.is_upgrade() {
+        world.install_old_release();
+    }
     let mut run = Run {
         scenario,
         world,
@@ -636,7 +639,17 @@ impl Run<'_> {
         }
         self.check_copies();
         self.check_reports();
-        self.check_time()
+        self.check_time()?;
+        self.await_migration();
+        Ok(())
+    }
+
+    fn await_migration(&mut self) {
+        let deadline = self.world.now() + PATIENCE;
+        while !self.world.manifests_are_current() {
+            assert!(self.world.now() < deadline, "a manifest stays behind the cluster version");
+            self.pass(Duration::from_millis(100));
+        }
     }
 
     /// The time from which clients count expiry times has stayed near true time, whatever the wall clocks did.

@@ -307,6 +307,14 @@ impl Scenario {
         scenario
     }
 
+    /// Whether the cluster starts with mixed releases and is upgraded during the faults. A rolling restart needs buddies.
+    pub fn is_upgrade(&self) -> bool {
+        match self.mutation {
+            Some(mutation) => mutation == Mutation::MigrateBeforeFinalize,
+            None => self.seed % 8 == 5 && self.config.replicas > 1,
+        }
+    }
+
     /// A workload of the mix.
     pub fn workload(&self, mix: Mix, users: usize) -> Box<dyn Workload> {
         let patience = |one_in, least, most| self.impatient.then_some((one_in, least, most));

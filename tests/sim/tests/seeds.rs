@@ -91,6 +91,9 @@ const RARE: &[&str] = &[
     "a node died when it had built an index, or entered a row",
     "the register was rebuilt",
     "a setting was changed",
+    "a node was rolled back",
+    "an old node blocked an upgrade",
+    "an upgrade was finalized",
 ];
 
 fn threads() -> usize {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use twofold_proto::{
     config::ClusterConfig,
+    format::{self, ClusterVersion},
     ids::{Endpoint, Epoch, Incarnation, NodeId, ViewNumber, WorkerId},
     link::{FRAME_HEADER, FrameHeader, HelloReply, Messages, Received},
     links::{LinkEffect, LinkId, LinkInput, Linked, Links},
@@ -48,9 +49,9 @@ pub struct Probe {
 }
 
 impl Probe {
-    fn newest<T: serde::de::DeserializeOwned>(&self, kind: Kind) -> Option<T> {
+    fn newest(&self, kind: Kind) -> Option<&[u8]> {
         let (_, _, body) = self.received.iter().rev().find(|(_, other, _)| *other == kind)?;
-        Some(control(body).unwrap())
+        Some(body)
     }
 
     pub fn view(&self) -> Option<View> {
@@ -59,18 +60,24 @@ impl Probe {
     }
 
     pub fn config(&self) -> Option<ClusterConfig> {
-        self.newest(Kind::ConfigOrd)
+        self.newest(Kind::ConfigOrd).map(|body| format::decode(body).unwrap())
     }
 
     pub fn catalog(&self) -> u64 {
         let catalogs = self.received.iter().filter(|(_, kind, _)| *kind == Kind::CatalogOrd);
-        catalogs.map(|(_, _, body)| control::<Catalog>(body).unwrap().version).max().unwrap_or(0)
+        catalogs.map(|(_, _, body)| format::decode::<Catalog>(body).unwrap().version).max().unwrap_or(0)
+    }
+
+    /// The highest cluster version that it was sent.
+    fn version(&self) -> ClusterVersion {
+        let catalogs = self.received.iter().filter(|(_, kind, _)| *kind == Kind::CatalogOrd);
+        catalogs.map(|(_, _, body)| format::version_of(body)).max().unwrap_or_default()
     }
 
     /// What it knows of the register.
     fn register(&self) -> RegisterConf {
         let catalogs = self.received.iter().filter(|(_, kind, _)| *kind == Kind::CatalogOrd);
-        let catalogs = catalogs.map(|(_, _, body)| control::<Catalog>(body).unwrap());
+        let catalogs = catalogs.map(|(_, _, body)| format::decode::<Catalog>(body).unwrap());
         let catalog = catalogs.max_by_key(|catalog| catalog.version).unwrap_or_default();
         let (view, catalog) = self.known.clone().unwrap_or((self.view().unwrap_or_default(), catalog));
         let report = self.report.as_ref().unwrap();
@@ -80,7 +87,7 @@ impl Probe {
     }
 
     pub fn stop(&self) -> Option<StopOrd> {
-        self.newest(Kind::StopOrd)
+        self.newest(Kind::StopOrd).map(|body| control(body).unwrap())
     }
 
     pub fn answers(&self) -> Vec<CatalogConf> {
@@ -240,6 +247,11 @@ impl Driver {
         process
     }
 
+    /// Makes a process that has not connected yet act as an older release.
+    pub fn limit_version(&mut self, process: usize, supported: ClusterVersion) {
+        self.processes.get_mut(&process).unwrap().links().limit_version(supported);
+    }
+
     pub fn probe_ref(&self, process: usize) -> &Probe {
         match &self.processes[&process] {
             Process::Probe(probe) => probe,
@@ -255,7 +267,7 @@ impl Driver {
     }
 
     /// The processes of a node.
-    fn find(&self, id: NodeId) -> Option<usize> {
+    pub fn find(&self, id: NodeId) -> Option<usize> {
         let is_node = |process: &Process| match process {
             Process::Management(node) => node.id == id,
             Process::Probe(_) => false,
@@ -358,7 +370,7 @@ impl Driver {
         self.input(process, Input::WallClock(millis));
     }
 
-    fn input(&mut self, process: usize, input: Input<'_>) {
+    pub fn input(&mut self, process: usize, input: Input<'_>) {
         let mut effects = Vec::new();
         let Some(Process::Management(node)) = self.processes.get_mut(&process) else { return };
         node.step(self.now, input, &mut effects);
@@ -413,8 +425,9 @@ impl Driver {
                             let kind = Kind::from_number(message.kind).unwrap();
                             probe.received.push((node, kind, message.body.to_vec()));
                             if kind == Kind::RegisterReq && probe.is_good {
-                                let known = probe.register();
-                                probe.links.get_mut(link).unwrap().send_control(Kind::RegisterConf, &known);
+                                let (known, version) = (probe.register(), probe.version());
+                                let link = probe.links.get_mut(link).unwrap();
+                                link.send_versioned(Kind::RegisterConf, version, &known);
                             }
                         }
                     }

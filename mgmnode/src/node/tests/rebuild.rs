@@ -17,7 +17,7 @@ fn refusal(reply: AdminReply) -> String {
 }
 
 /// All management nodes lose their directories, and start again.
-fn lose_all(driver: &mut Driver, config: &ClusterConfig) {
+pub(super) fn lose_all(driver: &mut Driver, config: &ClusterConfig) {
     for node in &config.management_nodes {
         driver.kill(node.id.0);
         driver.stored.remove(&node.id);

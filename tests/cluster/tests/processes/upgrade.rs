@@ -1,20 +1,25 @@
-//! Data directories written by a release, opened with this build. `fixtures/record` made them.
+//! Data directories written by other releases, opened with this build. `fixtures/record` made them.
 
 use std::{
+    collections::BTreeMap,
     fs,
     io::{Read, Write},
-    path::Path,
+    path::{Path, PathBuf},
     process::Command,
 };
 
-use twofold_cluster_tests::{Cluster, run};
+use serde_json::Value;
+use twofold_cluster_tests::{Cluster, binary, eventually, run};
+use twofold_proto::format::ClusterVersion;
+use twofold_storage::disk::manifest::Manifest;
 
 use crate::bad_input::text;
 
-#[test]
-fn data_of_release_0_1_0_keeps_its_meaning() {
-    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/0.1.0");
-    let read = |name| fs::read_to_string(fixture.join(name)).unwrap();
+fn fixture(release: &str, file: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(release).join(file)
+}
+
+fn open(release: &str) -> Cluster {
     // The first start only writes a configuration with free ports.
     let cluster = Cluster::start(&["--data-nodes", "2", "--replicas", "1"]);
     cluster.done(&["stop"]);
@@ -22,11 +27,20 @@ fn data_of_release_0_1_0_keeps_its_meaning() {
         fs::remove_dir_all(cluster.file(node)).unwrap();
     }
     let unpacked =
-        run(Command::new("tar").arg("-xzf").arg(fixture.join("data.tar.gz")).current_dir(cluster.dir()));
+        run(Command::new("tar").arg("-xzf").arg(fixture(release, "data.tar.gz")).current_dir(cluster.dir()));
     assert!(unpacked.status.success(), "{}", text(&unpacked));
     cluster.done(&["start"]);
-    let sql = |statements: &str| text(&cluster.twofold(&["sql", &format!("--execute={statements}")]));
-    assert_eq!(sql(&read("check.sql")), read("expected.txt"));
+    cluster
+}
+
+fn sql(cluster: &Cluster, statements: &str) -> String {
+    text(&cluster.twofold(&["sql", &format!("--execute={statements}")]))
+}
+
+/// Compares every row with what the release returned. The check writes, so it works once per cluster.
+fn check(cluster: &Cluster, release: &str) {
+    let read = |path| fs::read_to_string(path).unwrap();
+    assert_eq!(sql(cluster, &read(fixture("sql", "check.sql"))), read(fixture(release, "expected.txt")));
 
     let (mut memcached, mut items) = (cluster.connect("api1", "memcached_port"), String::new());
     memcached.write_all(b"get checkpointed logged\r\nquit\r\n").unwrap();
@@ -40,12 +54,94 @@ fn data_of_release_0_1_0_keeps_its_meaning() {
             ["sql", "d", "--user", "ann", "--password-file", file.to_str().unwrap(), "-e", "SELECT 1"];
         assert_eq!(cluster.twofold(&login).status.success(), admitted, "{password}");
     }
+}
 
-    // A new utf8mb4_bin column pads, survives a restart, and can be joined with an old one that does not pad.
-    let copy = "CREATE TABLE d.padded (k VARCHAR(9) COLLATE utf8mb4_bin PRIMARY KEY); INSERT INTO d.padded VALUES ('a ')";
-    assert_eq!(sql(copy), "");
+/// The active and the target version.
+fn versions(cluster: &Cluster) -> [u64; 2] {
+    let status: Value =
+        serde_json::from_slice(&cluster.twofold(&["upgrade", "status", "--json"]).stdout).unwrap();
+    ["cluster_version", "target_version"].map(|field| status[field].as_u64().unwrap())
+}
+
+fn manifest(cluster: &Cluster, node: &str) -> (Manifest, ClusterVersion) {
+    Manifest::read(&fs::read(cluster.file(node).join("manifest")).unwrap()).unwrap()
+}
+
+const NEWEST: u64 = ClusterVersion::NEWEST.0 as u64;
+const PADDED: &str = "CREATE TABLE d.padded (k VARCHAR(9) COLLATE utf8mb4_bin PRIMARY KEY); INSERT INTO d.padded VALUES ('a ')";
+
+#[test]
+fn data_of_release_0_1_0_keeps_its_meaning_and_format() {
+    let cluster = open("0.1.0");
+    check(&cluster, "0.1.0");
+    assert_eq!(versions(&cluster), [3, NEWEST]);
+    let refusal = sql(&cluster, PADDED);
+    assert!(refusal.contains("twofold upgrade finalize"), "{refusal}");
+    cluster.done(&["stop"]);
+    assert_eq!(["data1", "data2"].map(|node| manifest(&cluster, node).1), [ClusterVersion::V3; 2]);
+    assert!(!cluster.file("mgm1/register/format").exists());
+}
+
+#[test]
+fn data_of_release_0_1_0_survives_finalizing_and_a_kill() {
+    let cluster = open("0.1.0");
+    let finalized = text(&cluster.twofold(&["upgrade", "finalize"]));
+    assert_eq!(finalized, format!("upgrade finalized: the cluster version is now {NEWEST}\n"));
+    for node in ["mgm1", "data1", "data2"] {
+        cluster.done(&["kill", node]);
+    }
     cluster.done(&["stop"]);
     cluster.done(&["start"]);
-    assert_eq!(sql("SELECT id FROM d.padded p JOIN d.c_mb4_bin USING (k) WHERE p.k = 'a'"), "id\n2\n");
-    assert_eq!(sql("SELECT MAX(id) AS id FROM d.counted"), "id\n513\n");
+    assert_eq!(versions(&cluster), [NEWEST; 2]);
+    for node in ["data1", "data2"] {
+        eventually(|| {
+            (manifest(&cluster, node).1 < ClusterVersion::NEWEST).then(|| format!("{node} migrates"))
+        });
+    }
+    check(&cluster, "0.1.0");
+
+    // A new utf8mb4_bin column pads, survives a restart, and can be joined with an old one that does not pad.
+    assert_eq!(sql(&cluster, PADDED), "");
+    cluster.done(&["stop"]);
+    cluster.done(&["start"]);
+    assert_eq!(
+        sql(&cluster, "SELECT id FROM d.padded p JOIN d.c_mb4_bin USING (k) WHERE p.k = 'a'"),
+        "id\n2\n"
+    );
+    assert_eq!(sql(&cluster, "SELECT MAX(id) AS id FROM d.counted"), "id\n513\n");
+}
+
+fn contents(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    match fs::read_dir(path) {
+        Ok(entries) => entries.flat_map(|entry| contents(&entry.unwrap().path())).collect(),
+        Err(_) => [(path.into(), fs::read(path).unwrap())].into(),
+    }
+}
+
+fn assert_refuses(command: &mut Command, directory: &Path) {
+    let before = contents(directory);
+    let output = run(command.arg("--dir").arg(directory));
+    assert_eq!(output.status.code(), Some(78), "{}", text(&output));
+    assert!(text(&output).contains("format version 99 is not supported"), "{}", text(&output));
+    assert!(contents(directory) == before, "{} has changed", directory.display());
+}
+
+#[test]
+fn directories_of_a_newer_release_are_refused_untouched() {
+    let cluster = Cluster::start(&[]);
+    assert_eq!(versions(&cluster), [NEWEST; 2]);
+    // The buddy keeps running, so a node that took the format for damage would discard its files.
+    assert!(cluster.twofold(&["node", "stop", "data1"]).status.success());
+    let angel = fs::File::open(cluster.file("data1/angel.lock")).unwrap();
+    eventually(|| angel.try_lock().err().map(|_| "data1 stops".into()));
+    angel.unlock().unwrap();
+    let newer = manifest(&cluster, "data1").0.encode_for(ClusterVersion(99));
+    fs::write(cluster.file("data1/manifest"), newer).unwrap();
+    let mut data_node = Command::new(binary("twofold-datanode"));
+    assert_refuses(data_node.args(["--id", "11", "--mgm", &cluster.management()]), &cluster.file("data1"));
+
+    cluster.done(&["stop"]);
+    fs::write(cluster.file("mgm1/register/format"), "99\n").unwrap();
+    let mut management_node = Command::new(binary("twofold-mgmnode"));
+    assert_refuses(management_node.arg("--config").arg(cluster.file("twofold.toml")), &cluster.file("mgm1"));
 }

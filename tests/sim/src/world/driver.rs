@@ -545,6 +545,7 @@ impl World {
                 Err(malformed) => panic!("{id} reads {malformed}"),
             };
             let payload = &rest[FRAME_HEADER..header.length];
+            self.check_frame_version(payload);
             self.step(id, driver, Input::Link(LinkInput::Frame { link, header, payload }));
             if self.has_ended(id) {
                 return;

@@ -10,6 +10,7 @@ pub mod network;
 mod operator;
 pub mod process;
 mod queue;
+mod releases;
 pub mod trace;
 
 use std::{
@@ -182,6 +183,7 @@ pub struct World {
     totals: Totals,
     /// The newest view of the register that was lost, until another one is rebuilt.
     lost_view: Option<ViewNumber>,
+    releases: releases::Releases,
     /// Rare things that happened, and how often.
     pub marks: BTreeMap<&'static str, u64>,
     /// What happened.
@@ -218,6 +220,7 @@ impl World {
             outputs: Vec::new(),
             totals: Totals::default(),
             lost_view: None,
+            releases: releases::Releases::default(),
             marks: BTreeMap::new(),
             trace: Trace::to(sink),
         };

@@ -4,7 +4,10 @@
 use std::time::Duration;
 
 use twofold_mgmnode::node::{AdminCommand, AdminReply};
-use twofold_proto::ids::{NodeId, ViewNumber};
+use twofold_proto::{
+    format::ClusterVersion,
+    ids::{NodeId, ViewNumber},
+};
 
 use super::{
     Event, MachineId, World,
@@ -44,7 +47,7 @@ impl World {
     }
 
     /// A management node that leads, as it believes.
-    fn leader(&self) -> Option<MachineId> {
+    pub(super) fn leader(&self) -> Option<MachineId> {
         let leads = |place: &usize| {
             let process = &self.processes[*place];
             process.state == State::Running
@@ -55,7 +58,7 @@ impl World {
         Some(MachineId { process: place, life: process.life, index: 0, node: process.node })
     }
 
-    fn administrate(&mut self, id: MachineId, command: AdminCommand) {
+    pub(super) fn administrate(&mut self, id: MachineId, command: AdminCommand) {
         self.trace.say(self.now, || format!("process {} is told to {command:?}", id.process));
         self.post(id, Message::Administrate(command));
     }
@@ -91,6 +94,10 @@ impl World {
                 self.lost_view = None;
             }
             AdminReply::Text(_) => self.mark("a setting was changed"),
+            AdminReply::Finalized(ClusterVersion::NEWEST) => self.mark("an upgrade was finalized"),
+            AdminReply::Refused(error) if error.text.contains("runs an older release") => {
+                self.mark("an old node blocked an upgrade");
+            }
             // Nobody had a view yet.
             AdminReply::Refused(error) if error.text.contains("there is nothing to rebuild") => {
                 self.lost_view = None;

@@ -192,7 +192,9 @@ impl World {
         process.incarnation = incarnation;
         (process.state, process.since) = (State::Running, now);
         (process.exit, process.stopping, process.dying) = (None, false, false);
-        let actors = self.actors_of(place);
+        let mut actors = self.actors_of(place);
+        let supported = self.choose_release(place);
+        actors.iter_mut().for_each(|actor| actor.links().limit_version(supported));
         let process = &mut self.processes[place];
         let (life, node, senders) = (process.life, process.node, actors.len());
         process.machines = actors.into_iter().map(|actor| Some(Driver::new(actor, senders))).collect();
@@ -502,6 +504,7 @@ impl World {
 
     /// A management node writes.
     pub(super) fn persist(&mut self, id: MachineId, number: u64, write: LogWrite) {
+        self.check_log_version(&write);
         let micros = match self.random.below(20) {
             0 => self.random.between(1_000, 60_000),
             _ => self.random.between(50, 1_500),
@@ -515,6 +518,7 @@ impl World {
 
     /// A data node's disk wants something done.
     pub(super) fn request(&mut self, id: MachineId, lane: Lane, request: Request) {
+        self.check_file_version(&request);
         let is_long = matches!(request, Request::Create(..));
         let is_slow = self.redo_is_slow && lane == Lane::Log && !is_long;
         let is_new = self.now.since(self.processes[id.process].since) < NEW_FOR;

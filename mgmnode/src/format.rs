@@ -1,0 +1,75 @@
+//! The versions of Raft entries and snapshots. They are checked before they enter the log, so applying one cannot fail.
+
+#[cfg(test)]
+mod tests;
+
+use protobuf::Message;
+use raft::eraftpb::{self, Entry, Snapshot};
+use twofold_proto::format::{self, ClusterVersion, FormatError, Versioned};
+
+use crate::{
+    events::{self, Event},
+    log::{LogWrite, Stored},
+    register::{Command, Origin, Proposal, Register, SystemRestart},
+};
+
+twofold_proto::v3_structs! {
+    Event { warning, text };
+    events::Entry { at_ms, event };
+    Origin { node, incarnation, number };
+    Proposal { command, at_ms, events };
+    SystemRestart { at_ms, restart, epoch };
+}
+
+twofold_proto::v3_enums! {
+    Command {
+        0 Config(config), 1 Set { key, value, version }, 2 View { predecessor, view },
+        3 Catalog { origin, change }, 4 Restart { predecessor, view, at_ms },
+        5 Rebuild { predecessor, view, catalog }, 6 Unset { key, value, version }
+    };
+}
+
+fn check<T: Versioned>(data: &[u8], supported: ClusterVersion) -> Result<(), FormatError> {
+    match format::version_of(data) {
+        // A new leader's first entry, or the absence of a snapshot.
+        _ if data.is_empty() => Ok(()),
+        version if version > supported => Err(FormatError::Unsupported(version)),
+        _ => format::decode::<T>(data).map(drop),
+    }
+}
+
+/// Checks that a node which supports versions up to `supported` can apply everything in a Raft message.
+pub(crate) fn check_message(
+    message: &eraftpb::Message,
+    supported: ClusterVersion,
+) -> Result<(), FormatError> {
+    check::<Register>(message.get_snapshot().get_data(), supported)?;
+    message.entries.iter().try_for_each(|entry| check::<Proposal>(&entry.data, supported))
+}
+
+/// Invalid protobuf is left for [`Log::new`](crate::log::Log::new) to report.
+fn parse<M: Message + Default>(bytes: &[u8]) -> M {
+    M::parse_from_bytes(bytes).unwrap_or_default()
+}
+
+impl Stored {
+    /// Checks that this build can apply the snapshot and all entries.
+    pub(crate) fn check_format(&self) -> Result<(), String> {
+        let snapshot: Snapshot = parse(self.snapshot.as_deref().unwrap_or_default());
+        check::<Register>(&snapshot.data, ClusterVersion::NEWEST)
+            .map_err(|error| format!("snapshot: {error}"))?;
+        self.entries.iter().try_for_each(|(index, bytes)| {
+            check::<Proposal>(&parse::<Entry>(bytes).data, ClusterVersion::NEWEST)
+                .map_err(|error| format!("log entry {index}: {error}"))
+        })
+    }
+}
+
+impl LogWrite {
+    /// The cluster version that a build must support to read this write.
+    pub fn version(&self) -> ClusterVersion {
+        let snapshot = self.snapshot.iter().map(|bytes| parse::<Snapshot>(bytes).data);
+        let entries = self.entries.iter().map(|(_, bytes)| parse::<Entry>(bytes).data);
+        snapshot.chain(entries).map(|data| format::version_of(&data)).max().unwrap_or_default()
+    }
+}

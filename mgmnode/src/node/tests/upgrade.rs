@@ -1,0 +1,171 @@
+//! Mixed releases, and finalizing an upgrade.
+
+use raft::eraftpb::Entry;
+use twofold_proto::{collation::Collation, format::ClusterVersion};
+
+use super::*;
+use crate::{log::encode, register::Proposal};
+
+const OLD: ClusterVersion = ClusterVersion::V3;
+const NEW: ClusterVersion = ClusterVersion::NEWEST;
+
+fn connect(driver: &mut Driver, name: &str, worker: WorkerId, supported: ClusterVersion) -> usize {
+    let process = driver.probe(life(name), worker, "local", 1..=3);
+    driver.limit_version(process, supported);
+    driver.run(100);
+    process
+}
+
+/// A cluster at the old version in which every node runs the new release. Also returns the API node.
+fn upgraded() -> (Driver, ClusterConfig, usize) {
+    let config = cluster(3);
+    let mut driver = Driver::new(&config);
+    let old = connect(&mut driver, "21a", WorkerId(0), OLD);
+    let [node, _] = ["11a", "12a"].map(|name| driver.data_node(life(name), 1..=3));
+    driver.until("a view", |driver| driver.probe_ref(node).view().is_some_and(|view| view.number.0 == 1));
+    driver.end(old);
+    let api = connect(&mut driver, "21b", WorkerId(0), NEW);
+    assert_eq!(versions(&driver), [OLD; 3]);
+    (driver, config, api)
+}
+
+fn versions(driver: &Driver) -> [ClusterVersion; 3] {
+    [1, 2, 3].map(|id| driver.node(id).register().version())
+}
+
+fn restart(driver: &mut Driver, config: &ClusterConfig, id: u16, supported: ClusterVersion) {
+    driver.kill(id);
+    driver.start(config, NodeId(id));
+    driver.limit_version(driver.find(NodeId(id)).unwrap(), supported);
+}
+
+fn finalize(driver: &mut Driver) -> Result<ClusterVersion, String> {
+    driver.run(2000);
+    let reply = driver.ask(driver.leader().unwrap(), AdminCommand::Finalize);
+    driver.run(200);
+    match reply {
+        AdminReply::Finalized(version) => Ok(version),
+        AdminReply::Refused(error) => Err(error.text.split_once(": ").unwrap().1.into()),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_new_cluster_starts_at_the_newest_version() {
+    let (mut driver, ..) = running(3);
+    driver.run(200);
+    assert_eq!(versions(&driver), [NEW; 3]);
+}
+
+#[test]
+fn finalizing_waits_for_every_node_and_client() {
+    let (mut driver, config, api) = upgraded();
+    for id in 1..=3 {
+        restart(&mut driver, &config, id, OLD);
+        assert_eq!(finalize(&mut driver), Err(format!("mgm{id} runs an older release")));
+        restart(&mut driver, &config, id, NEW);
+    }
+    driver.end(api);
+    assert_eq!(finalize(&mut driver), Err("api1 is not connected".into()));
+    connect(&mut driver, "21c", WorkerId(0), NEW);
+    let client = connect(&mut driver, "0a", WorkerId(0), OLD);
+    assert_eq!(finalize(&mut driver), Err("an older release of the Rust client has 1 connection".into()));
+    assert_eq!(versions(&driver), [OLD; 3]);
+    driver.end(client);
+    for _ in 0..2 {
+        assert_eq!(finalize(&mut driver), Ok(NEW));
+        assert_eq!(versions(&driver), [NEW; 3]);
+    }
+}
+
+#[test]
+fn old_programs_are_refused_afterwards_except_angels() {
+    let (mut driver, ..) = upgraded();
+    assert_eq!(finalize(&mut driver), Ok(NEW));
+    for (name, worker) in [("11b", WorkerId::NODE), ("0a", WorkerId(0)), ("0b", WorkerId::ASIDE)] {
+        let old = connect(&mut driver, name, worker, OLD);
+        let probe = driver.probe_ref(old);
+        assert!(probe.refused[0].contains("upgraded to cluster version") && probe.received.is_empty());
+    }
+    let angel = connect(&mut driver, "11c", WorkerId::ASIDE, OLD);
+    assert!(driver.probe_ref(angel).refused.is_empty());
+}
+
+#[test]
+fn new_collations_wait_for_the_cluster_version() {
+    let (mut driver, _, api) = upgraded();
+    let column = Column {
+        collation: Collation::PaddedBinary,
+        nullable: true,
+        ..Column::new("padded", ColumnType::Text { max_chars: 9 })
+    };
+    let mut with_column = table("u");
+    with_column.columns.push(column.clone());
+    let mut request = 0;
+    let mut change = |driver: &mut Driver, change| {
+        request += 1;
+        driver.change(api, request, change);
+        driver.run(500);
+        let answers = driver.probe_ref(api).answers().into_iter().filter(|answer| answer.request == request);
+        let mut errors = answers.map(|answer| answer.result.err().map(|error| error.code));
+        errors.find(|error| *error != Some(ErrorCode::NoLeader)).unwrap()
+    };
+    assert_eq!(change(&mut driver, CatalogChange::CreateTable(table("t"))), None);
+    let changes = [
+        CatalogChange::CreateTable(with_column),
+        CatalogChange::AddColumns { table: "t".into(), columns: vec![column] },
+    ];
+    assert_eq!(changes.clone().map(|each| change(&mut driver, each)), [Some(ErrorCode::NotSupported); 2]);
+    assert_eq!(finalize(&mut driver), Ok(NEW));
+    assert_eq!(changes.map(|each| change(&mut driver, each)), [None; 2]);
+}
+
+#[test]
+fn a_majority_rolled_back_during_finalization_keeps_the_old_version() {
+    let (mut driver, config, _) = upgraded();
+    let leader = driver.leader().unwrap();
+    let request = Input::Admin { request: 1, command: AdminCommand::Finalize };
+    driver.input(driver.find(NodeId(leader)).unwrap(), request);
+    for id in (1..=3).filter(|&id| id != leader) {
+        restart(&mut driver, &config, id, OLD);
+    }
+    driver.until("another leader", |driver| driver.leader().is_some_and(|other| other != leader));
+    driver.run(500);
+    assert_eq!(versions(&driver), [OLD; 3]);
+    assert!(driver.notices.iter().any(|(_, notice)| matches!(notice, Notice::Unreadable { .. })));
+    assert!(
+        matches!(&driver.replies[..], [AdminReply::Refused(error)] if error.code == ErrorCode::OutcomePending)
+    );
+}
+
+#[test]
+fn a_rebuilt_store_keeps_the_cluster_version() {
+    for version in [OLD, NEW] {
+        let (mut driver, config, _) = upgraded();
+        if version == NEW {
+            assert_eq!(finalize(&mut driver), Ok(NEW));
+        }
+        rebuild::lose_all(&mut driver, &config);
+        let reply = driver.ask(driver.leader().unwrap(), AdminCommand::Rebuild { without: Vec::new() });
+        driver.run(200);
+        assert_eq!((reply, versions(&driver)), (AdminReply::Done, [version; 3]));
+    }
+}
+
+#[test]
+fn an_unreadable_stored_entry_prevents_the_start() {
+    let (driver, config, _) = running(1);
+    let proposal = Proposal { command: None, at_ms: 0, events: Vec::new() };
+    for (data, reason) in [
+        (format::encode(ClusterVersion(99), &proposal), "format version 99 is not supported"),
+        (vec![1, 99], "malformed Command"),
+    ] {
+        let mut stored = driver.stored[&NodeId(1)].clone();
+        let index = stored.entries.keys().last().unwrap() + 1;
+        stored
+            .entries
+            .insert(index, encode(&Entry { index, term: 1, data: data.into(), ..Entry::default() }));
+        let error = ManagementNode::new(config.clone(), NodeId(1), Incarnation(9), &stored).unwrap_err();
+        assert!(error.text.contains(&format!("log entry {index}: {reason}")), "{error}");
+    }
+}
