@@ -131,7 +131,9 @@ impl Open {
     pub(super) fn end(&self) -> (Position, u64) {
         let branches = self.manifest.iter().flat_map(|manifest| &manifest.branches);
         let made = self.segments.iter().map(|last| last + 1);
-        let next = branches.map(|branch| branch.at.segment()).chain(made).max();
+        // A restart skips the segments before this one, even if its file is gone.
+        let first = self.manifest.iter().map(|manifest| manifest.redo.segment());
+        let next = branches.map(|branch| branch.at.segment()).chain(made).chain(first).max();
         (self.chain.end.unwrap_or_default(), next.unwrap_or(0))
     }
 
@@ -179,7 +181,11 @@ impl Open {
     /// Looks through a part of a checkpoint.
     fn check_part(&self, number: u64, bytes: &[u8]) -> Result<(), Unusable> {
         let mut frames = self.frames(number, bytes);
-        while frames.read_next().is_ok() {}
+        while let Ok((at, _, payload)) = frames.read_next() {
+            if let Some(error) = records(payload).find_map(|record| record.and_then(Record::check).err()) {
+                return Err(Unusable::Unreadable(format!("{} at byte {at}: {error}", part_name(number))));
+            }
+        }
         if let Err(NoFrame::Format(format)) = frames.read_next() {
             return Err(Unusable::frame_format(&part_name(number), format));
         }
@@ -224,6 +230,7 @@ impl Open {
                     life.workers = header.workers;
                     for record in records(payload) {
                         let record = record
+                            .and_then(Record::check)
                             .map_err(|error| Unusable::Unreadable(format!("{}: {error}", place(at))))?;
                         match record {
                             Record::Complete(epoch) => _ = life.complete.insert(header.worker, epoch),
@@ -319,7 +326,8 @@ impl Disk {
     fn on_manifest(&mut self, manifest: Manifest) {
         let Stage::Opening(open) = &mut self.stage else { return };
         let parts = manifest.checkpoints.iter().flat_map(|checkpoint| checkpoint.parts.clone());
-        open.parts = parts.collect();
+        // The ranges may be huge. One more part than there are files is enough to find a missing one.
+        open.parts = parts.take(open.files.len() + 1).collect();
         let missing = open.parts.iter().map(|part| part_name(*part)).find(|name| !open.files.contains(name));
         open.left.retain(|segment| *segment >= manifest.redo.segment());
         open.chain.begin = Position::new(manifest.redo.segment(), 0);

@@ -1,3 +1,4 @@
+mod malformed;
 mod versions;
 
 use std::collections::{BTreeMap, VecDeque};

@@ -8,6 +8,7 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use twofold_proto::{
     ids::{Epoch, PartitionId, Version},
+    limits::{KEY_BYTES_MAX, ROW_BYTES_MAX},
     message::{CopyRow, Image},
     time::ClusterTime,
     wire::{Malformed, Reader, Writer, put_block_with},
@@ -108,6 +109,23 @@ pub enum Record<'a> {
     Complete(Epoch),
     /// Cluster time when this was written.
     Time(ClusterTime),
+}
+
+impl Record<'_> {
+    /// Checks that the record's rows can be parsed and are small enough to store. Column values are not examined.
+    pub fn check(self) -> Result<Self, Malformed> {
+        let fits = |Image { key, row, .. }: Image<'_>| {
+            let bytes = key.len() + row.map_or(0, |(_, body)| body.len());
+            let fits = key.len() <= KEY_BYTES_MAX && bytes <= ROW_BYTES_MAX;
+            fits.then_some(()).ok_or(Malformed("record: row too large"))
+        };
+        match self {
+            Record::Images(images) => images.images().try_for_each(|image| fits(image?))?,
+            Record::Rows(rows) => rows.rows().try_for_each(|row| fits(row?.image()))?,
+            Record::Complete(_) | Record::Time(_) => {}
+        }
+        Ok(self)
+    }
 }
 
 /// Appends the record of what became of some keys. `write` appends the images.

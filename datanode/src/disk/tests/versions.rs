@@ -2,14 +2,14 @@
 
 use super::*;
 
-fn read(tested: &mut Tested, name: &str) -> Vec<u8> {
+pub(super) fn read(tested: &mut Tested, name: &str) -> Vec<u8> {
     match tested.files.carry_out(&Request::Read(name.into())) {
         Ok(Answer::Bytes(bytes)) => bytes,
         other => panic!("{name}: {other:?}"),
     }
 }
 
-fn manifest(tested: &mut Tested) -> (Manifest, ClusterVersion) {
+pub(super) fn manifest(tested: &mut Tested) -> (Manifest, ClusterVersion) {
     Manifest::read(&read(tested, MANIFEST)).unwrap()
 }
 
