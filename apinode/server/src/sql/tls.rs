@@ -2,8 +2,9 @@
 
 use std::io::{self, Read, Write};
 
+use prost::bytes::BufMut;
 use rustls::{ProtocolVersion, ServerConnection};
-use tokio::net::TcpStream;
+use tokio::{io::Interest, net::TcpStream};
 
 use crate::certificate::Certificate;
 
@@ -60,24 +61,31 @@ fn some(written: io::Result<usize>) -> io::Result<usize> {
 
 /// Appends what has come to the input, and says how much that is: 0 at the end.
 pub(super) async fn read(stream: &TcpStream, tls: &mut Tls, input: &mut Vec<u8>) -> io::Result<usize> {
-    let before = input.len();
     loop {
         send(stream, tls).await?;
         stream.readable().await?;
         let read = match tls {
             Some(tls) => decrypted(stream, tls, input),
-            None => {
-                input.resize(before + READ_BYTES, 0);
-                let read = stream.try_read(&mut input[before..]);
-                input.truncate(before + *read.as_ref().unwrap_or(&0));
-                read
-            }
+            None => read_plain(stream, input),
         };
         match read {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
             other => return other,
         }
     }
+}
+
+/// Reads without TLS. A short read has drained the socket, so its readiness is cleared at once. Otherwise every
+/// statement would pay for a second system call that finds nothing.
+fn read_plain(stream: &TcpStream, input: &mut Vec<u8>) -> io::Result<usize> {
+    input.reserve(READ_BYTES);
+    let mut read = 0;
+    // Reading inside `try_io` keeps any readiness event that arrives after the read.
+    let result = stream.try_io(Interest::READABLE, || {
+        read = stream.try_read_buf(&mut input.limit(READ_BYTES))?;
+        if (1..READ_BYTES).contains(&read) { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(read) }
+    });
+    if read > 0 { Ok(read) } else { result }
 }
 
 /// As [`read`]; nothing to read yet is an error that says so.
