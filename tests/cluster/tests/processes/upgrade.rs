@@ -111,6 +111,13 @@ fn data_of_release_0_1_0_survives_finalizing_and_a_kill() {
     assert_eq!(sql(&cluster, "SELECT MAX(id) AS id FROM d.counted"), "id\n513\n");
 }
 
+#[test]
+fn data_of_cluster_version_4_keeps_its_meaning() {
+    let cluster = open("version-4");
+    assert_eq!(versions(&cluster), [4, NEWEST]);
+    check(&cluster, "version-4");
+}
+
 fn contents(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     match fs::read_dir(path) {
         Ok(entries) => entries.flat_map(|entry| contents(&entry.unwrap().path())).collect(),
