@@ -233,7 +233,7 @@ impl<'p> Grammar<'_, 'p> {
         match keyword(self.peek(length - 1)) {
             Keyword::IN => {
                 self.skip(length);
-                let node = self.enclosed(|parser| parser.parse_in(*left.expr, negated))?;
+                let node = self.enclosed(|parser| in_predicate(parser, left.expr, negated))?;
                 Node::above(left.height.max(node.height), *node.expr)
             }
             Keyword::BETWEEN => {
@@ -377,6 +377,40 @@ fn balance(first: Node, mut rest: Vec<Node>, op: &BinaryOperator) -> Parse {
         None => Ok(first),
         Some(middle) => balance(first, rest, op)?.binary(op.clone(), balance(middle, right, op)?),
     }
+}
+
+/// Reads what follows IN. `sqlparser` alone mistakes the list `((SELECT 1), 2)` for a subquery.
+fn in_predicate(parser: &mut Parser<'_>, expr: Box<Expr>, negated: bool) -> Parse<Expr> {
+    if !at_list_with_parenthesized_item(parser) {
+        return parser.parse_in(*expr, negated);
+    }
+    parser.expect_token(&Token::LParen)?;
+    let list = parser.parse_comma_separated(Parser::parse_expr)?;
+    parser.expect_token(&Token::RParen)?;
+    Ok(Expr::InList { expr, list, negated })
+}
+
+/// Whether `((…)` comes next, followed by something that cannot continue a query.
+fn at_list_with_parenthesized_item(parser: &Parser<'_>) -> bool {
+    use Keyword::{EXCEPT, FOR, INTERSECT, LIMIT, LOCK, ORDER, UNION};
+    let tokens = (parser.index()..).map(|index| &parser.token_at(index).token);
+    let mut tokens = tokens.filter(|token| !matches!(token, Token::Whitespace(_)));
+    if !tokens.by_ref().take(2).all(|token| *token == Token::LParen) {
+        return false;
+    }
+    let mut open = 1;
+    while open > 0 {
+        match tokens.next() {
+            Some(Token::LParen) => open += 1,
+            Some(Token::RParen) => open -= 1,
+            Some(Token::EOF) | None => return false,
+            Some(_) => {}
+        }
+    }
+    tokens.next().is_some_and(|next| {
+        *next != Token::RParen
+            && !matches!(keyword(next), UNION | EXCEPT | INTERSECT | ORDER | LIMIT | FOR | LOCK)
+    })
 }
 
 fn interval(parser: &mut Parser<'_>) -> Parse<Expr> {
