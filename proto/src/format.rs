@@ -19,6 +19,7 @@ use minicbor::{Decode, Decoder, Encode};
 
 use crate::{
     collation::Collation,
+    error::{Error, ErrorCode},
     link::{Link, PROTOCOL_VERSION},
     message::{CatalogChange, Kind},
     wire::{Malformed, Reader, Writer},
@@ -51,8 +52,18 @@ impl ClusterVersion {
         }
     }
 
+    /// The reason to refuse a schema change that a rolled-back node could not read.
+    pub fn objection(self, change: &CatalogChange) -> Option<Error> {
+        let (feature, since) = self.missing_feature(change)?;
+        let text = format!(
+            "{feature} requires cluster version {since}, and the cluster stays at version {self} until you run \
+             `twofold upgrade finalize`"
+        );
+        Some(Error::new(ErrorCode::NotSupported, text))
+    }
+
     /// Names a feature of `change` that this version lacks, with the version that introduced it.
-    pub fn missing_feature(self, change: &CatalogChange) -> Option<(String, ClusterVersion)> {
+    fn missing_feature(self, change: &CatalogChange) -> Option<(String, ClusterVersion)> {
         let columns = match change {
             CatalogChange::CreateTable(table) => &table.columns,
             CatalogChange::AddColumns { columns, .. } => columns,

@@ -90,6 +90,10 @@ impl Client {
             change.stage = Stage::Waiting(self.now + RETRY_EVERY);
             return;
         };
+        // The leader checks too, but it cannot see a field that the active version's encoding omits.
+        if let Some(error) = self.cluster_version.objection(&change.change).filter(|_| self.has_catalog) {
+            return self.end_change(number, Err(error));
+        }
         change.stage = Stage::Sent(id);
         let request = CatalogReq { request: number, change: change.change.clone() };
         let link = self.links.get_mut(id).expect("just seen");

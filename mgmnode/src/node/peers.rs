@@ -33,8 +33,8 @@ pub(super) struct Peer {
     pub unconnected_since: Option<Time>,
     /// Something was not said as it did not read; it gets all of it once it does.
     pub missed: bool,
-    /// The newest cluster version that it has announced.
-    pub supported: ClusterVersion,
+    /// The newest cluster version that it supports, once it has announced it.
+    pub supported: Option<ClusterVersion>,
 }
 
 fn refusal(temporary: bool, reason: String) -> HelloReply {
@@ -59,7 +59,7 @@ impl ManagementNode {
             incarnation: Incarnation(0),
             unconnected_since: None,
             missed: false,
-            supported: ClusterVersion::OLDEST,
+            supported: None,
         };
         self.peers.insert(link, peer);
         effects.push(Effect::Link(LinkEffect::Connect { link, to }));
@@ -77,7 +77,7 @@ impl ManagementNode {
                 incarnation: hello.incarnation,
                 unconnected_since: None,
                 missed: false,
-                supported: ClusterVersion(hello.version),
+                supported: Some(ClusterVersion(hello.version)),
             };
             self.peers.insert(link, peer);
         }

@@ -162,7 +162,7 @@ impl ManagementNode {
         } else if matches!(change, CatalogChange::EndBuild { .. } | CatalogChange::Advance { .. }) {
             Some(Error::new(ErrorCode::Malformed, "only the management leader can complete a schema change"))
         } else {
-            self.objection_to_change(now).or_else(|| self.feature_objection(&change))
+            self.objection_to_change(now).or_else(|| self.register.version().objection(&change))
         };
         if let Some(error) = refusal {
             self.answer(link, request, Err(error));

@@ -10,13 +10,18 @@ use twofold_proto::{
     ids::{Endpoint, NodeId, WorkerId},
     link::Hello,
     links::LinkId,
-    message::{CatalogChange, Kind},
+    message::Kind,
     time::Time,
     wire::{Malformed, Reader, Writer},
 };
 
-use super::{AdminReply, Effect, ManagementNode, peers::Peer};
-use crate::{events::Event, format::check_message, notice::Notice, register::Command};
+use super::{AdminReply, Effect, ManagementNode};
+use crate::{
+    events::Event,
+    format::check_message,
+    notice::Notice,
+    register::{CATALOG_BYTES_MAX, Command},
+};
 
 /// Requests that can wait for one finalization.
 const WAITING_MAX: usize = 100;
@@ -66,15 +71,16 @@ pub(super) struct Upgrade {
 impl ManagementNode {
     /// Connected peers, except angels and bootstrap requests: an angel keeps running its old program after a rolling
     /// restart, and neither takes part in the protocol.
-    fn versioned_peers(&self) -> impl Iterator<Item = &Peer> {
+    fn versioned_peers(&self) -> impl Iterator<Item = (NodeId, ClusterVersion)> {
         self.peers.iter().filter_map(|(&link, peer)| {
-            (self.links.get(link)?.is_connected() && peer.endpoint.worker != WorkerId::ASIDE).then_some(peer)
+            let counts = self.links.get(link)?.is_connected() && peer.endpoint.worker != WorkerId::ASIDE;
+            counts.then_some((peer.endpoint.node, peer.supported?))
         })
     }
 
     pub(super) fn versions(&self) -> Versions {
         let of = |node: NodeId| {
-            self.versioned_peers().filter(move |peer| peer.endpoint.node == node).map(|peer| peer.supported)
+            self.versioned_peers().filter_map(move |(peer, version)| (peer == node).then_some(version))
         };
         let supported = |node| if node == self.id { Some(self.links.supported()) } else { of(node).min() };
         Versions {
@@ -86,7 +92,7 @@ impl ManagementNode {
 
     /// A new cluster has no data to roll back with, so it starts at the newest version that its running nodes share.
     pub(super) fn initial_version(&self) -> ClusterVersion {
-        self.versioned_peers().map(|peer| peer.supported).fold(self.links.supported(), Ord::min)
+        self.versioned_peers().map(|(_, version)| version).fold(self.links.supported(), Ord::min)
     }
 
     /// Starts to finalize an upgrade. Returns the reply, unless it follows the commit.
@@ -107,6 +113,14 @@ impl ManagementNode {
             let text = format!("cannot finalize cluster version {target}: {}", blockers.join(", "));
             return refuse(Error::new(ErrorCode::NotRunning, text));
         }
+        let bytes = format::encode(target, self.register.catalog()).len();
+        if bytes > CATALOG_BYTES_MAX {
+            let text = format!(
+                "cannot finalize cluster version {target}: the catalog would have {bytes} bytes, above the limit \
+                 of {CATALOG_BYTES_MAX}; drop unused tables first"
+            );
+            return refuse(Error::new(ErrorCode::NotSupported, text));
+        }
         if self.upgrade.waiting.len() >= WAITING_MAX {
             return refuse(Error::new(ErrorCode::Overloaded, "the upgrade is already being finalized"));
         }
@@ -124,7 +138,9 @@ impl ManagementNode {
         // A node may have been rolled back after the leader's check. It learns the reason when it reconnects.
         let management: Vec<NodeId> = self.file.management_nodes.iter().map(|node| node.id).collect();
         self.drop_links(effects, |peer| {
-            peer.supported < version && !is_angel(peer.endpoint) && !management.contains(&peer.endpoint.node)
+            peer.supported < Some(version)
+                && !is_angel(peer.endpoint)
+                && !management.contains(&peer.endpoint.node)
         });
         self.answer_finalize(&AdminReply::Finalized(version), effects);
     }
@@ -152,17 +168,6 @@ impl ManagementNode {
         })
     }
 
-    /// The reason to refuse a schema change that a rolled-back node could not read.
-    pub(super) fn feature_objection(&self, change: &CatalogChange) -> Option<Error> {
-        let active = self.register.version();
-        let (feature, since) = active.missing_feature(change)?;
-        let text = format!(
-            "{feature} requires cluster version {since}, and the cluster stays at version {active} until you run \
-             `twofold upgrade finalize`"
-        );
-        Some(Error::new(ErrorCode::NotSupported, text))
-    }
-
     /// A handshake carries only the connecting side's version, so the accepting management node sends its own.
     pub(super) fn send_version(&mut self, link: LinkId) {
         let supported = self.links.supported();
@@ -174,7 +179,7 @@ impl ManagementNode {
     pub(super) fn receive_version(&mut self, link: LinkId, body: &[u8]) -> Result<(), Malformed> {
         let supported = ClusterVersion(Reader::new(body, "VersionRep").u16()?);
         if let Some(peer) = self.peers.get_mut(&link) {
-            peer.supported = supported;
+            peer.supported = Some(supported);
         }
         Ok(())
     }
