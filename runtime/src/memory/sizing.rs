@@ -38,14 +38,15 @@ pub struct ApiBudgets {
 }
 
 impl ApiBudgets {
-    /// The budgets under this limit. Each thread can always handle a full batch.
+    /// The budgets under this limit. On many cores an even split would refuse a single large request, so each
+    /// thread has a minimum that does not depend on their number.
     pub fn new(limit: u64, threads: u16) -> ApiBudgets {
         let size = |bytes| usize::try_from(bytes).unwrap_or(usize::MAX);
         let per_thread = limit / u64::from(threads.max(1));
         ApiBudgets {
             statements: size(limit / 4),
-            requests: size((per_thread / 16).max(2 * MIB)),
-            results: size((per_thread / 8).max(8 * MIB)),
+            requests: size((per_thread / 16).max((limit / 16).clamp(2 * MIB, 32 * MIB))),
+            results: size((per_thread / 8).max((limit / 8).clamp(8 * MIB, 128 * MIB))),
         }
     }
 }
@@ -53,6 +54,12 @@ impl ApiBudgets {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn many_threads_still_have_room_for_a_large_request() {
+        let budgets = ApiBudgets::new(1024 * MIB, 16);
+        assert_eq!((budgets.requests, budgets.results), (32 << 20, 128 << 20));
+    }
 
     #[test]
     fn the_largest_data_memory_fits_and_one_more_mebibyte_does_not() {
