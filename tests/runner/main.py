@@ -35,7 +35,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument(
         "--clusters",
         type=positive,
-        default=min(len(os.sched_getaffinity(0)) + 1, 8),
+        default=min(len(os.sched_getaffinity(0)), 8),
         metavar="N",
         help="test clusters to run at once (default here: %(default)s)",
     )

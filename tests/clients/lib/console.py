@@ -90,6 +90,8 @@ def test_a_node_is_restarted_by_keyboard():
         page = open_page(manager)
         button = page.get_by_role("button", name="Restart data2")
         dialog = page.get_by_role("dialog", name="Restart data2?")
+        # This node may still show the previous restart, and `press` does not wait for a disabled button.
+        expect(row(page, "data2").locator(".state")).to_have_text("up")
         button.press("Enter")
         expect(dialog).to_contain_text("data1 will serve its partitions")
         page.keyboard.press("Escape")
