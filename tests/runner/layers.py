@@ -22,6 +22,8 @@ QUICK_LAYERS = {"lint", "unit", "sim", "processes", "sql"}
 QUICK_PROCESS_TESTS = ("client::", "sql::", "upgrade::")
 # These assert that a busy worker never misses a heartbeat, so they must not compete with other clusters.
 SERIAL_PROCESS_TESTS = {"sql::a_table_is_copied_in_one_transaction"}
+# Their unit tests have no real timers, so they can run at idle priority.
+PURE_CRATES = {"proto", "storage", "datanode", "mgmnode", "apinode", "tests/sim", "tests/model"}
 
 # Cargo test targets that form a layer of their own. All others belong to `unit`.
 TARGET_LAYERS = {
@@ -142,7 +144,8 @@ def plan(layers: set[str], binaries: list[TestBinary], quick: bool, clusters: in
     for binary in binaries:
         flags = binary.ignored_flags()
         if binary.layer == "unit":
-            serial.append(binary.job(f"{binary.crate} {binary.target}", *flags))
+            stage = compute if binary.crate in PURE_CRATES else serial
+            stage.append(binary.job(f"{binary.crate} {binary.target}", *flags))
         elif binary.layer == "processes":
             tests = [test for test in binary.tests() if not quick or test.startswith(QUICK_PROCESS_TESTS)]
             for test in tests:
