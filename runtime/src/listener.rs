@@ -82,7 +82,10 @@ pub async fn bind_when_available(host: &str, port: u16) -> io::Result<TcpListene
             ErrorKind::NotFound => "the name to resolve",
             ErrorKind::AddrNotAvailable => "the address to be assigned to this machine",
             ErrorKind::AddrInUse
-                if matches!(tcp::occupant(port), Some(Occupant::Connection(_) | Occupant::Closed)) =>
+                if matches!(
+                    tcp::occupant(&resolver::resolve(&address).await.unwrap_or_default()),
+                    Some(Occupant::Connection(_) | Occupant::Closed)
+                ) =>
             {
                 "an outgoing connection to release the port"
             }

@@ -6,7 +6,7 @@
 use std::{
     fs,
     io::{self, ErrorKind},
-    net::SocketAddr,
+    net::{IpAddr, SocketAddr},
     time::Duration,
 };
 
@@ -59,17 +59,34 @@ pub enum Occupant {
     Closed,
 }
 
-/// The longest-lasting occupant of a local port; `None` if `/proc` is unavailable.
-pub fn occupant(port: u16) -> Option<Occupant> {
+/// The longest-lasting occupant of any of these local addresses; `None` if `/proc` is unavailable.
+pub fn occupant(addresses: &[SocketAddr]) -> Option<Occupant> {
     let tables = ["/proc/net/tcp", "/proc/net/tcp6"];
-    tables.iter().filter_map(|table| Some(find_occupant(&fs::read_to_string(table).ok()?, port))).min()
+    tables.iter().filter_map(|table| Some(find_occupant(&fs::read_to_string(table).ok()?, addresses))).min()
 }
 
-fn find_occupant(table: &str, port: u16) -> Occupant {
-    let port = format!(":{port:04X}");
+/// `/proc` prints an address as hexadecimal 32-bit words in native byte order.
+fn parse_address(text: &str) -> Option<SocketAddr> {
+    let (ip, port) = text.split_once(':')?;
+    let word = |at: usize| Some(u32::from_str_radix(ip.get(at..at + 8)?, 16).ok()?.to_ne_bytes());
+    let ip = match ip.len() {
+        8 => IpAddr::from(word(0)?),
+        _ => IpAddr::from(<[u8; 16]>::try_from([word(0)?, word(8)?, word(16)?, word(24)?].concat()).ok()?),
+    };
+    Some(SocketAddr::new(ip, u16::from_str_radix(port, 16).ok()?))
+}
+
+fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
+    let (a, b) = (one.ip().to_canonical(), other.ip().to_canonical());
+    one.port() == other.port() && (a == b || a.is_unspecified() || b.is_unspecified())
+}
+
+fn find_occupant(table: &str, addresses: &[SocketAddr]) -> Occupant {
     let occupant = |line: &str| {
         let fields: Vec<&str> = line.split_whitespace().collect();
-        let inode = fields.get(9)?.parse().ok().filter(|&inode| inode != 0 && fields[1].ends_with(&port))?;
+        let local = parse_address(fields.get(1)?)?;
+        let is_meant = addresses.iter().any(|&address| overlap(address, local));
+        let inode = fields.get(9)?.parse().ok().filter(|&inode| inode != 0 && is_meant)?;
         Some(if fields[3] == LISTEN { Occupant::Listener(inode) } else { Occupant::Connection(inode) })
     };
     table.lines().filter_map(occupant).min().unwrap_or(Occupant::Closed)
@@ -86,9 +103,13 @@ mod tests {
              1: 0100007F:089A 00000000:0000 0A 00000000:00000000 00:00000000 00000000 0 0 12 1 0\n\
              2: 0100007F:D431 0100007F:089A 01 00000000:00000000 00:00000000 00000000 0 0 13 1 0\n\
              3: 0100007F:D432 0100007F:089A 06 00000000:00000000 00:00000000 00000000 0 0 0 1 0\n";
-        assert_eq!(find_occupant(table, 0x089A), Occupant::Listener(12));
-        assert_eq!(find_occupant(table, 0xD431), Occupant::Connection(13));
-        assert_eq!(find_occupant(table, 0xD432), Occupant::Closed);
+        let find = |ip: [u8; 4], port| find_occupant(table, &[(ip, port).into()]);
+        assert_eq!(find([127, 0, 0, 2], 0x089A), Occupant::Closed);
+        assert_eq!(find([0, 0, 0, 0], 0x089A), Occupant::Listener(12));
+        assert_eq!(parse_address("00000000000000000000000001000000:089A"), "[::1]:2202".parse().ok());
+        assert_eq!(find([127, 0, 0, 1], 0x089A), Occupant::Listener(12));
+        assert_eq!(find([127, 0, 0, 1], 0xD431), Occupant::Connection(13));
+        assert_eq!(find([127, 0, 0, 1], 0xD432), Occupant::Closed);
     }
 
     #[tokio::test]

@@ -110,7 +110,9 @@ pub struct Fault {
 
 impl Fault {
     fn new(port: Port, error: io::Error) -> Fault {
-        let occupant = if error.kind() == ErrorKind::AddrInUse { tcp::occupant(port.number) } else { None };
+        let find =
+            || tcp::occupant(&resolver::resolve_blocking(&port.address(), resolver::LOOKUP_TIMEOUT).ok()?);
+        let occupant = if error.kind() == ErrorKind::AddrInUse { find() } else { None };
         let holder = match occupant {
             Some(Occupant::Listener(inode) | Occupant::Connection(inode)) => process::holder(inode),
             _ => None,
