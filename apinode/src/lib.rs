@@ -1,6 +1,6 @@
-//! The cluster client, and the protocols that an API node speaks, as machines.
+//! The parts of an API node that perform no I/O: the memcached protocol, and re-exports of the cluster client and SQL.
 
-pub mod client;
 pub mod memcached;
-pub mod request;
-pub mod sql;
+
+pub use twofold_cluster_client::{client, request};
+pub use twofold_sql as sql;

@@ -13,7 +13,7 @@ use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::timeout,
 };
-use twofold_apinode::request::{End, Request, Statement};
+use twofold_cluster_client::request::{End, Request, Statement};
 use twofold_proto::{
     error::{Error, ErrorCode},
     figure::{Figure, FigureKind},
@@ -137,7 +137,7 @@ impl Admission {
 mod tests {
     use std::time::Instant;
 
-    use twofold_apinode::request::{Begin, Operations};
+    use twofold_cluster_client::request::{Begin, Operations};
 
     use super::*;
 

@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use twofold_apinode::request::{Failure, Operations};
+use twofold_cluster_client::request::{Failure, Operations};
 use twofold_proto::{
     error::{Error, ErrorCode, counted},
     filter::{Comparison, FilterBuilder},

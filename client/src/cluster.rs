@@ -14,7 +14,7 @@ use tokio::{
     task::spawn_local,
     time::{sleep, timeout},
 };
-use twofold_apinode::{
+use twofold_cluster_client::{
     client::{Client, DEFAULT_DEADLINE},
     request::{Answer, Durability, Isolation, Options, Request, Results},
 };

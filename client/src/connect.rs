@@ -6,7 +6,7 @@ use tokio::{
     sync::{mpsc, watch},
     task::spawn_local,
 };
-use twofold_apinode::client::{Bounds, Client, Effect, Input, Setup};
+use twofold_cluster_client::client::{Bounds, Client, Effect, Input, Setup};
 use twofold_proto::{config::ClusterConfig, ids::Endpoint};
 use twofold_runtime::{Directory, Driver, Local, Mailbox, Owner, clock::Clock, metrics::DriverMetrics};
 

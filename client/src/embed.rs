@@ -15,7 +15,7 @@ use std::{
     time::Duration,
 };
 
-use twofold_apinode::{
+use twofold_cluster_client::{
     client::{self, Client},
     request::{Answer, Durability, Failure, Request},
 };

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use twofold_apinode::request::{Failure, TransactionToken};
+use twofold_cluster_client::request::{Failure, TransactionToken};
 use twofold_proto::{
     error::{self, ErrorClass, ErrorCode},
     message::TransactionState,

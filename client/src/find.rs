@@ -7,7 +7,7 @@ use std::{
 };
 
 use tokio::sync::oneshot;
-use twofold_apinode::client::{Bounds, Setup};
+use twofold_cluster_client::client::{Bounds, Setup};
 use twofold_proto::{
     config::{Address, ClusterConfig},
     error::{Error, ErrorCode},

@@ -16,7 +16,7 @@ use tokio::{
         oneshot, watch,
     },
 };
-use twofold_apinode::request::{
+use twofold_cluster_client::request::{
     self, Answer, CatalogVersion, Failure, Operations, Options, Request, Results,
 };
 use twofold_proto::{

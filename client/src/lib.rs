@@ -78,7 +78,7 @@ pub use operation::{Condition, Lock, NewTable, Operation, Table};
 pub use row::{Outcome, Row};
 pub use scan::{Rows, Scan};
 pub use transaction::{Commit, Savepoint, Transaction};
-pub use twofold_apinode::request::{Durability, Isolation};
+pub use twofold_cluster_client::request::{Durability, Isolation};
 pub use twofold_proto::{
     error::{ErrorClass, ErrorCode},
     filter::Comparison,

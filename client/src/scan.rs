@@ -8,7 +8,7 @@ use std::{
     vec,
 };
 
-use twofold_apinode::request::{Answer, Failure, Operations, RangeStep, Request, Results};
+use twofold_cluster_client::request::{Answer, Failure, Operations, RangeStep, Request, Results};
 use twofold_proto::{
     aggregate::{Aggregate, Aggregates},
     error::{self, ErrorCode},

@@ -7,7 +7,7 @@ use tokio::{
     task::yield_now,
     time::timeout,
 };
-use twofold_apinode::request::{
+use twofold_cluster_client::request::{
     Answer, End, Failure, Operations, Request, Results, Statement, TransactionToken,
 };
 use twofold_proto::{

@@ -1,6 +1,6 @@
 //! Transactions of several statements.
 
-use twofold_apinode::request::{Answer, Begin, End, Failure, Isolation, Request, Statement};
+use twofold_cluster_client::request::{Answer, Begin, End, Failure, Isolation, Request, Statement};
 use twofold_proto::{
     error::{self, ErrorCode},
     ids::Epoch,

@@ -6,6 +6,7 @@ pub mod collation;
 pub mod config;
 pub mod copies;
 pub mod error;
+pub mod failure;
 pub mod figure;
 pub mod filter;
 pub mod format;

@@ -23,7 +23,18 @@ QUICK_PROCESS_TESTS = ("client::", "sql::", "upgrade::")
 # These assert that a busy worker never misses a heartbeat, so they must not compete with other clusters.
 SERIAL_PROCESS_TESTS = {"sql::a_table_is_copied_in_one_transaction"}
 # Their unit tests have no real timers, so they can run at idle priority.
-PURE_CRATES = {"proto", "storage", "datanode", "mgmnode", "apinode", "tests/sim", "tests/model"}
+PURE_CRATES = {
+    "proto",
+    "expr",
+    "storage",
+    "datanode",
+    "mgmnode",
+    "apinode",
+    "apinode/cluster",
+    "apinode/sql",
+    "tests/sim",
+    "tests/model",
+}
 
 # Cargo test targets that form a layer of their own. All others belong to `unit`.
 TARGET_LAYERS = {

@@ -333,6 +333,7 @@ impl Runner {
                 self.view_rows(*view).await?.into_iter().try_for_each(|row| all.push(row))?;
                 Ok(all)
             }
+            What::Recursive(_) | What::Previous(_) => Err(SqlError::not_supported("WITH").into()),
             What::System(system) => self.system(*system, own, context).await,
         }
     }

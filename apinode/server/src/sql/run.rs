@@ -293,6 +293,9 @@ impl Runner {
                 }
                 self.administer(statement, context, output).await
             }
+            Statement::Modify(_) | Statement::ExplainTree { .. } | Statement::Analyze(_) => {
+                Err(SqlError::not_supported("this type of statement").into())
+            }
             Statement::Kill { connection, statement_alone } => {
                 self.thread.server.connections.kill(*connection, *statement_alone, &self.session.identity)?;
                 // Who ends itself is told so.

@@ -1,0 +1,4 @@
+//! The cluster client: routing, retries and outcome recovery, as a state machine without I/O.
+
+pub mod client;
+pub mod request;

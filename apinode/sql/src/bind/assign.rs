@@ -1,0 +1,114 @@
+//! Converts the values of a bound statement for their destination: a table's columns, a UNION, or the comparison with a subquery.
+
+use super::{
+    Binder, BoundTable, Conflict, From, Made, NewRows, Select, Statement, What,
+    coerce::enum_position,
+    comparison::{Construct, Counterpart},
+    names::Names,
+};
+use crate::{expression::Expr, types::SqlType};
+
+fn convert(expr: &mut Expr, conversion: impl FnOnce(Expr) -> Expr) {
+    *expr = conversion(std::mem::replace(expr, Expr::NULL));
+}
+
+impl Select {
+    /// Converts an item of the select list for use with a value of type `other`.
+    fn convert_output(
+        &mut self,
+        index: usize,
+        other: SqlType,
+        conversion: impl FnOnce(Expr, &Names<'_>) -> Expr,
+    ) {
+        let output = &mut self.output[index];
+        // In a grouped query the expression no longer names the column, so the ENUM is resolved here.
+        let column =
+            output.column.filter(|_| other.is_number()).and_then(|column| self.from.source_of(column));
+        let column = column.and_then(|(source, column)| source.origin(column));
+        convert(&mut output.expr, |expr| {
+            conversion(enum_position(&expr, column).unwrap_or(expr), &Names::none("field list"))
+        });
+    }
+}
+
+impl Binder<'_> {
+    /// Converts the values that an INSERT or UPDATE stores.
+    pub(super) fn with_stored_values(&self, mut statement: Statement) -> Statement {
+        match &mut statement {
+            Statement::Update(update) => {
+                self.convert_assignments(&update.table, &mut update.assignments, false)
+            }
+            Statement::Insert(insert) => {
+                let types: Vec<SqlType> =
+                    insert.columns.iter().map(|column| insert.table.sql_type(*column)).collect();
+                self.convert_new_rows(&mut insert.source, &types);
+                insert.more.set_column_types(types, self.session.charsets.connection.charset);
+                if let Conflict::Update(assignments) = &mut insert.conflict {
+                    self.convert_assignments(&insert.table, assignments, true);
+                }
+            }
+            _ => {}
+        }
+        statement
+    }
+
+    fn convert_new_rows(&self, rows: &mut NewRows, types: &[SqlType]) {
+        for (index, &to) in types.iter().enumerate() {
+            match rows {
+                NewRows::Select(select) => {
+                    select.convert_output(index, to, |expr, names| self.assigned(expr, to, names))
+                }
+                NewRows::Rows(rows) => {
+                    for value in rows.iter_mut().filter_map(|row| row.get_mut(index)?.as_mut()) {
+                        convert(value, |expr| self.assigned(expr, to, &Names::none("field list")));
+                    }
+                }
+            }
+        }
+    }
+
+    fn convert_assignments(
+        &self,
+        table: &BoundTable,
+        assignments: &mut [(usize, Option<Expr>)],
+        new_row: bool,
+    ) {
+        let from = From::of_table(table.clone());
+        let names = Names { new_row, ..Names::of(&from, "field list") };
+        for (column, value) in assignments {
+            if let Some(value) = value {
+                convert(value, |expr| self.assigned(expr, table.sql_type(*column), &names));
+            }
+        }
+    }
+
+    /// Converts what each part of a UNION selects to the types of the result.
+    pub(super) fn with_common_types(&self, mut union: Made) -> Made {
+        let What::Parts(parts) = &mut union.what else { return union };
+        for part in parts {
+            for (output, (_, to)) in part.select.output.iter_mut().zip(&union.columns) {
+                convert(&mut output.expr, |expr| self.widened(expr, *to));
+            }
+        }
+        union
+    }
+
+    /// Converts an operand of IN, ANY or ALL and the values of its subquery, so that they compare as a pair of operands would.
+    pub(super) fn match_subquery(&self, of: &mut Expr, select: &mut Select, names: &Names<'_>) {
+        let (outer, item) = (names.counterpart(of), &select.output[0]);
+        let inner = Counterpart {
+            sql_type: item.expr.bound_type(),
+            is_column: item.column.is_some(),
+            is_constant: false,
+        };
+        convert(of, |of| self.adapted(of, inner, Construct::In, names));
+        let adapted = of.bound_type();
+        select.convert_output(0, adapted, |item, names| {
+            let item = self.adapted(item, outer, Construct::In, names);
+            self.comparable(item, adapted, names)
+        });
+        let other =
+            if inner.sql_type == SqlType::Json { SqlType::Json } else { select.output[0].expr.bound_type() };
+        convert(of, |of| self.comparable(of, other, names));
+    }
+}

@@ -1,0 +1,210 @@
+//! Implicit conversions: what an operand becomes when it is used as a number, a string, a date or a column's value.
+//!
+//! MySQL converts by an operand's declared type and form, which its value alone does not show: an ENUM has a number, a
+//! DATETIME(3) prints three digits, and `0x41` is either 65 or `A`. The binder makes these conversions explicit, so that
+//! evaluation needs only values. `comparison.rs` has the rules for pairs of operands.
+
+use twofold_proto::collation::Collation;
+
+use super::{Binder, BoundTable, constant, names::Names};
+use crate::{
+    collation::Coercibility,
+    error::SqlError,
+    expression::{Binary, Conversion, Expr, Function, typing},
+    temporal,
+    types::{SqlType, members},
+    value::Datum,
+};
+
+/// Converts `value`, which holds the given column, to its position in the ENUM's list.
+pub(super) fn enum_position(value: &Expr, column: Option<(&BoundTable, usize)>) -> Option<Expr> {
+    let (table, column) =
+        column.filter(|(table, column)| matches!(table.sql_type(*column), SqlType::Enum(_)))?;
+    let members = members(&table.schema.columns[column].declared)
+        .into_iter()
+        .map(|member| constant(&Datum::Text(member)));
+    Some(Expr::Call(Function::Field, [value.clone()].into_iter().chain(members).collect()))
+}
+
+impl Names<'_> {
+    /// Whether an expression reads no column of this query or an enclosing one.
+    pub(super) fn is_constant(&self, expr: &Expr) -> bool {
+        expr.is_constant() && !self.reads_outer(expr)
+    }
+
+    /// The operand of a numeric operation. Ordinary strings stay strings, since each operation reads them in its own way.
+    pub(super) fn number(&self, expr: Expr) -> Expr {
+        match expr.bound_type() {
+            _ if let Expr::Convert(_, Conversion::HexLiteral { unsigned }) = expr => Expr::Cast(
+                Box::new(expr.converted(Conversion::HexNumber)),
+                SqlType::Integer { bytes: 8, unsigned },
+            ),
+            from if from.is_string() && from != SqlType::Json && expr.chooses_branch() => {
+                self.numeric_branches(expr)
+            }
+            SqlType::Enum(_) => enum_position(&expr, self.origin(&expr))
+                .map_or(expr, |position| position.converted(Conversion::Double)),
+            SqlType::Json => expr.converted(Conversion::JsonScalar),
+            from if from.is_date_or_time() => expr.converted(match from.decimals() {
+                0 => Conversion::Widen(SqlType::BIGINT),
+                // The value stays a time, so that rounding it to an integer carries into the minutes.
+                scale => Conversion::Declare(typing::decimal_type(14, scale)),
+            }),
+            _ => expr,
+        }
+    }
+
+    /// IF and CASE pass a numeric context on to the branch that they choose.
+    fn numeric_branches(&self, mut expr: Expr) -> Expr {
+        let branches: Vec<&mut Expr> = match &mut expr {
+            Expr::Collated(inner, _) if inner.compares() => vec![inner],
+            Expr::Case(_, cases, otherwise) => {
+                cases.iter_mut().map(|(_, result)| result).chain(otherwise.as_deref_mut()).collect()
+            }
+            Expr::Call(_, arguments) => arguments.iter_mut().skip(1).collect(),
+            _ => Vec::new(),
+        };
+        for branch in branches {
+            *branch = self.number(std::mem::replace(branch, Expr::NULL)).into_string();
+        }
+        expr
+    }
+
+    /// The operand as a DOUBLE, unless it already is a number.
+    pub(super) fn real(&self, expr: Expr) -> Expr {
+        if expr.bound_type().is_number() { expr } else { self.number(expr).converted(Conversion::Double) }
+    }
+
+    /// An operand of arithmetic or of SUM.
+    pub(super) fn term(&self, expr: Expr) -> Expr {
+        if expr.bound_type() == SqlType::Json { self.real(expr) } else { self.number(expr) }
+    }
+
+    /// The operand as a key of ORDER BY.
+    pub(super) fn sort_key(&self, expr: Expr, collation: Collation) -> Expr {
+        match expr.bound_type() {
+            SqlType::Json => expr.converted(Conversion::JsonKey(SqlType::Json)),
+            _ => enum_position(&expr, self.origin(&expr)).unwrap_or_else(|| expr.sort_key(collation)),
+        }
+    }
+
+    /// The operand as a truth value.
+    pub(super) fn condition(&self, expr: Expr) -> Expr {
+        match expr.bound_type() {
+            SqlType::Json => {
+                let key = |expr: Expr, of| expr.converted(Conversion::JsonKey(of));
+                Expr::binary(
+                    Binary::NotEqual,
+                    key(expr, SqlType::Json),
+                    key(constant(&Datum::Int(0)), SqlType::BIGINT),
+                )
+            }
+            _ => self.number(expr),
+        }
+    }
+
+    /// Strings that are combined or compared. A binary constant takes the character set of a text column among them.
+    pub(super) fn same_charset(&self, operands: Vec<Expr>) -> Result<Vec<Expr>, SqlError> {
+        let is_binary = |expr: &Expr| expr.bound_type().is_binary();
+        if !operands.iter().any(is_binary) {
+            return Ok(operands);
+        }
+        let decodes = match self.of_all(&operands)? {
+            Coercibility::Ignorable | Coercibility::Coercible => false,
+            Coercibility::Explicit(_) => true,
+            _ => operands.iter().all(|expr| !is_binary(expr) || is_coercible(expr)),
+        };
+        Ok(if decodes { operands.into_iter().map(Expr::decoded).collect() } else { operands })
+    }
+}
+
+/// Whether a binary string comes from literals rather than from a column or an explicit cast.
+fn is_coercible(expr: &Expr) -> bool {
+    match expr {
+        Expr::Column(_, of) | Expr::Given(_, of) | Expr::Cast(_, of) => !of.is_binary(),
+        Expr::Call(Function::Unhex, _) => true,
+        _ => {
+            let mut coercible = true;
+            expr.each_child(&mut |child| coercible = coercible && is_coercible(child));
+            coercible
+        }
+    }
+}
+
+impl Binder<'_> {
+    /// The operand where a date is expected. A TIME belongs to the current day.
+    pub(super) fn dated(&self, expr: Expr) -> Expr {
+        match expr.bound_type() {
+            SqlType::Time(_) => {
+                self.volatile.set(true);
+                expr.converted(Conversion::OnDay(temporal::split(self.now).0))
+            }
+            SqlType::Json => expr.converted(Conversion::JsonString),
+            _ => expr,
+        }
+    }
+
+    /// The operand as a value of `to`, the common type of several operands.
+    pub(super) fn widened(&self, expr: Expr, to: SqlType) -> Expr {
+        let expr = match to {
+            _ if to.is_string() => expr.into_string(),
+            _ if to.is_temporal() => self.dated(expr),
+            _ => expr,
+        };
+        match (expr.bound_type(), to) {
+            (from, SqlType::Decimal { precision, scale }) if from.is_integer() => {
+                expr.converted(Conversion::Widen(typing::decimal_type(precision.saturating_sub(scale), 0)))
+            }
+            // A quotient keeps the digits beyond its scale.
+            (SqlType::Null, _) | (SqlType::Decimal { .. }, SqlType::Decimal { .. }) => expr,
+            (from, _)
+                if from == to || from.is_text() && to.is_text() || from.is_binary() && to.is_binary() =>
+            {
+                expr
+            }
+            _ => expr.converted(Conversion::Widen(to)),
+        }
+    }
+
+    /// Converts the operands of which one is returned, as in CASE or COALESCE, to their common type.
+    pub(super) fn alternatives(&self, operands: Vec<Expr>, names: &Names<'_>) -> Result<Vec<Expr>, SqlError> {
+        let operands = self.same_charset(self.typed_by_neighbours(operands), names)?;
+        let common = typing::merged_type(&operands);
+        Ok(operands.into_iter().map(|operand| self.widened(operand, common)).collect())
+    }
+
+    /// Binds an arithmetic or bit operator.
+    pub(super) fn arithmetic(&self, operator: Binary, left: Expr, right: Expr, names: &Names<'_>) -> Expr {
+        if operator.is_arithmetic() {
+            let (left, right) = (names.term(left), names.term(right));
+            let (a, b) = (left.bound_type(), right.bound_type());
+            return Expr::binary(operator, self.typed_like(left, b), self.typed_like(right, a));
+        }
+        let is_bytes = |expr: &Expr| expr.bound_type().is_binary() && !expr.is_hex_literal();
+        let keeps_left = !operator.is_shift() && is_bytes(&right);
+        let keeps_right = !operator.is_shift() && is_bytes(&left);
+        let operand =
+            |expr: Expr, keeps: bool| if keeps && expr.is_hex_literal() { expr } else { names.number(expr) };
+        Expr::binary(operator, operand(left, keeps_left), operand(right, keeps_right))
+    }
+
+    /// Prepares a value that is stored in a column of type `to`, or cast to that type.
+    pub(super) fn assigned(&self, expr: Expr, to: SqlType, names: &Names<'_>) -> Expr {
+        let expr = if to.is_binary() { self.client_bytes(expr) } else { expr };
+        match (expr.bound_type(), to) {
+            // Only a TIME needs the binder's help, to become a date.
+            _ if expr.placeholder().is_some() && !to.is_temporal() && to != SqlType::Year => {
+                self.untyped(expr)
+            }
+            (SqlType::Time(_), SqlType::Year) => self.dated(expr),
+            (from, _) if to.is_number() && from.is_string() => names.number(expr),
+            (SqlType::Json, SqlType::Time(_)) => self.dated(expr),
+            _ if to.is_temporal() => self.dated(expr),
+            (SqlType::Year, SqlType::Enum(_)) => expr,
+            (SqlType::Float, _) if to.is_long() => expr.into_string(),
+            (SqlType::Year, _) if to.is_string() => expr.into_string(),
+            (from, _) if to.is_string() && from.is_date_or_time() => expr.into_string(),
+            _ => expr,
+        }
+    }
+}

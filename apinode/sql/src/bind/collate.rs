@@ -1,0 +1,130 @@
+//! By which collation texts of a statement compare.
+
+use twofold_proto::collation::Collation;
+
+use super::{
+    Binder,
+    names::{AGGREGATES, Names},
+    subquery::Given,
+};
+use crate::{
+    collation::{Coercibility, illegal},
+    error::SqlError,
+    expression::{Expr, Function},
+    types::SqlType,
+};
+
+impl Names<'_> {
+    /// Why an expression compares as it does.
+    ///
+    /// # Errors
+    /// 1267 where COLLATE says different things of it.
+    pub fn coercibility(&self, expr: &Expr) -> Result<Coercibility, SqlError> {
+        use Coercibility::*;
+        match expr.sql_type(&[]) {
+            SqlType::Json if !matches!(expr, Expr::Collated(..)) => {
+                return Ok(Implicit(Collation::PaddedBinary));
+            }
+            sql_type if !sql_type.is_text() => return Ok(Ignorable),
+            _ => {}
+        }
+        let made = match expr {
+            Expr::Collated(inner, _) if inner.compares() => self.coercibility(inner)?,
+            Expr::Collated(_, collation) => Explicit(*collation),
+            Expr::Column(index, _) => self.coercibility_of_column(*index)?,
+            Expr::Given(index, _) => match self.frame.map(|frame| frame.given.borrow()) {
+                Some(given) => match (given.get(*index), self.frame.and_then(|frame| frame.parent)) {
+                    (Some(Given::Outer(expr)), Some(parent)) => parent.coercibility(expr)?,
+                    (Some(Given::Subquery(subquery)), _) => subquery.select.output[0].coercibility,
+                    _ => Coercible,
+                },
+                None => Coercible,
+            },
+            Expr::Case(_, cases, otherwise) => {
+                self.of_all(cases.iter().map(|(_, result)| result).chain(otherwise.as_deref()))?
+            }
+            Expr::Convert(inner, _) => self.coercibility(inner)?,
+            Expr::Call(function, arguments) => {
+                use Function::*;
+                self.of_all(match function {
+                    Concat | ConcatWs | Coalesce | IfNull | Greatest | Least => arguments,
+                    If => &arguments[1..],
+                    Hex | DateFormat | Later | Earlier => &[],
+                    _ => &arguments[..1],
+                })?
+            }
+            _ => Coercible,
+        };
+        // Text that is made of numbers is as good as a literal.
+        Ok(if made == Ignorable { Coercible } else { made })
+    }
+
+    pub(super) fn of_all<'e>(
+        &self,
+        all: impl IntoIterator<Item = &'e Expr>,
+    ) -> Result<Coercibility, SqlError> {
+        let mut together = Coercibility::Ignorable;
+        for expr in all {
+            together = together.and(self.coercibility(expr)?)?;
+        }
+        Ok(together)
+    }
+
+    fn coercibility_of_column(&self, index: usize) -> Result<Coercibility, SqlError> {
+        if let Some(source) = self.sources.iter().find(|source| source.range().contains(&index)) {
+            return Ok(source.coercibility(index - source.offset));
+        }
+        if let Some(place) = index.checked_sub(AGGREGATES) {
+            let aggregates = self.aggregates.map(|aggregates| aggregates.borrow());
+            let argument = aggregates.as_ref().and_then(|all| all.get(place)?.argument.as_ref());
+            return argument.map_or(Ok(Coercibility::Coercible), |argument| self.coercibility(argument));
+        }
+        // Behind the columns are answers of subqueries, or the row that was to be inserted.
+        let width = self.sources.last().map_or(0, |source| source.range().end);
+        if self.new_row {
+            return self.coercibility_of_column(index - width);
+        }
+        let applied = self.frame.map(|frame| (frame.applied.borrow(), frame.width.get().unwrap_or(width)));
+        let answer = applied.as_ref().and_then(|(applied, width)| applied.get(index.checked_sub(*width)?));
+        Ok(answer.map_or(Coercibility::Coercible, |apply| apply.subquery.select.output[0].coercibility))
+    }
+}
+
+impl Binder<'_> {
+    /// By what a value compares with others like it.
+    pub(super) fn collation(&self, coercibility: Coercibility) -> Collation {
+        coercibility.collation(self.session.collation())
+    }
+
+    /// By what values compare with each other; `None` if there are not two texts among them.
+    ///
+    /// # Errors
+    /// 1267 if they do not.
+    pub(super) fn together(
+        &self,
+        all: impl IntoIterator<Item = Coercibility>,
+    ) -> Result<Option<Collation>, SqlError> {
+        let texts = all.into_iter().filter(|one| *one != Coercibility::Ignorable);
+        let (count, together) = texts.fold((0, Ok(Coercibility::Ignorable)), |(count, before), one| {
+            (count + 1, before.and_then(|before: Coercibility| before.and(one)))
+        });
+        match together? {
+            _ if count < 2 => Ok(None),
+            Coercibility::Mixed(a, b) => Err(illegal(a, b, "IMPLICIT")),
+            together => Ok(Some(self.collation(together))),
+        }
+    }
+
+    /// By what these compare with each other; `None` if there are not two texts among them.
+    ///
+    /// # Errors
+    /// 1267 if they do not.
+    pub(super) fn collation_of<'e>(
+        &self,
+        operands: impl IntoIterator<Item = &'e Expr>,
+        names: &Names<'_>,
+    ) -> Result<Option<Collation>, SqlError> {
+        let all = operands.into_iter().map(|operand| names.coercibility(operand));
+        self.together(all.collect::<Result<Vec<Coercibility>, SqlError>>()?)
+    }
+}

@@ -1,0 +1,180 @@
+//! Tables as they are told: SHOW CREATE TABLE, DESCRIBE.
+
+use twofold_proto::{
+    collation::Collation,
+    schema::{Column, Index, Table},
+};
+
+use super::charset::{default_collation, split_comment};
+use crate::{
+    collation,
+    parse::text::quoted,
+    types::{Declared, SqlType, declared_type},
+    value::Datum,
+};
+
+/// The comment of a fully replicated table.
+pub(super) const FULLY_REPLICATED: &str = "twofold=FULLY_REPLICATED";
+
+/// A table's comment; empty if it has none.
+pub fn table_comment(table: &Table) -> &str {
+    if table.copies.is_some() { FULLY_REPLICATED } else { split_comment(table).0 }
+}
+
+/// A table's default collation.
+pub fn table_collation(table: &Table) -> Collation {
+    default_collation(table).unwrap_or(collation::DEFAULT)
+}
+
+/// CURRENT_TIMESTAMP at a column's precision.
+fn current_timestamp(sql_type: SqlType) -> String {
+    match sql_type.decimals() {
+        0 => "CURRENT_TIMESTAMP".to_owned(),
+        digits => format!("CURRENT_TIMESTAMP({digits})"),
+    }
+}
+
+/// Escapes text for a string literal, except for its quotes.
+fn escaped(text: &str) -> String {
+    text.replace('\\', "\\\\").replace('\n', "\\n").replace('\r', "\\r").replace('\0', "\\0")
+}
+
+/// As SHOW CREATE TABLE has it, without the AUTO_INCREMENT counter.
+pub fn show_create(name: &str, table: &Table) -> String {
+    show_create_with_counter(name, table, None)
+}
+
+/// As SHOW CREATE TABLE has it, for a table whose next AUTO_INCREMENT value is `counter`.
+pub fn show_create_with_counter(name: &str, table: &Table, counter: Option<u64>) -> String {
+    let literal = |text: &str| escaped(text).replace('\'', "''");
+    let default = table_collation(table);
+    let mut lines: Vec<String> = Vec::new();
+    for column in &table.columns {
+        let declared = Declared::of_column(column);
+        let mut line = format!("  {} {}", quoted(&column.name), escaped(&declared_type(column)));
+        if declared.sql_type.is_text() && declared.sql_type != SqlType::Json {
+            let charset = collation::charset(column.collation);
+            if column.collation != default {
+                line += &format!(" CHARACTER SET {}", charset.name);
+            }
+            if column.collation != default || column.collation != charset.default {
+                line += &format!(" COLLATE {}", collation::name(column.collation));
+            }
+        }
+        let now = current_timestamp(declared.sql_type);
+        if !column.nullable {
+            line += " NOT NULL";
+        } else if matches!(declared.sql_type, SqlType::Timestamp(_)) {
+            line += " NULL";
+        }
+        match &column.default {
+            _ if declared.default_now => line += &format!(" DEFAULT {now}"),
+            Some(value) => {
+                let datum = Datum::from_column(value.borrowed(), column.column_type, declared.sql_type);
+                line += &match &datum {
+                    Datum::Binary(bytes) => format!(
+                        " DEFAULT x'{}'",
+                        bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>()
+                    ),
+                    datum => format!(" DEFAULT '{}'", literal(&datum.render(declared.sql_type))),
+                };
+            }
+            None if column.nullable && !matches!(declared.sql_type, SqlType::Text(_) | SqlType::Blob(_)) => {
+                line += " DEFAULT NULL"
+            }
+            None => {}
+        }
+        if declared.update_now {
+            line += &format!(" ON UPDATE {now}");
+        }
+        if declared.auto_increment {
+            line += " AUTO_INCREMENT";
+        }
+        if !column.comment.is_empty() {
+            line += &format!(" COMMENT '{}'", literal(&column.comment));
+        }
+        lines.push(line);
+    }
+    let key = table.primary_key.iter().map(|&index| quoted(&table.columns[usize::from(index)].name));
+    lines.push(format!("  PRIMARY KEY ({})", key.collect::<Vec<_>>().join(",")));
+    for index in shown_indexes(table) {
+        let key = index.columns.iter().map(|&column| quoted(&table.columns[usize::from(column)].name));
+        let unique = if index.is_unique() { "UNIQUE " } else { "" };
+        lines.push(format!("  {unique}KEY {} ({})", quoted(&index.name), key.collect::<Vec<_>>().join(",")));
+    }
+    let mut options = "ENGINE=twofold".to_owned();
+    if let Some(next @ 2..) = counter {
+        options += &format!(" AUTO_INCREMENT={next}");
+    }
+    options += &format!(" DEFAULT CHARSET={}", collation::charset(default).name);
+    if default != collation::UTF8MB3.default {
+        options += &format!(" COLLATE={}", collation::name(default));
+    }
+    let comment = table_comment(table);
+    if !comment.is_empty() {
+        options += &format!(" COMMENT='{}'", literal(comment));
+    }
+    if table.distribution_key != table.primary_key {
+        let placing =
+            table.distribution_key.iter().map(|&column| quoted(&table.columns[usize::from(column)].name));
+        options += &format!("\nPARTITION BY KEY ({})", placing.collect::<Vec<_>>().join(","));
+    }
+    format!("CREATE TABLE {} (\n{}\n) {options}", quoted(name), lines.join(",\n"))
+}
+
+/// The indexes that people are told of beside the primary key: unique ones first, as MySQL has them.
+pub fn shown_indexes(table: &Table) -> impl Iterator<Item = &Index> {
+    let shown = table.indexes.iter().filter(|index| index.is_public() && !index.columns.is_empty());
+    let mut shown: Vec<&Index> = shown.collect();
+    shown.sort_by_key(|index| index_rank(table, index));
+    shown.into_iter()
+}
+
+/// The order in which MySQL lists indexes and looks for duplicates: unique and NOT NULL, then unique, then the rest.
+pub fn index_rank(table: &Table, index: &Index) -> u8 {
+    let nullable = index.columns.iter().any(|&column| table.columns[usize::from(column)].nullable);
+    if index.is_unique() { nullable.into() } else { 2 }
+}
+
+/// What DESCRIBE tells of each column: name, type, NULL, key, default, extra.
+pub fn describe(table: &Table) -> Vec<Vec<Datum>> {
+    let row = |(index, column): (usize, &Column)| {
+        let declared = Declared::of_column(column);
+        let now = current_timestamp(declared.sql_type);
+        let default = match &column.default {
+            _ if declared.default_now => now.as_str().into(),
+            Some(value) => {
+                let datum = Datum::from_column(value.borrowed(), column.column_type, declared.sql_type);
+                Datum::Text(datum.render(declared.sql_type))
+            }
+            None => Datum::Null,
+        };
+        let extra = match declared {
+            Declared { auto_increment: true, .. } => "auto_increment",
+            Declared { default_now: true, update_now: true, .. } => {
+                &format!("DEFAULT_GENERATED on update {now}")
+            }
+            Declared { default_now: true, .. } => "DEFAULT_GENERATED",
+            Declared { update_now: true, .. } => &format!("on update {now}"),
+            _ => "",
+        };
+        let public = || table.indexes.iter().filter(|index| index.is_public());
+        let begins = public().any(|found| found.columns.first() == Some(&(index as u16)));
+        let unique = public().any(|found| found.is_unique() && found.columns == [index as u16]);
+        let key = match table.primary_key.contains(&(index as u16)) {
+            true => "PRI",
+            false if unique => "UNI",
+            false if begins => "MUL",
+            false => "",
+        };
+        vec![
+            column.name.as_str().into(),
+            Datum::Text(declared_type(column)),
+            if column.nullable { "YES" } else { "NO" }.into(),
+            key.into(),
+            default,
+            extra.into(),
+        ]
+    };
+    table.columns.iter().enumerate().map(row).collect()
+}

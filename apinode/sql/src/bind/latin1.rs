@@ -1,0 +1,43 @@
+//! Strings of a latin1 connection that are used as bytes.
+//!
+//! Statements and parameters are converted to UTF-8 on arrival. Where one of their strings is stored in or combined with a binary
+//! string, it has to be the client's bytes again: drivers send binary values as plain strings.
+
+use super::{Binder, constant, names::Names};
+use crate::{
+    budget::Kept,
+    charset::Charset,
+    error::SqlError,
+    expression::{Context, Expr},
+    value::Datum,
+};
+
+impl Binder<'_> {
+    /// An operand whose bytes matter.
+    pub(super) fn client_bytes(&self, expr: Expr) -> Expr {
+        let charset = self.session.charsets.connection.charset;
+        if charset != Charset::Latin1 || !expr.bound_type().is_text() || !is_from_client(&expr) {
+            return expr;
+        }
+        let value = expr.evaluate(&[], &Context::new(self.values, Kept::default()));
+        let Some(bytes) = value.ok().and_then(|value| charset.original_bytes(&value)) else { return expr };
+        self.volatile.set(true);
+        constant(&Datum::Binary(bytes))
+    }
+
+    /// Strings that are combined or compared, in their common character set.
+    pub(super) fn same_charset(&self, operands: Vec<Expr>, names: &Names<'_>) -> Result<Vec<Expr>, SqlError> {
+        let operands = names.same_charset(operands)?;
+        Ok(match operands.iter().any(|operand| operand.bound_type().is_binary()) {
+            true => operands.into_iter().map(|operand| self.client_bytes(operand)).collect(),
+            false => operands,
+        })
+    }
+}
+
+/// Whether an expression is made of literals and placeholders alone.
+fn is_from_client(expr: &Expr) -> bool {
+    let mut all = !matches!(expr, Expr::Column(..) | Expr::Given(..) | Expr::Among(..));
+    expr.each_child(&mut |child| all = all && is_from_client(child));
+    all
+}

@@ -1,0 +1,341 @@
+//! Name resolution, by MySQL's rules.
+//!
+//! | Where the name stands | Searched in this order |
+//! |---|---|
+//! | select list, WHERE, ON | columns |
+//! | alone in ORDER BY | select list, columns |
+//! | GROUP BY; an expression in ORDER BY; an aggregate in HAVING | columns, select list |
+//! | elsewhere in HAVING | columns of GROUP BY, select list |
+//!
+//! The enclosing queries come next, from the inside out: their columns, then their select lists unless the subquery is in
+//! WHERE or ON.
+
+use std::{cell::RefCell, fmt::Display};
+
+use sqlparser::ast;
+
+use super::{
+    Aggregate, Binder, BoundTable, Output,
+    from::{From, Source},
+    subquery::{Frame, Given},
+};
+use crate::{
+    error::{SqlError, codes},
+    expression::Expr,
+    types::SqlType,
+};
+
+/// Where aggregates are numbered from among the columns of an input, until it is known how rows are grouped.
+pub(super) const AGGREGATES: usize = 1 << 20;
+
+/// Parts of expressions for which names stand in a statement.
+const COPIED_MAX: usize = 1 << 20;
+
+/// The clauses that can refer to the select list, as errors name them.
+pub(super) const GROUP_BY: &str = "group statement";
+pub(super) const HAVING: &str = "having clause";
+pub(super) const ORDER_BY: &str = "order clause";
+
+/// What names mean in an expression.
+#[derive(Clone, Copy)]
+pub(super) struct Names<'n> {
+    /// The sources whose columns may be used.
+    pub sources: &'n [Source],
+    /// Those columns that names alone may mean.
+    pub star: &'n [usize],
+    /// The part of the statement, as errors name it.
+    pub clause: &'static str,
+    /// Aggregates that were found; `None` where there can be none.
+    pub aggregates: Option<&'n RefCell<Vec<Aggregate>>>,
+    /// The visible items of the select list.
+    pub selected: &'n [Output],
+    /// The keys of GROUP BY.
+    pub keys: &'n [Expr],
+    /// Whether VALUES(c) is the column c of the row that was to be inserted. It follows those of the row that is there.
+    pub new_row: bool,
+    /// What the query has of subqueries; `None` where there can be none.
+    pub frame: Option<&'n Frame<'n>>,
+}
+
+impl<'n> Names<'n> {
+    /// No columns.
+    pub fn none(clause: &'static str) -> Names<'n> {
+        Names {
+            sources: &[],
+            star: &[],
+            clause,
+            aggregates: None,
+            selected: &[],
+            keys: &[],
+            new_row: false,
+            frame: None,
+        }
+    }
+
+    /// The columns of these sources.
+    pub fn of(from: &'n From, clause: &'static str) -> Names<'n> {
+        Names { sources: &from.sources, star: &from.star, ..Names::none(clause) }
+    }
+
+    pub fn own(&self, qualifier: &[&str], name: &str) -> Result<Option<(usize, SqlType)>, SqlError> {
+        column_of(self.sources, self.star, qualifier, name, self.clause)
+    }
+
+    pub fn unknown(&self, qualifier: &[&str], name: &str) -> SqlError {
+        let full = full_name(qualifier, name);
+        SqlError::new(codes::UNKNOWN_COLUMN, format!("Unknown column '{full}' in '{}'", self.clause))
+    }
+
+    /// The place of a column of the sources.
+    pub fn column(&self, qualifier: &[&str], name: &str) -> Result<usize, SqlError> {
+        let found = self.own(qualifier, name)?;
+        found.map(|(column, _)| column).ok_or_else(|| self.unknown(qualifier, name))
+    }
+
+    pub fn source_of(&self, expr: &Expr) -> Option<(&'n Source, usize)> {
+        let Expr::Column(column, _) = expr else { return None };
+        let source = self.sources.iter().find(|source| source.range().contains(column))?;
+        Some((source, column - source.offset))
+    }
+
+    /// The table column that an expression is, through derived tables and outer references.
+    pub fn origin(&self, expr: &Expr) -> Option<(&'n BoundTable, usize)> {
+        if let Expr::Given(index, _) = expr {
+            let frame = self.frame?;
+            let given = frame.given.borrow();
+            let Given::Outer(outer) = given.get(*index)? else { return None };
+            return frame.parent?.origin(outer);
+        }
+        if let (true, Expr::Column(column, _)) = (self.new_row, expr) {
+            return self.sources.first()?.origin(column % self.star.len());
+        }
+        let (source, at) = self.source_of(expr)?;
+        source.origin(at)
+    }
+
+    /// Whether an expression depends on a row of an enclosing query.
+    pub fn reads_outer(&self, expr: &Expr) -> bool {
+        let is_outer = |given: &Given| matches!(given, Given::Outer(_));
+        let mut reads = match (expr, self.frame) {
+            (Expr::Given(index, _) | Expr::Among(_, index), Some(frame)) => {
+                match &frame.given.borrow()[*index] {
+                    Given::Outer(_) => true,
+                    Given::Subquery(subquery) => subquery.select.given.iter().any(is_outer),
+                }
+            }
+            _ => false,
+        };
+        expr.each_child(&mut |child| reads |= self.reads_outer(child));
+        reads
+    }
+
+    fn in_sources(&self, qualifier: &[&str], name: &str) -> Found {
+        Ok(self.own(qualifier, name)?.map(|(column, sql_type)| Expr::Column(column, sql_type)))
+    }
+
+    /// The one expression that all candidates are.
+    fn only<'e>(
+        &self,
+        mut candidates: impl Iterator<Item = &'e Expr>,
+        qualifier: &[&str],
+        name: &str,
+    ) -> Found {
+        let first = candidates.next();
+        match candidates.all(|other| Some(other) == first) {
+            true => Ok(first.cloned()),
+            false => Err(ambiguous(qualifier, name, self.clause)),
+        }
+    }
+
+    /// Finds a column among expressions by its own name.
+    fn among<'e>(&self, exprs: impl Iterator<Item = &'e Expr>, qualifier: &[&str], name: &str) -> Found {
+        let is_named =
+            |(source, at): (&Source, usize)| source.is_meant(qualifier) && same_name(source.name(at), name);
+        self.only(exprs.filter(|expr| self.source_of(expr).is_some_and(is_named)), qualifier, name)
+    }
+
+    /// Finds an item of the select list by its label. The first computed item wins; columns before it must agree.
+    fn by_label(&self, qualifier: &[&str], name: &str) -> Found {
+        let mut named =
+            self.selected.iter().filter(|item| qualifier.is_empty() && same_name(&item.name, name));
+        let columns = named.clone().take_while(|item| item.column.is_some()).map(|item| &item.expr);
+        let column = self.only(columns, qualifier, name)?;
+        Ok(named.find(|item| item.column.is_none()).map(|item| item.expr.clone()).or(column))
+    }
+
+    /// Finds a column of the select list by its own name, whatever its label.
+    fn by_column(&self, qualifier: &[&str], name: &str) -> Found {
+        self.among(self.selected.iter().map(|item| &item.expr), qualifier, name)
+    }
+
+    /// Finds a name in the enclosing queries, and makes its value an input of this one.
+    fn in_outer(&self, qualifier: &[&str], name: &str) -> Found {
+        let Some(frame @ Frame { parent: Some(parent), .. }) = self.frame else { return Ok(None) };
+        let found =
+            parent.first_of(&[Names::in_sources, Names::by_label, Names::in_outer], qualifier, name)?;
+        let Some(expr) = found else { return Ok(None) };
+        if uses_aggregate(&expr) {
+            let text = format!("Reference '{name}' not supported (reference to group function)");
+            return Err(SqlError::new(codes::ILLEGAL_REFERENCE, text));
+        }
+        let sql_type = expr.sql_type(&[]);
+        Ok(Some(Expr::Given(frame.give(Given::Outer(expr)), sql_type)))
+    }
+
+    fn in_groups(&self, qualifier: &[&str], name: &str) -> Found {
+        let selected = self.first_of(&[Names::by_label, Names::by_column], qualifier, name)?;
+        Ok(self.among(self.keys.iter(), qualifier, name)?.or(selected))
+    }
+
+    fn first_of(&self, places: &[Search<'n>], qualifier: &[&str], name: &str) -> Found {
+        places.iter().find_map(|search| search(self, qualifier, name).transpose()).transpose()
+    }
+
+    fn resolve(&self, qualifier: &[&str], name: &str) -> Result<Expr, SqlError> {
+        let places: &[Search<'n>] = match self.clause {
+            // MySQL fails instead of trying the columns last; Twofold has always accepted them.
+            HAVING if self.aggregates.is_some() => &[Names::in_groups, Names::in_outer, Names::in_sources],
+            GROUP_BY | HAVING | ORDER_BY => &[Names::in_sources, Names::by_label, Names::in_outer],
+            _ => &[Names::in_sources, Names::in_outer],
+        };
+        match (self.first_of(places, qualifier, name)?, qualifier, self.sources) {
+            (Some(expr), ..) => Ok(expr),
+            (None, [.., table], [union]) if union.alias.is_empty() => {
+                let text =
+                    format!("Table '{table}' from one of the SELECTs cannot be used in global ORDER clause");
+                Err(SqlError::new(codes::TABLE_IN_UNION_ORDER, text))
+            }
+            (None, ..) => Err(self.unknown(qualifier, name)),
+        }
+    }
+
+    /// The item of the select list that a whole key of GROUP BY or ORDER BY refers to, by position or label.
+    fn selected_key(&self, key: &ast::Expr) -> Found {
+        match unwrapped(key) {
+            ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Number(text, _), .. }) => {
+                let Ok(position) = text.parse::<usize>() else { return Ok(None) };
+                let item = position.checked_sub(1).and_then(|index| self.selected.get(index));
+                item.map(|item| Some(item.expr.clone())).ok_or_else(|| self.unknown(&[], text))
+            }
+            ast::Expr::Identifier(ident) if ident.quote_style != Some('"') => {
+                let item = match self.by_label(&[], &ident.value)? {
+                    // Of two columns that USING merges, the selected one counts, even under another label.
+                    None if self.own(&[], &ident.value)?.is_some() => self.by_column(&[], &ident.value)?,
+                    labelled => labelled,
+                };
+                // GROUP BY prefers a column, unless several tables have it, even if USING merges them.
+                let has_column =
+                    |source: &&Source| (0..source.width()).any(|at| same_name(source.name(at), &ident.value));
+                Ok(item.filter(|_| {
+                    self.clause != GROUP_BY || self.sources.iter().filter(has_column).count() != 1
+                }))
+            }
+            _ => Ok(None),
+        }
+    }
+}
+
+type Found = Result<Option<Expr>, SqlError>;
+type Search<'n> = fn(&Names<'n>, &[&str], &str) -> Found;
+
+impl Binder<'_> {
+    /// Resolves a name in an expression to a column or to an item of the select list.
+    pub(super) fn column_reference(
+        &self,
+        qualifier: &[&str],
+        name: &str,
+        names: &Names<'_>,
+    ) -> Result<Expr, SqlError> {
+        let expr = names.resolve(qualifier, name)?;
+        self.check_reference(&expr, &name, names)?;
+        Ok(expr)
+    }
+
+    /// Binds a key of GROUP BY or ORDER BY.
+    pub(super) fn sort_or_group_key(&self, key: &ast::Expr, names: &Names<'_>) -> Result<Expr, SqlError> {
+        let Some(expr) = names.selected_key(key)? else { return self.expr(key, names) };
+        self.check_reference(&expr, key, names)?;
+        Ok(expr)
+    }
+
+    fn check_reference(&self, expr: &Expr, name: &dyn Display, names: &Names<'_>) -> Result<(), SqlError> {
+        if names.aggregates.is_none() && uses_aggregate(expr) {
+            return Err(match names.clause {
+                GROUP_BY => SqlError::new(codes::GROUPED_AGGREGATE, format!("Can't group on '{name}'")),
+                _ => SqlError::new(codes::MISPLACED_AGGREGATE, "Invalid use of group function"),
+            });
+        }
+        self.copied(expr)
+    }
+
+    /// A name for an expression is written once and used often: together they stay bounded.
+    pub(super) fn copied(&self, expr: &Expr) -> Result<(), SqlError> {
+        let size = self.copied.get() + expr.size();
+        self.copied.set(size);
+        if size > COPIED_MAX {
+            let text =
+                format!("Thread stack overrun: aliases expand to more than {COPIED_MAX} expression nodes");
+            return Err(SqlError::new(codes::STACK_OVERRUN, text));
+        }
+        Ok(())
+    }
+}
+
+/// Finds a column of these sources. An unqualified name can only be one of `star`.
+pub(super) fn column_of(
+    sources: &[Source],
+    star: &[usize],
+    qualifier: &[&str],
+    name: &str,
+    clause: &str,
+) -> Result<Option<(usize, SqlType)>, SqlError> {
+    let places = |source: &Source| {
+        // A stored table can have both `é` and `É`; each name then means its own column.
+        let is_exact = |column: &usize| source.name(*column).eq_ignore_ascii_case(name);
+        let exact = name.is_ascii() || (0..source.width()).any(|column| is_exact(&column));
+        let named = (0..source.width())
+            .filter(|column| is_exact(column) || !exact && same_name(source.name(*column), name));
+        named.map(|column| (source.offset + column, source.sql_type(column))).collect::<Vec<_>>()
+    };
+    let meant = sources.iter().filter(|source| source.is_meant(qualifier));
+    let mut found: Vec<(usize, SqlType)> = meant.flat_map(places).collect();
+    if qualifier.is_empty() {
+        // Of columns that were made one only one counts.
+        found.retain(|(column, _)| star.contains(column));
+    }
+    match found[..] {
+        [] => Ok(None),
+        [one] => Ok(Some(one)),
+        _ => Err(ambiguous(qualifier, name, clause)),
+    }
+}
+
+/// Column names and aliases are compared without regard to case.
+pub(super) fn same_name(a: &str, b: &str) -> bool {
+    a.eq_ignore_ascii_case(b) || !a.is_ascii() && a.to_lowercase() == b.to_lowercase()
+}
+
+/// An expression without the parentheses and plus signs around it, which MySQL's parser drops.
+pub(super) fn unwrapped(mut expr: &ast::Expr) -> &ast::Expr {
+    while let ast::Expr::Nested(inner) | ast::Expr::UnaryOp { op: ast::UnaryOperator::Plus, expr: inner } =
+        expr
+    {
+        expr = inner;
+    }
+    expr
+}
+
+pub(super) fn uses_aggregate(expr: &Expr) -> bool {
+    let mut uses = false;
+    expr.each_column(&mut |column| uses |= column >= AGGREGATES);
+    uses
+}
+
+fn full_name(qualifier: &[&str], name: &str) -> String {
+    [qualifier, &[name]].concat().join(".")
+}
+
+fn ambiguous(qualifier: &[&str], name: &str, clause: &str) -> SqlError {
+    let full = full_name(qualifier, name);
+    SqlError::new(codes::AMBIGUOUS_COLUMN, format!("Column '{full}' in {clause} is ambiguous"))
+}

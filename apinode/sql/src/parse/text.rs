@@ -1,0 +1,248 @@
+//! The bytes of a query before it is parsed: cut into statements, stripped of comments and converted to UTF-8.
+
+use std::borrow::Cow;
+
+use super::{
+    lexer::{self, is_name_byte, quoted_length, starts_line_comment},
+    operand::is_introducer,
+    syntax_error,
+};
+use crate::{
+    charset::Charset,
+    error::{SqlError, codes},
+};
+
+/// Words, literals and signs of a statement. The parser's tokens take many times the memory of their text.
+pub const TOKENS_MAX: usize = 262_144;
+/// The announced server version, up to which `/*!80036 … */` is executed.
+const COMMENT_VERSION: u32 = 80_036;
+
+/// Cuts a query in UTF-8 into its statements: [`cut`], then [`decode`].
+///
+/// # Errors
+/// 1300 for text that is not UTF-8, 1064 for an unclosed quote or comment.
+pub fn split(query: &[u8]) -> Result<Vec<String>, SqlError> {
+    cut(query)?.iter().map(|statement| decode(statement, Charset::Utf8mb4).map(Cow::into_owned)).collect()
+}
+
+/// Cuts a query into its statements and removes comments and empty statements. This is the same in every supported character set.
+///
+/// # Errors
+/// 1064 for an unclosed quote or comment.
+pub fn cut(query: &[u8]) -> Result<Vec<Vec<u8>>, SqlError> {
+    let (mut statements, mut current) = (Vec::new(), Vec::with_capacity(query.len()));
+    let mut finish = |current: &mut Vec<u8>| {
+        statements.extend(Some(current.trim_ascii().to_vec()).filter(|statement| !statement.is_empty()));
+        current.clear();
+    };
+    let (mut rest, mut executable) = (query, false);
+    while let [first, tail @ ..] = rest {
+        let length = if let Some(length) = comment(rest, &mut executable)? {
+            // A space after `--` would start another comment.
+            current.extend_from_slice(if current.ends_with(b"--") { b"/**/" } else { b" " });
+            length
+        } else if *first == b';' {
+            // So would the end of the text.
+            if current.ends_with(b"--") {
+                return Err(syntax_error("expected an expression after '--'"));
+            }
+            finish(&mut current);
+            1
+        } else {
+            let is_special = |byte: &u8| is_quote(*byte) || matches!(byte, b'#' | b'-' | b'/' | b'*' | b';');
+            let length = match is_quote(*first) {
+                true => closed_quote(rest)?,
+                false => 1 + tail.iter().position(is_special).unwrap_or(tail.len()),
+            };
+            current.extend_from_slice(&rest[..length]);
+            length
+        };
+        rest = &rest[length..];
+    }
+    if executable {
+        return Err(syntax_error("unclosed comment"));
+    }
+    finish(&mut current);
+    Ok(statements)
+}
+
+/// Converts one statement from the client's character set to UTF-8.
+///
+/// Strings that must keep their bytes become hexadecimal: those with an introducer such as `_binary`, and those that are not valid
+/// text, which is how many drivers send binary values.
+///
+/// # Errors
+/// 1300 for invalid text outside strings.
+pub fn decode(statement: &[u8], charset: Charset) -> Result<Cow<'_, str>, SqlError> {
+    if let Some(unchanged @ Cow::Borrowed(_)) = charset.decode(statement) {
+        return Ok(unchanged);
+    }
+    let strictly = |bytes| {
+        charset.decode(bytes).ok_or_else(|| {
+            let near = bytes[..bytes.len().min(40)].escape_ascii();
+            SqlError::new(codes::NOT_UTF8, format!("Invalid {} character string: '{near}'", charset.name()))
+        })
+    };
+    let (mut text, mut rest) = (String::with_capacity(statement.len()), statement);
+    while let Some(start) = rest.iter().position(|&byte| is_quote(byte)) {
+        let (before, string) = (&rest[..start], &rest[start..start + closed_quote(&rest[start..])?]);
+        rest = &rest[start + string.len()..];
+        text += &strictly(before)?;
+        let word = before.trim_ascii_end().rsplit(|&byte| !is_name_byte(byte)).next().unwrap_or_default();
+        let hex = || lexer::hex(lexer::unquote(string));
+        if string[0] == b'`' || string.is_ascii() {
+            text += &strictly(string)?;
+        } else if is_introducer(word) {
+            text += &format!(" X'{}'", hex());
+        } else {
+            // A client logs in with the bytes of its password, unconverted.
+            let sets_password =
+                text.get(..12).is_some_and(|start| start.eq_ignore_ascii_case("set password"));
+            let is_password = word.eq_ignore_ascii_case(b"by") || sets_password && before.contains(&b'=');
+            let decoded = if is_password { Charset::Binary } else { charset }.decode(string);
+            text += &decoded.unwrap_or_else(|| format!(" _binary X'{}'", hex()).into());
+        }
+    }
+    Ok((text + strictly(rest)?.as_ref()).into())
+}
+
+/// A name as statements have it, in backticks.
+pub fn quoted(name: &str) -> String {
+    format!("`{}`", name.replace('`', "``"))
+}
+
+/// Refuses a statement of too many words, literals and signs.
+///
+/// # Errors
+/// 1235 for more than [`TOKENS_MAX`].
+pub fn check_tokens(statement: &str) -> Result<(), SqlError> {
+    // No token is shorter than a byte.
+    if statement.len() <= TOKENS_MAX { Ok(()) } else { lexer::tokenize(statement).map(drop) }
+}
+
+fn is_quote(byte: u8) -> bool {
+    matches!(byte, b'\'' | b'"' | b'`')
+}
+
+fn closed_quote(text: &[u8]) -> Result<usize, SqlError> {
+    quoted_length(text).ok_or_else(|| {
+        let near = String::from_utf8_lossy(&text[..text.len().min(40)]);
+        syntax_error(format_args!("unclosed quote near '{near}'"))
+    })
+}
+
+/// The length of the comment at the start of the text. Of an executable comment only the two delimiters count; `executable` is true
+/// between them.
+fn comment(text: &[u8], executable: &mut bool) -> Result<Option<usize>, SqlError> {
+    Ok(Some(match text {
+        [b'*', b'/', ..] if *executable => {
+            *executable = false;
+            2
+        }
+        [b'/', b'*', b'!', body @ ..] => {
+            // A version has five digits, or six before white space. Any other digits are content.
+            let digits = match body.iter().take_while(|byte| byte.is_ascii_digit()).count() {
+                0..=4 => 0,
+                6 if body.get(6).is_some_and(u8::is_ascii_whitespace) => 6,
+                _ => 5,
+            };
+            let version =
+                body[..digits].iter().fold(0, |version, digit| version * 10 + u32::from(digit - b'0'));
+            if version > COMMENT_VERSION {
+                return block_comment(text, true).map(Some);
+            }
+            *executable = true;
+            3 + digits
+        }
+        [b'/', b'*', ..] => block_comment(text, false)?,
+        _ if starts_line_comment(text) => text.iter().take_while(|&&byte| byte != b'\n').count(),
+        _ => return Ok(None),
+    }))
+}
+
+/// The length of `/* … */`. Only a skipped version comment may contain other comments.
+fn block_comment(text: &[u8], nests: bool) -> Result<usize, SqlError> {
+    let mut at = 2;
+    loop {
+        at += match text[at..] {
+            [b'*', b'/', ..] => return Ok(at + 2),
+            [b'/', b'*', ..] if nests => block_comment(&text[at..], false)?,
+            [] => return Err(syntax_error("unclosed comment")),
+            _ => 1,
+        };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn cut(query: &str) -> Vec<String> {
+        split(query.as_bytes()).unwrap()
+    }
+
+    #[test]
+    fn statements_end_where_they_should() {
+        assert_eq!(cut("SELECT 1; SELECT 2;"), ["SELECT 1", "SELECT 2"]);
+        assert_eq!(cut(";; ;"), [""; 0]);
+        assert_eq!(
+            cut("SELECT ';', \"a;b\", `c;d`, 'it''s\\';'; x"),
+            ["SELECT ';', \"a;b\", `c;d`, 'it''s\\';'", "x"]
+        );
+        assert_eq!(
+            cut("a -- b; c\n; d # e ;\n/* f; */ g --h"),
+            ["a", "d   g --h"].map(|text| text.replace("d   g", "d  \n  g"))
+        );
+        assert_eq!(
+            cut("/*!40101 SET NAMES x */; /*!99999 y */ z /*M!1 q */ /*! w */"),
+            ["SET NAMES x", "z     w"]
+        );
+    }
+
+    #[test]
+    fn comments_are_executed_up_to_the_announced_version() {
+        let (major, minor, patch) =
+            (COMMENT_VERSION / 10_000, COMMENT_VERSION / 100 % 100, COMMENT_VERSION % 100);
+        assert!(crate::session::VERSION.starts_with(&format!("{major}.{minor}.{patch}-")));
+        assert_eq!(cut("/*!80036a*//*!80037 b /* c */ d*//*!100100 e*//*!1+*/"), ["a    1+"]);
+    }
+
+    #[test]
+    fn binary_strings_keep_their_bytes() {
+        assert_eq!(split(b"_binary'a\\0\xff',\"\xe4\"").unwrap(), ["_binary X'6100FF', _binary X'E4'"]);
+        assert_eq!(split(b"SELECT \xff").unwrap_err().number(), 1300);
+        assert_eq!(split("SELECT 'ä', bär".as_bytes()).unwrap(), ["SELECT 'ä', bär"]);
+        let latin1 = decode(b"\xe4 `\xe4` '\xe4' _binary'\xe4' BY '\xc3\xa4'", Charset::Latin1);
+        assert_eq!(latin1.unwrap(), "ä `ä` 'ä' _binary X'E4' BY 'ä'");
+    }
+
+    #[test]
+    fn what_is_too_much_or_not_closed_is_refused() {
+        let number = |query: String| split(query.as_bytes()).unwrap_err().number();
+        assert_eq!(number("'abc".into()), 1064);
+        assert_eq!(number("`abc''".into()), 1064);
+        assert_eq!(number("/* abc".into()), 1064);
+        assert_eq!(number("/*! abc".into()), 1064);
+        assert_eq!(check_tokens(&"1,".repeat(TOKENS_MAX)).unwrap_err().number(), 1235);
+        assert_eq!(check_tokens(&format!("'{}'", "1,".repeat(TOKENS_MAX))), Ok(()));
+    }
+
+    proptest! {
+        #[test]
+        fn odd_bytes_never_panic(bytes: Vec<u8>, near in "[a'\"`;/*!\\-# _binary(),+]{0,40}") {
+            let _ = split(&bytes);
+            let _ = split(near.as_bytes());
+        }
+
+        #[test]
+        fn one_by_one_or_together(
+            texts in proptest::collection::vec("([a-z0-9 ,.()]{1,8}|'[a-z;(]{0,4}(''[a-z;]{0,4})?'){1,4}", 1..5),
+        ) {
+            let alone = texts.iter().flat_map(|text| split(text.as_bytes()).unwrap());
+            let alone: Vec<String> = alone.collect();
+            prop_assert_eq!(split(texts.join(";").as_bytes()).unwrap(), alone);
+        }
+    }
+}

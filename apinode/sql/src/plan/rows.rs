@@ -1,0 +1,195 @@
+//! Rows: from what the cluster answers, and as it keeps them.
+
+use twofold_proto::{
+    operation::ResultRef,
+    row::{RowRef, encode_row},
+    value::{Value, ValueRef},
+    wire::Reader,
+};
+
+use crate::{
+    bind::{Apply, BoundTable, Select},
+    error::{SqlError, codes},
+    expression::{
+        Context, Expr,
+        store::{missing_value, store},
+    },
+    types::{SqlType, members},
+    value::Datum,
+};
+
+/// The columns of the table that are read for these expressions, ascending.
+pub fn needed<'e>(expressions: impl IntoIterator<Item = &'e Expr>) -> Vec<u16> {
+    let mut columns = Vec::new();
+    for expr in expressions {
+        expr.each_column(&mut |column| columns.push(column as u16));
+    }
+    columns.sort_unstable();
+    columns.dedup();
+    columns
+}
+
+/// The columns of joined rows that a SELECT reads behind its filter.
+pub fn needed_by(select: &Select) -> Vec<u16> {
+    let applied = select.applied.iter().flat_map(Apply::inputs);
+    match &select.group {
+        Some(group) => {
+            let arguments = group.aggregates.iter().filter_map(|aggregate| aggregate.argument.as_ref());
+            needed(group.keys.iter().chain(arguments).chain(applied))
+        }
+        None => {
+            let output = select.output.iter().map(|output| &output.expr);
+            needed(output.chain(select.order.iter().map(|order| &order.expr)).chain(applied))
+        }
+    }
+}
+
+/// A row of the table, with those columns that were asked for.
+///
+/// # Errors
+/// 1815 if the answer makes no sense.
+pub fn row(table: &BoundTable, columns: &[u16], result: &[u8]) -> Result<Option<Vec<Datum>>, SqlError> {
+    let broken =
+        |text: String| SqlError::new(codes::INTERNAL, format!("malformed response from a data node: {text}"));
+    let result =
+        ResultRef::parse(&mut Reader::new(result, "row")).map_err(|error| broken(error.to_string()))?;
+    let Some(before) = result.before else { return Ok(None) };
+    let mut row = vec![Datum::Null; table.columns.len()];
+    let mut values = before.values();
+    for &column in columns {
+        let value = values.next().ok_or_else(|| broken("a value is missing".into()))?;
+        let value = value.map_err(|error| broken(error.to_string()))?;
+        let index = usize::from(column);
+        row[index] =
+            Datum::from_column(value, table.schema.columns[index].column_type, table.sql_type(index));
+    }
+    Ok(Some(row))
+}
+
+/// The time `now`, in microseconds, truncated to a column's precision.
+pub fn current_time(now: i64, sql_type: SqlType) -> Value {
+    let unit = 10i64.pow(6u32.saturating_sub(sql_type.decimals().into()));
+    ValueRef::Int(now - now.rem_euclid(unit))
+}
+
+/// What a column holds where nothing is said; `None` for one that counts by itself.
+///
+/// # Errors
+/// 1364 for a column that needs a value.
+pub fn default(table: &BoundTable, column: usize, now: i64) -> Result<Option<Value>, SqlError> {
+    let declared = table.columns[column];
+    let definition = &table.schema.columns[column];
+    if declared.auto_increment {
+        return Ok(None);
+    }
+    if declared.default_now {
+        return Ok(Some(current_time(now, declared.sql_type)));
+    }
+    match &definition.default {
+        Some(value) => Ok(Some(value.clone())),
+        None if definition.nullable => Ok(Some(Value::Null)),
+        None => {
+            let text = format!("Field '{}' doesn't have a default value", definition.name);
+            Err(SqlError::new(codes::NO_DEFAULT, text))
+        }
+    }
+}
+
+/// The values of a row as the cluster keeps them; `None` for the column that counts by itself. `given` are those of `columns`;
+/// `number` is the row's in the statement.
+///
+/// # Errors
+/// What a value does not have right.
+pub fn stored(
+    table: &BoundTable,
+    columns: &[usize],
+    given: &[Option<Datum>],
+    number: usize,
+    now: i64,
+    context: &Context<'_>,
+) -> Result<Vec<Option<Value>>, SqlError> {
+    let default = |column: usize| {
+        let (definition, sql_type) = (&table.schema.columns[column], table.sql_type(column));
+        default(table, column, now)
+            .or_else(|error| missing_value(error, definition, sql_type, context).map(Some))
+    };
+    let mut values = vec![None; table.columns.len()];
+    for (&column, datum) in columns.iter().zip(given) {
+        let counts = table.columns[column].auto_increment;
+        values[column] = match datum {
+            None => default(column)?,
+            // NULL, and whatever converts to 0, ask for the next id.
+            Some(Datum::Null) if counts => None,
+            Some(datum) => {
+                let value =
+                    store(datum, &table.schema.columns[column], table.sql_type(column), number, context)?;
+                let asks = counts && !context.no_auto_value_on_zero && value.as_integer() == Some(0);
+                (!asks).then_some(value)
+            }
+        };
+    }
+    for (column, value) in values.iter_mut().enumerate().filter(|(_, value)| value.is_none()) {
+        let definition = &table.schema.columns[column];
+        *value = match table.sql_type(column) {
+            SqlType::Enum(_) if !definition.nullable && definition.default.is_none() => {
+                members(&definition.declared).into_iter().next().map(Value::from)
+            }
+            _ => default(column)?,
+        };
+    }
+    Ok(values)
+}
+
+/// Key and body of a row.
+///
+/// # Errors
+/// 1118 if it is too large, 1071 if its key is.
+pub fn encode(table: &BoundTable, values: &[Value]) -> Result<(Vec<u8>, Vec<u8>), SqlError> {
+    let borrowed: Vec<ValueRef<'_>> = values.iter().map(ValueRef::borrowed).collect();
+    encode_row(&table.schema, &borrowed).map_err(|refusal| refusal.error(&table.schema, None).into())
+}
+
+/// The row's values as expressions know them.
+pub fn datums(table: &BoundTable, values: &[Value]) -> Vec<Datum> {
+    let columns = table.schema.columns.iter().zip(&table.columns);
+    let datum =
+        |(value, (column, declared)): (&Value, (&twofold_proto::schema::Column, &crate::types::Declared))| {
+            Datum::from_column(value.borrowed(), column.column_type, declared.sql_type)
+        };
+    values.iter().zip(columns).map(datum).collect()
+}
+
+/// The values of a key as MySQL names them in «Duplicate entry»; `body` is that of the row which has it, where there is one.
+pub fn key_text(table: &BoundTable, key: &[u8], body: Option<&[u8]>) -> String {
+    let schema = &table.schema;
+    let row = body.and_then(|body| RowRef::new(schema, schema.version, key, body).ok()?.values().ok());
+    let values = match row {
+        Some(row) => schema.primary_key.iter().map(|&index| row[usize::from(index)].clone()).collect(),
+        None => twofold_proto::key::decode_key(schema, key).unwrap_or_default(),
+    };
+    let texts = table.schema.primary_key.iter().zip(values).map(|(&index, value)| {
+        let column = &table.schema.columns[usize::from(index)];
+        let sql_type: SqlType = table.sql_type(index.into());
+        Datum::from_column(value, column.column_type, sql_type).render(sql_type)
+    });
+    texts.collect::<Vec<_>>().join("-")
+}
+
+/// The key of a row, whose columns are among those that were asked for.
+///
+/// # Errors
+/// 1815 if the answer makes no sense.
+pub fn key(table: &BoundTable, columns: &[u16], result: &[u8]) -> Result<Vec<u8>, SqlError> {
+    let broken = || SqlError::new(codes::INTERNAL, "a data node's response has no key");
+    let result = ResultRef::parse(&mut Reader::new(result, "row")).map_err(|_| broken())?;
+    let values: Vec<ValueRef<'_>> =
+        result.before.ok_or_else(broken)?.values().collect::<Result<_, _>>().map_err(|_| broken())?;
+    let mut parts = Vec::with_capacity(table.schema.primary_key.len());
+    for column in &table.schema.primary_key {
+        let place = columns.binary_search(column).map_err(|_| broken())?;
+        parts.push(values.get(place).ok_or_else(broken)?.borrowed());
+    }
+    let mut key = Vec::new();
+    twofold_proto::key::encode_key(&table.schema, &parts, &mut key).map_err(|_| broken())?;
+    Ok(key)
+}

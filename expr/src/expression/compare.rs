@@ -1,0 +1,48 @@
+//! Comparison of values. Rules that depend on more than the two values are applied first, by `bind/comparison.rs`.
+
+use std::cmp::Ordering;
+
+use super::Context;
+pub use super::convert::{to_float, to_time};
+use crate::{error::SqlError, temporal, value::Datum};
+
+/// Compares two values; `None` if either is NULL.
+///
+/// Texts compare by the context's collation and other strings by their bytes. A string compares with a date as a date, with a TIME
+/// as text, and with a number as a DOUBLE. Everything else compares by [`order`].
+///
+/// # Errors
+/// The warning about a string that is no number or date, where it is an error.
+pub fn compare(a: &Datum, b: &Datum, context: &Context<'_>) -> Result<Option<Ordering>, SqlError> {
+    Ok(match (a, b) {
+        (Datum::Null, _) | (_, Datum::Null) => None,
+        (Datum::Text(a), Datum::Text(b)) => Some(context.collation.get().compare(a, b)),
+        _ if a.is_string() == b.is_string() => Some(order(a, b)),
+        // A string that is no date sorts before every date.
+        (Datum::Date(_) | Datum::DateTime(_), _) | (_, Datum::Date(_) | Datum::DateTime(_)) => {
+            Some(to_time(a, context)?.cmp(&to_time(b, context)?))
+        }
+        (Datum::Time(_), _) => compare(&Datum::Text(a.text()), b, context)?,
+        (_, Datum::Time(_)) => compare(a, &Datum::Text(b.text()), context)?,
+        _ => to_float(a, context)?.partial_cmp(&to_float(b, context)?),
+    })
+}
+
+/// Compares two values that are not NULL, without collations or warnings. Numbers compare exactly unless one is a DOUBLE.
+pub fn order(a: &Datum, b: &Datum) -> Ordering {
+    match (a, b) {
+        (Datum::Int(a), Datum::Int(b)) => a.cmp(b),
+        (Datum::UInt(a), Datum::UInt(b)) => a.cmp(b),
+        (Datum::Date(a), Datum::Date(b)) => a.cmp(b),
+        (Datum::Date(a), Datum::DateTime(b)) => temporal::date_time(*a, 0).cmp(b),
+        (Datum::DateTime(a), Datum::Date(b)) => a.cmp(&temporal::date_time(*b, 0)),
+        (Datum::DateTime(a), Datum::DateTime(b)) | (Datum::Time(a), Datum::Time(b)) => a.cmp(b),
+        _ => {
+            let strings = || Some(a.as_bytes()?.cmp(b.as_bytes()?));
+            let compact = || Some(a.to_decimal()?.compare(b.to_decimal()?));
+            let wide = || Some(a.to_wide()?.compare(&b.to_wide()?));
+            let floats = || a.to_f64().partial_cmp(&b.to_f64());
+            strings().or_else(compact).or_else(wide).or_else(floats).unwrap_or(Ordering::Equal)
+        }
+    }
+}

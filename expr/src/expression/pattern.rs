@@ -1,0 +1,211 @@
+//! Pattern matching: LIKE and REGEXP.
+
+use std::fmt;
+
+use regex::{Regex, RegexBuilder};
+use twofold_proto::collation::Collation;
+
+use super::Context;
+use crate::{
+    error::{SqlError, codes},
+    value::Datum,
+};
+
+/// A regular expression, compiled.
+#[derive(Debug)]
+pub(super) struct Pattern {
+    /// The pattern as the statement has it.
+    source: String,
+    regex: Regex,
+    /// Whether case counts.
+    exact: bool,
+    /// Bytes that it has at most.
+    size: usize,
+}
+
+/// Bytes of a regular expression once it is compiled, and of what it remembers while it looks.
+const PATTERN_BYTES_MAX: usize = 1 << 20;
+/// Bytes of a regular expression as it is written: until it is compiled it takes thousands of times as many.
+const PATTERN_MAX: usize = 4096;
+/// Bytes of a regular expression once it is compiled, times those of the text in which it is looked for: nothing else runs meanwhile.
+const SEARCH_MAX: usize = 1 << 35;
+
+impl Context<'_> {
+    /// Whether a regular expression is found in a text.
+    ///
+    /// # Errors
+    /// 1139 for one that makes no sense, or is too large.
+    pub fn is_match(&self, text: &str, pattern: &str) -> Result<bool, SqlError> {
+        let wrong = |what: fmt::Arguments<'_>| {
+            Err(SqlError::new(codes::BAD_PATTERN, format!("Got error '{what}' from regexp")))
+        };
+        if pattern.len() > PATTERN_MAX {
+            return wrong(format_args!("pattern of more than {PATTERN_MAX} bytes"));
+        }
+        let exact = self.collation.get().is_by_code_point();
+        // Of texts that are about as long it is the same, so that it is hardly ever compiled again.
+        let size = (SEARCH_MAX / text.len().next_power_of_two()).min(PATTERN_BYTES_MAX);
+        let mut known = self.pattern.borrow_mut();
+        let is_same =
+            |known: &&Pattern| known.source == pattern && known.exact == exact && known.size <= size;
+        if let Some(known) = known.as_ref().filter(is_same) {
+            return Ok(known.regex.is_match(text));
+        }
+        let mut builder = RegexBuilder::new(&translate(pattern)?);
+        let compiled = builder
+            .crlf(true)
+            .case_insensitive(!exact)
+            .size_limit(size)
+            .dfa_size_limit(PATTERN_BYTES_MAX)
+            .build();
+        match compiled {
+            Ok(regex) => Ok(known
+                .insert(Pattern { source: pattern.to_owned(), regex, exact, size })
+                .regex
+                .is_match(text)),
+            Err(regex::Error::CompiledTooBig(_)) if size < PATTERN_BYTES_MAX => {
+                wrong(format_args!("text too long for this pattern"))
+            }
+            Err(error) => wrong(format_args!("{}", error.to_string().lines().last().unwrap_or_default())),
+        }
+    }
+}
+
+/// POSIX classes cover all of Unicode in MySQL, but only ASCII in the `regex` crate.
+const CLASSES: [(&str, &str); 13] = [
+    ("[:alnum:]", r"[\p{Alphabetic}\d]"),
+    ("[:alpha:]", r"\p{Alphabetic}"),
+    ("[:blank:]", r"[\p{Zs}\t]"),
+    ("[:cntrl:]", r"\p{Cc}"),
+    ("[:digit:]", r"\d"),
+    ("[:graph:]", r"[^\s\p{Cc}\p{Cn}]"),
+    ("[:lower:]", r"\p{Lowercase}"),
+    ("[:print:]", r"[^\p{Zl}\p{Zp}\p{Cc}\p{Cn}]"),
+    ("[:punct:]", r"\p{P}"),
+    ("[:space:]", r"\s"),
+    ("[:upper:]", r"\p{Uppercase}"),
+    ("[:word:]", r"\w"),
+    ("[:xdigit:]", r"[\d\p{Hex_Digit}]"),
+];
+
+/// Rewrites the constructs that mean one thing to MySQL, which uses ICU, and another to the `regex` crate.
+fn translate(pattern: &str) -> Result<String, SqlError> {
+    let (mut translated, mut rest, mut brackets) = (String::new(), pattern, 0usize);
+    while let Some(next) = rest.chars().next() {
+        let refused =
+            |feature: &str| Err(SqlError::not_supported(format_args!("{feature} in regular expressions")));
+        let (length, replacement) = match rest.as_bytes() {
+            _ if let Some((name, class)) = CLASSES.iter().find(|(name, _)| rest.starts_with(name)) => {
+                (name.len(), *class)
+            }
+            [b'[', b':', b'<' | b'>', b':', b']', ..] => return refused(r"[[:<:]] and [[:>:]] (use \b)"),
+            [b'\\', b'1'..=b'9', ..] => return refused("back references"),
+            [b'\\', b'<' | b'>', ..] => (2, &rest[1..2]),
+            [b'\\', b'h', ..] => (2, r"[\p{Zs}\t]"),
+            [b'\\', b'v', ..] => (2, r"[\n-\r\x{85}\p{Zl}\p{Zp}]"),
+            [b'\\', ..0x80, ..] => (2, &rest[..2]),
+            [b'[', after @ ..] => {
+                brackets += 1;
+                // A bracket at the start of a class is a member of it.
+                let length =
+                    if after.starts_with(b"^]") { 3 } else { 1 + usize::from(after.starts_with(b"]")) };
+                (length, &rest[..length])
+            }
+            [b']', ..] => {
+                brackets = brackets.saturating_sub(1);
+                (1, "]")
+            }
+            [b'$', ..] if brackets == 0 => (1, r"(?:\r?\n?$)"),
+            [b'*' | b'+' | b'?', b'+', ..] if brackets == 0 => return refused("possessive quantifiers"),
+            [b'(', b'?', b'=' | b'!', ..] | [b'(', b'?', b'<', b'=' | b'!', ..] if brackets == 0 => {
+                return refused("lookaround");
+            }
+            _ => (next.len_utf8(), &rest[..next.len_utf8()]),
+        };
+        translated += replacement;
+        rest = &rest[length..];
+    }
+    Ok(translated)
+}
+
+/// The string with one character for each of its bytes.
+fn bytewise(value: &Datum) -> String {
+    value.clone().into_bytes().into_iter().map(char::from).collect()
+}
+
+/// Evaluates REGEXP for values that are not NULL. If either is binary, it matches byte by byte.
+pub(super) fn is_found(of: &Datum, pattern: &Datum, context: &Context<'_>) -> Result<bool, SqlError> {
+    match (of, pattern) {
+        (Datum::Binary(_), _) | (_, Datum::Binary(_)) => context.is_match(&bytewise(of), &bytewise(pattern)),
+        _ => context.is_match(&of.text(), &pattern.text()),
+    }
+}
+
+/// Evaluates LIKE for values that are not NULL. If either is binary, it matches byte by byte.
+pub(super) fn is_like(
+    of: &Datum,
+    pattern: &Datum,
+    escape: Option<char>,
+    context: &Context<'_>,
+) -> Result<bool, SqlError> {
+    let matched = match (of, pattern) {
+        (Datum::Binary(_), _) | (_, Datum::Binary(_)) => {
+            like(&bytewise(of), &bytewise(pattern), escape, Collation::Binary)
+        }
+        _ => like(&of.text(), &pattern.text(), escape, context.collation.get()),
+    };
+    matched.ok_or_else(|| {
+        SqlError::new(codes::BAD_PATTERN, "Got error 'text too long for this pattern' from LIKE")
+    })
+}
+
+/// Characters that LIKE compares at most beyond those of the text: nothing else runs meanwhile.
+const LIKE_MAX: usize = 1 << 25;
+
+/// Whether a text is like a pattern: `%` is any text, `_` any character. Characters compare one by one. `None` if that takes too
+/// long, which it does only for long texts and long patterns.
+pub fn like(text: &str, pattern: &str, escape: Option<char>, collation: Collation) -> Option<bool> {
+    let is_same = |a: char, b: char| {
+        a == b || collation.compare(a.encode_utf8(&mut [0; 4]), b.encode_utf8(&mut [0; 4])).is_eq()
+    };
+    let text: Vec<char> = text.chars().collect();
+    let mut parts = Vec::new();
+    let mut chars = pattern.chars().peekable();
+    while let Some(char) = chars.next() {
+        parts.push(match char {
+            char if Some(char) == escape && chars.peek().is_some() => {
+                Part::Char(chars.next().unwrap_or(char))
+            }
+            '%' => Part::Any,
+            '_' => Part::One,
+            char => Part::Char(char),
+        });
+    }
+    // Where the last `%` stands, and how far into the text it reaches: only there another attempt is to be made.
+    let (mut at, mut part, mut back) = (0, 0, None);
+    let mut left = text.len() + LIKE_MAX;
+    while at < text.len() {
+        left = left.checked_sub(1)?;
+        match parts.get(part) {
+            Some(Part::Any) => {
+                back = Some((part, at));
+                part += 1;
+            }
+            Some(Part::One) => (at, part) = (at + 1, part + 1),
+            Some(Part::Char(char)) if is_same(*char, text[at]) => (at, part) = (at + 1, part + 1),
+            _ => {
+                let Some((any, reach)) = back else { return Some(false) };
+                back = Some((any, reach + 1));
+                (part, at) = (any + 1, reach + 1);
+            }
+        }
+    }
+    Some(parts[part..].iter().all(|part| *part == Part::Any))
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Part {
+    Any,
+    One,
+    Char(char),
+}

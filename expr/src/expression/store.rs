@@ -1,0 +1,316 @@
+//! Converts values to the type of the column that stores them.
+
+use serde::de::IgnoredAny;
+use twofold_proto::{
+    schema::{Column, ColumnType},
+    value::Value,
+};
+
+pub use super::cast::cast;
+use super::{
+    Context, Level,
+    convert::{escaped, read_date, read_span, to_year},
+};
+use crate::{
+    decimal::Decimal,
+    error::{Code, SqlError, codes},
+    temporal,
+    types::{SqlType, members},
+    value::{Datum, double_text_within, split_number},
+    wide::Wide,
+};
+
+/// Converts a value for `column`, in the statement's row number `row`. A value that does not fit is an error, unless the statement
+/// has IGNORE: then the nearest value is stored, with a warning.
+///
+/// # Errors
+/// 1048, 1264, 1265, 1292, 1366, 1406, 3140 or 3144, by what is wrong.
+pub fn store(
+    datum: &Datum,
+    column: &Column,
+    sql_type: SqlType,
+    row: usize,
+    context: &Context<'_>,
+) -> Result<Value, SqlError> {
+    let target = Target { column, sql_type, row, context };
+    match sql_type {
+        _ if datum.is_null() && column.nullable => Ok(Value::Null),
+        _ if datum.is_null() => {
+            let error = SqlError::new(codes::NULL_VALUE, format!("Column '{}' cannot be null", column.name));
+            missing_value(error, column, sql_type, context)
+        }
+        SqlType::Null => Ok(Value::Null),
+        SqlType::Bool | SqlType::Integer { .. } | SqlType::Year => target.integer(datum),
+        SqlType::Decimal { scale, .. } => target.decimal(datum, scale),
+        SqlType::Float | SqlType::Double => target.float(datum),
+        SqlType::Char(length) | SqlType::Varchar(length) | SqlType::Text(length) => {
+            target.text(datum, length as usize)
+        }
+        SqlType::Binary(length) | SqlType::Varbinary(length) | SqlType::Blob(length) => {
+            target.binary(datum, length as usize)
+        }
+        SqlType::Enum(_) => target.member(datum),
+        SqlType::Json => target.json(datum),
+        SqlType::Time(digits) => target.time(datum, digits),
+        SqlType::Date | SqlType::DateTime(_) | SqlType::Timestamp(_) => target.date(datum),
+    }
+}
+
+/// The value that IGNORE stores in a NOT NULL column for which a row has none. `error` becomes a warning, once per column.
+///
+/// # Errors
+/// `error` if the statement does not have IGNORE.
+pub fn missing_value(
+    error: SqlError,
+    column: &Column,
+    sql_type: SqlType,
+    context: &Context<'_>,
+) -> Result<Value, SqlError> {
+    if !context.ignore.get() {
+        return Err(error);
+    }
+    if context.warnings.borrow().kept.iter().all(|(_, earlier)| *earlier != error) {
+        context.warnings.borrow_mut().push(Level::Warning, error);
+    }
+    let implicit = match sql_type {
+        SqlType::Json => "null".into(),
+        string if string.is_string() => "".into(),
+        _ => Datum::Int(0),
+    };
+    store(&implicit, column, sql_type, 1, context)
+}
+
+struct Target<'a> {
+    column: &'a Column,
+    sql_type: SqlType,
+    row: usize,
+    context: &'a Context<'a>,
+}
+
+impl Target<'_> {
+    fn error(&self, code: Code, problem: &str) -> SqlError {
+        SqlError::new(code, format!("{problem} for column '{}' at row {}", self.column.name, self.row))
+    }
+
+    fn incorrect(&self, code: Code, kind: &str, datum: &Datum) -> SqlError {
+        self.error(code, &format!("Incorrect {kind} value: '{:.128}'", datum.text()))
+    }
+
+    fn out_of_range(&self) -> SqlError {
+        self.error(codes::OUT_OF_RANGE, "Out of range value")
+    }
+
+    fn truncated(&self) -> SqlError {
+        self.error(codes::DATA_TRUNCATED, "Data truncated")
+    }
+
+    fn too_long(&self) -> SqlError {
+        self.error(codes::DATA_TOO_LONG, "Data too long")
+    }
+
+    /// Fails, or under IGNORE warns and lets the caller adjust the value.
+    fn misfit(&self, error: SqlError) -> Result<(), SqlError> {
+        if !self.context.ignore.get() {
+            return Err(error);
+        }
+        let warning = if error.code == codes::DATA_TOO_LONG { self.truncated() } else { error };
+        self.context.warnings.borrow_mut().push(Level::Warning, warning);
+        Ok(())
+    }
+
+    /// Checks the storage limit, which is lower than the declared length of the long types.
+    fn fitted(&self, value: Value) -> Result<Value, SqlError> {
+        self.column.column_type.fit(value).map_err(|_| self.too_long())
+    }
+
+    fn integer(&self, datum: &Datum) -> Result<Value, SqlError> {
+        let (number, complete) = match datum {
+            Datum::Double(value) => (value.round_ties_even() as i128, true),
+            // A negative decimal is out of range even if it rounds to zero.
+            Datum::Decimal(_) | Datum::Wide(_) if self.sql_type.is_unsigned() && datum.to_f64() < 0.0 => {
+                (-1, true)
+            }
+            Datum::Text(_) | Datum::Binary(_) => match split_number(&datum.text()) {
+                ("", _) => {
+                    self.misfit(self.incorrect(codes::WRONG_VALUE_FOR_COLUMN, "integer", datum))?;
+                    return self.integer(&Datum::Int(0));
+                }
+                (number, complete) => {
+                    let exact = Datum::parse_exact(number).and_then(|number| number.to_i128());
+                    (exact.unwrap_or_else(|| datum.to_f64() as i128), complete)
+                }
+            },
+            other => (other.to_i128().unwrap_or(0), true),
+        };
+        let is_bool = self.column.column_type == ColumnType::Bool;
+        let (least, most) = self.sql_type.integer_range().filter(|_| !is_bool).unwrap_or((0, 1));
+        let (nearest, fits) = match self.sql_type {
+            SqlType::Year => to_year(datum, number).map_or((0, false), |year| (year.into(), true)),
+            _ => (number.clamp(least, most), (least..=most).contains(&number)),
+        };
+        if !fits || !complete {
+            self.misfit(if fits { self.truncated() } else { self.out_of_range() })?;
+        }
+        Ok(match least {
+            _ if is_bool => Value::Bool(nearest == 1),
+            0 => Value::UInt(nearest as u64),
+            _ => Value::Int(nearest as i64),
+        })
+    }
+
+    fn decimal(&self, datum: &Datum, scale: u8) -> Result<Value, SqlError> {
+        let exact = match datum {
+            Datum::Double(value) => Wide::from_f64(*value).map(Datum::from),
+            Datum::Text(_) | Datum::Binary(_) => {
+                let text = datum.text();
+                let (number, complete) = split_number(&text);
+                let exact = if number.is_empty() { Some(Datum::Int(0)) } else { Datum::parse_exact(number) };
+                if !complete || exact.is_none() {
+                    self.misfit(self.incorrect(codes::WRONG_VALUE_FOR_COLUMN, "decimal", datum))?;
+                }
+                exact
+            }
+            other => Some(other.clone()),
+        };
+        let most = self.sql_type.decimal_bound().map_or(0, |bound| bound.digits);
+        let rounded = exact.as_ref().and_then(|exact| exact.rescaled(scale)?.to_decimal());
+        let value = match exact.zip(rounded) {
+            Some((exact, rounded)) if (-most..=most).contains(&rounded.digits) => {
+                if exact.sort_order(&Datum::Decimal(rounded)).is_ne() {
+                    self.context.warnings.borrow_mut().push(Level::Note, self.truncated());
+                }
+                rounded
+            }
+            _ => {
+                self.misfit(self.out_of_range())?;
+                Decimal { digits: if datum.to_f64() < 0.0 { -most } else { most }, scale }
+            }
+        };
+        Ok(match self.column.column_type {
+            ColumnType::Binary { .. } => Value::from(value.to_bytes().to_vec()),
+            _ => Value::Int(value.digits as i64),
+        })
+    }
+
+    fn float(&self, datum: &Datum) -> Result<Value, SqlError> {
+        let mut value = datum.to_f64();
+        if datum.is_string() {
+            let text = datum.text();
+            let (number, complete) = split_number(&text);
+            value = number.parse().unwrap_or(0.0);
+            if !complete {
+                self.misfit(self.truncated())?;
+            }
+        }
+        let most = if self.sql_type == SqlType::Float { f32::MAX.into() } else { f64::MAX };
+        if value.abs() > most {
+            self.misfit(self.out_of_range())?;
+        }
+        self.column.column_type.fit(Value::Float(value.clamp(-most, most))).map_err(|_| self.out_of_range())
+    }
+
+    fn text(&self, datum: &Datum, length: usize) -> Result<Value, SqlError> {
+        let mut text = match datum {
+            Datum::Binary(bytes) => {
+                let valid = bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+                if valid.len() < bytes.len() {
+                    let rest = Datum::Text(escaped(&bytes[valid.len()..]));
+                    self.misfit(self.incorrect(codes::WRONG_VALUE_FOR_COLUMN, "string", &rest))?;
+                }
+                valid.to_owned()
+            }
+            Datum::Double(value) => double_text_within(*value, length),
+            other => other.text(),
+        };
+        if let Err(error) = crate::collation::check_repertoire(&text, self.column, self.row) {
+            self.misfit(error)?;
+            text = text.replace(|char: char| char.len_utf8() > 3, "?");
+        }
+        let end = match self.sql_type {
+            _ if text.len() <= length => text.len(),
+            SqlType::Text(_) => text.floor_char_boundary(length),
+            _ => text.char_indices().nth(length).map_or(text.len(), |(end, _)| end),
+        };
+        if text[end..].bytes().any(|byte| byte != b' ') {
+            self.misfit(self.too_long())?;
+        }
+        text.truncate(end);
+        if matches!(self.sql_type, SqlType::Char(_)) {
+            text.truncate(text.trim_end_matches(' ').len());
+        }
+        self.fitted(text.into())
+    }
+
+    fn binary(&self, datum: &Datum, length: usize) -> Result<Value, SqlError> {
+        let mut bytes = match datum {
+            Datum::Double(value) => double_text_within(*value, length).into_bytes(),
+            other => other.clone().into_bytes(),
+        };
+        if bytes.len() > length {
+            self.misfit(self.too_long())?;
+        }
+        if bytes.len() > length || matches!(self.sql_type, SqlType::Binary(_)) {
+            bytes.resize(length, 0);
+        }
+        self.fitted(bytes.into())
+    }
+
+    fn member(&self, datum: &Datum) -> Result<Value, SqlError> {
+        let (text, members) = (datum.text(), members(&self.column.declared));
+        let text = text.trim_end_matches(' ');
+        let numbered = |number: usize| members.get(number.checked_sub(1)?);
+        let member = if super::datum_type(datum).is_number() {
+            numbered(datum.to_f64() as usize)
+        } else {
+            let named = members.iter().find(|member| self.column.collation.compare(member, text).is_eq());
+            named.or_else(|| numbered(text.trim_start().parse().ok()?))
+        };
+        if member.is_none() {
+            self.misfit(self.truncated())?;
+        }
+        member
+            .map(|member| member.clone().into())
+            .ok_or_else(|| SqlError::not_supported("IGNORE of an invalid ENUM value"))
+    }
+
+    fn json(&self, datum: &Datum) -> Result<Value, SqlError> {
+        let invalid = |cause: &dyn std::fmt::Display| {
+            self.error(codes::INVALID_JSON, &format!("Invalid JSON text: {cause}"))
+        };
+        let text = String::from_utf8(datum.clone().into_bytes()).map_err(|error| invalid(&error))?;
+        serde_json::from_str::<IgnoredAny>(&text).map_err(|error| invalid(&error))?;
+        self.fitted(text.into())
+    }
+
+    fn time(&self, datum: &Datum, digits: u8) -> Result<Value, SqlError> {
+        let read = read_span(datum);
+        let is_blank = datum.as_bytes().is_some_and(|text| text.trim_ascii().is_empty());
+        if !is_blank && !read.is_some_and(|read| read.complete) {
+            self.misfit(self.incorrect(codes::WRONG_VALUE, "time", datum))?;
+        }
+        let span = match read {
+            Some(read) => read.value,
+            None if datum.is_string() || datum.to_f64().abs() <= 8_385_959.0 => 0,
+            None => temporal::SPAN_MAX * datum.to_f64().signum() as i64,
+        };
+        Ok(Value::Int(temporal::round_span(span, digits)))
+    }
+
+    fn date(&self, datum: &Datum) -> Result<Value, SqlError> {
+        let is_date = self.sql_type == SqlType::Date;
+        let read = read_date(datum);
+        let at = read
+            .and_then(|read| read.value.instant())
+            .map(|at| temporal::round(at, self.sql_type.decimals()));
+        let at = at.filter(|at| *at < temporal::END);
+        if at.is_none() || read.is_some_and(|read| !read.complete) {
+            self.misfit(self.incorrect(
+                codes::WRONG_VALUE,
+                if is_date { "date" } else { "datetime" },
+                datum,
+            ))?;
+        }
+        let at = at.ok_or_else(|| SqlError::not_supported("IGNORE of an invalid date"))?;
+        Ok(Value::Int(if is_date { temporal::split(at).0.into() } else { at }))
+    }
+}

@@ -1,0 +1,18 @@
+//! SQL values, types and expressions. API nodes and data nodes share this crate, so an expression has the same value
+//! wherever it runs.
+
+pub mod aggregate;
+pub mod batch;
+pub mod budget;
+pub mod charset;
+pub mod collation;
+pub mod decimal;
+pub mod error;
+pub mod expression;
+pub mod interval;
+pub mod kind;
+pub mod temporal;
+pub mod temporal_input;
+pub mod types;
+pub mod value;
+pub mod wide;
