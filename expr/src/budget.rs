@@ -9,8 +9,10 @@ use super::{
     value::Datum,
 };
 
-/// Bytes that a statement keeps at most: rows, keys, groups, and values that wait for others.
-const STATEMENT_MAX: usize = 64 << 20;
+/// The default of `query_memory`: the bytes of rows, keys and groups that one statement may hold.
+pub const STATEMENT_MAX: usize = 64 << 20;
+/// The lowest value of `query_memory`, in bytes.
+pub const STATEMENT_MIN: usize = 256 << 10;
 /// Bytes that every statement may keep, and by which it is granted more.
 const STEP: usize = 64 << 10;
 
@@ -36,23 +38,25 @@ struct Budget {
     kept: Cell<usize>,
     /// As much may be kept without asking.
     granted: Cell<usize>,
+    /// The statement's `query_memory`, in bytes.
+    limit: usize,
     allowance: Option<Rc<dyn Allowance>>,
 }
 
 impl Default for Budget {
     fn default() -> Budget {
-        Budget::new(None)
+        Budget::new(None, STATEMENT_MAX)
     }
 }
 
 impl Budget {
-    fn new(allowance: Option<Rc<dyn Allowance>>) -> Budget {
-        Budget { kept: Cell::new(0), granted: Cell::new(STEP), allowance }
+    fn new(allowance: Option<Rc<dyn Allowance>>, limit: usize) -> Budget {
+        Budget { kept: Cell::new(0), granted: Cell::new(STEP), limit, allowance }
     }
 
     fn take(&self, bytes: usize) -> Result<(), SqlError> {
-        let kept = self.kept.get() + bytes;
-        if kept > self.granted.get() {
+        let kept = self.kept.get().saturating_add(bytes);
+        if kept > self.granted.get().min(self.limit) {
             self.ask(kept)?;
         }
         self.kept.set(kept);
@@ -61,8 +65,10 @@ impl Budget {
 
     #[cold]
     fn ask(&self, kept: usize) -> Result<(), SqlError> {
-        if kept > STATEMENT_MAX {
-            let text = format!("Out of sort memory: a statement can use at most {STATEMENT_MAX} bytes");
+        if kept > self.limit {
+            let limit = self.limit;
+            let text =
+                format!("Out of sort memory: a statement can use at most {limit} bytes (query_memory)");
             return Err(SqlError::new(codes::OUT_OF_SORT_MEMORY, text));
         }
         let granted = kept.next_multiple_of(STEP);
@@ -99,8 +105,9 @@ impl Budget {
 
     fn free(&self) -> usize {
         let granted = self.granted.get() - self.kept.get();
-        let more = self.allowance.as_ref().map_or(usize::MAX, |allowance| allowance.free());
-        granted.saturating_add(more).min(STATEMENT_MAX - self.kept.get())
+        // Grants come in whole steps.
+        let more = self.allowance.as_ref().map_or(usize::MAX, |allowance| allowance.free() / STEP * STEP);
+        granted.saturating_add(more).min(self.limit - self.kept.get())
     }
 }
 
@@ -128,7 +135,28 @@ impl Drop for Kept {
 impl Kept {
     /// Nothing yet, of a new statement of a user who has this allowance.
     pub fn new(allowance: Rc<dyn Allowance>) -> Kept {
-        Kept { budget: Rc::new(Budget::new(Some(allowance))), bytes: 0 }
+        Kept::with_limit(allowance, STATEMENT_MAX)
+    }
+
+    /// Like [`Kept::new`], for a statement that may hold at most `bytes`.
+    pub fn with_limit(allowance: Rc<dyn Allowance>, bytes: usize) -> Kept {
+        Kept { budget: Rc::new(Budget::new(Some(allowance), bytes)), bytes: 0 }
+    }
+
+    /// The bytes that this part holds.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The bytes that the statement could still take. Other statements that share its allowance may take them first.
+    pub fn free(&self) -> usize {
+        self.budget.free()
+    }
+
+    /// The smaller of the statement's limit and its user's quota, in bytes.
+    pub fn limit(&self) -> usize {
+        let quota = self.budget.allowance.as_ref().map_or(usize::MAX, |allowance| allowance.most());
+        self.budget.limit.min(quota)
     }
 
     /// Another part for the same statement, nothing yet.
@@ -241,6 +269,20 @@ mod tests {
         sorted.more(STATEMENT_MAX / 2).unwrap();
         sorted.less(10);
         assert!(sorted.another().more(11).is_err() && sorted.another().more(10).is_ok());
+    }
+
+    #[test]
+    fn the_smaller_of_limit_and_quota_applies() {
+        let user = Rc::new(Small::default());
+        let limit = STATEMENT_MIN + 10;
+        let mut small = Kept::with_limit(user.clone(), limit);
+        small.more(limit - 1).unwrap();
+        assert_eq!((small.bytes(), small.another().bytes(), small.free()), (limit - 1, 0, 1));
+        assert!(small.more(2).unwrap_err().text.contains("query_memory"));
+        let mut large = Kept::with_limit(user, 1 << 30);
+        assert_eq!((small.limit(), large.limit()), (limit, 1 << 20));
+        large.more(large.free()).unwrap();
+        assert!(large.bytes() < 1 << 20 && large.more(1).is_err());
     }
 
     #[test]

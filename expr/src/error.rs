@@ -31,6 +31,16 @@ codes! {
     DATABASE_EXISTS = 1007, "HY000";
     /// The database to be dropped is not there.
     NO_DATABASE_TO_DROP = 1008, "HY000";
+    /// A spill file cannot be created.
+    CANNOT_CREATE_FILE = 1004, "HY000";
+    /// The spill directory is full, or `spill_limit` is reached.
+    DISK_FULL = 1021, "HY000";
+    /// A spill file cannot be read.
+    FILE_READ = 1024, "HY000";
+    /// A spill file cannot be written.
+    FILE_WRITE = 1026, "HY000";
+    /// A SELECT ran longer than `max_execution_time`.
+    QUERY_TIMEOUT = 3024, "HY000";
     /// What other storage engines do.
     NO_SUCH_OPTION = 1031, "HY000";
     /// Too many connections.

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Parser;
+use twofold_apinode::sql::{budget::STATEMENT_MIN, session::QUERY_MEMORY_MAX};
 use twofold_proto::config::Address;
 use twofold_runtime::logging::Format;
 
@@ -77,6 +78,20 @@ pub struct Arguments {
     #[arg(long, env = "TWOFOLD_MAX_CONNECTIONS", default_value_t = 10_000, value_name = "NUMBER")]
     pub max_connections: usize,
 
+    /// Memory that one SQL statement may use before it spills to disk; at least 256KiB. Sessions can lower it
+    /// with SET query_memory
+    #[arg(long, env = "TWOFOLD_QUERY_MEMORY", default_value = "64MiB", value_name = "SIZE")]
+    #[arg(value_parser = query_memory)]
+    pub query_memory: usize,
+
+    /// Directory for the temporary files of large sorts, groups and joins [default: /var/tmp]
+    #[arg(long, env = "TWOFOLD_SPILL_DIR", value_name = "DIR")]
+    pub spill_dir: Option<PathBuf>,
+
+    /// Total size of this node's temporary files; 0 disables spilling
+    #[arg(long, env = "TWOFOLD_SPILL_LIMIT", default_value = "8GiB", value_name = "SIZE", value_parser = size)]
+    pub spill_limit: u64,
+
     /// Log SQL statements, gRPC requests and memcached command batches that take longer than this many
     /// milliseconds; 0 disables the slow log
     #[arg(long, env = "TWOFOLD_SLOW_MS", default_value_t = 1000, value_name = "MS")]
@@ -89,6 +104,21 @@ pub struct Arguments {
     /// Format of the log on stderr: text or json
     #[arg(long, env = "TWOFOLD_LOG_FORMAT", default_value_t)]
     pub log_format: Format,
+}
+
+/// A number of bytes, with an optional binary unit.
+fn size(text: &str) -> Result<u64, String> {
+    let units = [("KiB", 10), ("MiB", 20), ("GiB", 30), ("TiB", 40), ("", 0)];
+    let bytes =
+        |(unit, shift)| text.strip_suffix(unit)?.trim().parse::<u64>().ok()?.checked_mul(1u64 << shift);
+    units.into_iter().find_map(bytes).ok_or_else(|| "specify a size such as 512KiB, 64MiB or 8GiB".into())
+}
+
+fn query_memory(text: &str) -> Result<usize, String> {
+    let bytes = usize::try_from(size(text)?).ok();
+    bytes
+        .filter(|bytes| (STATEMENT_MIN..=QUERY_MEMORY_MAX).contains(bytes))
+        .ok_or_else(|| "specify a size from 256KiB to 1TiB".into())
 }
 
 const AFTER_HELP: &str = "\
@@ -106,5 +136,13 @@ mod tests {
     #[test]
     fn the_command_line_is_sound() {
         Arguments::command().debug_assert();
+    }
+
+    #[test]
+    fn sizes_have_units_and_bounds() {
+        assert_eq!(["0", "1000", "3 MiB", "2TiB"].map(size), [0, 1000, 3 << 20, 2 << 40].map(Ok));
+        assert!(["", "MiB", "1MB", "-1", "1.5GiB", "99999999TiB"].iter().all(|text| size(text).is_err()));
+        assert_eq!(query_memory("256KiB"), Ok(STATEMENT_MIN));
+        assert!(query_memory("255KiB").is_err() && query_memory("2TiB").is_err());
     }
 }

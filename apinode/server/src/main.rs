@@ -2,7 +2,10 @@
 
 mod arguments;
 
-use std::{io, net::SocketAddr, process::ExitCode, sync::Arc, thread::available_parallelism, time::Duration};
+use std::{
+    io, net::SocketAddr, path::PathBuf, process::ExitCode, sync::Arc, thread::available_parallelism,
+    time::Duration,
+};
 
 use clap::Parser;
 use tokio::{
@@ -98,6 +101,8 @@ fn run(arguments: &Arguments) -> Result<(), Failure> {
     recorder::install();
     durations::log_slow(Duration::from_millis(arguments.slow_ms));
     let credentials = Credentials::load(arguments.tls.as_deref()).map_err(Failure::Setting)?;
+    // Refuses a bad directory without waiting for the management nodes.
+    arguments.spill_dir.clone().map(|dir| arguments.spill_in(dir)).transpose()?;
     let config = Arc::new(bootstrap::learn_config(&arguments.mgm, &credentials));
     let section = arguments.section(&config)?;
     thread::run(|| live(arguments, &credentials, &config, &section))?
@@ -215,7 +220,12 @@ fn start(
         own.figures(tell);
         shown.iter().for_each(|certificate| certificate.figures(tell));
     });
-    let sql = sql::Server::new(threads.into(), arguments.max_connections, settings);
+    let sql = sql::Server::with_resources(
+        threads.into(),
+        arguments.max_connections,
+        settings,
+        arguments.resources()?,
+    );
     let servers = Servers { memcached, sql };
     let (items, statements) = (servers.memcached.clone(), servers.sql.clone());
     metrics.ask(move |tell| items.figures(tell));
@@ -367,6 +377,21 @@ impl Arguments {
         }
         let (password, require_tls, insecure) = (self.password()?, self.require_tls, self.insecure);
         Ok(sql::Settings { password, certificate, require_tls, insecure })
+    }
+
+    /// The memory and disk space of SQL statements.
+    fn resources(&self) -> Result<sql::Resources, Failure> {
+        let spill = match &self.spill_dir {
+            Some(directory) => self.spill_in(directory.clone())?,
+            None => sql::Spill::in_default_directory(self.spill_limit),
+        };
+        Ok(sql::Resources { query_memory: self.query_memory, spill })
+    }
+
+    fn spill_in(&self, directory: PathBuf) -> Result<sql::Spill, Failure> {
+        let name = directory.display().to_string();
+        sql::Spill::new(directory, self.spill_limit)
+            .map_err(|error| Failure::Setting(format!("--spill-dir {name}: cannot create a file: {error}")))
     }
 
     /// The password of SQL's user, if it has one.

@@ -6,6 +6,7 @@ use twofold_proto::collation::Collation;
 
 use super::{
     account::{Account, Grants, LOCALHOST, ROOT},
+    budget::{STATEMENT_MAX, STATEMENT_MIN},
     charset::{Charset, Encoding},
     collation,
     error::{Code, SqlError, codes},
@@ -22,6 +23,9 @@ pub const VERSION: &str = concat!("8.0.36-twofold-", env!("CARGO_PKG_VERSION"));
 pub const PACKET_MAX: usize = 16 << 20;
 /// The database of tables whose names in the catalog have no database.
 pub const OWN_DATABASE: &str = "twofold";
+/// The highest value of `query_memory`, in bytes.
+pub const QUERY_MEMORY_MAX: usize = 1 << 40;
+const QUERY_MEMORY: &str = "query_memory";
 /// Variables of a user, and bytes of them all.
 const USER_VARIABLES_MAX: usize = 1024;
 const USER_BYTES_MAX: usize = 2 << 20;
@@ -141,6 +145,8 @@ pub struct Session {
     pub locked_tables: bool,
     /// Whether 0 is a value for AUTO_INCREMENT columns, and does not ask for the next number.
     pub no_auto_value_on_zero: bool,
+    /// The API node's `query_memory` in bytes: the session's default, and its maximum without all privileges.
+    pub node_query_memory: usize,
     /// Variables that were set and have no field of their own.
     variables: BTreeMap<&'static str, Datum>,
     /// Those of the user, by their names in small letters.
@@ -212,7 +218,7 @@ const VARIABLES: &[(&str, Initial, Settable)] = &[
     ("license", Text("Apache-2.0"), No),
     ("lower_case_table_names", Number(0), No),
     ("max_allowed_packet", Number(PACKET_MAX as i64), Same),
-    ("max_execution_time", Number(0), Same),
+    ("max_execution_time", Number(0), Range(0, u32::MAX as u64)),
     ("net_buffer_length", Number(16384), Same),
     ("net_read_timeout", Number(READ_TIMEOUT as i64), Range(1, YEAR)),
     ("net_write_timeout", Number(WRITE_TIMEOUT as i64), Range(1, YEAR)),
@@ -263,8 +269,17 @@ impl Session {
             unicode_only: false,
             locked_tables: false,
             no_auto_value_on_zero: false,
+            node_query_memory: STATEMENT_MAX,
             variables: BTreeMap::new(),
             user_variables: BTreeMap::new(),
+        }
+    }
+
+    /// A session of the same connection and user, with every variable at its default.
+    pub fn with_defaults(&self) -> Session {
+        Session {
+            node_query_memory: self.node_query_memory,
+            ..Session::new(self.connection, self.identity.clone())
         }
     }
 
@@ -291,6 +306,37 @@ impl Session {
     /// `sql_select_limit`: the most rows that a statement without LIMIT returns.
     pub fn select_limit(&self) -> Option<u64> {
         self.number("sql_select_limit").filter(|limit| *limit < u64::MAX)
+    }
+
+    /// `query_memory`: the bytes that one statement may hold.
+    pub fn query_memory(&self) -> usize {
+        match self.number(QUERY_MEMORY).and_then(|bytes| usize::try_from(bytes).ok()) {
+            Some(bytes) if self.identity.grants.all => bytes,
+            // The user may have lost the privilege since raising it.
+            Some(bytes) => bytes.min(self.node_query_memory),
+            None => self.node_query_memory,
+        }
+    }
+
+    fn set_query_memory(&mut self, value: Option<&Datum>, context: &Context<'_>) -> Result<(), SqlError> {
+        let Some(value) = value else {
+            self.variables.remove(QUERY_MEMORY);
+            return Ok(());
+        };
+        let bytes = clamped(QUERY_MEMORY, value, STATEMENT_MIN as u64, QUERY_MEMORY_MAX as u64, context)?;
+        let most = self.node_query_memory;
+        if !self.identity.grants.all && bytes.to_i128() > Some(most as i128) {
+            let text =
+                format!("Access denied; you need ALL PRIVILEGES ON *.* to raise query_memory above {most}");
+            return Err(SqlError::new(codes::PRIVILEGE_NEEDED, text));
+        }
+        self.variables.insert(QUERY_MEMORY, bytes);
+        Ok(())
+    }
+
+    /// `max_execution_time`: how long a SELECT may run, if that is limited.
+    pub fn max_execution_time(&self) -> Option<Duration> {
+        self.number("max_execution_time").filter(|ms| *ms > 0).map(Duration::from_millis)
     }
 
     /// `sql_notes`: whether notes are recorded among the warnings.
@@ -329,7 +375,7 @@ impl Session {
         let name = match name.split_once('.') {
             // SET GLOBAL is refused, so global values are the defaults.
             Some(("global", name)) if !name.contains('.') => {
-                return Session::new(0, Identity::root()).variable(name);
+                return Session { connection: 0, ..self.with_defaults() }.variable(name);
             }
             Some(("session" | "local", name)) => name,
             _ => &name,
@@ -344,6 +390,7 @@ impl Session {
             "character_set_database" => collation::charset(self.database_collation).name.into(),
             "collation_database" => collation::name(self.database_collation).into(),
             "autocommit" => self.autocommit.into(),
+            QUERY_MEMORY => Datum::UInt(self.query_memory() as u64),
             "transaction_isolation" | "tx_isolation" => self.isolation.name().into(),
             "transaction_read_only" | "tx_read_only" => self.read_only.into(),
             "durability" => match self.durability {
@@ -380,6 +427,7 @@ impl Session {
             "character_set_results",
             "collation_connection",
             "durability",
+            QUERY_MEMORY,
             "transaction_isolation",
             "transaction_read_only",
         ];
@@ -447,6 +495,7 @@ impl Session {
         };
         match name.as_str() {
             "autocommit" => self.autocommit = flag(value, true)?,
+            QUERY_MEMORY => self.set_query_memory(value, context)?,
             "character_set_client" => self.charsets.client = encoding(self)?.charset,
             "character_set_connection" | "collation_connection" => self.charsets.connection = encoding(self)?,
             "character_set_results"
@@ -668,6 +717,23 @@ mod tests {
         assert_eq!(session.set_names("utf8mb4", None, &context), Ok(()));
         assert_eq!(session.collation(), Collation::AiCi);
         assert!(session.variables().is_sorted_by_key(|(name, _)| *name));
+    }
+
+    #[test]
+    fn raising_query_memory_needs_all_privileges() {
+        let mut session = Session { node_query_memory: 1 << 20, ..Session::new(7, Identity::root()) };
+        let set = |session: &mut Session, bytes: i64| {
+            let set = session.set("query_memory", Some(&Datum::Int(bytes)), &Context::default());
+            set.map(|()| session.query_memory()).map_err(|error| error.number())
+        };
+        assert_eq!(set(&mut session, 1), Ok(STATEMENT_MIN));
+        assert_eq!(set(&mut session, 2 << 20), Ok(2 << 20));
+        assert_eq!(session.variable("global.query_memory"), Ok(Datum::UInt(1 << 20)));
+        session.identity.grants = Arc::default();
+        assert_eq!(session.query_memory(), 1 << 20);
+        assert_eq!(set(&mut session, 2 << 20), Err(1227));
+        assert_eq!(set(&mut session, 1 << 19), Ok(1 << 19));
+        assert_eq!(session.with_defaults().query_memory(), 1 << 20);
     }
 
     #[test]

@@ -15,9 +15,11 @@ mod run;
 mod select;
 mod serializable;
 mod show;
+mod spill;
 mod statement;
 mod subquery;
 mod system;
+mod time_limit;
 mod tls;
 mod transaction;
 mod unique;
@@ -40,6 +42,7 @@ use twofold_apinode::{
     request::{CatalogVersion, Failure},
     sql::{
         bind::{PlaceholderTypes, Statement},
+        budget::STATEMENT_MAX,
         error::{SqlError, codes},
         session::Scope,
         wire::{packet::Packets, password::StoredPassword, result},
@@ -64,6 +67,7 @@ use logins::Logins;
 pub(crate) use logins::{AccountWatch, revoked};
 pub(crate) use output::{Output, Writer};
 pub(crate) use run::{Outcome, Runner};
+pub use spill::{Spill, SpillFile};
 pub(crate) use statement::{Source, shares};
 pub(crate) use users::identify;
 
@@ -84,6 +88,21 @@ pub struct Settings {
     pub insecure: bool,
 }
 
+/// The memory and disk space that statements may use.
+#[derive(Debug)]
+pub struct Resources {
+    /// The default limit of one statement, in bytes.
+    pub query_memory: usize,
+    /// Temporary files for rows that exceed it.
+    pub spill: Spill,
+}
+
+impl Default for Resources {
+    fn default() -> Resources {
+        Resources { query_memory: STATEMENT_MAX, spill: Spill::in_default_directory(Spill::DEFAULT_LIMIT) }
+    }
+}
+
 /// What all threads' connections share.
 #[derive(Debug)]
 pub struct Server {
@@ -94,6 +113,8 @@ pub struct Server {
     token_key: TokenKey,
     counters: Counters,
     pub(crate) usage: Usage,
+    query_memory: usize,
+    pub(crate) spill: Spill,
     statements: AtomicU64,
     errors: AtomicU64,
 }
@@ -101,7 +122,19 @@ pub struct Server {
 impl Server {
     /// For so many connections at most.
     pub fn new(threads: usize, connections_max: usize, settings: Settings) -> Arc<Server> {
+        Server::with_resources(threads, connections_max, settings, Resources::default())
+    }
+
+    /// Like [`Server::new`], with other than the default resources.
+    pub fn with_resources(
+        threads: usize,
+        connections_max: usize,
+        settings: Settings,
+        resources: Resources,
+    ) -> Arc<Server> {
         Arc::new(Server {
+            query_memory: resources.query_memory,
+            spill: resources.spill,
             seats: Seats::new(threads, connections_max),
             settings,
             connections: Connections::default(),
@@ -145,6 +178,7 @@ impl Server {
         self.seats.figures("sql", tell);
         tell(counter("statements", "Statements executed", load(&self.statements)));
         tell(counter("errors", "Statements that failed", load(&self.errors)));
+        self.spill.figures(tell);
     }
 }
 

@@ -62,6 +62,8 @@ pub(crate) struct Runner {
     pub cipher: Option<[String; 2]>,
     /// When all that it does has to be done, if its client has said so.
     pub deadline: Option<Instant>,
+    /// When the running SELECT exceeds `max_execution_time`.
+    pub(super) time_limit: Option<Instant>,
 }
 
 /// The transaction of a statement.
@@ -74,7 +76,8 @@ pub(crate) struct Entered {
 
 impl Runner {
     pub fn new(thread: Rc<Thread>, presence: Arc<Presence>) -> Runner {
-        let session = Session::new(presence.number, Identity::root());
+        let mut session = Session::new(presence.number, Identity::root());
+        session.node_query_memory = thread.server.query_memory;
         let share = Rc::default();
         Runner {
             thread,
@@ -87,6 +90,7 @@ impl Runner {
             found_rows: false,
             cipher: None,
             deadline: None,
+            time_limit: None,
         }
     }
 
@@ -115,10 +119,11 @@ impl Runner {
     /// Between the steps of a statement: lets others run, and the transaction stay.
     ///
     /// # Errors
-    /// 1317 if it was killed, 1205 past its deadline; why the transaction has ended.
+    /// 1317 if it was killed, 3024 past `max_execution_time`, 1205 past its deadline; why the transaction has ended.
     pub async fn breathe(&mut self) -> Result<(), SqlError> {
         tokio::task::consume_budget().await;
         self.presence.check()?;
+        self.check_time_limit()?;
         if self.take_revocation()? {
             self.open = None;
             return Err(revoked().into());
@@ -150,7 +155,7 @@ impl Runner {
             // Nobody waits for what becomes of it.
             let _ = open.end(&self.thread.handle, End::Rollback).await;
         }
-        self.session = Session::new(self.session.connection, self.session.identity.clone());
+        self.session = self.session.with_defaults();
     }
 
     /// Microseconds since 1970, by this machine's clock.
@@ -201,12 +206,16 @@ impl Runner {
     ) -> Result<Outcome, Stop> {
         self.thread.server.statements.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         let insert_id = Cell::new(None);
-        let mut context = Context::new(parameters, Kept::new(self.share.clone()));
+        let mut context =
+            Context::new(parameters, Kept::with_limit(self.share.clone(), self.session.query_memory()));
         context.insert_id = Some(&insert_id);
         context.no_auto_value_on_zero = self.session.no_auto_value_on_zero;
         let told = matches!(statement, Statement::Show(show) if **show == twofold_apinode::sql::bind::Show::Warnings);
         let entered = self.needs_transaction(statement, &context).then(|| self.enter());
-        let mut result = self.dispatch(statement, &context, output).await;
+        let mut result = match self.time_limit {
+            None => self.dispatch(statement, &context, output).await,
+            Some(limit) => Box::pin(self.dispatch_until(limit, statement, &context, output)).await,
+        };
         if let Some(entered) = entered {
             result = self.leave(entered, result).await;
         }
@@ -240,7 +249,7 @@ impl Runner {
         result
     }
 
-    async fn dispatch(
+    pub(super) async fn dispatch(
         &mut self,
         statement: &Statement,
         context: &Context<'_>,
@@ -511,6 +520,8 @@ impl Runner {
             // To drop it rolls it back.
             Err(_) if entered.own => self.open = None,
             Ok(_) => {}
+            // A SELECT has no writes to undo, and the undo would queue behind its abandoned lock wait.
+            Err(Stop::Failed(error)) if error.code == codes::QUERY_TIMEOUT => {}
             Err(_) => {
                 if let Some(open) = &mut self.open {
                     let undone = open.undo(&self.thread.handle, entered.from).await;

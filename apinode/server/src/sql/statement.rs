@@ -116,7 +116,9 @@ impl Runner {
             // Others need not see passwords.
             let shown = if matches!(*statement, Statement::Account(_)) { "" } else { text };
             self.presence.begins(running.began, command, &self.session.database, shown);
+            self.time_limit = self.time_allowed(&statement, text).map(|time| running.began + time);
             let result = self.run(&statement, parameters, output).await;
+            self.time_limit = None;
             if !self.again(&mut attempt, &statement, &result, output).await {
                 running.end = match &result {
                     Ok(Outcome::Rows) => Some(Ok(output.rows)),

@@ -3,6 +3,7 @@
 mod account;
 mod dialect;
 mod grammar;
+pub mod hint;
 mod joins;
 mod label;
 mod lexer;

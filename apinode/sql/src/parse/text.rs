@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use super::{
+    hint,
     lexer::{self, is_name_byte, quoted_length, starts_line_comment},
     operand::is_introducer,
     syntax_error,
@@ -38,6 +39,7 @@ pub fn cut(query: &[u8]) -> Result<Vec<Vec<u8>>, SqlError> {
     let (mut rest, mut executable) = (query, false);
     while let [first, tail @ ..] = rest {
         let length = if let Some(length) = comment(rest, &mut executable)? {
+            hint::keep(&rest[..length], &mut current);
             // A space after `--` would start another comment.
             current.extend_from_slice(if current.ends_with(b"--") { b"/**/" } else { b" " });
             length

@@ -272,10 +272,11 @@ fn launch(
     Ok(Launched { id, name: name.into(), child, log, log_start })
 }
 
-/// Whether a variable of the environment stands for an option of a node, other than how to log.
+/// Whether a variable of the environment stands for an option of a node, other than how to log or what SQL statements may use.
 fn is_setting(name: &OsStr) -> bool {
     let name = name.to_string_lossy();
-    name.starts_with("TWOFOLD_") && !name.starts_with("TWOFOLD_LOG") && name != "TWOFOLD_SLOW_MS"
+    let inherited = ["TWOFOLD_SLOW_MS", "TWOFOLD_QUERY_MEMORY", "TWOFOLD_SPILL_DIR", "TWOFOLD_SPILL_LIMIT"];
+    name.starts_with("TWOFOLD_") && !name.starts_with("TWOFOLD_LOG") && !inherited.contains(&&*name)
 }
 
 impl Launched {

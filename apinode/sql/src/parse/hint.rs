@@ -1,0 +1,77 @@
+//! The optimizer hint `/*+ MAX_EXECUTION_TIME(n) */`. All other hints are ordinary comments.
+
+use std::time::Duration;
+
+use sqlparser::{keywords::Keyword, tokenizer::Token};
+
+use super::{
+    lexer::{is_name_byte, keyword, tokenize},
+    offsets,
+};
+
+const NAME: &str = "MAX_EXECUTION_TIME";
+/// The start of the hint as [`keep`] writes it.
+const PREFIX: &str = " /*+ MAX_EXECUTION_TIME(";
+
+/// Appends the hint to `statement` in a canonical form, if `comment` has one and follows SELECT.
+pub(super) fn keep(comment: &[u8], statement: &mut Vec<u8>) {
+    let Some(milliseconds) = comment.strip_prefix(b"/*+").and_then(argument) else { return };
+    let before = statement.trim_ascii_end();
+    let word = before.rsplit(|&byte| !is_name_byte(byte)).next().unwrap_or_default();
+    if word.eq_ignore_ascii_case(b"select") {
+        statement.truncate(before.len());
+        statement.extend(format!("{PREFIX}{milliseconds}) */").bytes());
+    }
+}
+
+fn argument(hints: &[u8]) -> Option<u32> {
+    let start = hints.windows(NAME.len()).position(|word| word.eq_ignore_ascii_case(NAME.as_bytes()))?;
+    let rest = hints[start + NAME.len()..].trim_ascii_start().strip_prefix(b"(")?;
+    let digits = &rest[..rest.iter().position(|&byte| byte == b')')?];
+    str::from_utf8(digits.trim_ascii()).ok()?.parse().ok()
+}
+
+/// The time limit of a query, given as [`text::cut`](super::text::cut) returns it. As in MySQL, the hint counts only after the first
+/// SELECT of the outermost query, and 0 means no hint.
+pub fn max_execution_time(query: &str) -> Option<Duration> {
+    if !query.contains('+') || !query.contains(PREFIX) {
+        return None;
+    }
+    let tokens = tokenize(query).ok()?;
+    let mut depth = 0;
+    let select = tokens.iter().skip_while(|token| token.token == Token::LParen).find(|token| {
+        depth += i32::from(token.token == Token::LParen) - i32::from(token.token == Token::RParen);
+        depth == 0 && keyword(&token.token) == Keyword::SELECT
+    })?;
+    let (digits, _) = query[offsets(query)(select.span.end)..].strip_prefix(PREFIX)?.split_once(')')?;
+    digits.parse::<u32>().ok().filter(|ms| *ms > 0).map(|ms| Duration::from_millis(ms.into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::parse::text::split;
+
+    #[test]
+    fn the_hint_counts_after_the_outermost_select() {
+        for (query, milliseconds) in [
+            ("SELECT /*+ MAX_EXECUTION_TIME(5) */ 1", Some(5)),
+            ("/* a */ select\n/*+ BKA(t's) max_execution_time ( 70 )*/1", Some(70)),
+            ("(SELECT /*+ MAX_EXECUTION_TIME(5) */ 1) UNION (SELECT 2)", Some(5)),
+            ("WITH c AS (SELECT 'ä') SELECT /*+ MAX_EXECUTION_TIME(5) */ * FROM c", Some(5)),
+            ("SELECT /*+ MAX_EXECUTION_TIME(0) */ 1", None),
+            ("SELECT /*+ MAX_EXECUTION_TIME(x) */ 1", None),
+            ("SELECT /* MAX_EXECUTION_TIME(5) */ 1", None),
+            ("SELECT 1 /*+ MAX_EXECUTION_TIME(5) */", None),
+            ("SELECT (SELECT /*+ MAX_EXECUTION_TIME(5) */ 1)", None),
+            ("SELECT 'SELECT /*+ MAX_EXECUTION_TIME(5) */'", None),
+        ] {
+            let statements = split(query.as_bytes()).unwrap();
+            assert_eq!(
+                max_execution_time(&statements[0]),
+                milliseconds.map(Duration::from_millis),
+                "{query}"
+            );
+        }
+    }
+}
