@@ -3,13 +3,12 @@
 //! Each thread has a cluster client, driven by the runtime, and frontends that speak to it through a
 //! [`Handle`](twofold_client::handle::Handle). All threads listen on the same ports.
 
-pub mod access;
-pub mod certificate;
+pub mod auth;
 pub mod cluster;
 pub mod durations;
 pub mod grpc;
-pub mod limits;
 pub mod memcached;
 pub mod seats;
 pub mod sql;
-pub mod tokens;
+
+pub use auth::{access, certificate, limits, tokens};

@@ -17,7 +17,10 @@ use tokio::{
 use tonic::transport::Server;
 use twofold_apinode::{client::Bounds, sql::wire::password::StoredPassword};
 use twofold_apinode_server::{
-    access::Access, certificate::Certificate, cluster, durations, grpc, limits, memcached, sql,
+    access::Access,
+    auth::{self, Authenticator},
+    certificate::Certificate,
+    cluster, durations, grpc, limits, memcached, sql,
 };
 use twofold_client::{
     admission::Admission,
@@ -118,6 +121,7 @@ struct Sockets {
 /// What all threads serve with.
 #[derive(Clone)]
 struct Servers {
+    auth: Arc<Authenticator>,
     memcached: Arc<memcached::Server>,
     sql: Arc<sql::Server>,
 }
@@ -208,7 +212,7 @@ fn start(
         );
     }
     let memcached = memcached::Server::new(section.memcached_port, threads.into(), arguments.max_connections);
-    let settings = arguments.sql(credentials)?;
+    let settings = arguments.auth(credentials)?;
     // Without one of their own, clients are shown that of the node.
     let of_node = credentials.dir().map(|dir| dir.join(tls::CERTIFICATE));
     let shown = settings
@@ -220,13 +224,14 @@ fn start(
         own.figures(tell);
         shown.iter().for_each(|certificate| certificate.figures(tell));
     });
+    let auth = Authenticator::new(settings);
     let sql = sql::Server::with_resources(
         threads.into(),
         arguments.max_connections,
-        settings,
+        auth.clone(),
         arguments.resources()?,
     );
-    let servers = Servers { memcached, sql };
+    let servers = Servers { auth, memcached, sql };
     let (items, statements) = (servers.memcached.clone(), servers.sql.clone());
     metrics.ask(move |tell| items.figures(tell));
     metrics.ask(move |tell| statements.figures(tell));
@@ -327,12 +332,12 @@ async fn serve(
     let listen = async {
         let prepared = cluster::prepare(&handle).await;
         spawn_local(cluster::prepare_others(handle.clone(), prepared));
-        let token_key = servers.sql.token_key().clone();
+        let token_key = servers.auth.token_key().clone();
         token_key.load(&handle).await;
         if place == 0 {
             spawn_local(token_key.follow(handle.clone()));
         }
-        let access = Access::new(servers.sql.clone(), handle.clone());
+        let access = Access::new(servers.auth, handle.clone());
         let items = sockets.memcached.listen(BACKLOG)?;
         spawn_local(servers.memcached.serve(place, items, handle.clone(), access.clone()));
         let statements = sockets.sql.listen(BACKLOG)?;
@@ -357,7 +362,7 @@ async fn serve(
 
 impl Arguments {
     /// Who may come to the frontends, and how.
-    fn sql(&self, credentials: &Credentials) -> Result<sql::Settings, Failure> {
+    fn auth(&self, credentials: &Credentials) -> Result<auth::Settings, Failure> {
         let own = |name: &str| credentials.dir().map(|dir| dir.join(name));
         let files = self.tls_cert.clone().zip(self.tls_key.clone());
         let certificate = match files.or_else(|| own(tls::CERTIFICATE).zip(own(tls::KEY))) {
@@ -376,7 +381,7 @@ impl Arguments {
             ));
         }
         let (password, require_tls, insecure) = (self.password()?, self.require_tls, self.insecure);
-        Ok(sql::Settings { password, certificate, require_tls, insecure })
+        Ok(auth::Settings { password, certificate, require_tls, insecure })
     }
 
     /// The memory and disk space of SQL statements.

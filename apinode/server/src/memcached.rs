@@ -50,10 +50,10 @@ use twofold_runtime::tls::Stream;
 
 use crate::{
     access::{Access, Permitted, Principal, Way, permit},
+    auth::logins::AccountWatch,
     durations::{self, Slow},
     limits::Seat,
     seats::{Frontend, Seats},
-    sql::AccountWatch,
 };
 
 /// This protocol by ALPN.

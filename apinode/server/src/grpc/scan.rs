@@ -28,8 +28,8 @@ use super::{
 };
 use crate::{
     access::{Permitted, Principal, permit},
+    auth::logins::AccountWatch,
     durations::{self, Slow},
-    sql::AccountWatch,
 };
 
 /// Responses that wait for the client to read them.

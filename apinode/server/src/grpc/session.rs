@@ -33,8 +33,8 @@ use super::{
 };
 use crate::{
     access::{Permitted, Principal},
+    auth::logins::{AccountWatch, revoked},
     durations::{self, Slow},
-    sql::{AccountWatch, revoked},
 };
 use twofold_client::{
     assemble::Shape,

@@ -27,20 +27,17 @@ use twofold_apinode::sql::{
     },
 };
 
-use crate::limits::Seat;
+use crate::auth::{host, limits::Seat, logins::lost_access, users::User};
 
 use super::{
     Stop, Thread,
-    connections::host,
     cursor::Cursor,
-    logins::lost_access,
     output::{Output, PacketWriter, WRITE_BYTES, flush},
     prepared::PreparedStatements,
     run::{Outcome, Runner},
     show::is_like,
     statement::Source,
     tls::{self, Tls},
-    users::User,
 };
 
 /// How long a client may take to say who it is.
@@ -162,7 +159,7 @@ impl Connection {
             connection: self.runner.presence.number,
             nonce: &self.nonce,
             status: status::AUTOCOMMIT,
-            tls: self.runner.thread.server.settings.certificate.is_some(),
+            tls: self.runner.thread.server.auth.settings.certificate.is_some(),
         };
         greeting.put(&mut self.packets);
         match self.log_in(peer).await {
@@ -183,7 +180,7 @@ impl Connection {
     async fn log_in(&mut self, peer: SocketAddr) -> Result<(), Stop> {
         self.flush().await?;
         let mut payload = self.answer().await?;
-        let settings = &self.runner.thread.server.settings;
+        let settings = &self.runner.thread.server.auth.settings;
         if handshake::asks_for_tls(&payload) {
             let Some(certificate) = &settings.certificate else {
                 let text = "Bad handshake: TLS is not configured on this API node; connect without TLS";
@@ -217,7 +214,7 @@ impl Connection {
         }
         self.runner.session.charsets = self.encoding.into();
         self.packets.encoding = Some(self.encoding);
-        let user = self.runner.find_user(&login.user, peer).await?;
+        let user = self.runner.thread.server.auth.find_user(self.runner.handle(), &login.user, peer).await?;
         let password = user.as_ref().map(|user| user.password.as_ref());
         // Who is not known is asked as if he were.
         let is_known = |method: &Method| password.flatten().is_none_or(|password| password.knows(*method));

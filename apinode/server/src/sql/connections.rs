@@ -4,7 +4,7 @@ use std::{
     collections::BTreeMap,
     net::SocketAddr,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex,
         atomic::{AtomicBool, AtomicU32, Ordering},
     },
     time::Instant,
@@ -12,7 +12,7 @@ use std::{
 
 use tokio::sync::Notify;
 use twofold_apinode::sql::{
-    account::{Account, LOCALHOST},
+    account::Account,
     error::{SqlError, codes},
     session::Identity,
     types::SqlType,
@@ -21,7 +21,10 @@ use twofold_apinode::sql::{
 };
 
 use super::show::text_columns;
-use crate::durations::Slow;
+use crate::{
+    auth::{host, lock, logins::Disconnect},
+    durations::Slow,
+};
 
 /// Bytes of a statement's text that are kept while it runs, and characters of it that are shown unless all is asked for.
 const TEXT_MAX: usize = 4096;
@@ -75,10 +78,6 @@ impl Drop for Place<'_> {
     fn drop(&mut self) {
         lock(&self.among.open).remove(&self.presence.number);
     }
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Connections {
@@ -149,10 +148,10 @@ pub(super) fn process_columns() -> Vec<ResultColumn> {
     columns
 }
 
-/// The host of a client, as users have it.
-pub(super) fn host(peer: SocketAddr) -> String {
-    let address = peer.ip().to_canonical();
-    if address.is_loopback() { LOCALHOST.to_owned() } else { address.to_string() }
+impl Disconnect for Presence {
+    fn disconnect(&self) {
+        self.end();
+    }
 }
 
 impl Presence {

@@ -37,6 +37,8 @@ use twofold_proto::{
     wire::Reader,
 };
 
+use crate::auth::SYSTEM_DATABASE;
+
 use super::{
     Stop,
     counters::id_max,
@@ -49,8 +51,6 @@ const DATABASES: &str = "mysql.databases";
 const BREATH: Duration = Duration::from_millis(100);
 /// How long it is waited for a management leader to say that a table is there which is known here.
 const KNOWN_PATIENCE: Duration = Duration::from_secs(1);
-/// The database of our own tables.
-pub(crate) const SYSTEM: &str = "mysql";
 
 fn databases_table() -> Table {
     Table::new(
@@ -173,7 +173,11 @@ pub(super) fn databases_of_tables(handle: &Handle) -> BTreeSet<String> {
 
 /// Whether there is such a database: it was created, or there are tables in it.
 pub(super) async fn database_exists(handle: &Handle, name: &str) -> Result<bool, SqlError> {
-    if is_own(name) || name == SYSTEM || name == INFORMATION || databases_of_tables(handle).contains(name) {
+    if is_own(name)
+        || name == SYSTEM_DATABASE
+        || name == INFORMATION
+        || databases_of_tables(handle).contains(name)
+    {
         return Ok(true);
     }
     // Without the table of databases none was created.

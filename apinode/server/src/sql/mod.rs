@@ -8,7 +8,6 @@ mod define;
 mod explain;
 mod insert;
 mod join;
-mod logins;
 mod output;
 mod prepared;
 mod run;
@@ -45,7 +44,7 @@ use twofold_apinode::{
         budget::STATEMENT_MAX,
         error::{SqlError, codes},
         session::Scope,
-        wire::{packet::Packets, password::StoredPassword, result},
+        wire::{packet::Packets, result},
     },
 };
 use twofold_client::handle::Handle;
@@ -54,39 +53,22 @@ use twofold_proto::{
     figure::{Figure, FigureKind},
 };
 
+pub use crate::auth::Settings;
 use crate::{
-    certificate::Certificate,
-    limits::Usage,
+    auth::{Authenticator, HasAuthenticator},
     seats::{Frontend, Seats},
     tokens::TokenKey,
 };
 use connections::Connections;
 use counters::Counters;
-pub(crate) use define::SYSTEM as SYSTEM_DATABASE;
-use logins::Logins;
-pub(crate) use logins::{AccountWatch, revoked};
 pub(crate) use output::{Output, Writer};
 pub(crate) use run::{Outcome, Runner};
 pub use spill::{Spill, SpillFile};
 pub(crate) use statement::{Source, shares};
-pub(crate) use users::identify;
 
 /// Plans that a thread keeps, and bytes of their statements' texts.
 const PLANS_MAX: usize = 1024;
 const PLAN_TEXT_MAX: usize = 4096;
-
-/// Who may come, and how.
-#[derive(Debug, Default)]
-pub struct Settings {
-    /// That of `root`, whatever the cluster says.
-    pub password: Option<StoredPassword>,
-    /// With one there is TLS, for clients of all protocols.
-    pub certificate: Option<Arc<Certificate>>,
-    /// Nobody comes without TLS.
-    pub require_tls: bool,
-    /// Clients of gRPC and memcached who do not say who they are may do anything, wherever they come from.
-    pub insecure: bool,
-}
 
 /// The memory and disk space that statements may use.
 #[derive(Debug)]
@@ -107,12 +89,9 @@ impl Default for Resources {
 #[derive(Debug)]
 pub struct Server {
     seats: Arc<Seats>,
-    settings: Settings,
+    auth: Arc<Authenticator>,
     pub(crate) connections: Connections,
-    logins: Logins,
-    token_key: TokenKey,
     counters: Counters,
-    pub(crate) usage: Usage,
     query_memory: usize,
     pub(crate) spill: Spill,
     statements: AtomicU64,
@@ -122,26 +101,23 @@ pub struct Server {
 impl Server {
     /// For so many connections at most.
     pub fn new(threads: usize, connections_max: usize, settings: Settings) -> Arc<Server> {
-        Server::with_resources(threads, connections_max, settings, Resources::default())
+        Server::with_resources(threads, connections_max, Authenticator::new(settings), Resources::default())
     }
 
-    /// Like [`Server::new`], with other than the default resources.
+    /// Like [`Server::new`], with an authenticator that other frontends share, and with these resources.
     pub fn with_resources(
         threads: usize,
         connections_max: usize,
-        settings: Settings,
+        auth: Arc<Authenticator>,
         resources: Resources,
     ) -> Arc<Server> {
         Arc::new(Server {
             query_memory: resources.query_memory,
             spill: resources.spill,
             seats: Seats::new(threads, connections_max),
-            settings,
+            auth,
             connections: Connections::default(),
-            logins: Logins::default(),
-            token_key: TokenKey::default(),
             counters: Counters::new(),
-            usage: Usage::default(),
             statements: AtomicU64::new(0),
             errors: AtomicU64::new(0),
         })
@@ -155,16 +131,12 @@ impl Server {
 
     /// The key that signs transaction tokens.
     pub fn token_key(&self) -> &TokenKey {
-        &self.token_key
-    }
-
-    pub(crate) fn settings(&self) -> &Settings {
-        &self.settings
+        self.auth.token_key()
     }
 
     /// What sessions of one thread share.
     pub(crate) fn thread(self: Arc<Server>, handle: Handle) -> Rc<Thread> {
-        tokio::task::spawn_local(self.clone().poll_accounts(handle.clone()));
+        tokio::task::spawn_local(self.auth.clone().poll_accounts(handle.clone()));
         Rc::new(Thread { server: self, handle, plans: RefCell::default() })
     }
 
@@ -179,6 +151,12 @@ impl Server {
         tell(counter("statements", "Statements executed", load(&self.statements)));
         tell(counter("errors", "Statements that failed", load(&self.errors)));
         self.spill.figures(tell);
+    }
+}
+
+impl HasAuthenticator for Server {
+    fn authenticator(self: Arc<Self>) -> Arc<Authenticator> {
+        self.auth.clone()
     }
 }
 

@@ -26,13 +26,15 @@ use twofold_proto::{
     wire::Reader,
 };
 
-use crate::limits::Share;
+use crate::auth::{
+    limits::Share,
+    logins::{AccountWatch, revoked},
+};
 
 use super::{
     Stop, Thread,
     connections::Presence,
     define,
-    logins::{AccountWatch, revoked},
     output::Output,
     transaction::{Open, encoded, options, unknown_savepoint},
 };

@@ -18,12 +18,14 @@ use twofold_proto::error::counted;
 use super::{
     Plan, Stop,
     connections::Presence,
-    logins::revoked,
     output::Output,
     prepared::Prepared,
     run::{Outcome, Runner, error_warnings},
 };
-use crate::durations::{self, Slow};
+use crate::{
+    auth::logins::revoked,
+    durations::{self, Slow},
+};
 
 /// How often a statement is bound, while tables change under it.
 const BIND_ATTEMPTS: u32 = 4;

@@ -5,6 +5,7 @@
 
 use std::{
     collections::BTreeMap,
+    fmt,
     sync::{
         Arc, Mutex,
         atomic::{AtomicU64, Ordering},
@@ -22,16 +23,20 @@ use twofold_client::handle::Handle;
 use twofold_proto::error::{Error, ErrorCode};
 
 use super::{
-    Server,
-    connections::{Presence, lock},
+    Authenticator, lock,
     users::{User, read_users},
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a statement that takes access away waits for other API nodes to poll.
-pub(super) const PROPAGATION_TIME: Duration = Duration::from_millis(250);
+pub(crate) const PROPAGATION_TIME: Duration = Duration::from_millis(250);
 /// Accounts read per request.
 const BATCH: usize = 256;
+
+/// A connection that is closed when its login ends.
+pub(crate) trait Disconnect: fmt::Debug + Send + Sync {
+    fn disconnect(&self);
+}
 
 /// The authenticated connections of this API node.
 #[derive(Debug, Default)]
@@ -62,7 +67,7 @@ struct Login {
     state: Mutex<State>,
     closed: Notify,
     /// The MySQL connection to close. Other frontends wait for `closed`.
-    connection: Option<Arc<Presence>>,
+    connection: Option<Arc<dyn Disconnect>>,
 }
 
 #[derive(Debug)]
@@ -111,7 +116,7 @@ impl Login {
         if state.must_close() {
             self.closed.notify_waiters();
             if let Some(connection) = &self.connection {
-                connection.end();
+                connection.disconnect();
             }
         }
     }
@@ -123,7 +128,7 @@ impl Logins {
         &self,
         user: &User,
         is_encrypted: bool,
-        connection: Option<Arc<Presence>>,
+        connection: Option<Arc<dyn Disconnect>>,
     ) -> AccountWatch {
         let state =
             State { user: user.clone(), is_encrypted, next_password: None, has_ended: false, kept_open: 0 };
@@ -164,9 +169,9 @@ impl Logins {
     }
 }
 
-impl Server {
+impl Authenticator {
     /// Polls for account changes forever. All threads take part, so one overloaded thread cannot delay a revocation.
-    pub(super) async fn poll_accounts(self: Arc<Server>, handle: Handle) {
+    pub(crate) async fn poll_accounts(self: Arc<Authenticator>, handle: Handle) {
         loop {
             sleep(POLL_INTERVAL).await;
             if let Ok(mut refreshed) = self.logins.refreshed.try_lock()
@@ -178,7 +183,7 @@ impl Server {
     }
 
     /// Applies all committed account changes now. Rows that cannot be read are left to the next poll.
-    pub(super) async fn refresh_accounts(&self, handle: &Handle) {
+    pub(crate) async fn refresh_accounts(&self, handle: &Handle) {
         let mut refreshed = self.logins.refreshed.lock().await;
         *refreshed = self.read_accounts(handle).await;
     }
@@ -278,7 +283,7 @@ impl AccountWatch {
     }
 
     /// The account as this node last saw it.
-    pub(super) fn user(&self) -> Option<User> {
+    pub(crate) fn user(&self) -> Option<User> {
         self.login().map(|login| lock(&login.state).user.clone())
     }
 
@@ -286,7 +291,7 @@ impl AccountWatch {
     ///
     /// # Errors
     /// If another connection changed the credentials first. A stale login must not overwrite a password reset.
-    pub(super) fn announce(&self, before: &User, after: &User) -> Result<(), Error> {
+    pub(crate) fn announce(&self, before: &User, after: &User) -> Result<(), Error> {
         let Some(login) = self.login() else { return Ok(()) };
         let mut state = lock(&login.state);
         if state.user.account == before.account {
@@ -299,13 +304,13 @@ impl AccountWatch {
     }
 
     /// Postpones closing the connection, so that a user who drops their own account gets the statement's result.
-    pub(super) fn keep_open(&self) -> KeepOpen<'_> {
+    pub(crate) fn keep_open(&self) -> KeepOpen<'_> {
         KeepOpen(self.login().inspect(|login| lock(&login.state).kept_open += 1))
     }
 }
 
 /// See [`AccountWatch::keep_open`].
-pub(super) struct KeepOpen<'w>(Option<&'w Login>);
+pub(crate) struct KeepOpen<'w>(Option<&'w Login>);
 
 impl Drop for KeepOpen<'_> {
     fn drop(&mut self) {
@@ -318,7 +323,7 @@ impl Drop for KeepOpen<'_> {
 }
 
 /// Whether `before` may allow a database that `after` does not.
-pub(super) fn lost_access(before: &Grants, after: &Grants) -> bool {
+pub(crate) fn lost_access(before: &Grants, after: &Grants) -> bool {
     !after.all && (before.all || !before.databases.is_subset(&after.databases))
 }
 

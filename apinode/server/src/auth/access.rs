@@ -15,11 +15,9 @@ use twofold_proto::{
 };
 use twofold_runtime::tls::Stream;
 
-use crate::{
-    certificate::accept,
-    limits::Share,
-    sql::{self, AccountWatch, SYSTEM_DATABASE},
-    tokens::Signer,
+use super::{
+    Authenticator, HasAuthenticator, SYSTEM_DATABASE, certificate::accept, limits::Share,
+    logins::AccountWatch, tokens::Signer, users::identify,
 };
 
 /// How a client has come.
@@ -73,27 +71,29 @@ pub(crate) struct Principal {
 /// The door for clients of one thread.
 #[derive(Clone, Debug)]
 pub struct Access {
-    server: Arc<sql::Server>,
+    auth: Arc<Authenticator>,
     /// To where the cluster can be asked for its users. What that needs does not leave its thread.
     questions: mpsc::UnboundedSender<(Option<Login>, Way, Answer)>,
 }
 
 impl Access {
     /// That of SQL's users, for the thread that has this handle and calls this.
-    pub fn new(server: Arc<sql::Server>, handle: Handle) -> Access {
+    pub fn new(auth: Arc<impl HasAuthenticator>, handle: Handle) -> Access {
+        let auth = auth.authenticator();
         // No more wait in it than there are clients.
         let (questions, mut asked) = mpsc::unbounded_channel::<(Option<Login>, Way, Answer)>();
-        let thread = server.clone().thread(handle);
+        spawn_local(auth.clone().poll_accounts(handle.clone()));
+        let shared = auth.clone();
         spawn_local(async move {
             while let Some((login, way, answer)) = asked.recv().await {
-                let thread = thread.clone();
+                let (auth, handle) = (shared.clone(), handle.clone());
                 // A client that is gone needs no answer.
                 spawn_local(
-                    async move { answer.send(sql::identify(thread, login, way).await.map(Arc::new)) },
+                    async move { answer.send(identify(&auth, &handle, login, way).await.map(Arc::new)) },
                 );
             }
         });
-        Access { server, questions }
+        Access { auth, questions }
     }
 
     /// Hears a client of this protocol, with TLS if it wants that.
@@ -101,7 +101,7 @@ impl Access {
     /// # Errors
     /// If the connection breaks, or TLS does not come about.
     pub async fn accept(&self, stream: TcpStream, protocol: &[u8]) -> std::io::Result<Stream> {
-        accept(stream, self.server.settings().certificate.as_deref(), protocol).await
+        accept(stream, self.auth.settings.certificate.as_deref(), protocol).await
     }
 
     /// Who this is. One who says nothing is `root`, if that has no password and comes from this machine.
@@ -116,13 +116,13 @@ impl Access {
     /// Full access that does not depend on any account.
     fn root(&self) -> Arc<Principal> {
         let identity = Identity::root();
-        let signer = self.server.token_key().signer(&identity.account, 0).trusting();
+        let signer = self.auth.token_key.signer(&identity.account, 0).trusting();
         Arc::new(Principal { identity, share: Share::default(), watch: AccountWatch::default(), signer })
     }
 
     /// Like [`Access::identify`], but the result follows later changes of the account.
     pub(crate) async fn authenticate(&self, login: Option<Login>, way: Way) -> Result<Arc<Principal>, Error> {
-        let settings = self.server.settings();
+        let settings = &self.auth.settings;
         let (is_local, refused) = (way.peer.ip().to_canonical().is_loopback(), |text: &str| {
             Err(Error::new(ErrorCode::NotKnown, text))
         });

@@ -1,0 +1,81 @@
+//! Users, privileges, TLS policy and quotas, for all frontends.
+
+pub mod access;
+pub mod certificate;
+pub mod limits;
+pub(crate) mod logins;
+pub mod tokens;
+pub(crate) mod users;
+
+use std::{
+    net::SocketAddr,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use twofold_apinode::sql::{account::LOCALHOST, wire::password::StoredPassword};
+
+use self::{certificate::Certificate, limits::Usage, logins::Logins, tokens::TokenKey};
+
+/// The database of our own tables.
+pub(crate) const SYSTEM_DATABASE: &str = "mysql";
+
+/// Who may come, and how.
+#[derive(Debug, Default)]
+pub struct Settings {
+    /// That of `root`, whatever the cluster says.
+    pub password: Option<StoredPassword>,
+    /// With one there is TLS, for clients of all protocols.
+    pub certificate: Option<Arc<Certificate>>,
+    /// Nobody comes without TLS.
+    pub require_tls: bool,
+    /// Clients of gRPC and memcached who do not say who they are may do anything, wherever they come from.
+    pub insecure: bool,
+}
+
+/// The authentication state of an API node, shared by all of its threads and frontends.
+#[derive(Debug)]
+pub struct Authenticator {
+    pub(crate) settings: Settings,
+    pub(crate) usage: Usage,
+    logins: Logins,
+    token_key: TokenKey,
+}
+
+impl Authenticator {
+    /// One without any logins yet.
+    pub fn new(settings: Settings) -> Arc<Authenticator> {
+        Arc::new(Authenticator {
+            settings,
+            usage: Usage::default(),
+            logins: Logins::default(),
+            token_key: TokenKey::default(),
+        })
+    }
+
+    /// The key that signs transaction tokens.
+    pub fn token_key(&self) -> &TokenKey {
+        &self.token_key
+    }
+}
+
+/// An [`Authenticator`], or a frontend that uses one.
+pub trait HasAuthenticator {
+    /// The authenticator.
+    fn authenticator(self: Arc<Self>) -> Arc<Authenticator>;
+}
+
+impl HasAuthenticator for Authenticator {
+    fn authenticator(self: Arc<Self>) -> Arc<Authenticator> {
+        self
+    }
+}
+
+/// The host of a client, as users have it.
+pub(crate) fn host(peer: SocketAddr) -> String {
+    let address = peer.ip().to_canonical();
+    if address.is_loopback() { LOCALHOST.to_owned() } else { address.to_string() }
+}
+
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
