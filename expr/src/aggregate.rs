@@ -8,6 +8,11 @@ use crate::{
     value::Datum,
 };
 
+/// The length of the longest binary string that MySQL accepts in BIT_AND, BIT_OR and BIT_XOR.
+pub const BIT_AGGREGATE_BYTES_MAX: u32 = 511;
+/// The largest `group_concat_max_len` for which the result is a VARCHAR or VARBINARY.
+const CONCAT_VARCHAR_MAX: u32 = 512;
+
 /// What an aggregate makes of the values of a group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AggregateKind {
@@ -21,13 +26,35 @@ pub enum AggregateKind {
     Min,
     /// The largest.
     Max,
+    /// Their texts, joined as [`Aggregate::concat`] specifies.
+    GroupConcat,
+    /// The bits that are set in all.
+    BitAnd,
+    /// The bits that are set in any.
+    BitOr,
+    /// The bits that are set in an odd number of them.
+    BitXor,
+    /// Their standard deviation as a population.
+    StdPop,
+    /// Their standard deviation as a sample.
+    StdSamp,
+    /// Their variance as a population.
+    VarPop,
+    /// Their variance as a sample.
+    VarSamp,
 }
 
 impl AggregateKind {
     /// By its name, in small letters.
     pub fn from_name(name: &str) -> Option<AggregateKind> {
         use AggregateKind::*;
-        [Count, Sum, Avg, Min, Max].into_iter().find(|kind| kind.name() == name)
+        let all =
+            [Count, Sum, Avg, Min, Max, GroupConcat, BitAnd, BitOr, BitXor, StdPop, StdSamp, VarPop, VarSamp];
+        match name {
+            "std" | "stddev" => Some(StdPop),
+            "variance" => Some(VarPop),
+            _ => all.into_iter().find(|kind| kind.name() == name),
+        }
     }
 
     /// Its name.
@@ -38,6 +65,14 @@ impl AggregateKind {
             AggregateKind::Avg => "avg",
             AggregateKind::Min => "min",
             AggregateKind::Max => "max",
+            AggregateKind::GroupConcat => "group_concat",
+            AggregateKind::BitAnd => "bit_and",
+            AggregateKind::BitOr => "bit_or",
+            AggregateKind::BitXor => "bit_xor",
+            AggregateKind::StdPop => "stddev_pop",
+            AggregateKind::StdSamp => "stddev_samp",
+            AggregateKind::VarPop => "var_pop",
+            AggregateKind::VarSamp => "var_samp",
         }
     }
 }
@@ -90,6 +125,28 @@ impl Aggregate {
                 typing::decimal_type(digits, crate::decimal::quotient_scale(of.decimals()))
             }
             (AggregateKind::Sum | AggregateKind::Avg, None) => SqlType::Double,
+            (
+                AggregateKind::StdPop
+                | AggregateKind::StdSamp
+                | AggregateKind::VarPop
+                | AggregateKind::VarSamp,
+                _,
+            ) => SqlType::Double,
+            (AggregateKind::BitAnd | AggregateKind::BitOr | AggregateKind::BitXor, _) => match of.is_binary()
+            {
+                true => SqlType::Varbinary(typing::bytes(of).min(BIT_AGGREGATE_BYTES_MAX)),
+                false => SqlType::UNSIGNED,
+            },
+            (AggregateKind::GroupConcat, _) => {
+                let length =
+                    self.concat.as_ref().map_or(0, |concat| concat.max_bytes.try_into().unwrap_or(u32::MAX));
+                match (of.is_binary(), length) {
+                    (true, ..=CONCAT_VARCHAR_MAX) => SqlType::Varbinary(length),
+                    (false, ..=CONCAT_VARCHAR_MAX) => SqlType::Varchar(length),
+                    (true, _) => SqlType::Blob(length),
+                    (false, _) => SqlType::Text(length.saturating_mul(4)),
+                }
+            }
         }
     }
 }

@@ -22,6 +22,17 @@ impl Batch {
         Batch { width, len: 0, values: Vec::with_capacity(width * rows) }
     }
 
+    /// A batch of `len` rows whose values are stored one row after another.
+    pub fn from_values(width: usize, len: usize, values: Vec<Datum>) -> Batch {
+        assert_eq!(values.len(), len * width, "values of the wrong number");
+        Batch { width, len, values }
+    }
+
+    /// The values of all rows, one row after another.
+    pub fn values(&self) -> &[Datum] {
+        &self.values
+    }
+
     /// The number of columns.
     pub fn width(&self) -> usize {
         self.width

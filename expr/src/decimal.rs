@@ -25,8 +25,19 @@ pub struct Decimal {
     pub scale: u8,
 }
 
-fn power(exponent: u8) -> Option<i128> {
-    10i128.checked_pow(exponent.into())
+static POWERS: [i128; DIGITS_MAX as usize + 1] = {
+    let mut powers = [1; DIGITS_MAX as usize + 1];
+    let mut exponent = 1;
+    while exponent < powers.len() {
+        powers[exponent] = 10 * powers[exponent - 1];
+        exponent += 1;
+    }
+    powers
+};
+
+#[inline]
+pub(crate) fn power(exponent: u8) -> Option<i128> {
+    POWERS.get(usize::from(exponent)).copied()
 }
 
 /// Half is rounded away from zero.
@@ -72,8 +83,10 @@ impl Decimal {
     }
 
     /// The nearest one of this scale; `None` if it has too many digits.
+    #[inline]
     pub fn rescale(self, scale: u8) -> Option<Decimal> {
         let digits = match scale.checked_sub(self.scale) {
+            Some(0) => self.digits,
             Some(more) => self.digits.checked_mul(power(more)?)?,
             None => divide_rounded(self.digits, power(self.scale - scale)?)?,
         };
@@ -88,12 +101,14 @@ impl Decimal {
         }
     }
 
+    #[inline]
     fn aligned(self, other: Decimal) -> Option<(i128, i128, u8)> {
         let scale = self.scale.max(other.scale);
         Some((self.rescale(scale)?.digits, other.rescale(scale)?.digits, scale))
     }
 
     /// The sum.
+    #[inline]
     pub fn plus(self, other: Decimal) -> Option<Decimal> {
         let (a, b, scale) = self.aligned(other)?;
         Some(Decimal { digits: a.checked_add(b)?, scale })
@@ -152,11 +167,18 @@ impl Decimal {
 
     /// The nearest float.
     pub fn to_f64(self) -> f64 {
+        // Both operands are exact as floats, so the division rounds only once.
+        if let (..=22, Ok(digits @ -0x20_0000_0000_0000..=0x20_0000_0000_0000)) =
+            (self.scale, i64::try_from(self.digits))
+        {
+            return digits as f64 / POWERS[usize::from(self.scale)] as f64;
+        }
         // Reading the text rounds once, a division would round twice.
         self.to_string().parse().unwrap_or(f64::NAN)
     }
 
     /// How they compare as numbers.
+    #[inline]
     pub fn compare(self, other: Decimal) -> Ordering {
         match self.aligned(other) {
             Some((a, b, _)) => a.cmp(&b),
@@ -238,6 +260,12 @@ mod tests {
             let value = Decimal { digits: digits.into(), scale };
             let read = Decimal::parse(&value.to_string()).unwrap();
             prop_assert_eq!((read.digits, read.scale), (value.digits, value.scale));
+        }
+
+        #[test]
+        fn floats_are_those_of_the_text(digits: i64, shift in 0u32..64, scale in 0u8..=SCALE_MAX) {
+            let value = Decimal { digits: (digits >> shift).into(), scale };
+            prop_assert_eq!(value.to_f64(), value.to_string().parse::<f64>().unwrap());
         }
 
         #[test]

@@ -22,6 +22,7 @@ macro_rules! codes {
         pub mod codes {
             use super::Code;
             $($(#[$doc])* pub const $name: Code = Code { number: $number, state: $state };)*
+            pub(crate) const ALL: &[Code] = &[$($name),*];
         }
     };
 }
@@ -215,6 +216,8 @@ codes! {
     AUTH_UNSUPPORTED = 1251, "08004";
     /// Two things of one name.
     NOT_UNIQUE_TABLE = 1066, "42000";
+    /// The result of GROUP_CONCAT exceeded `group_concat_max_len`.
+    CUT_BY_GROUP_CONCAT = 1260, "HY000";
     /// A number does not fit the column.
     OUT_OF_RANGE = 1264, "22003";
     /// The value was cut, as a note or a warning.

@@ -3,16 +3,24 @@
 
 pub mod aggregate;
 pub mod batch;
+pub mod bloom;
 pub mod budget;
 pub mod charset;
+pub mod codec;
 pub mod collation;
 pub mod decimal;
 pub mod error;
 pub mod expression;
+pub mod group;
 pub mod interval;
+pub mod key;
 pub mod kind;
+pub mod program;
+pub mod sort;
 pub mod temporal;
 pub mod temporal_input;
+#[cfg(test)]
+mod testing;
 pub mod types;
 pub mod value;
 pub mod wide;

@@ -52,7 +52,8 @@ pub fn micros_of_day(hour: i64, minute: i64, second: i64, micros: u32) -> Option
 
 /// Microseconds since 1970.
 pub fn date_time(days: i32, micros: i64) -> i64 {
-    i64::from(days) * DAY + micros
+    // Other frontends can store days that are out of range.
+    i64::from(days).saturating_mul(DAY).saturating_add(micros)
 }
 
 /// The day's number, and the microseconds since its midnight.
@@ -64,7 +65,7 @@ pub fn split(at: i64) -> (i32, i64) {
 /// Rounded to so many digits of a second.
 pub fn round(at: i64, digits: u8) -> i64 {
     let unit = 10i64.pow(6 - u32::from(digits.min(6)));
-    (at + unit / 2).div_euclid(unit) * unit
+    at.saturating_add(unit / 2).div_euclid(unit).saturating_mul(unit)
 }
 
 /// `2024-02-29`.
@@ -96,7 +97,7 @@ pub fn parse(text: &str) -> Option<(i64, bool)> {
 
 /// Rounds a TIME to `digits` fractional digits; ties go away from zero.
 pub fn round_span(span: i64, digits: u8) -> i64 {
-    round(span.abs(), digits) * span.signum()
+    round(span.saturating_abs(), digits) * span.signum()
 }
 
 /// The longest span: 838:59:59.

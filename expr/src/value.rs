@@ -103,16 +103,29 @@ impl Datum {
     }
 
     /// Whether it is NULL.
+    #[inline]
     pub fn is_null(&self) -> bool {
-        *self == Datum::Null
+        matches!(self, Datum::Null)
+    }
+
+    /// Replaces the value by a copy of `other`, reusing its buffer if both are strings of the same kind.
+    #[inline]
+    pub fn assign(&mut self, other: &Datum) {
+        match (&mut *self, other) {
+            (Datum::Text(buffer), Datum::Text(text)) => buffer.clone_from(text),
+            (Datum::Binary(buffer), Datum::Binary(bytes)) => buffer.clone_from(bytes),
+            _ => *self = other.clone(),
+        }
     }
 
     /// Whether it is characters or bytes.
+    #[inline]
     pub fn is_string(&self) -> bool {
         matches!(self, Datum::Text(_) | Datum::Binary(_))
     }
 
     /// The bytes of a string.
+    #[inline]
     pub fn as_bytes(&self) -> Option<&[u8]> {
         match self {
             Datum::Text(text) => Some(text.as_bytes()),
@@ -186,6 +199,7 @@ impl Datum {
     }
 
     /// The exact number of a whole or exact one, or of a time.
+    #[inline]
     pub fn to_decimal(&self) -> Option<Decimal> {
         match self {
             Datum::Int(value) => Some(Decimal::integer((*value).into())),
@@ -254,6 +268,7 @@ impl Datum {
     }
 
     /// Whether a condition that has this value holds; `None` for NULL.
+    #[inline]
     pub fn truth(&self) -> Option<bool> {
         match self {
             Datum::Null => None,
@@ -265,8 +280,10 @@ impl Datum {
     }
 
     /// The order in which rows are sorted and grouped: NULL first. Both are values of one column.
+    #[inline]
     pub fn sort_order(&self, other: &Datum) -> Ordering {
         match (self, other) {
+            (Datum::Int(a), Datum::Int(b)) => a.cmp(b),
             (Datum::Null, Datum::Null) => Ordering::Equal,
             (Datum::Null, _) => Ordering::Less,
             (_, Datum::Null) => Ordering::Greater,
@@ -283,6 +300,7 @@ impl Datum {
     }
 
     /// How much memory it takes, about.
+    #[inline]
     pub fn bytes(&self) -> usize {
         let wide = if matches!(self, Datum::Wide(_)) { 2 * size_of::<Wide>() } else { 0 };
         size_of::<Datum>() + wide + self.as_bytes().map_or(0, <[u8]>::len)

@@ -81,6 +81,17 @@ impl Wide {
         Wide { digits: if negative { -digits } else { digits }, scale: scale.into() }
     }
 
+    /// The digits in two's complement, least significant byte first.
+    pub(crate) fn digit_bytes(&self) -> Vec<u8> {
+        self.digits.to_signed_bytes_le()
+    }
+
+    /// Reverses [`Wide::digit_bytes`]; `None` for a number that is longer than rounding can make any.
+    pub(crate) fn from_digit_bytes(bytes: &[u8], scale: u32) -> Option<Wide> {
+        (bytes.len() <= DIGITS_MAX as usize && scale <= 2 * DIGITS_MAX)
+            .then(|| Wide { digits: BigInt::from_signed_bytes_le(bytes), scale })
+    }
+
     /// The same number in the compact representation, if it fits.
     pub fn narrow(&self) -> Option<Decimal> {
         let scale = u8::try_from(self.scale).ok().filter(|scale| *scale <= decimal::SCALE_MAX)?;

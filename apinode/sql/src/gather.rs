@@ -470,6 +470,7 @@ impl Accumulator {
                     self.best = Some(value);
                 }
             }
+            other => return Err(SqlError::not_supported(other.name())),
         }
         Ok(more)
     }
@@ -483,6 +484,7 @@ impl Accumulator {
                 calculate(Binary::Divide, &sum, &Datum::Int(self.count), context)?
             }
             (AggregateKind::Sum | AggregateKind::Avg, _) => Datum::Null,
+            (other, _) => return Err(SqlError::not_supported(other.name())),
         })
     }
 }

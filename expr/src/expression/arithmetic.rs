@@ -13,7 +13,7 @@ use crate::{
     wide::Rounding,
 };
 
-pub(super) fn out_of_range(sql_type: &str, operation: impl Display) -> SqlError {
+pub(crate) fn out_of_range(sql_type: &str, operation: impl Display) -> SqlError {
     SqlError::new(codes::NUMBER_OUT_OF_RANGE, format!("{sql_type} value is out of range in '{operation}'"))
 }
 
@@ -128,7 +128,7 @@ pub(super) fn invert(datum: &Datum, context: &Context<'_>) -> Result<Datum, SqlE
 }
 
 /// Computes `|`, `&`, `^`, `<<` or `>>`, on binary strings or on 64 bits.
-pub(super) fn bitwise(
+pub(crate) fn bitwise(
     operator: Binary,
     a: &Datum,
     b: &Datum,

@@ -10,7 +10,7 @@ use super::{
     pattern,
 };
 pub use super::{convert::as_type, pattern::like};
-use crate::{error::SqlError, types::SqlType, value::Datum};
+use crate::{error::SqlError, key::Folding, types::SqlType, value::Datum};
 
 impl Expr {
     /// Its value for this row of the input.
@@ -102,6 +102,56 @@ impl Expr {
                 let values = arguments.iter().map(|argument| argument.evaluate(row, context));
                 function.compute(&context.together(values)?, context)
             }
+        }
+    }
+
+    /// As [`Expr::evaluate`], but borrows a column, constant or parameter. Any other value is stored in `computed`.
+    ///
+    /// # Errors
+    /// As [`Expr::evaluate`].
+    #[inline]
+    pub fn borrow<'v>(
+        &'v self,
+        row: &'v [Datum],
+        context: &'v Context<'_>,
+        computed: &'v mut Datum,
+    ) -> Result<&'v Datum, SqlError> {
+        if let Some(value) = self.stored(row, context) {
+            return Ok(value);
+        }
+        *computed = self.evaluate(row, context)?;
+        Ok(computed)
+    }
+
+    /// As [`Expr::evaluate`], but reuses the buffer of `value` when it copies a string.
+    ///
+    /// # Errors
+    /// As [`Expr::evaluate`].
+    #[inline]
+    pub fn evaluate_into(
+        &self,
+        row: &[Datum],
+        context: &Context<'_>,
+        value: &mut Datum,
+    ) -> Result<(), SqlError> {
+        match (self.stored(row, context), self) {
+            (Some(stored), _) => value.assign(stored),
+            (_, Expr::SortKey(inner, collation)) if let Some(stored) = inner.stored(row, context) => {
+                Folding::Collation(*collation).apply_into(stored, value);
+            }
+            _ => *value = self.evaluate(row, context)?,
+        }
+        Ok(())
+    }
+
+    /// The value of a column, constant or parameter.
+    #[inline]
+    fn stored<'v>(&'v self, row: &'v [Datum], context: &'v Context<'_>) -> Option<&'v Datum> {
+        match self {
+            Expr::Column(index, _) => row.get(*index),
+            Expr::Constant(value, _) => Some(value),
+            Expr::Parameter(index) => context.parameters.get(*index),
+            _ => None,
         }
     }
 

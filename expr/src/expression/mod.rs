@@ -11,6 +11,7 @@ pub mod json;
 mod numeric;
 mod pattern;
 pub mod set;
+mod small;
 pub mod store;
 mod string;
 mod time;

@@ -80,6 +80,7 @@ impl Part {
                 SqlType::Decimal { precision, .. } => precision <= DIGITS_MAX - SUM_DIGITS,
                 other => other.is_number(),
             },
+            _ => false,
         };
         Ok(runs_there.then_some(Part::Value(aggregate.kind, column as u16)))
     }

@@ -1,0 +1,245 @@
+//! Hash aggregation. Workers build partial groups, and the API node merges them or aggregates rows itself.
+
+mod concat;
+mod state;
+mod sum;
+#[cfg(test)]
+mod tests;
+
+use std::{mem::take, ops::Range};
+
+use self::state::States;
+use crate::{
+    aggregate::Aggregate,
+    batch::Batch,
+    error::{SqlError, codes},
+    expression::{Context, Expr},
+    key::{self, Folding, KeyTable},
+    value::Datum,
+};
+
+/// The keys and aggregates of GROUP BY.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Grouping {
+    /// The keys, and how their values are compared.
+    pub keys: Vec<(Expr, Folding)>,
+    /// The aggregates.
+    pub aggregates: Vec<Aggregate>,
+}
+
+impl Grouping {
+    /// The columns of a partial row: the keys, then the state of each aggregate.
+    pub fn partial_width(&self) -> usize {
+        self.keys.len() + self.aggregates.iter().map(|aggregate| state::width(aggregate.kind)).sum::<usize>()
+    }
+}
+
+/// The size of [`Groups::recent`].
+const RECENT: usize = 256;
+
+/// Groups, numbered in order of appearance. A group shows the key values of its first row.
+///
+/// [`Aggregate::distinct`] is not applied here: the caller removes duplicates and calls [`Groups::add_to`].
+#[derive(Debug)]
+pub struct Groups<'g> {
+    grouping: &'g Grouping,
+    /// The folded keys.
+    table: KeyTable,
+    /// The keys as the groups show them, if they are folded.
+    shown: Option<Batch>,
+    /// The positions of the keys in an input row, if all keys are columns.
+    columns: Option<Vec<usize>>,
+    /// Group numbers by the hash of the unfolded keys. A hit saves computing sort keys.
+    recent: Vec<u32>,
+    /// One entry per aggregate.
+    states: Vec<States>,
+    /// The bytes of all states of one new group.
+    state_bytes: usize,
+    /// The bytes of `shown` and `states`.
+    bytes: usize,
+    /// Buffers for the keys of the current row.
+    values: Vec<Datum>,
+    folded: Vec<Datum>,
+}
+
+impl<'g> Groups<'g> {
+    /// No groups yet.
+    pub fn new(grouping: &'g Grouping) -> Groups<'g> {
+        let width = grouping.keys.len();
+        let folds = grouping.keys.iter().any(|(_, folding)| *folding != Folding::None);
+        let column =
+            |(key, _): &(Expr, Folding)| if let Expr::Column(index, _) = key { Some(*index) } else { None };
+        let states: Vec<States> = grouping.aggregates.iter().map(States::new).collect();
+        Groups {
+            grouping,
+            table: KeyTable::new(width),
+            shown: folds.then(|| Batch::new(width)),
+            columns: grouping.keys.iter().map(column).collect(),
+            recent: vec![u32::MAX; if folds { RECENT } else { 0 }],
+            state_bytes: states.iter().map(States::group_bytes).sum(),
+            states,
+            bytes: 0,
+            values: vec![Datum::Null; width],
+            folded: vec![Datum::Null; width],
+        }
+    }
+
+    /// Finds or makes the row's group and adds the row to all aggregates that are not `distinct`. Returns the group's number.
+    ///
+    /// # Errors
+    /// Those of the expressions, and 1690 if a sum overflows.
+    pub fn add(&mut self, row: &[Datum], context: &Context<'_>) -> Result<usize, SqlError> {
+        let group = self.group_of_row(row, context)?;
+        for (aggregate, states) in self.grouping.aggregates.iter().zip(&mut self.states) {
+            if !aggregate.distinct {
+                states.add(aggregate, group, row, context, &mut self.bytes)?;
+            }
+        }
+        Ok(group)
+    }
+
+    /// Finds or makes the row's group and adds the row to one aggregate only.
+    ///
+    /// # Errors
+    /// As [`Groups::add`].
+    pub fn add_to(&mut self, aggregate: usize, row: &[Datum], context: &Context<'_>) -> Result<(), SqlError> {
+        let group = self.group_of_row(row, context)?;
+        self.states[aggregate].add(&self.grouping.aggregates[aggregate], group, row, context, &mut self.bytes)
+    }
+
+    /// Merges a row of [`Groups::take_partial`].
+    ///
+    /// # Errors
+    /// 1815 if the row is malformed, and 1690 if a sum overflows.
+    pub fn merge(&mut self, partial: &[Datum], context: &Context<'_>) -> Result<(), SqlError> {
+        if partial.len() != self.grouping.partial_width() {
+            return Err(malformed());
+        }
+        let (keys, mut rest) = partial.split_at(self.grouping.keys.len());
+        let group = self.group_of_keys(keys);
+        for (aggregate, states) in self.grouping.aggregates.iter().zip(&mut self.states) {
+            let state;
+            (state, rest) = rest.split_at(state::width(aggregate.kind));
+            states.merge(aggregate, group, state, context, &mut self.bytes)?;
+        }
+        Ok(())
+    }
+
+    /// Makes the one group of a grouping without keys, if no row has.
+    pub fn ensure_group(&mut self) {
+        if self.grouping.keys.is_empty() {
+            self.group_of_keys(&[]);
+        }
+    }
+
+    /// The number of groups.
+    pub fn len(&self) -> usize {
+        self.table.len()
+    }
+
+    /// Whether there are no groups.
+    pub fn is_empty(&self) -> bool {
+        self.table.is_empty()
+    }
+
+    /// The approximate memory of the groups in bytes. Takes constant time, and does not decrease when groups are taken.
+    #[inline]
+    pub fn bytes(&self) -> usize {
+        self.table.bytes() + self.bytes
+    }
+
+    /// Moves out the partial rows of these groups. Each group can be taken once.
+    pub fn take_partial(&mut self, groups: Range<usize>) -> Batch {
+        let (width, len) = (self.grouping.partial_width(), groups.len());
+        let mut values = Vec::with_capacity(width * len);
+        for group in groups {
+            self.take_keys(group, &mut values);
+            for (aggregate, states) in self.grouping.aggregates.iter().zip(&mut self.states) {
+                states.take_partial(aggregate, group, &mut values);
+            }
+        }
+        Batch::from_values(width, len, values)
+    }
+
+    /// Moves out the results of these groups: the keys, then one value per aggregate. Each group can be taken once.
+    ///
+    /// # Errors
+    /// Warnings that are errors in this context, and 1690 for a result that does not fit its type.
+    pub fn take_final(&mut self, groups: Range<usize>, context: &Context<'_>) -> Result<Batch, SqlError> {
+        let (width, len) = (self.grouping.keys.len() + self.states.len(), groups.len());
+        let mut values = Vec::with_capacity(width * len);
+        for group in groups {
+            self.take_keys(group, &mut values);
+            for (aggregate, states) in self.grouping.aggregates.iter().zip(&mut self.states) {
+                values.push(states.take_final(aggregate, group, context)?);
+            }
+        }
+        Ok(Batch::from_values(width, len, values))
+    }
+
+    fn take_keys(&mut self, group: usize, out: &mut Vec<Datum>) {
+        let keys = self.shown.as_mut().unwrap_or(self.table.keys_mut());
+        out.extend(keys.row_mut(group).iter_mut().map(take));
+    }
+
+    #[inline]
+    fn group_of_row(&mut self, row: &[Datum], context: &Context<'_>) -> Result<usize, SqlError> {
+        let mut slot = None;
+        match (self.columns.as_deref(), &self.shown) {
+            (Some([]), _) if !self.is_empty() => return Ok(0),
+            (Some(&[column]), None) if column < row.len() => {
+                return Ok(self.group_of_keys(&row[column..=column]));
+            }
+            (Some(columns), Some(shown)) => {
+                let keys = columns.iter().map(|column| row.get(*column).unwrap_or(&Datum::Null));
+                let index = *slot.insert(key::hash_each(keys.clone()) as usize % RECENT);
+                let group = self.recent[index] as usize;
+                if group < shown.len() && keys.zip(shown.row(group)).all(|(a, b)| is_identical(a, b)) {
+                    return Ok(group);
+                }
+            }
+            _ => {}
+        }
+        for ((key, _), value) in self.grouping.keys.iter().zip(&mut self.values) {
+            key.evaluate_into(row, context, value)?;
+        }
+        let values = take(&mut self.values);
+        let group = self.group_of_keys(&values);
+        self.values = values;
+        if let Some(index) = slot {
+            self.recent[index] = group as u32;
+        }
+        Ok(group)
+    }
+
+    fn group_of_keys(&mut self, keys: &[Datum]) -> usize {
+        let (group, is_new) = if self.shown.is_some() {
+            for ((value, (_, folding)), folded) in keys.iter().zip(&self.grouping.keys).zip(&mut self.folded)
+            {
+                folding.apply_into(value, folded);
+            }
+            self.table.insert(&self.folded)
+        } else {
+            self.table.insert(keys)
+        };
+        if is_new {
+            if let Some(shown) = &mut self.shown {
+                shown.push(keys.iter().cloned());
+                self.bytes += keys.iter().map(Datum::bytes).sum::<usize>();
+            }
+            self.states.iter_mut().for_each(States::push);
+            self.bytes += self.state_bytes;
+        }
+        group
+    }
+}
+
+/// Whether two values are certain to fold to equal keys. Text is folded and binary strings are not, so they must not mix.
+#[inline]
+fn is_identical(a: &Datum, b: &Datum) -> bool {
+    std::mem::discriminant(a) == std::mem::discriminant(b) && key::equal_values(a, b)
+}
+
+fn malformed() -> SqlError {
+    SqlError::new(codes::INTERNAL, "Internal error: malformed partial aggregate")
+}

@@ -1,0 +1,171 @@
+//! Validation of a program without the schemas of its tables.
+
+use twofold_proto::wire::Malformed;
+
+use super::{
+    Inner, JOINS_MAX, Join, JoinKind, Output, Program,
+    cost::{KEY_GROWTH, Linear, Meter, UNIT, is_valid},
+};
+use crate::{aggregate::AggregateKind, expression::Expr, group::Grouping, key::Folding, types::SqlType};
+
+/// Columns of the joined row.
+const WIDTH_MAX: usize = 8192;
+/// Operators and function calls in a program.
+const OPERATORS_MAX: u64 = 16_384;
+/// The cost of a program for one row, and of building the hash tables of its joins.
+pub(super) const COST_MAX: u64 = 1 << 28;
+/// The size of the values that a program returns for one row.
+pub(super) const OUTPUT_BYTES_MAX: u64 = 16 << 20;
+
+/// The cost of each stage of a program for one row.
+#[derive(Debug)]
+pub(super) struct Costs {
+    pub filter: Linear,
+    pub key_filters: Linear,
+    /// For one partner, or for a row without any.
+    pub joins: Vec<Linear>,
+    pub output: Linear,
+}
+
+impl Costs {
+    pub fn total(&self) -> Linear {
+        self.joins.iter().fold(self.filter + self.key_filters + self.output, |total, join| total + *join)
+    }
+}
+
+impl Program {
+    /// Checks what a worker requires of a program, apart from its encoded size and its agreement with the schemas.
+    ///
+    /// # Errors
+    /// If an expression cannot be pushed down or reads a column that does not exist, or the program exceeds a limit.
+    pub fn check(&self) -> Result<(), Malformed> {
+        self.costs().map(drop)
+    }
+
+    pub(super) fn costs(&self) -> Result<Costs, Malformed> {
+        let multiplies =
+            |join: &&Join| join.extends() && matches!(join.inner, Inner::Table { index: Some(_), .. });
+        require(self.joins.len() <= JOINS_MAX, "program: too many joins")?;
+        require(self.joins.iter().filter(multiplies).count() <= 1, "program: several joins multiply rows")?;
+        let mut checker = Checker::default();
+        checker.add_columns(&self.columns)?;
+        checker.measure(&self.filter)?;
+        let filter = checker.take_cost();
+        checker.measure(self.key_filters.iter().flat_map(|filter| &filter.values))?;
+        let key_filters = checker.take_cost() + Linear::fixed(UNIT) * self.key_filters.len() as u64;
+        let joins = self.joins.iter().map(|join| checker.join(join)).collect::<Result<_, _>>()?;
+        checker.output(&self.output)?;
+        let costs = Costs { filter, key_filters, joins, output: checker.take_cost() };
+        require(checker.meter.operators <= OPERATORS_MAX, "program: too many operators")?;
+        require(costs.total().fixed.max(checker.build_cost) <= COST_MAX, "program: too expensive")?;
+        Ok(costs)
+    }
+}
+
+impl Join {
+    /// Whether the join's result has the partner's columns.
+    pub(super) fn extends(&self) -> bool {
+        matches!(self.kind, JoinKind::Inner | JoinKind::Left)
+    }
+}
+
+pub(super) fn require(condition: bool, otherwise: &'static str) -> Result<(), Malformed> {
+    if condition { Ok(()) } else { Err(Malformed(otherwise)) }
+}
+
+#[derive(Default)]
+struct Checker {
+    /// For each column of the row so far, whether it can hold strings.
+    strings: Vec<bool>,
+    meter: Meter,
+    build_cost: u64,
+}
+
+impl Checker {
+    fn take_cost(&mut self) -> Linear {
+        std::mem::take(&mut self.meter.cost)
+    }
+
+    fn add_columns(&mut self, columns: &[(u16, SqlType)]) -> Result<(), Malformed> {
+        require(self.strings.len() + columns.len() <= WIDTH_MAX, "program: too many columns")?;
+        for &(_, sql_type) in columns {
+            require(is_valid(sql_type), "program: invalid type")?;
+            self.strings.push(sql_type.is_string());
+        }
+        Ok(())
+    }
+
+    fn measure<'e>(&mut self, exprs: impl IntoIterator<Item = &'e Expr>) -> Result<Linear, Malformed> {
+        let mut total = Linear::default();
+        for expr in exprs {
+            let size = self.meter.measure(expr, &|index, _| self.strings.get(index).copied());
+            total += size.ok_or(Malformed("program: an expression cannot run on a data node"))?;
+        }
+        Ok(total)
+    }
+
+    fn join(&mut self, join: &Join) -> Result<Linear, Malformed> {
+        let width = self.strings.len();
+        self.measure(&join.keys)?;
+        match &join.inner {
+            Inner::Table { columns, .. } => self.add_columns(columns)?,
+            Inner::Rows { rows, keys } => {
+                require(keys.len() == join.keys.len(), "program: join keys differ in number")?;
+                require(width + rows.width() <= WIDTH_MAX, "program: too many columns")?;
+                let strings = (0..rows.width()).map(|column| rows.rows().any(|row| row[column].is_string()));
+                let mut inner = Checker { strings: strings.collect(), ..Checker::default() };
+                inner.measure(keys)?;
+                let cost = inner.take_cost() + Linear::fixed(UNIT);
+                let bytes = rows.values().iter().filter_map(|value| value.as_bytes()).map(<[u8]>::len).sum();
+                let build = Linear { fixed: cost.fixed.saturating_mul(rows.len() as u64), ..cost };
+                self.build_cost = self.build_cost.saturating_add(build.at(bytes));
+                self.meter.operators += inner.meter.operators;
+                self.strings.append(&mut inner.strings);
+            }
+        }
+        self.meter.cost += Linear::fixed(UNIT) * (self.strings.len() - width) as u64;
+        self.measure(&join.on)?;
+        if !join.extends() {
+            self.strings.truncate(width);
+        }
+        self.measure(&join.filter)?;
+        Ok(self.take_cost())
+    }
+
+    fn output(&mut self, output: &Output) -> Result<(), Malformed> {
+        let size = match output {
+            Output::Rows(values) => self.measure(values)?,
+            Output::Top { values, order, .. } => {
+                let is_valid = order.len() <= WIDTH_MAX && order.iter().all(|key| key.column < values.len());
+                require(is_valid, "program: invalid sort key")?;
+                self.measure(order.iter().map(|key| &values[key.column]))?;
+                self.measure(values)?
+            }
+            Output::Groups(grouping) => self.grouping(grouping)?,
+        };
+        require(size.fixed <= OUTPUT_BYTES_MAX, "program: result rows are too large")
+    }
+
+    fn grouping(&mut self, grouping: &Grouping) -> Result<Linear, Malformed> {
+        require(grouping.partial_width() <= WIDTH_MAX, "program: too many columns")?;
+        let mut total = Linear::default();
+        for (key, folding) in &grouping.keys {
+            let size = self.measure([key])?;
+            if *folding != Folding::None {
+                self.meter.cost += Linear { fixed: 0, ..size } * KEY_GROWTH;
+            }
+            total += size;
+        }
+        for aggregate in &grouping.aggregates {
+            let is_valid = aggregate.concat.is_some() == (aggregate.kind == AggregateKind::GroupConcat)
+                && (aggregate.argument.is_some() || aggregate.kind == AggregateKind::Count);
+            require(is_valid, "program: invalid aggregate")?;
+            self.meter.cost += Linear::fixed(UNIT);
+            total += self.measure(&aggregate.argument)?;
+            if let Some(concat) = &aggregate.concat {
+                total += self.measure(concat.order.iter().map(|(key, _)| key).chain(&concat.parts))?;
+            }
+        }
+        Ok(total)
+    }
+}

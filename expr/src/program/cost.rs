@@ -1,0 +1,229 @@
+//! Which expressions a worker evaluates, and what they cost.
+//!
+//! A worker cannot interrupt an expression, so it needs a bound on the time and memory of each. The bound counts the bytes of all
+//! intermediate values, as a linear function of the length of the longest string in the row. Functions whose result can grow
+//! faster than that are not pushed down.
+
+use std::ops::{Add, AddAssign, Mul};
+
+use twofold_proto::limits::ROW_BYTES_MAX;
+
+use crate::{
+    expression::{Conversion, Expr, Function, typing},
+    types::SqlType,
+    value::Datum,
+    wide::DIGITS_MAX,
+};
+
+/// Levels of an expression.
+pub(super) const DEPTH_MAX: usize = 48;
+/// Operators and function calls in one expression.
+const OPERATORS_MAX: u64 = 2048;
+/// The cost of one expression for the longest strings that its columns can hold.
+const EXPRESSION_COST_MAX: u64 = 1 << 25;
+/// The cost of one simple operation, and the nominal size of a value that is no string.
+pub(super) const UNIT: u64 = 16;
+/// The length of the longest text of a value that is no string.
+const RENDERED_BYTES: u64 = 96;
+/// The most bytes of a sort key or a JSON key per byte of text.
+pub(super) const KEY_GROWTH: u64 = 12;
+
+/// `fixed + per_byte × n` bytes, where `n` is the length of the longest string in the row.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(super) struct Linear {
+    pub fixed: u64,
+    pub per_byte: u64,
+}
+
+impl Linear {
+    pub const STRING: Linear = Linear { fixed: UNIT, per_byte: 1 };
+
+    pub const fn fixed(fixed: u64) -> Linear {
+        Linear { fixed, per_byte: 0 }
+    }
+
+    #[inline]
+    pub fn at(self, string_bytes: usize) -> u64 {
+        self.fixed.saturating_add(self.per_byte.saturating_mul(string_bytes as u64))
+    }
+
+    fn max(self, other: Linear) -> Linear {
+        Linear { fixed: self.fixed.max(other.fixed), per_byte: self.per_byte.max(other.per_byte) }
+    }
+}
+
+impl Add for Linear {
+    type Output = Linear;
+
+    fn add(self, other: Linear) -> Linear {
+        Linear {
+            fixed: self.fixed.saturating_add(other.fixed),
+            per_byte: self.per_byte.saturating_add(other.per_byte),
+        }
+    }
+}
+
+impl AddAssign for Linear {
+    fn add_assign(&mut self, other: Linear) {
+        *self = *self + other;
+    }
+}
+
+impl Mul<u64> for Linear {
+    type Output = Linear;
+
+    fn mul(self, factor: u64) -> Linear {
+        Linear { fixed: self.fixed.saturating_mul(factor), per_byte: self.per_byte.saturating_mul(factor) }
+    }
+}
+
+/// Whether a worker may evaluate the expression. It must have no parameters, outer references, subquery results or side effects,
+/// and its time and memory must be bounded by the size of the row.
+pub fn is_pushable(expr: &Expr) -> bool {
+    let longest = std::cell::Cell::new(0);
+    let column = |_, sql_type: SqlType| {
+        if sql_type.is_string() {
+            longest.set(ROW_BYTES_MAX.min(typing::bytes(sql_type) as usize).max(longest.get()));
+        }
+        Some(sql_type.is_string())
+    };
+    let mut meter = Meter::default();
+    meter.measure(expr, &column).is_some()
+        && meter.operators <= OPERATORS_MAX
+        && meter.cost.at(longest.get()) <= EXPRESSION_COST_MAX
+}
+
+/// Whether a type's sizes are within the ranges that evaluation relies on.
+pub(super) fn is_valid(sql_type: SqlType) -> bool {
+    match sql_type {
+        SqlType::Integer { bytes, .. } => matches!(bytes, 1..=4 | 8),
+        SqlType::Decimal { precision, scale } => u32::from(precision.max(scale)) <= DIGITS_MAX,
+        SqlType::Time(digits) | SqlType::DateTime(digits) | SqlType::Timestamp(digits) => digits <= 6,
+        _ => true,
+    }
+}
+
+/// Tells whether a column can hold strings; `None` if the row has no such column.
+pub(super) type Columns<'c> = &'c dyn Fn(usize, SqlType) -> Option<bool>;
+
+/// Adds up the cost of expressions.
+#[derive(Default)]
+pub(super) struct Meter {
+    pub cost: Linear,
+    pub operators: u64,
+}
+
+impl Meter {
+    /// Adds the cost of an expression and returns the size of its value; `None` if a worker must not evaluate it.
+    pub fn measure(&mut self, expr: &Expr, columns: Columns<'_>) -> Option<Linear> {
+        self.nested(expr, columns, 0)
+    }
+
+    fn nested(&mut self, expr: &Expr, columns: Columns<'_>, depth: usize) -> Option<Linear> {
+        if depth >= DEPTH_MAX {
+            return None;
+        }
+        let mut operands = Some(Vec::new());
+        expr.each_child(&mut |child| {
+            operands = operands.take().and_then(|mut sizes| {
+                sizes.push(self.nested(child, columns, depth + 1)?);
+                Some(sizes)
+            });
+        });
+        let operands = operands?;
+        self.operators += u64::from(!operands.is_empty());
+        let scalar = Linear::fixed(UNIT);
+        let size = match expr {
+            Expr::Constant(value, sql_type) if is_valid(*sql_type) => Linear::fixed(UNIT + length(value)),
+            Expr::Column(index, sql_type) if is_valid(*sql_type) => {
+                if columns(*index, *sql_type)? {
+                    Linear::STRING
+                } else {
+                    scalar
+                }
+            }
+            Expr::Binary(operator, ..) if operator.is_bitwise() => operands[0],
+            Expr::Unary(..) | Expr::Collated(..) => operands[0],
+            Expr::Binary(..) | Expr::All(_) | Expr::Any(_) | Expr::Between(..) => scalar,
+            Expr::In(_, items) => {
+                self.cost += Linear { fixed: operands[0].fixed - UNIT, ..operands[0] } * items.len() as u64;
+                scalar
+            }
+            Expr::Like(_, pattern, _) => {
+                let Expr::Constant(pattern, _) = &**pattern else { return None };
+                self.cost += operands[0] * length(pattern);
+                scalar
+            }
+            Expr::Case(operand, cases, _) => {
+                if operand.is_some() {
+                    self.cost += operands[0] * cases.len() as u64;
+                }
+                operands.iter().copied().fold(scalar, Linear::max)
+            }
+            Expr::Cast(_, sql_type) if is_valid(*sql_type) => match *sql_type {
+                SqlType::Varbinary(u32::MAX) => rendered(operands[0]),
+                SqlType::Binary(length) | SqlType::Varbinary(length) => {
+                    Linear::fixed(UNIT + u64::from(length))
+                }
+                _ => rendered(operands[0]),
+            },
+            Expr::SortKey(..) => operands[0] * KEY_GROWTH,
+            Expr::Convert(_, conversion) => converted(*conversion, operands[0])?,
+            Expr::Call(function, arguments) => {
+                if function.compares() || *function == Function::Field {
+                    self.cost += operands.iter().copied().fold(scalar, Linear::max) * operands.len() as u64;
+                }
+                called(*function, arguments, &operands)?
+            }
+            _ => return None,
+        };
+        self.cost += size;
+        Some(size)
+    }
+}
+
+fn length(value: &Datum) -> u64 {
+    value.as_bytes().map_or(0, |bytes| bytes.len() as u64)
+}
+
+fn rendered(size: Linear) -> Linear {
+    size.max(Linear::fixed(RENDERED_BYTES))
+}
+
+fn converted(conversion: Conversion, operand: Linear) -> Option<Linear> {
+    use Conversion::*;
+    match conversion {
+        Declare(to) | Widen(to) | Render(to) | ColumnConstant(to) | JsonKey(to) if !is_valid(to) => None,
+        JsonKey(_) => Some(rendered(operand) * KEY_GROWTH),
+        // An invalid byte becomes a replacement character of three bytes.
+        Render(_) | RenderUnpadded(_) => Some(rendered(operand * 3)),
+        Widen(to) if to.is_string() => Some(rendered(operand * 3)),
+        _ => Some(operand),
+    }
+}
+
+/// The size of a function's result. A function that is not listed here is not pushed down.
+fn called(function: Function, arguments: &[Expr], sizes: &[Linear]) -> Option<Linear> {
+    use Function::*;
+    let (least, most) = function.arguments();
+    if !(least..=most).contains(&arguments.len()) {
+        return None;
+    }
+    let scalar = Linear::fixed(UNIT);
+    let total = || sizes.iter().copied().map(rendered).fold(scalar, Linear::add);
+    Some(match function {
+        Abs | Ceiling | Floor | Round | Truncate | Sign | Length | CharLength | Field | Later | Earlier
+        | Between | Part | SignedPart | DateDiff | DateOf | LastDay | UnixTime | FromUnixTime => scalar,
+        Coalesce | IfNull | NullIf | If | Greatest | Least => sizes.iter().copied().fold(scalar, Linear::max),
+        Substring | Left | Right | Trim | LTrim | RTrim | Reverse | Unhex => rendered(sizes[0]),
+        Upper | Lower | Hex => rendered(sizes[0]) * 2,
+        Concat => total(),
+        ConcatWs => total() + rendered(sizes[0]) * sizes.len() as u64,
+        DateFormat => rendered(sizes[1]) * 6,
+        Replace => match &arguments[2] {
+            Expr::Constant(to, _) if to.is_string() => rendered(sizes[0]) * length(to).max(1),
+            _ => return None,
+        },
+        _ => return None,
+    })
+}

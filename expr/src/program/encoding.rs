@@ -1,0 +1,202 @@
+//! The encoding of programs: the fields of each structure in order, with lists preceded by their length.
+
+use twofold_proto::{
+    ids::{IndexId, TableId},
+    wire::{Malformed, Reader, Writer},
+};
+
+use super::{Inner, Join, JoinKind, KeyFilter, Output, PROGRAM_BYTES_MAX, Program, expr_codec::*};
+use crate::{
+    aggregate::{Aggregate, AggregateKind, Concat},
+    bloom::BloomFilter,
+    codec::{put_batch, put_bytes, put_length, read_batch, read_bytes, read_text, read_unsigned},
+    group::Grouping,
+    key::Folding,
+    sort::SortKey,
+    types::SqlType,
+};
+
+const JOIN_KINDS: [JoinKind; 4] = [JoinKind::Inner, JoinKind::Left, JoinKind::Semi, JoinKind::Anti];
+
+impl Program {
+    /// Appends the program. Workers refuse it if it fails [`Program::check`] or exceeds [`PROGRAM_BYTES_MAX`].
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        put_columns(&self.columns, out);
+        put_exprs(&self.filter, out);
+        put_list(&self.key_filters, out, |KeyFilter { values, filter }, out| {
+            put_exprs(values, out);
+            filter.encode(out);
+        });
+        put_list(&self.joins, out, put_join);
+        put_output(&self.output, out);
+        out.put_u8(self.strict.into());
+    }
+
+    /// Reads and checks a program from an untrusted source.
+    ///
+    /// # Errors
+    /// If the bytes are no program, or it fails [`Program::check`].
+    pub fn decode(bytes: &[u8]) -> Result<Program, Malformed> {
+        if bytes.len() > PROGRAM_BYTES_MAX {
+            return Err(Malformed("program: too long"));
+        }
+        let reader = &mut Reader::new(bytes, "program");
+        let program = Program {
+            columns: read_columns(reader)?,
+            filter: read_exprs(reader)?,
+            key_filters: read_list(reader, |reader| {
+                Ok(KeyFilter { values: read_exprs(reader)?, filter: BloomFilter::decode(reader)? })
+            })?,
+            joins: read_list(reader, read_join)?,
+            output: read_output(reader)?,
+            strict: read_flag(reader)?,
+        };
+        reader.finish()?;
+        program.check().map(|()| program)
+    }
+}
+
+fn put_columns(columns: &[(u16, SqlType)], out: &mut Vec<u8>) {
+    put_list(columns, out, |&(column, sql_type), out| {
+        out.put_u16(column);
+        put_type(sql_type, out);
+    });
+}
+
+fn read_columns(reader: &mut Reader<'_>) -> Result<Vec<(u16, SqlType)>, Malformed> {
+    read_list(reader, |reader| Ok((reader.u16()?, read_type(reader)?)))
+}
+
+fn put_join(join: &Join, out: &mut Vec<u8>) {
+    put_choice(&JOIN_KINDS, join.kind, out);
+    put_exprs(&join.keys, out);
+    match &join.inner {
+        Inner::Rows { rows, keys } => {
+            out.put_u8(0);
+            put_batch(rows, out);
+            put_exprs(keys, out);
+        }
+        Inner::Table { table, schema_version, index, columns } => {
+            out.put_u8(1);
+            out.put_u32(table.0);
+            out.put_u32(*schema_version);
+            put_option(*index, out, |index, out| out.put_u32(index.0));
+            put_columns(columns, out);
+        }
+    }
+    put_exprs(&join.on, out);
+    put_exprs(&join.filter, out);
+}
+
+fn read_join(reader: &mut Reader<'_>) -> Result<Join, Malformed> {
+    let (kind, keys) = (read_choice(&JOIN_KINDS, reader)?, read_exprs(reader)?);
+    let inner = match reader.u8()? {
+        0 => Inner::Rows { rows: read_batch(reader)?, keys: read_exprs(reader)? },
+        1 => Inner::Table {
+            table: TableId(reader.u32()?),
+            schema_version: reader.u32()?,
+            index: read_option(reader, |reader| reader.u32().map(IndexId))?,
+            columns: read_columns(reader)?,
+        },
+        _ => return Err(Malformed("program: unknown join")),
+    };
+    Ok(Join { kind, keys, inner, on: read_exprs(reader)?, filter: read_exprs(reader)? })
+}
+
+fn put_output(output: &Output, out: &mut Vec<u8>) {
+    match output {
+        Output::Rows(values) => {
+            out.put_u8(0);
+            put_exprs(values, out);
+        }
+        Output::Top { values, order, count } => {
+            out.put_u8(1);
+            put_exprs(values, out);
+            put_list(order, out, |key, out| {
+                put_length(key.column, out);
+                out.put_u8(key.descending.into());
+            });
+            out.put_varint(*count);
+        }
+        Output::Groups(Grouping { keys, aggregates }) => {
+            out.put_u8(2);
+            put_list(keys, out, |(key, folding), out| {
+                put_expr(key, out);
+                put_folding(*folding, out);
+            });
+            put_list(aggregates, out, put_aggregate);
+        }
+    }
+}
+
+fn read_output(reader: &mut Reader<'_>) -> Result<Output, Malformed> {
+    Ok(match reader.u8()? {
+        0 => Output::Rows(read_exprs(reader)?),
+        1 => Output::Top {
+            values: read_exprs(reader)?,
+            order: read_list(reader, |reader| {
+                Ok(SortKey { column: reader.varint()? as usize, descending: read_flag(reader)? })
+            })?,
+            count: reader.varint()?,
+        },
+        2 => Output::Groups(Grouping {
+            keys: read_list(reader, |reader| Ok((read_expr(reader)?, read_folding(reader)?)))?,
+            aggregates: read_list(reader, read_aggregate)?,
+        }),
+        _ => return Err(Malformed("program: unknown output")),
+    })
+}
+
+fn put_folding(folding: Folding, out: &mut Vec<u8>) {
+    match folding {
+        Folding::None => out.put_u8(0),
+        Folding::Json => out.put_u8(1),
+        Folding::Collation(collation) => {
+            out.put_u8(2);
+            put_choice(&COLLATIONS, collation, out);
+        }
+    }
+}
+
+fn read_folding(reader: &mut Reader<'_>) -> Result<Folding, Malformed> {
+    match reader.u8()? {
+        0 => Ok(Folding::None),
+        1 => Ok(Folding::Json),
+        2 => read_choice(&COLLATIONS, reader).map(Folding::Collation),
+        _ => Err(Malformed("program: unknown folding")),
+    }
+}
+
+fn put_aggregate(aggregate: &Aggregate, out: &mut Vec<u8>) {
+    put_bytes(aggregate.kind.name().as_bytes(), out);
+    put_option(aggregate.argument.as_ref(), out, put_expr);
+    out.put_u8(aggregate.distinct.into());
+    put_choice(&COLLATIONS, aggregate.collation, out);
+    put_option(aggregate.concat.as_deref(), out, |concat, out| {
+        put_list(&concat.order, out, |(key, descending), out| {
+            put_expr(key, out);
+            out.put_u8((*descending).into());
+        });
+        put_bytes(&concat.separator, out);
+        put_length(concat.max_bytes, out);
+        put_exprs(&concat.parts, out);
+    });
+}
+
+fn read_aggregate(reader: &mut Reader<'_>) -> Result<Aggregate, Malformed> {
+    let concat = |reader: &mut Reader<'_>| {
+        Ok(Box::new(Concat {
+            order: read_list(reader, |reader| Ok((read_expr(reader)?, read_flag(reader)?)))?,
+            separator: read_bytes(reader)?.to_vec(),
+            max_bytes: read_unsigned(reader)? as usize,
+            parts: read_exprs(reader)?,
+        }))
+    };
+    Ok(Aggregate {
+        kind: AggregateKind::from_name(read_text(reader)?).ok_or(Malformed("program: unknown aggregate"))?,
+        argument: read_option(reader, read_expr)?,
+        distinct: read_flag(reader)?,
+        collation: read_choice(&COLLATIONS, reader)?,
+        concat: read_option(reader, concat)?,
+    })
+}
