@@ -1,6 +1,14 @@
 //! A thread's cluster client, and what connects the frontends' handles with it.
 
-use std::{cell::RefCell, collections::HashMap, rc::Rc, sync::Arc};
+use std::{
+    cell::RefCell,
+    collections::HashMap,
+    rc::Rc,
+    sync::{
+        Arc,
+        atomic::{AtomicU16, Ordering},
+    },
+};
 
 use tokio::{
     sync::{mpsc, watch},
@@ -37,6 +45,7 @@ pub struct ClientOwner {
     /// The last [`Effect::Serves`].
     connected: bool,
     clock: SharedClock,
+    version: Arc<AtomicU16>,
     partitions: u16,
 }
 
@@ -85,6 +94,7 @@ impl Owner<Client> for ClientOwner {
                 self.clock.publish(Clock.now(), clock);
                 self.publish_serving();
             }
+            Effect::Version(version) => self.version.store(version.0, Ordering::Relaxed),
             Effect::Ended => self.mailbox.stop(),
             Effect::Replies(replies) => unreachable!("no single operations are submitted: {replies:?}"),
             Effect::Link(effect) => unreachable!("the driver carries out {effect:?}"),
@@ -131,6 +141,7 @@ pub fn connect_bounded(
         serving: handle.serving().clone(),
         connected: false,
         clock: handle.clock.clone(),
+        version: handle.version.clone(),
         partitions: config.partitions,
     };
     let driver = Driver::new(client, owner, mailbox, directory, metrics);

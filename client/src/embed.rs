@@ -148,6 +148,7 @@ impl<W: Workload> Load<W> {
                 client::Effect::Catalog { .. }
                 | client::Effect::Serves(_)
                 | client::Effect::Clock(_)
+                | client::Effect::Version(_)
                 | client::Effect::Ended => {}
             }
         }

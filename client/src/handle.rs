@@ -4,7 +4,7 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc,
-        atomic::{AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicU16, AtomicU64, AtomicUsize, Ordering},
     },
     time::{SystemTime, UNIX_EPOCH},
 };
@@ -22,6 +22,7 @@ use twofold_cluster_client::request::{
 use twofold_proto::{
     config::MemcachedPrefix,
     error::{Error, ErrorCode},
+    format::ClusterVersion,
     message::{Catalog, FailedBuild},
     schema::Schema,
     time::ClusterTime,
@@ -286,6 +287,7 @@ pub struct Handle {
     serving: watch::Sender<bool>,
     admission: Option<Admission>,
     pub(crate) clock: SharedClock,
+    pub(crate) version: Arc<AtomicU16>,
 }
 
 impl Handle {
@@ -295,7 +297,22 @@ impl Handle {
         let (submissions, receiver) = mpsc::channel(WAITING_MAX);
         let (transactions, serving) = (Arc::default(), watch::Sender::new(false));
         let clock = SharedClock::default();
-        (Handle { submissions, tables, transactions, handed_out, serving, admission: None, clock }, receiver)
+        let version = Arc::new(AtomicU16::new(ClusterVersion::OLDEST.0));
+        let admission = None;
+        (
+            Handle { submissions, tables, transactions, handed_out, serving, admission, clock, version },
+            receiver,
+        )
+    }
+
+    /// The cluster version that the thread's client has learned. It never decreases.
+    pub fn cluster_version(&self) -> ClusterVersion {
+        ClusterVersion(self.version.load(Ordering::Relaxed))
+    }
+
+    /// Records the cluster version, for programs that drive the client themselves.
+    pub fn set_cluster_version(&self, version: ClusterVersion) {
+        self.version.fetch_max(version.0, Ordering::Relaxed);
     }
 
     /// Whether the thread's client reaches all of the cluster; `false` at first.

@@ -36,6 +36,8 @@ impl ClusterVersion {
     pub const V3: ClusterVersion = ClusterVersion(3);
     /// Adds extensible metadata, and the `utf8mb4_bin` and `utf8mb3` collations.
     pub const V4: ClusterVersion = ClusterVersion(4);
+    /// Adds query scans and SQL views.
+    pub const V5: ClusterVersion = ClusterVersion(5);
     /// The oldest version that this build supports.
     pub const OLDEST: ClusterVersion = ClusterVersion::V3;
     /// The newest version that this build supports. It announces this number in its handshakes.

@@ -309,6 +309,7 @@ impl Programs {
                     self.handle.tables().publish(tables.expect("management nodes check tables"));
                 }
                 client::Effect::Serves(serves) => _ = self.handle.serving().send_replace(serves),
+                client::Effect::Version(version) => self.handle.set_cluster_version(version),
                 client::Effect::Config(_) | client::Effect::Clock(_) => {}
                 client::Effect::Replies(_) | client::Effect::Ended => unreachable!("nobody has asked for it"),
             }

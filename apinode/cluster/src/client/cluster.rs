@@ -223,7 +223,11 @@ impl Client {
             Kind::ViewOrd => self.adopt_view(message::control(body)?),
             Kind::CatalogOrd => {
                 let catalog = format::decode(body)?;
-                self.cluster_version = self.cluster_version.max(format::version_of(body));
+                let version = format::version_of(body);
+                if version > self.cluster_version {
+                    self.cluster_version = version;
+                    self.effects.push(Effect::Version(version));
+                }
                 self.adopt_catalog(catalog);
             }
             Kind::CatalogConf => self.on_catalog_conf(link, message::control(body)?),

@@ -203,6 +203,8 @@ pub enum Effect {
     Ended,
     /// A worker has reported cluster time; this is the new estimate.
     Clock(ClusterClock),
+    /// The cluster version has risen to this. It is [`ClusterVersion::OLDEST`] until then.
+    Version(ClusterVersion),
 }
 
 counters! {
@@ -365,6 +367,11 @@ impl Client {
     /// The tables; version 0 before a management node has sent them.
     pub fn catalog(&self) -> &Arc<Catalog> {
         &self.catalog
+    }
+
+    /// The highest cluster version that a management node has reported.
+    pub fn cluster_version(&self) -> ClusterVersion {
+        self.cluster_version
     }
 
     /// The view that it has adopted; number 0 before the first.

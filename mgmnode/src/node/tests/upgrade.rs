@@ -6,7 +6,7 @@ use twofold_proto::{collation::Collation, format::ClusterVersion};
 use super::*;
 use crate::{log::encode, register::Proposal};
 
-const OLD: ClusterVersion = ClusterVersion::V3;
+const OLD: ClusterVersion = ClusterVersion(NEW.0 - 1);
 const NEW: ClusterVersion = ClusterVersion::NEWEST;
 
 fn connect(driver: &mut Driver, name: &str, worker: WorkerId, supported: ClusterVersion) -> usize {
@@ -18,14 +18,25 @@ fn connect(driver: &mut Driver, name: &str, worker: WorkerId, supported: Cluster
 
 /// A cluster at the old version in which every node runs the new release. Also returns the API node.
 fn upgraded() -> (Driver, ClusterConfig, usize) {
+    upgraded_from(OLD)
+}
+
+fn upgraded_from(version: ClusterVersion) -> (Driver, ClusterConfig, usize) {
     let config = cluster(3);
     let mut driver = Driver::new(&config);
-    let old = connect(&mut driver, "21a", WorkerId(0), OLD);
+    // Only the next release accepts a program of `version`.
+    let next = ClusterVersion(version.0 + 1);
+    (1..=3).for_each(|id| driver.limit_version(driver.find(NodeId(id)).unwrap(), next));
+    let old = connect(&mut driver, "21a", WorkerId(0), version);
     let [node, _] = ["11a", "12a"].map(|name| driver.data_node(life(name), 1..=3));
     driver.until("a view", |driver| driver.probe_ref(node).view().is_some_and(|view| view.number.0 == 1));
     driver.end(old);
+    if next < NEW {
+        (1..=3).for_each(|id| restart(&mut driver, &config, id, NEW));
+        driver.run(2000);
+    }
     let api = connect(&mut driver, "21b", WorkerId(0), NEW);
-    assert_eq!(versions(&driver), [OLD; 3]);
+    assert_eq!(versions(&driver), [version; 3]);
     (driver, config, api)
 }
 
@@ -93,7 +104,7 @@ fn old_programs_are_refused_afterwards_except_angels() {
 
 #[test]
 fn new_collations_wait_for_the_cluster_version() {
-    let (mut driver, _, api) = upgraded();
+    let (mut driver, _, api) = upgraded_from(ClusterVersion::V3);
     let column = Column {
         collation: Collation::PaddedBinary,
         nullable: true,

@@ -118,6 +118,16 @@ fn data_of_cluster_version_4_keeps_its_meaning() {
     check(&cluster, "version-4");
 }
 
+#[test]
+fn data_of_cluster_version_4_survives_finalizing() {
+    let cluster = open("version-4");
+    assert!(cluster.twofold(&["upgrade", "finalize"]).status.success());
+    cluster.done(&["stop"]);
+    cluster.done(&["start"]);
+    assert_eq!(versions(&cluster), [NEWEST; 2]);
+    check(&cluster, "version-4");
+}
+
 fn contents(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     match fs::read_dir(path) {
         Ok(entries) => entries.flat_map(|entry| contents(&entry.unwrap().path())).collect(),

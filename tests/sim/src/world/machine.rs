@@ -326,6 +326,7 @@ fn of_client(effect: client::Effect, effects: &mut Vec<Effect>) {
         | client::Effect::Catalog { .. }
         | client::Effect::Serves(_)
         | client::Effect::Clock(_)
+        | client::Effect::Version(_)
         | client::Effect::Ended => {}
     }
 }

@@ -207,6 +207,7 @@ impl Net {
                 Ok(LinkEffect::Close { link }) => assert!(self.far.remove(&link).is_some()),
                 Ok(other) => panic!("{other:?}"),
                 Err(Effect::Catalog { begun, catalog }) => self.catalogs.push((begun, catalog.version)),
+                Err(Effect::Version(version)) => assert_eq!(version, self.client.cluster_version()),
                 Err(Effect::Serves(serves)) => self.serves.push(serves),
                 Err(effect) => self.effects.push(effect),
             }
