@@ -2,5 +2,5 @@
 
 pub mod memcached;
 
-pub use twofold_cluster_client::{client, request};
+pub use twofold_cluster_client::{client, query, request};
 pub use twofold_sql as sql;

@@ -58,8 +58,12 @@ pub fn operations(request: &Request) -> usize {
         Request::Statement(Statement { begin: Some(_), end: End::Commit, operations, .. }) => {
             operations.count.into()
         }
-        Request::ScanStep { .. } | Request::RangeStep(_) => 1,
-        Request::Statement(_) | Request::Status(_) | Request::Change(_) | Request::Inspect(_) => 0,
+        Request::ScanStep { .. } | Request::RangeStep(_) | Request::QueryStep(_) => 1,
+        Request::Statement(_)
+        | Request::Status(_)
+        | Request::Change(_)
+        | Request::Inspect(_)
+        | Request::Primaries => 0,
     }
 }
 

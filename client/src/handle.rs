@@ -2,10 +2,13 @@
 
 use std::{
     collections::BTreeMap,
+    future::poll_fn,
+    pin::Pin,
     sync::{
         Arc,
         atomic::{AtomicU16, AtomicU64, AtomicUsize, Ordering},
     },
+    task::{Context, Poll},
     time::{SystemTime, UNIX_EPOCH},
 };
 
@@ -330,9 +333,14 @@ impl Handle {
         &self.tables
     }
 
+    /// A number that no other transaction or query scan of this thread's client has.
+    pub(crate) fn new_id(&self) -> u64 {
+        self.transactions.fetch_add(1, Ordering::Relaxed)
+    }
+
     /// A name for an interactive transaction that no other one of this thread's client has.
     pub fn new_transaction(&self) -> Transaction {
-        let handle = self.transactions.fetch_add(1, Ordering::Relaxed);
+        let handle = self.new_id();
         Transaction { handle, submissions: self.submissions.clone(), ended: false }
     }
 
@@ -470,11 +478,15 @@ impl Pending {
     }
 
     /// The answer, as [`Pending::answer`] has it, and what is to be kept until its results are written.
-    pub async fn delivery(self) -> (Answer, Option<Held>) {
-        match self.0.await {
+    pub async fn delivery(mut self) -> (Answer, Option<Held>) {
+        poll_fn(|context| self.poll_delivery(context)).await
+    }
+
+    pub(crate) fn poll_delivery(&mut self, context: &mut Context<'_>) -> Poll<(Answer, Option<Held>)> {
+        Pin::new(&mut self.0).poll(context).map(|delivered| match delivered {
             Ok((answer, held)) => (answer, Some(held)),
             Err(_) => (Answer::Failed(stopping()), None),
-        }
+        })
     }
 }
 

@@ -66,6 +66,7 @@ mod error;
 pub mod find;
 pub mod handle;
 mod operation;
+pub mod query;
 mod row;
 pub mod scan;
 #[cfg(test)]

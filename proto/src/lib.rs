@@ -19,6 +19,7 @@ pub mod links;
 pub mod machine;
 pub mod message;
 pub mod operation;
+pub mod partition_set;
 pub mod placement;
 pub mod prefetch;
 pub mod random;

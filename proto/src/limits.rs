@@ -42,6 +42,16 @@ pub const CLIENT_LINK_BYTES_MAX: usize = 64 << 20;
 pub const SESSION_UNCONFIRMED_MAX: u64 = 1 << 20;
 /// Bytes of one answer to a scan.
 pub const SCAN_BATCH_BYTES: usize = 128 << 10;
+/// Work of one step of a query scan, in units of about 10 ns.
+pub const QUERY_EFFORT_MAX: u32 = 100_000;
+/// Memory of a result after which a step of a query scan ends.
+pub const QUERY_REPLY_BYTES: usize = 256 << 10;
+/// Keys or ranges in one step of a query scan.
+pub const QUERY_ITEMS_MAX: usize = 4096;
+/// Bytes of a query scan's program.
+pub const QUERY_PROGRAM_BYTES_MAX: usize = 1 << 20;
+/// Workers cache a program of at least so many bytes between steps, and clients then omit it.
+pub const QUERY_CACHED_PROGRAM_BYTES_MIN: usize = 2 << 10;
 /// How long data nodes have to say what they know of a register that is to be rebuilt.
 pub const REBUILD_WITHIN: Duration = Duration::from_secs(5);
 /// How much faster or slower than real time a clock may run, as a fraction of 1,000.

@@ -27,12 +27,14 @@ use crate::{
 };
 
 mod inspect;
+mod query;
 mod scan;
 
 pub use inspect::{
     FragmentReport, IndexReport, InspectConf, InspectReq, LockReport, Report, Subject, TransactionReport,
     TransactionStage, WorkerReport,
 };
+pub use query::{ALL_TAGS, QueryConf, QueryRef, QueryReq, QueryTarget, StepRange, StepSource};
 pub use scan::{RangeConf, RangeReq, ScanConf, ScanReq};
 
 macro_rules! kinds {
@@ -157,6 +159,13 @@ kinds! {
     InspectReq = 52;
     /// The answer: a bincode [`InspectConf`].
     InspectConf = 53;
+
+    /// Client to primary, from cluster version 5: a [`QueryReq`].
+    QueryReq = 54;
+    /// The answer: a [`QueryConf`].
+    QueryConf = 55;
+    /// The refusal: a [`QueryRef`].
+    QueryRef = 56;
 
     /// Node to node: u64 the sender's time when it sent it.
     HeartbeatReq = 60;

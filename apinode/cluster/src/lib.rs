@@ -1,4 +1,5 @@
 //! The cluster client: routing, retries and outcome recovery, as a state machine without I/O.
 
 pub mod client;
+pub mod query;
 pub mod request;

@@ -9,7 +9,8 @@ use twofold_proto::{
     config::ClusterConfig,
     ids::{Endpoint, Epoch, IndexId, NodeId, PartitionId, TableId},
     index::EntryRange,
-    message::{CatalogChange, Report, Status, Subject, TransactionState},
+    message::{CatalogChange, QueryConf, QueryReq, QueryTarget, Report, Status, Subject, TransactionState},
+    partition_set::PartitionSet,
     placement::KeyHash,
     time::Duration,
     view::View,
@@ -121,6 +122,25 @@ pub struct RangeStep {
     pub deadline: Option<Duration>,
 }
 
+/// An encoded step of a query scan. [`crate::query::Streams`] makes them.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct QueryStep {
+    pub(crate) target: QueryTarget,
+    /// One of the step's partitions, by which it is routed.
+    pub(crate) partition: PartitionId,
+    /// The message without its request number.
+    pub(crate) body: Vec<u8>,
+}
+
+impl QueryStep {
+    pub(crate) fn new(step: &QueryReq<'_>) -> QueryStep {
+        let mut body = Vec::new();
+        step.encode_unnumbered(&mut body);
+        let partition = step.partitions.iter().next().expect("a stream has a partition");
+        QueryStep { target: step.target, partition, body }
+    }
+}
+
 /// A version of the catalog. Those of a cluster that is begun anew count from 1 again, and are newer than all of the former one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct CatalogVersion {
@@ -184,6 +204,11 @@ pub enum Request {
     Change(CatalogChange),
     /// What the client knows of the cluster, and what every worker tells of this. [`Answer::Inspected`] or [`Answer::Failed`].
     Inspect(Option<Subject>),
+    /// Groups the partitions by their primary, for a query scan. [`Answer::Primaries`] or [`Answer::Failed`].
+    Primaries,
+    /// A step of a query scan. [`Answer::Query`], [`Answer::Failed`], or [`Answer::Primaries`] if the step's partitions no
+    /// longer have the same primary.
+    QueryStep(QueryStep),
 }
 
 /// What a frontend is told.
@@ -226,6 +251,10 @@ pub enum Answer {
     Inspected(Box<Inspected>),
     /// The request failed as a whole.
     Failed(Failure),
+    /// The partitions of each primary worker. Those without a primary form one more set.
+    Primaries(Arc<[PartitionSet]>),
+    /// A step of a query scan has run.
+    Query(QueryConf),
 }
 
 impl Answer {
@@ -234,6 +263,7 @@ impl Answer {
         let results = match self {
             Answer::Operations(results) | Answer::Statement { results, .. } => results,
             Answer::Scan { rows, .. } | Answer::Range { rows, .. } => rows,
+            Answer::Query(conf) => return conf.reply.len(),
             _ => return 0,
         };
         results.bytes() + results.len() * RESULT_OVERHEAD

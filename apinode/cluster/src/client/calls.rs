@@ -5,6 +5,7 @@ use twofold_proto::{
     error::Error,
     ids::{Epoch, IndexId, PartitionId, TableId, ViewNumber},
     links::LinkId,
+    message::QueryTarget,
     operation::OperationKind,
     prefetch,
     time::Time,
@@ -96,6 +97,8 @@ pub(super) enum Work {
         index: IndexId,
         view: Option<ViewNumber>,
     },
+    /// A step of a query scan; the body is the message. After a refusal, the target is the one that the worker named.
+    Query(QueryTarget),
     /// A frontend's question for the outcome of a transaction: the token's.
     Question,
 }

@@ -9,6 +9,7 @@ use twofold_proto::{
     link::{FrameHeader, Message, Messages, Received},
     links::{LinkEffect, LinkId, LinkInput},
     message::{self, Catalog, Kind, Life, put_control},
+    partition_set::PartitionSet,
     placement::PartitionMap,
     time::{ClusterClock, ClusterTime, Duration},
     view::View,
@@ -196,6 +197,8 @@ impl Client {
             Kind::OperationRef => self.on_operation_ref(link, body),
             Kind::ScanConf => self.on_scan_conf(link, body),
             Kind::RangeConf => self.on_range_conf(link, body),
+            Kind::QueryConf => self.on_query_conf(link, body),
+            Kind::QueryRef => self.on_query_ref(link, body),
             Kind::TransactionConf => self.on_transaction_conf(link, body),
             Kind::TransactionRef => self.on_transaction_ref(link, message::control(body)?),
             Kind::DurableConf => self.on_durable_conf(body),
@@ -337,11 +340,12 @@ impl Client {
         };
         self.routes = (0..self.map.partitions()).map(|index| route(index).unwrap_or(LinkId::NONE)).collect();
         self.primaries = self.routes.iter().copied().collect();
-        let mut first = BTreeMap::new();
+        let mut by_link: BTreeMap<LinkId, PartitionSet> = BTreeMap::new();
         for (number, &link) in self.routes.iter().enumerate() {
-            first.entry(link).or_insert(PartitionId(number as u16));
+            by_link.entry(link).or_default().insert(PartitionId(number as u16));
         }
-        self.spread = first.into_values().collect();
+        self.spread = by_link.values().filter_map(|partitions| partitions.iter().next()).collect();
+        self.by_primary = by_link.into_values().collect();
         self.tell_serves();
     }
 

@@ -17,6 +17,7 @@ use crate::request::{Answer, Durability, Failure, TransactionToken};
 use super::{
     Client, LEARNED_MAX, NEVER,
     calls::{Call, Owner, Stage, Statement, Work},
+    queries::has_one_primary,
     transactions::not_undone,
 };
 
@@ -117,6 +118,9 @@ impl Client {
         if matches!(call.work, Work::Range { view: Some(view), .. } if view != self.view.number) {
             return Err(Blocked::Moved);
         }
+        if matches!(call.work, Work::Query(_)) && !has_one_primary(&call.body, &self.by_primary) {
+            return Err(Blocked::Moved);
+        }
         let to_partition = !matches!(call.work, Work::Statement(statement) if !statement.has(BEGIN));
         let id = if to_partition {
             self.routes.get(usize::from(call.partition.0)).copied().unwrap_or(LinkId::NONE)
@@ -152,7 +156,9 @@ impl Client {
             call.token.epoch = self.epoch;
             call.committing = true;
         }
-        if to_partition && !matches!(call.work, Work::Read | Work::Scan { .. } | Work::Range { .. }) {
+        if to_partition
+            && !matches!(call.work, Work::Read | Work::Scan { .. } | Work::Range { .. } | Work::Query(_))
+        {
             call.token.transaction.session = self.setup.incarnation;
             call.token.transaction.number = self.session.next_transaction();
             call.disowned = false;
@@ -164,6 +170,7 @@ impl Client {
             Work::Write(_) => Kind::WriteReq,
             Work::Statement(_) => Kind::TransactionReq,
             Work::Range { .. } => Kind::RangeReq,
+            Work::Query(_) => Kind::QueryReq,
             Work::Scan { .. } | Work::Question => Kind::ScanReq,
         };
         link.send(kind as u8, 0, |out| call.encode(slot, out));
@@ -300,7 +307,7 @@ impl Client {
     fn lost(&mut self, slot: u32) {
         let call = self.calls.get(slot);
         match call.work {
-            Work::Read | Work::Scan { .. } | Work::Range { .. } | Work::Question => {
+            Work::Read | Work::Scan { .. } | Work::Range { .. } | Work::Query(_) | Work::Question => {
                 self.set_stage(slot, Stage::New);
                 if self.calls.get(slot).owner == Owner::Nobody {
                     return self.release(slot);
@@ -321,6 +328,9 @@ impl Client {
 
     /// What the call is about is with other workers now.
     fn moved(&mut self, slot: u32) {
+        if let Work::Query(_) = self.calls.get(slot).work {
+            return self.conclude_query(slot, Answer::Primaries(self.by_primary.clone()));
+        }
         let error = Error::new(ErrorCode::PrimaryChanged, "primaries changed during an index scan");
         self.conclude_failed(slot, error, None, TransactionState::Aborted);
     }
@@ -606,7 +616,7 @@ impl Call {
                 let (partition, program) = (self.partition, &self.body[..]);
                 ScanReq { request, table, schema_version, partition, cursor, rows, program }.encode(out);
             }
-            Work::Range { .. } => {
+            Work::Range { .. } | Work::Query(_) => {
                 out.put_u32(request);
                 out.put(&self.body);
             }

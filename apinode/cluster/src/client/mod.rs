@@ -8,6 +8,7 @@
 //! | `dispatch` | calls on their way: sending, trying again, deadlines |
 //! | `operations` | independent operations and steps of scans |
 //! | `ranges` | steps of scans by index, over all workers |
+//! | `queries` | steps of query scans |
 //! | `transactions` | transactions in one request, and interactive ones |
 //! | `outcome` | what became of a commit whose answer was lost |
 //! | `durable` | commits that are answered once they are on all disks |
@@ -38,6 +39,7 @@ mod durable;
 mod inspect;
 mod operations;
 mod outcome;
+mod queries;
 mod ranges;
 mod replies;
 mod session;
@@ -62,6 +64,7 @@ use twofold_proto::{
     machine::Machine,
     message::{Catalog, Outcome},
     operation::OperationRef,
+    partition_set::PartitionSet,
     placement::PartitionMap,
     random::Random,
     time::{ClusterClock, Duration, Time},
@@ -262,6 +265,8 @@ pub struct Client {
     primaries: BTreeSet<LinkId>,
     /// A partition of each primary, and one that has none if there is such a one.
     spread: Vec<PartitionId>,
+    /// The partitions of each link of `routes`.
+    by_primary: Arc<[PartitionSet]>,
     /// The last [`Effect::Serves`].
     serves: bool,
     /// The newest that was seen in any frame.
@@ -325,6 +330,7 @@ impl Client {
             routes: Vec::new(),
             primaries: BTreeSet::new(),
             spread: Vec::new(),
+            by_primary: Arc::default(),
             serves: false,
             epoch: Epoch::default(),
             now: Time::default(),
@@ -464,6 +470,8 @@ impl Client {
             Request::Status(question) => self.submit_question(token, question),
             Request::Change(change) => self.submit_change(token, change),
             Request::Inspect(subject) => self.submit_inspection(token, subject),
+            Request::Primaries => self.submit_primaries(token),
+            Request::QueryStep(step) => self.submit_query(token, step),
         }
     }
 

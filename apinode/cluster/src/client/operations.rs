@@ -459,6 +459,7 @@ impl Client {
                 let mut indexes = self.catalog.tables.iter().flat_map(|table| &table.indexes);
                 return fits(table, schema_version) && indexes.any(|known| known.id == index);
             }
+            Work::Query(target) => return self.knows_target(target),
             Work::Read | Work::Write(_) => 1,
             Work::Statement(statement) => statement.operations,
             Work::Question => return true,

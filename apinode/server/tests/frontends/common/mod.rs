@@ -309,6 +309,7 @@ impl Fake {
                 self.define();
                 self.publish()
             }
+            Request::Primaries | Request::QueryStep(_) => panic!("the fake cluster is at version 3"),
             Request::Inspect(_) => Answer::Inspected(Box::new(self.inspected())),
             Request::Change(other) => panic!("the fake cluster does not do {other:?}"),
         }
