@@ -8,6 +8,7 @@
 //! | `overload` | more than an API node can bear |
 //! | `compare` | both, and the same at memcached and Redis by turns |
 //! | `dbt2` | TPC-C's transactions, by SQL or through the native client |
+//! | `queries` | TPC-H-derived and reporting queries, checked against a second server |
 //! | `scale` | clusters of many machines, simulated |
 //! | `journal` | notes every acknowledged write while nodes fail, and looks for all of them afterwards |
 //! | `keys`, `measure`, `cpu`, `report`, `page` | which keys; the window that counts; CPU time; what is printed; pages with plots |
@@ -23,6 +24,7 @@ mod memcached;
 mod native;
 mod overload;
 mod page;
+mod queries;
 mod report;
 mod scale;
 
@@ -66,6 +68,8 @@ enum Command {
     Overload(overload::Arguments),
     /// Runs the DBT2 variant of TPC-C: load, run, check
     Dbt2(dbt2::Arguments),
+    /// Runs TPC-H-derived and reporting queries on one SQL server or two side by side: load, run, show
+    Queries(queries::Arguments),
     /// Simulates clusters of many machines: throughput and latency by data nodes, workers, warehouses and clients
     Scale(scale::Arguments),
     /// Writes and reads during node failures, records every acknowledged write in a file, and reports how
@@ -126,6 +130,7 @@ fn main() -> ExitCode {
         Command::Overload(arguments) => overload::run(arguments),
         Command::Compare(arguments) => compare::run(arguments),
         Command::Dbt2(arguments) => dbt2::run(arguments),
+        Command::Queries(arguments) => queries::run(arguments),
         Command::Scale(arguments) => scale::run(arguments),
         Command::Journal(arguments) => journal::run(arguments),
         Command::Verify(arguments) => journal::verify(arguments),

@@ -5,12 +5,14 @@
 //! | `works` | what is compared, and what is to be reached |
 //! | `servers` | those that it is compared with: starts them, ends them |
 //! | `sysbench` | runs it, and reads what it prints |
+//! | `query_suites` | the `queries` part, which has its own MariaDB and report |
 //! | `outcome` | ratios, which rounds count, the table |
 //!
 //! Each measurement is a run of sysbench, or of this program, whose JSON is read, so that one leaves nothing behind for the
 //! next, and can be had again by hand.
 
 mod outcome;
+mod query_suites;
 mod servers;
 mod sysbench;
 mod works;
@@ -25,7 +27,7 @@ use std::{
 };
 
 use clap::Args;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use twofold_client::find::Found;
 use twofold_proto::config::Address;
 use twofold_runtime::Credentials;
@@ -33,6 +35,7 @@ use twofold_runtime::Credentials;
 use crate::{
     Failure, Verdict,
     cpu::{Process, Processes},
+    queries::{self, SuiteResult},
     report::{self, CpuResult, LatencyResult, PhaseResult},
 };
 
@@ -98,6 +101,24 @@ pub struct Arguments {
     /// Write the results to this file, as JSON
     #[arg(long, env = "TWOFOLD_BENCH_JSON", value_name = "FILE")]
     json: Option<PathBuf>,
+
+    #[command(flatten, next_help_heading = "Options for queries")]
+    query_data: queries::Data,
+
+    #[command(flatten)]
+    query_schema: queries::Schema,
+
+    /// Also measure the latency of reads by primary key while a heavy query runs
+    #[arg(long)]
+    point_reads: bool,
+}
+
+/// An element of the JSON output.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Entry<'a> {
+    Workload(&'a Outcome),
+    Suite(&'a SuiteResult),
 }
 
 struct Comparison<'a> {
@@ -113,6 +134,28 @@ struct Comparison<'a> {
 
 /// Runs the comparison.
 pub fn run(arguments: &Arguments) -> Result<Verdict, Failure> {
+    let suites = query_suites::select(arguments)?;
+    let only_queries = arguments.parts.iter().all(|part| *part == Part::Queries);
+    let outcomes = if only_queries { Vec::new() } else { compare_workloads(arguments)? };
+    // Written now as well, so that an error in the query suites does not lose these results.
+    write_json(arguments, &outcomes, &[])?;
+    if suites.is_empty() {
+        return Ok(Verdict::Fine);
+    }
+    let results = query_suites::compare(arguments, &suites)?;
+    println!("\n{}", load());
+    results.iter().for_each(|result| println!("\n{result}"));
+    write_json(arguments, &outcomes, &results)?;
+    Ok(queries::verdict(&results))
+}
+
+fn write_json(arguments: &Arguments, outcomes: &[Outcome], suites: &[SuiteResult]) -> Result<(), Failure> {
+    let entries = outcomes.iter().map(Entry::Workload).chain(suites.iter().map(Entry::Suite));
+    let entries: Vec<Entry<'_>> = entries.collect();
+    arguments.json.as_ref().map_or(Ok(()), |path| report::write_json(path, &entries))
+}
+
+fn compare_workloads(arguments: &Arguments) -> Result<Vec<Outcome>, Failure> {
     let works: Vec<&Work> = WORKS
         .iter()
         .filter(|work| arguments.parts.contains(&work.part))
@@ -142,10 +185,7 @@ pub fn run(arguments: &Arguments) -> Result<Verdict, Failure> {
     for (_, target, how) in NOT_MEASURED.iter().filter(|(part, ..)| arguments.parts.contains(part)) {
         println!("not measured here: {target}: {how}");
     }
-    if let Some(path) = &arguments.json {
-        report::write_json(path, &outcomes)?;
-    }
-    Ok(Verdict::Fine)
+    Ok(outcomes)
 }
 
 /// How busy the machine is.

@@ -70,12 +70,29 @@ impl Competitor {
     /// # Errors
     /// As above.
     pub fn mariadb(port: u16, dir: &Path) -> Result<Competitor, Failure> {
+        Competitor::mariadb_with(port, dir, "--innodb-buffer-pool-size=2G")
+    }
+
+    /// MariaDB for the query suites. Data, temporary tables and sorts stay in memory, ANALYZE TABLE collects
+    /// histograms, and results are not cached.
+    ///
+    /// # Errors
+    /// If it does not start.
+    pub fn mariadb_for_queries(port: u16, dir: &Path, buffer_pool_mib: u64) -> Result<Competitor, Failure> {
+        let settings = format!(
+            "--innodb-buffer-pool-size={buffer_pool_mib}M --query-cache-type=0 --query-cache-size=0 \
+             --tmp-table-size=1G --max-heap-table-size=1G --sort-buffer-size=64M --use-stat-tables=preferably"
+        );
+        Competitor::mariadb_with(port, dir, &settings)
+    }
+
+    fn mariadb_with(port: u16, dir: &Path, settings: &str) -> Result<Competitor, Failure> {
         let data = format!("--no-defaults --user=root --datadir={}", dir.display());
         let install = format!("{data} --skip-test-db --auth-root-authentication-method=normal");
         run("mariadb-install-db", install.split(' '))?;
         let words = format!(
             "{data} --bind-address=127.0.0.1 --port={port} --socket={}/socket --innodb-flush-log-at-trx-commit=2 \
-             --innodb-buffer-pool-size=2G --innodb-log-file-size=1G --skip-log-bin --log-warnings=1",
+             {settings} --innodb-log-file-size=1G --skip-log-bin --log-warnings=1",
             dir.display()
         );
         Competitor::start("mariadbd", &words, port)

@@ -63,6 +63,8 @@ pub enum Part {
     Sql,
     /// TPC-C transactions, measured in New-Order transactions per minute
     Dbt2,
+    /// TPC-H-derived and reporting queries, checked against MariaDB; runs only when named
+    Queries,
 }
 
 /// The same work on two servers, and what is to be reached.
