@@ -51,6 +51,7 @@ pub fn micros_of_day(hour: i64, minute: i64, second: i64, micros: u32) -> Option
 }
 
 /// Microseconds since 1970.
+#[inline]
 pub fn date_time(days: i32, micros: i64) -> i64 {
     // Other frontends can store days that are out of range.
     i64::from(days).saturating_mul(DAY).saturating_add(micros)

@@ -137,6 +137,7 @@ impl Collation {
             Collation::Binary => a.cmp(b),
             Collation::AiCi if a.is_ascii() && b.is_ascii() => ascii_codes(a).cmp(ascii_codes(b)),
             _ if a == b => Ordering::Equal,
+            Collation::GeneralCi if a.is_ascii() && b.is_ascii() => ascii_weights(a).cmp(ascii_weights(b)),
             _ => self.sort_key(a).cmp(&self.sort_key(b)),
         }
     }
@@ -245,6 +246,11 @@ fn value_of(char: char) -> u16 {
 
 fn ascii_codes(text: &str) -> impl Iterator<Item = u8> + '_ {
     text.bytes().map(|byte| ASCII[usize::from(byte)]).filter(|&code| code != 0)
+}
+
+/// The sort key of an ASCII text under [`Collation::GeneralCi`].
+fn ascii_weights(text: &str) -> impl Iterator<Item = u8> + '_ {
+    text.trim_end_matches(' ').bytes().map(|byte| byte.to_ascii_uppercase())
 }
 
 /// Appends these codes. Most characters have one: what has none is overwritten, which is quicker than to ask each.

@@ -11,8 +11,11 @@
 //! A row has exactly one encoding, so equal rows have equal bytes. One that was written under an older version of
 //! the schema lacks the columns added since: they read as [`Column::initial_value`](crate::schema::Column::initial_value).
 
+mod accessor;
+
 use std::{borrow::Cow, ops::Range};
 
+pub use self::accessor::Accessor;
 use crate::{
     key::{check_key, encode_key, key_column},
     limits::ROW_BYTES_MAX,
@@ -137,6 +140,7 @@ impl<'a> RowRef<'a> {
     }
 }
 
+#[inline]
 fn is_null(body: &[u8], bit: usize) -> bool {
     body[bit / 8] & (1 << (bit % 8)) != 0
 }

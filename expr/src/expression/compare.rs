@@ -13,10 +13,19 @@ use crate::{error::SqlError, temporal, value::Datum};
 ///
 /// # Errors
 /// The warning about a string that is no number or date, where it is an error.
+#[inline]
 pub fn compare(a: &Datum, b: &Datum, context: &Context<'_>) -> Result<Option<Ordering>, SqlError> {
+    Ok(Some(match (a, b) {
+        (Datum::Int(a), Datum::Int(b)) => a.cmp(b),
+        (Datum::Date(a), Datum::Date(b)) => a.cmp(b),
+        (Datum::Text(a), Datum::Text(b)) => context.collation.get().compare(a, b),
+        _ => return compare_others(a, b, context),
+    }))
+}
+
+fn compare_others(a: &Datum, b: &Datum, context: &Context<'_>) -> Result<Option<Ordering>, SqlError> {
     Ok(match (a, b) {
         (Datum::Null, _) | (_, Datum::Null) => None,
-        (Datum::Text(a), Datum::Text(b)) => Some(context.collation.get().compare(a, b)),
         _ if a.is_string() == b.is_string() => Some(order(a, b)),
         // A string that is no date sorts before every date.
         (Datum::Date(_) | Datum::DateTime(_), _) | (_, Datum::Date(_) | Datum::DateTime(_)) => {
@@ -33,6 +42,9 @@ pub fn order(a: &Datum, b: &Datum) -> Ordering {
     match (a, b) {
         (Datum::Int(a), Datum::Int(b)) => a.cmp(b),
         (Datum::UInt(a), Datum::UInt(b)) => a.cmp(b),
+        (Datum::Decimal(a), Datum::Decimal(b)) => a.compare(*b),
+        (Datum::Double(a), Datum::Double(b)) => a.partial_cmp(b).unwrap_or(Ordering::Equal),
+        (Datum::Binary(a), Datum::Binary(b)) => a.cmp(b),
         (Datum::Date(a), Datum::Date(b)) => a.cmp(b),
         (Datum::Date(a), Datum::DateTime(b)) => temporal::date_time(*a, 0).cmp(b),
         (Datum::DateTime(a), Datum::Date(b)) => a.cmp(&temporal::date_time(*b, 0)),
@@ -40,7 +52,8 @@ pub fn order(a: &Datum, b: &Datum) -> Ordering {
         _ => {
             let strings = || Some(a.as_bytes()?.cmp(b.as_bytes()?));
             let compact = || Some(a.to_decimal()?.compare(b.to_decimal()?));
-            let wide = || Some(a.to_wide()?.compare(&b.to_wide()?));
+            let is_exact = !matches!(b, Datum::Double(_));
+            let wide = || is_exact.then(|| Some(a.to_wide()?.compare(&b.to_wide()?)))?;
             let floats = || a.to_f64().partial_cmp(&b.to_f64());
             strings().or_else(compact).or_else(wide).or_else(floats).unwrap_or(Ordering::Equal)
         }

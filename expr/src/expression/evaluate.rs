@@ -3,11 +3,8 @@
 use std::cmp::Ordering;
 
 use super::{
-    Binary, Context, Expr, Function, GivenValue, Unary, arithmetic,
-    cast::cast,
-    common_type,
-    compare::{compare, to_float},
-    pattern,
+    Binary, Context, Expr, Function, GivenValue, Unary, arithmetic, cast::cast, common_type,
+    compare::compare, predicate::truth, time,
 };
 pub use super::{convert::as_type, pattern::like};
 use crate::{error::SqlError, key::Folding, types::SqlType, value::Datum};
@@ -32,52 +29,25 @@ impl Expr {
                 }
                 _ => Ok(Datum::Null),
             },
-            Expr::Unary(operator, inner) => unary(*operator, inner.evaluate(row, context)?, context),
-            Expr::Binary(operator, left, right) => {
-                let left = left.evaluate(row, context)?;
-                // What is beside a NULL is not computed among exact numbers, so that nothing can be wrong with it.
-                let sums = operator.is_arithmetic();
-                if left.is_null()
-                    && sums
-                    && matches!(self.sql_type(context.parameters), SqlType::Decimal { .. })
-                {
-                    return Ok(Datum::Null);
+            Expr::Unary(operator @ (Unary::Negate | Unary::BitNot), inner) => {
+                negated(*operator, inner, row, context)
+            }
+            Expr::Binary(operator, left, right) if !operator.is_comparison() => {
+                match self.small_number(row) {
+                    Some(number) => Ok(number.into()),
+                    None => self.calculate(*operator, left, right, row, context),
                 }
-                let right = context.beside(&left, || right.evaluate(row, context))?;
-                binary(*operator, &left, &right, context)
             }
-            Expr::All(list) => logic(list, row, context, false),
-            Expr::Any(list) => logic(list, row, context, true),
-            Expr::In(of, list) => {
-                let of = of.evaluate(row, context)?;
-                context.beside(&of, || in_list(&of, list, row, context))
-            }
-            Expr::Between(of, bounds) => between(of, bounds, row, context),
-            Expr::Like(of, pattern, escape) => {
-                let of = of.evaluate(row, context)?;
-                let pattern = context.beside(&of, || pattern.evaluate(row, context))?;
-                if of.is_null() || pattern.is_null() {
-                    return Ok(Datum::Null);
-                }
-                pattern::is_like(&of, &pattern, *escape, context).map(Datum::from)
-            }
+            Expr::Unary(..)
+            | Expr::Binary(..)
+            | Expr::All(_)
+            | Expr::Any(_)
+            | Expr::In(..)
+            | Expr::Between(..)
+            | Expr::Like(..) => Ok(self.truth(row, context)?.map_or(Datum::Null, Datum::from)),
             Expr::Case(operand, cases, otherwise) => {
-                let operand = operand.as_ref().map(|operand| operand.evaluate(row, context)).transpose()?;
-                for (condition, result) in cases {
-                    let holds = match &operand {
-                        None => condition.holds(row, context)?,
-                        Some(operand) => {
-                            let condition = context.beside(operand, || condition.evaluate(row, context))?;
-                            let order = compare(operand, &condition, context)?;
-                            order == Some(Ordering::Equal)
-                        }
-                    };
-                    if holds {
-                        return result.evaluate(row, context);
-                    }
-                }
-                match otherwise {
-                    Some(otherwise) => otherwise.evaluate(row, context),
+                match branch(operand.as_deref(), cases, row, context)?.or(otherwise.as_deref()) {
+                    Some(result) => result.evaluate(row, context),
                     None => Ok(Datum::Null),
                 }
             }
@@ -87,22 +57,51 @@ impl Expr {
                 context.collation.set(around);
                 value
             }
-            Expr::SortKey(inner, collation) => match &**inner {
-                Expr::Column(index, _) => {
-                    Ok(row.get(*index).map_or(Datum::Null, |value| value.folded(*collation)))
-                }
-                inner => Ok(inner.evaluate(row, context)?.folded(*collation)),
-            },
+            Expr::SortKey(inner, collation) => {
+                Ok(inner.borrow(row, context, &mut Datum::Null)?.folded(*collation))
+            }
             Expr::Convert(inner, conversion) => conversion.apply(inner.evaluate(row, context)?, context),
             Expr::Cast(inner, sql_type) => cast(inner.evaluate(row, context)?, *sql_type, context),
-            Expr::Call(function, arguments) => {
-                if let Some(value) = chosen(*function, arguments, row, context)? {
-                    return Ok(value);
-                }
-                let values = arguments.iter().map(|argument| argument.evaluate(row, context));
-                function.compute(&context.together(values)?, context)
-            }
+            Expr::Call(function, arguments) => call(*function, arguments, row, context),
         }
+    }
+
+    /// The value of an operator that does not compare.
+    fn calculate(
+        &self,
+        operator: Binary,
+        left: &Expr,
+        right: &Expr,
+        row: &[Datum],
+        context: &Context<'_>,
+    ) -> Result<Datum, SqlError> {
+        let (mut first, mut second) = (Datum::Null, Datum::Null);
+        let a = left.borrow(row, context, &mut first)?;
+        // What is beside a NULL is not computed among exact numbers, so that nothing can be wrong with it.
+        if a.is_null()
+            && operator.is_arithmetic()
+            && (right.stored(row, context).is_some()
+                || matches!(self.sql_type(context.parameters), SqlType::Decimal { .. }))
+        {
+            return Ok(Datum::Null);
+        }
+        binary(operator, a, right.borrow_beside(a, row, context, &mut second)?, context)
+    }
+
+    /// As [`Expr::borrow`], while the memory of `waiting` counts toward the statement's limit.
+    #[inline]
+    pub(super) fn borrow_beside<'v>(
+        &'v self,
+        waiting: &Datum,
+        row: &'v [Datum],
+        context: &'v Context<'_>,
+        computed: &'v mut Datum,
+    ) -> Result<&'v Datum, SqlError> {
+        if let Some(value) = self.stored(row, context) {
+            return Ok(value);
+        }
+        *computed = context.beside(waiting, || self.evaluate(row, context))?;
+        Ok(computed)
     }
 
     /// As [`Expr::evaluate`], but borrows a column, constant or parameter. Any other value is stored in `computed`.
@@ -146,7 +145,7 @@ impl Expr {
 
     /// The value of a column, constant or parameter.
     #[inline]
-    fn stored<'v>(&'v self, row: &'v [Datum], context: &'v Context<'_>) -> Option<&'v Datum> {
+    pub(super) fn stored<'v>(&'v self, row: &'v [Datum], context: &'v Context<'_>) -> Option<&'v Datum> {
         match self {
             Expr::Column(index, _) => row.get(*index),
             Expr::Constant(value, _) => Some(value),
@@ -159,41 +158,35 @@ impl Expr {
     ///
     /// # Errors
     /// As [`Expr::evaluate`].
+    #[inline]
     pub fn holds(&self, row: &[Datum], context: &Context<'_>) -> Result<bool, SqlError> {
-        truth(&self.evaluate(row, context)?, context).map(|truth| truth == Some(true))
+        Ok(self.truth(row, context)? == Some(true))
     }
 }
 
-fn truth(datum: &Datum, context: &Context<'_>) -> Result<Option<bool>, SqlError> {
-    if datum.is_string() {
-        return Ok(Some(to_float(datum, context)? != 0.0));
-    }
-    Ok(datum.truth())
-}
-
-/// AND (`until` a part is false), OR (`until` one is true); else NULL if a part is.
-fn logic(list: &[Expr], row: &[Datum], context: &Context<'_>, until: bool) -> Result<Datum, SqlError> {
-    let mut unknown = false;
-    for part in list {
-        match truth(&part.evaluate(row, context)?, context)? {
-            Some(found) if found == until => return Ok(until.into()),
-            Some(_) => {}
-            None => unknown = true,
+/// The result of the first WHEN that applies.
+fn branch<'e>(
+    operand: Option<&Expr>,
+    cases: &'e [(Expr, Expr)],
+    row: &[Datum],
+    context: &Context<'_>,
+) -> Result<Option<&'e Expr>, SqlError> {
+    let mut computed = Datum::Null;
+    let operand = operand.map(|operand| operand.borrow(row, context, &mut computed)).transpose()?;
+    for (condition, result) in cases {
+        let holds = match operand {
+            None => condition.holds(row, context)?,
+            Some(operand) => {
+                let mut computed = Datum::Null;
+                let value = condition.borrow_beside(operand, row, context, &mut computed)?;
+                compare(operand, value, context)? == Some(Ordering::Equal)
+            }
+        };
+        if holds {
+            return Ok(Some(result));
         }
     }
-    Ok(if unknown { Datum::Null } else { (!until).into() })
-}
-
-fn in_list(of: &Datum, list: &[Expr], row: &[Datum], context: &Context<'_>) -> Result<Datum, SqlError> {
-    let mut unknown = of.is_null();
-    for item in list {
-        match compare(of, &item.evaluate(row, context)?, context)? {
-            Some(Ordering::Equal) => return Ok(true.into()),
-            Some(_) => {}
-            None => unknown = true,
-        }
-    }
-    Ok(if unknown { Datum::Null } else { false.into() })
+    Ok(None)
 }
 
 /// Whether BETWEEN compares strings among its operands as numbers, since another one is a number.
@@ -203,27 +196,23 @@ pub fn compares_as_numbers(of: &Expr, bounds: &(Expr, Expr), context: &Context<'
     types.iter().any(is_string) && types.iter().any(|sql_type| sql_type.is_number())
 }
 
-/// All three are compared as one type: where one is a number, all are.
-fn between(
-    of: &Expr,
-    bounds: &(Expr, Expr),
+fn call(
+    function: Function,
+    arguments: &[Expr],
     row: &[Datum],
     context: &Context<'_>,
 ) -> Result<Datum, SqlError> {
-    let as_numbers = compares_as_numbers(of, bounds, context);
-    let value = |operand: &Expr| {
-        let value = operand.evaluate(row, context)?;
-        if as_numbers && value.is_string() { to_float(&value, context).map(Datum::Double) } else { Ok(value) }
-    };
-    let of = value(of)?;
-    let to = |bound: &Expr| context.beside(&of, || compare(&of, &value(bound)?, context));
-    let least = to(&bounds.0)?.map(Ordering::is_ge);
-    let most = to(&bounds.1)?.map(Ordering::is_le);
-    Ok(match (least, most) {
-        (Some(false), _) | (_, Some(false)) => false.into(),
-        (Some(true), Some(true)) => true.into(),
-        _ => Datum::Null,
-    })
+    if let Some(value) = chosen(function, arguments, row, context)? {
+        return Ok(value);
+    }
+    if let (Function::Part | Function::SignedPart, [Expr::Constant(Datum::Text(name), _), of]) =
+        (function, arguments)
+        && let Some(part) = of.stored(row, context).and_then(|value| time::calendar_part(name, value))
+    {
+        return Ok(Datum::Int(part));
+    }
+    let values = arguments.iter().map(|argument| argument.evaluate(row, context));
+    function.compute(&context.together(values)?, context)
 }
 
 /// IF, IFNULL, COALESCE: what is not chosen is not computed. `None` for other functions.
@@ -250,19 +239,13 @@ fn chosen(
     }
 }
 
-fn unary(operator: Unary, datum: Datum, context: &Context<'_>) -> Result<Datum, SqlError> {
-    Ok(match operator {
-        Unary::IsNull => datum.is_null().into(),
-        Unary::IsTrue => (truth(&datum, context)? == Some(true)).into(),
-        Unary::IsFalse => (truth(&datum, context)? == Some(false)).into(),
-        _ if datum.is_null() => Datum::Null,
-        Unary::Not => match truth(&datum, context)? {
-            Some(truth) => (!truth).into(),
-            None => Datum::Null,
-        },
-        Unary::BitNot => arithmetic::invert(&datum, context)?,
-        Unary::Negate => arithmetic::negate(&datum, context)?,
-    })
+/// `-` or `~`.
+fn negated(operator: Unary, operand: &Expr, row: &[Datum], context: &Context<'_>) -> Result<Datum, SqlError> {
+    match operand.borrow(row, context, &mut Datum::Null)? {
+        Datum::Null => Ok(Datum::Null),
+        value if operator == Unary::BitNot => arithmetic::invert(value, context),
+        value => arithmetic::negate(value, context),
+    }
 }
 
 /// The value of an operator of two operands.
@@ -292,6 +275,7 @@ pub fn binary(operator: Binary, a: &Datum, b: &Datum, context: &Context<'_>) -> 
 }
 
 /// Whether values of this order compare so.
+#[inline]
 pub fn holds(operator: Binary, order: Ordering) -> bool {
     match operator {
         Binary::NotEqual => order.is_ne(),

@@ -10,6 +10,7 @@ pub mod function;
 pub mod json;
 mod numeric;
 mod pattern;
+mod predicate;
 pub mod set;
 mod small;
 pub mod store;
@@ -81,12 +82,14 @@ pub enum Binary {
 
 impl Binary {
     /// Whether it compares.
+    #[inline]
     pub fn is_comparison(self) -> bool {
         use Binary::*;
         matches!(self, Equal | NotEqual | Less | LessOrEqual | Greater | GreaterOrEqual | NullSafeEqual)
     }
 
     /// Whether it is `+`, `-`, `*`, `/`, `DIV` or `%`.
+    #[inline]
     pub fn is_arithmetic(self) -> bool {
         use Binary::*;
         matches!(self, Add | Subtract | Multiply | Divide | IntegerDivide | Remainder)
@@ -356,6 +359,9 @@ impl<'a> Context<'a> {
         value: &Datum,
         compute: impl FnOnce() -> Result<T, SqlError>,
     ) -> Result<T, SqlError> {
+        if !value.is_string() {
+            return compute();
+        }
         let mut waiting = self.keep();
         waiting.more(value.bytes())?;
         compute()

@@ -152,6 +152,7 @@ pub(super) fn is_like(
         (Datum::Binary(_), _) | (_, Datum::Binary(_)) => {
             like(&bytewise(of), &bytewise(pattern), escape, Collation::Binary)
         }
+        (Datum::Text(of), Datum::Text(pattern)) => like(of, pattern, escape, context.collation.get()),
         _ => like(&of.text(), &pattern.text(), escape, context.collation.get()),
     };
     matched.ok_or_else(|| {
@@ -165,6 +166,46 @@ const LIKE_MAX: usize = 1 << 25;
 /// Whether a text is like a pattern: `%` is any text, `_` any character. Characters compare one by one. `None` if that takes too
 /// long, which it does only for long texts and long patterns.
 pub fn like(text: &str, pattern: &str, escape: Option<char>, collation: Collation) -> Option<bool> {
+    like_ascii(text, pattern, escape, collation).or_else(|| like_chars(text, pattern, escape, collation))
+}
+
+/// LIKE for an ASCII text and a pattern of printable ASCII whose only wildcard is `%`; `None` for others. Under every collation, such
+/// a character equals no other ASCII character, except possibly itself in the other case.
+fn like_ascii(text: &str, pattern: &str, escape: Option<char>, collation: Collation) -> Option<bool> {
+    let is_plain =
+        |byte: u8| matches!(byte, b' '..=b'~') & (byte != b'_') & (Some(char::from(byte)) != escape);
+    if !pattern.bytes().all(is_plain)
+        || !text.is_ascii()
+        || text.len().saturating_mul(pattern.len()) > LIKE_MAX / 2
+    {
+        return None;
+    }
+    let exact = collation.is_by_code_point();
+    let is_same = |a: &[u8], b: &[u8]| if exact { a == b } else { a.eq_ignore_ascii_case(b) };
+    let mut literals = pattern.as_bytes().split(|byte| *byte == b'%');
+    let (text, prefix) = (text.as_bytes(), literals.next()?);
+    let Some(suffix) = literals.next_back() else { return Some(is_same(text, prefix)) };
+    let Some(mut rest) = text.len().checked_sub(suffix.len()).and_then(|end| text.get(prefix.len()..end))
+    else {
+        return Some(false);
+    };
+    if !is_same(&text[..prefix.len()], prefix) || !is_same(&text[text.len() - suffix.len()..], suffix) {
+        return Some(false);
+    }
+    for literal in literals.filter(|literal| !literal.is_empty()) {
+        let mut starts =
+            memchr::memchr2_iter(literal[0].to_ascii_lowercase(), literal[0].to_ascii_uppercase(), rest);
+        match starts
+            .find(|start| rest[*start..].get(..literal.len()).is_some_and(|part| is_same(part, literal)))
+        {
+            Some(start) => rest = &rest[start + literal.len()..],
+            None => return Some(false),
+        }
+    }
+    Some(true)
+}
+
+fn like_chars(text: &str, pattern: &str, escape: Option<char>, collation: Collation) -> Option<bool> {
     let is_same = |a: char, b: char| {
         a == b || collation.compare(a.encode_utf8(&mut [0; 4]), b.encode_utf8(&mut [0; 4])).is_eq()
     };
@@ -208,4 +249,35 @@ enum Part {
     Any,
     One,
     Char(char),
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::collation::{ALL, by_name};
+
+    #[test]
+    fn ascii_characters_compare_as_their_collation_does() {
+        for collation in ALL.map(|named| by_name(named.name).unwrap()) {
+            for (text, pattern) in
+                ('\0'..='\x7f').flat_map(|a| ('\0'..='\x7f').map(move |b| (a.to_string(), b.to_string())))
+            {
+                assert_eq!(
+                    like(&text, &pattern, None, collation),
+                    like_chars(&text, &pattern, None, collation)
+                );
+            }
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(5000))]
+        #[test]
+        fn the_ascii_path_agrees_with_the_general_one(text in "[aAb ]{0,8}", pattern in "[aaAb%%]{0,6}", exact: bool) {
+            let collation = if exact { Collation::PaddedBinary } else { Collation::AiCi };
+            prop_assert_eq!(like_ascii(&text, &pattern, Some('!'), collation), like_chars(&text, &pattern, Some('!'), collation));
+        }
+    }
 }

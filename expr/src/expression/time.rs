@@ -111,6 +111,22 @@ fn fields(value: &Datum, context: &Context<'_>) -> Result<Option<Fields>, SqlErr
     }
 }
 
+/// The year, month or day of a date between the years 1 and 9999; `None` for anything else.
+pub(super) fn calendar_part(name: &str, value: &Datum) -> Option<i64> {
+    let (year, month, day) = match value {
+        Datum::Date(days) => temporal::civil(*days),
+        Datum::DateTime(at) => temporal::civil(temporal::split(*at).0),
+        _ => return None,
+    };
+    match name {
+        _ if !(1..=9999).contains(&year) => None,
+        "year" => Some(year),
+        "month" => Some(month),
+        "day" | "dayofmonth" => Some(day),
+        _ => None,
+    }
+}
+
 fn part(name: &str, value: &Datum, context: &Context<'_>) -> Result<Option<i64>, SqlError> {
     Ok(match name {
         "hour" => to_span(value, context)?.map(|span| span / 3_600_000_000),

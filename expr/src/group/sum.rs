@@ -42,6 +42,12 @@ impl Sum {
 
     /// Adds `value`, which is not NULL and is the total of `values` values.
     pub fn add(&mut self, value: &Datum, values: i64, context: &Context<'_>) -> Result<(), SqlError> {
+        if values == 1
+            && let Some(exact) = value.to_decimal()
+            && self.try_add(exact.digits, exact.scale)
+        {
+            return Ok(());
+        }
         if let (Sum::Double { total, count }, Datum::Double(value)) = (&mut *self, value)
             && (*total + value).is_finite()
         {

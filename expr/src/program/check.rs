@@ -5,6 +5,7 @@ use twofold_proto::wire::Malformed;
 use super::{
     Inner, JOINS_MAX, Join, JoinKind, Output, Program,
     cost::{KEY_GROWTH, Linear, Meter, UNIT, is_valid},
+    sink::ROW_BYTES_MAX,
 };
 use crate::{aggregate::AggregateKind, expression::Expr, group::Grouping, key::Folding, types::SqlType};
 
@@ -14,23 +15,12 @@ const WIDTH_MAX: usize = 8192;
 const OPERATORS_MAX: u64 = 16_384;
 /// The cost of a program for one row, and of building the hash tables of its joins.
 pub(super) const COST_MAX: u64 = 1 << 28;
-/// The size of the values that a program returns for one row.
-pub(super) const OUTPUT_BYTES_MAX: u64 = 16 << 20;
 
-/// The cost of each stage of a program for one row.
+/// The most that a program costs for one row with one partner in each join.
 #[derive(Debug)]
 pub(super) struct Costs {
-    pub filter: Linear,
-    pub key_filters: Linear,
-    /// For one partner, or for a row without any.
-    pub joins: Vec<Linear>,
+    pub total: Linear,
     pub output: Linear,
-}
-
-impl Costs {
-    pub fn total(&self) -> Linear {
-        self.joins.iter().fold(self.filter + self.key_filters + self.output, |total, join| total + *join)
-    }
 }
 
 impl Program {
@@ -50,14 +40,14 @@ impl Program {
         let mut checker = Checker::default();
         checker.add_columns(&self.columns)?;
         checker.measure(&self.filter)?;
-        let filter = checker.take_cost();
         checker.measure(self.key_filters.iter().flat_map(|filter| &filter.values))?;
-        let key_filters = checker.take_cost() + Linear::fixed(UNIT) * self.key_filters.len() as u64;
-        let joins = self.joins.iter().map(|join| checker.join(join)).collect::<Result<_, _>>()?;
+        self.joins.iter().try_for_each(|join| checker.join(join))?;
+        let selection = checker.take_cost();
         checker.output(&self.output)?;
-        let costs = Costs { filter, key_filters, joins, output: checker.take_cost() };
+        let output = checker.take_cost();
+        let costs = Costs { total: selection + output, output };
         require(checker.meter.operators <= OPERATORS_MAX, "program: too many operators")?;
-        require(costs.total().fixed.max(checker.build_cost) <= COST_MAX, "program: too expensive")?;
+        require(costs.total.fixed.max(checker.build_cost) <= COST_MAX, "program: too expensive")?;
         Ok(costs)
     }
 }
@@ -66,6 +56,20 @@ impl Join {
     /// Whether the join's result has the partner's columns.
     pub(super) fn extends(&self) -> bool {
         matches!(self.kind, JoinKind::Inner | JoinKind::Left)
+    }
+}
+
+impl Inner {
+    /// For each column of a partner, whether it can hold strings.
+    pub(super) fn strings(&self) -> Vec<bool> {
+        match self {
+            Inner::Rows { rows, .. } => {
+                (0..rows.width()).map(|column| rows.rows().any(|row| row[column].is_string())).collect()
+            }
+            Inner::Table { columns, .. } => {
+                columns.iter().map(|(_, sql_type)| sql_type.is_string()).collect()
+            }
+        }
     }
 }
 
@@ -104,7 +108,7 @@ impl Checker {
         Ok(total)
     }
 
-    fn join(&mut self, join: &Join) -> Result<Linear, Malformed> {
+    fn join(&mut self, join: &Join) -> Result<(), Malformed> {
         let width = self.strings.len();
         self.measure(&join.keys)?;
         match &join.inner {
@@ -112,8 +116,7 @@ impl Checker {
             Inner::Rows { rows, keys } => {
                 require(keys.len() == join.keys.len(), "program: join keys differ in number")?;
                 require(width + rows.width() <= WIDTH_MAX, "program: too many columns")?;
-                let strings = (0..rows.width()).map(|column| rows.rows().any(|row| row[column].is_string()));
-                let mut inner = Checker { strings: strings.collect(), ..Checker::default() };
+                let mut inner = Checker { strings: join.inner.strings(), ..Checker::default() };
                 inner.measure(keys)?;
                 let cost = inner.take_cost() + Linear::fixed(UNIT);
                 let bytes = rows.values().iter().filter_map(|value| value.as_bytes()).map(<[u8]>::len).sum();
@@ -128,22 +131,32 @@ impl Checker {
         if !join.extends() {
             self.strings.truncate(width);
         }
-        self.measure(&join.filter)?;
-        Ok(self.take_cost())
+        self.measure(&join.filter).map(drop)
     }
 
     fn output(&mut self, output: &Output) -> Result<(), Malformed> {
         let size = match output {
-            Output::Rows(values) => self.measure(values)?,
+            Output::Rows(values) => self.values(values)?,
             Output::Top { values, order, .. } => {
                 let is_valid = order.len() <= WIDTH_MAX && order.iter().all(|key| key.column < values.len());
                 require(is_valid, "program: invalid sort key")?;
                 self.measure(order.iter().map(|key| &values[key.column]))?;
-                self.measure(values)?
+                self.values(values)?
             }
             Output::Groups(grouping) => self.grouping(grouping)?,
         };
-        require(size.fixed <= OUTPUT_BYTES_MAX, "program: result rows are too large")
+        require(size.fixed <= ROW_BYTES_MAX as u64, "program: result rows are too large")
+    }
+
+    /// Copies of columns are counted by their actual length as they are made. The bound for the longest string would refuse a
+    /// wide table that has one long value.
+    fn values(&mut self, values: &[Expr]) -> Result<Linear, Malformed> {
+        let (columns, computed): (Vec<&Expr>, Vec<&Expr>) =
+            values.iter().partition(|value| matches!(value, Expr::Column(..)));
+        let per_byte = self.meter.cost.per_byte;
+        let size = self.measure(columns)?;
+        self.meter.cost.per_byte = per_byte;
+        Ok(size + self.measure(computed)?)
     }
 
     fn grouping(&mut self, grouping: &Grouping) -> Result<Linear, Malformed> {

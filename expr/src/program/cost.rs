@@ -23,6 +23,8 @@ const OPERATORS_MAX: u64 = 2048;
 const EXPRESSION_COST_MAX: u64 = 1 << 25;
 /// The cost of one simple operation, and the nominal size of a value that is no string.
 pub(super) const UNIT: u64 = 16;
+/// The cost of calling a function, apart from its result.
+const CALL_COST: u64 = 8 * UNIT;
 /// The length of the longest text of a value that is no string.
 const RENDERED_BYTES: u64 = 96;
 /// The most bytes of a sort key or a JSON key per byte of text.
@@ -74,6 +76,23 @@ impl Mul<u64> for Linear {
 
     fn mul(self, factor: u64) -> Linear {
         Linear { fixed: self.fixed.saturating_mul(factor), per_byte: self.per_byte.saturating_mul(factor) }
+    }
+}
+
+/// The cost that a step has incurred.
+#[derive(Default, Debug)]
+pub(super) struct Usage {
+    pub cost: u64,
+    /// The length of the longest string that the current row has had.
+    pub longest: usize,
+    /// Space for a sort key.
+    pub buffer: Vec<u8>,
+}
+
+impl Usage {
+    #[inline]
+    pub fn charge(&mut self, cost: Linear) {
+        self.cost += cost.at(self.longest);
     }
 }
 
@@ -170,6 +189,7 @@ impl Meter {
             Expr::SortKey(..) => operands[0] * KEY_GROWTH,
             Expr::Convert(_, conversion) => converted(*conversion, operands[0])?,
             Expr::Call(function, arguments) => {
+                self.cost += Linear::fixed(CALL_COST);
                 if function.compares() || *function == Function::Field {
                     self.cost += operands.iter().copied().fold(scalar, Linear::max) * operands.len() as u64;
                 }

@@ -2,16 +2,31 @@
 //!
 //! A program reads some columns of each row, filters it, joins it with other rows, and returns rows, the first rows of an
 //! order, or partial groups. Its expressions contain no parameters, outer references or subquery results.
+//!
+//! The API node encodes a [`Program`]. A worker decodes it, compiles it into a [`Prepared`], and feeds the rows of each step to a
+//! [`Runner`], which produces a [`Reply`]. Programs come from clients, so decoding bounds their size, depth and cost per row.
 
 mod check;
+mod condition;
 mod cost;
 mod encoding;
 mod expr_codec;
+mod prepared;
 mod reply;
+mod run;
+mod sink;
+mod source;
+#[cfg(test)]
+mod tests;
 
 use twofold_proto::ids::{IndexId, TableId};
 
-pub use self::{cost::is_pushable, reply::Reply};
+pub use self::{
+    cost::is_pushable,
+    prepared::Prepared,
+    reply::Reply,
+    run::{Limits, NoPartners, POSITION_BYTES_MAX, Partners, Pushed, Runner},
+};
 use crate::{
     batch::Batch, bloom::BloomFilter, expression::Expr, group::Grouping, sort::SortKey, types::SqlType,
 };

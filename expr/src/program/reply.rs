@@ -27,15 +27,20 @@ pub struct Reply {
 impl Reply {
     /// Appends the reply.
     pub fn encode(&self, out: &mut Vec<u8>) {
+        Reply::encode_head(self.examined, &self.warnings, out);
+        put_batch(&self.rows, out);
+    }
+
+    /// Appends everything that precedes the rows.
+    pub(super) fn encode_head(examined: u64, warnings: &Warnings, out: &mut Vec<u8>) {
         out.put_u8(ROWS);
-        put_unsigned(self.examined, out);
-        put_length(self.warnings.count.min(u32::MAX as usize), out);
-        put_length(self.warnings.kept.len(), out);
-        for (level, warning) in &self.warnings.kept {
+        put_unsigned(examined, out);
+        put_length(warnings.count.min(u32::MAX as usize), out);
+        put_length(warnings.kept.len(), out);
+        for (level, warning) in &warnings.kept {
             out.put_u8(*level as u8);
             put_error(warning, out);
         }
-        put_batch(&self.rows, out);
     }
 
     /// Appends the reply of a step that failed.

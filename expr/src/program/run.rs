@@ -1,0 +1,334 @@
+//! Runs a program on the rows of one step of a scan.
+
+mod join;
+
+use twofold_proto::{row::RowRef, wire::Malformed};
+
+use self::join::Position;
+pub use self::join::{NoPartners, POSITION_BYTES_MAX, Partners};
+use super::{
+    Prepared, Reply,
+    cost::{UNIT, Usage},
+    prepared::Filter,
+    sink::Sink,
+    source::Source,
+};
+use crate::{
+    error::{SqlError, codes},
+    expression::{Context, Expr},
+    key,
+    value::Datum,
+};
+
+/// The cost that counts as one unit of work.
+const WORK_UNIT: u64 = 2 * UNIT;
+
+/// When a step is full.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Limits {
+    /// Units of work, each roughly 10 ns.
+    pub work: u64,
+    /// The size of the result in bytes. Its encoding is no larger.
+    pub bytes: usize,
+    /// The number of rows, for [`super::Output::Rows`] only.
+    pub rows: usize,
+}
+
+/// The outcome for one scanned row.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Pushed {
+    /// The row is finished.
+    Done,
+    /// The step became full between two partners of the row. [`Runner::resume`] continues from this position.
+    Paused(Vec<u8>),
+    /// An expression failed. [`Runner::finish`] encodes the error, and the scan is over.
+    Failed,
+}
+
+/// Why a row was not finished.
+enum Stop {
+    Failed(Box<SqlError>),
+    Corrupt(Malformed),
+    Paused,
+}
+
+impl From<Box<SqlError>> for Stop {
+    fn from(error: Box<SqlError>) -> Stop {
+        Stop::Failed(error)
+    }
+}
+
+impl From<SqlError> for Stop {
+    #[cold]
+    fn from(error: SqlError) -> Stop {
+        Stop::Failed(Box::new(error))
+    }
+}
+
+impl From<Malformed> for Stop {
+    fn from(malformed: Malformed) -> Stop {
+        Stop::Corrupt(malformed)
+    }
+}
+
+/// One step of a scan: takes stored rows and produces a [`Reply`].
+#[derive(Debug)]
+pub struct Runner<'p> {
+    prepared: &'p Prepared,
+    limits: Limits,
+    context: Context<'static>,
+    /// The joined row. Columns that are not loaded yet hold the values of an earlier row, whose buffers are reused.
+    row: Vec<Datum>,
+    /// A buffer for the keys of each join, then for those of each key filter.
+    keys: Vec<Vec<Datum>>,
+    sink: Sink<'p>,
+    usage: Usage,
+    /// Whether the result has reached a limit, or the program has failed.
+    is_closed: bool,
+    error: Option<Box<SqlError>>,
+    /// Where the joins of a paused row are, innermost first.
+    positions: Vec<Position>,
+}
+
+impl<'p> Runner<'p> {
+    /// Starts a step.
+    pub fn new(prepared: &'p Prepared, limits: Limits) -> Runner<'p> {
+        let program = &prepared.program;
+        let context = Context::default();
+        context.strict.set(program.strict);
+        let keys = program
+            .joins
+            .iter()
+            .map(|join| &join.keys)
+            .chain(program.key_filters.iter().map(|filter| &filter.values));
+        Runner {
+            prepared,
+            limits,
+            context,
+            row: vec![Datum::Null; prepared.width],
+            keys: keys.map(|keys| vec![Datum::Null; keys.len()]).collect(),
+            sink: Sink::new(&program.output),
+            usage: Usage::default(),
+            is_closed: false,
+            error: None,
+            positions: Vec::new(),
+        }
+    }
+
+    /// Runs the program on a row. It makes progress even if the step is full.
+    ///
+    /// # Errors
+    /// If a stored row is malformed.
+    #[inline]
+    pub fn push(&mut self, row: &RowRef<'_>, partners: &impl Partners) -> Result<Pushed, Malformed> {
+        match self.run(row, partners) {
+            Ok(()) => Ok(Pushed::Done),
+            Err(stop) => self.stopped(stop),
+        }
+    }
+
+    /// Continues a row for which an earlier step returned [`Pushed::Paused`].
+    ///
+    /// # Errors
+    /// If the position or a stored row is malformed.
+    pub fn resume(
+        &mut self,
+        row: &RowRef<'_>,
+        position: &[u8],
+        partners: &impl Partners,
+    ) -> Result<Pushed, Malformed> {
+        self.positions = Position::decode(position, self.prepared)?;
+        let pushed = self.push(row, partners);
+        self.positions.clear();
+        pushed
+    }
+
+    /// Whether the step should end.
+    #[inline]
+    pub fn is_full(&self) -> bool {
+        self.is_closed || self.work() >= self.limits.work
+    }
+
+    /// Adds work that the caller has done.
+    #[inline]
+    pub fn charge(&mut self, work: u64) {
+        self.usage.cost += work.min(u32::MAX.into()) * WORK_UNIT;
+    }
+
+    /// The work so far.
+    #[inline]
+    pub fn work(&self) -> u64 {
+        self.usage.cost / WORK_UNIT
+    }
+
+    /// The size of the result so far, as [`Limits::bytes`] counts it.
+    pub fn bytes(&self) -> usize {
+        self.sink.bytes()
+    }
+
+    /// The number of result rows or groups so far.
+    pub fn rows(&self) -> usize {
+        self.sink.len()
+    }
+
+    /// Whether the reply would have no rows, warnings or error.
+    pub fn is_empty(&self) -> bool {
+        self.rows() == 0 && self.error.is_none() && self.context.warnings.borrow().count == 0
+    }
+
+    /// Appends the step's [`Reply`]. `examined` is the number of rows that it read from the scanned table.
+    pub fn finish(self, examined: u64, out: &mut Vec<u8>) {
+        match &self.error {
+            Some(error) => Reply::encode_error(error, out),
+            None => {
+                Reply::encode_head(examined, &self.context.warnings.borrow(), out);
+                self.sink.encode(out);
+            }
+        }
+    }
+
+    #[cold]
+    fn stopped(&mut self, stop: Stop) -> Result<Pushed, Malformed> {
+        let positions = std::mem::take(&mut self.positions);
+        match stop {
+            Stop::Paused => Ok(Pushed::Paused(Position::encode(&positions))),
+            Stop::Corrupt(malformed) => Err(malformed),
+            Stop::Failed(error) => {
+                self.error.get_or_insert(error);
+                self.is_closed = true;
+                Ok(Pushed::Failed)
+            }
+        }
+    }
+
+    fn run(&mut self, stored: &RowRef<'_>, partners: &dyn Partners) -> Result<(), Stop> {
+        self.usage.longest = 0;
+        self.usage.cost += WORK_UNIT;
+        if !self.passes(&self.prepared.filter, stored)? {
+            return Ok(());
+        }
+        if !self.prepared.key_filters.is_empty() && !self.passes_key_filters(stored)? {
+            return Ok(());
+        }
+        self.continue_at(0, stored, partners)
+    }
+
+    /// Runs the joins from number `level` on, and then the output.
+    #[inline]
+    fn continue_at(
+        &mut self,
+        level: usize,
+        stored: &RowRef<'_>,
+        partners: &dyn Partners,
+    ) -> Result<(), Stop> {
+        if level < self.prepared.joins.len() {
+            self.join(level, stored, partners)
+        } else {
+            self.output(stored)
+        }
+    }
+
+    #[inline(always)]
+    fn load(&mut self, sources: &[Source], stored: &RowRef<'_>) -> Result<(), Stop> {
+        for source in sources {
+            let length = source.load(stored, &mut self.row[source.target])?;
+            self.note_string(length)?;
+        }
+        self.usage.cost += UNIT * sources.len() as u64;
+        Ok(())
+    }
+
+    /// Accounts for a string that has entered the row.
+    #[inline(always)]
+    fn note_string(&mut self, length: usize) -> Result<(), Stop> {
+        self.usage.cost += length as u64;
+        if length > self.usage.longest {
+            if length > self.prepared.string_max {
+                return Err(too_long(length));
+            }
+            self.usage.longest = length;
+        }
+        Ok(())
+    }
+
+    #[inline(always)]
+    fn passes(&mut self, filters: &[Filter], stored: &RowRef<'_>) -> Result<bool, Stop> {
+        for filter in filters {
+            self.load(&filter.loads, stored)?;
+            if filter.condition.truth(&self.row, &self.context, &mut self.usage)? != Some(true) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    #[inline(never)]
+    fn passes_key_filters(&mut self, stored: &RowRef<'_>) -> Result<bool, Stop> {
+        let prepared = self.prepared;
+        for (index, (filter, stage)) in
+            prepared.program.key_filters.iter().zip(&prepared.key_filters).enumerate()
+        {
+            self.load(&stage.loads, stored)?;
+            self.usage.charge(stage.cost);
+            let key = key_of(
+                &filter.values,
+                &self.row,
+                &self.context,
+                &mut self.keys[prepared.joins.len() + index],
+            )?;
+            if !key.is_some_and(|key| filter.filter.contains(key::hash(key))) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    #[inline(never)]
+    fn output(&mut self, stored: &RowRef<'_>) -> Result<(), Stop> {
+        let stage = &self.prepared.output;
+        self.load(&stage.loads, stored)?;
+        self.usage.charge(stage.cost);
+        let copied = self.sink.push(&self.row, &self.context)?;
+        self.usage.cost += copied as u64;
+        self.is_closed |= self.sink.bytes() >= self.limits.bytes
+            || matches!(self.sink, Sink::Rows { len, .. } if len >= self.limits.rows);
+        Ok(())
+    }
+}
+
+/// The values of `exprs`, in the row itself or in `buffer`; `None` if one is NULL.
+#[inline]
+fn key_of<'k>(
+    exprs: &[Expr],
+    row: &'k [Datum],
+    context: &Context<'_>,
+    buffer: &'k mut [Datum],
+) -> Result<Option<&'k [Datum]>, Stop> {
+    if let [Expr::Column(column, _)] = *exprs {
+        return Ok(Some(&row[column..=column]).filter(|key| !key[0].is_null()));
+    }
+    Ok(evaluate_key(exprs, row, context, buffer)?.then_some(buffer))
+}
+
+/// Stores the values of `exprs` in `key`. Returns false if one is NULL.
+#[inline]
+fn evaluate_key(
+    exprs: &[Expr],
+    row: &[Datum],
+    context: &Context<'_>,
+    key: &mut [Datum],
+) -> Result<bool, Stop> {
+    for (expr, value) in exprs.iter().zip(key) {
+        expr.evaluate_into(row, context, value)?;
+        if value.is_null() {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+#[cold]
+fn too_long(length: usize) -> Stop {
+    let text = format!("The statement has too many string operations for a value of {length} bytes");
+    SqlError::new(codes::OUT_OF_SORT_MEMORY, text).into()
+}

@@ -1,0 +1,133 @@
+//! Conversion between stored values and the values of expressions.
+
+use std::borrow::Cow;
+
+use twofold_proto::{
+    row::{Accessor, RowRef},
+    schema::{ColumnType, Schema},
+    value::ValueRef,
+    wire::Malformed,
+};
+
+use super::check::require;
+use crate::{
+    decimal::{Decimal, SCALE_MAX},
+    types::SqlType,
+    value::Datum,
+};
+
+/// A stored column and its place in the program's row.
+#[derive(Clone, Debug)]
+pub(super) struct Source {
+    pub target: usize,
+    accessor: Accessor,
+    form: Form,
+    column: u16,
+    column_type: ColumnType,
+    sql_type: SqlType,
+}
+
+/// The variant of [`Datum`] that [`Datum::from_column`] produces, where there is a fast path for it.
+#[derive(Clone, Copy, Debug)]
+enum Form {
+    Int,
+    UInt,
+    Decimal(u8),
+    Date,
+    DateTime,
+    Text,
+    Other,
+}
+
+impl Source {
+    /// The sources of these columns, whose values go to the row from position `start` on.
+    pub fn all(schema: &Schema, columns: &[(u16, SqlType)], start: usize) -> Result<Vec<Source>, Malformed> {
+        (start..)
+            .zip(columns)
+            .map(|(target, &(column, sql_type))| Source::new(schema, column, sql_type, target))
+            .collect()
+    }
+
+    fn new(schema: &Schema, column: u16, sql_type: SqlType, target: usize) -> Result<Source, Malformed> {
+        use ColumnType::*;
+        let column_type =
+            schema.columns.get(usize::from(column)).ok_or(Malformed("program: no such column"))?.column_type;
+        let agrees = match (column_type, sql_type) {
+            (Text { .. }, _) => sql_type.is_string(),
+            (_, SqlType::Decimal { scale, .. }) => scale <= SCALE_MAX,
+            _ => column_type.width().is_none() == sql_type.is_string(),
+        };
+        require(agrees, "program: a column has another type")?;
+        let form = match (column_type, sql_type) {
+            (Date, _) => Form::Date,
+            (DateTime | Timestamp, _) => Form::DateTime,
+            (I8 | I16 | I32 | I64, SqlType::Decimal { scale, .. }) => Form::Decimal(scale),
+            (I8 | I16 | I32 | I64, _) if sql_type.is_integer() => Form::Int,
+            (U8 | U16 | U32 | U64, _) => Form::UInt,
+            (Text { .. }, _) => Form::Text,
+            _ => Form::Other,
+        };
+        Ok(Source { target, accessor: Accessor::new(schema, column), form, column, column_type, sql_type })
+    }
+
+    /// Reads the column into `value`, reusing its buffer. Returns the length of a string, or 0.
+    #[inline(always)]
+    pub fn load(&self, row: &RowRef<'_>, value: &mut Datum) -> Result<usize, Malformed> {
+        let Some(integer) = self.accessor.integer(row) else { return self.load_other(row, value) };
+        // Overwriting the payload of the previous row's value avoids the check whether that value must be dropped.
+        match (self.form, &mut *value) {
+            (Form::Int, Datum::Int(old)) | (Form::DateTime, Datum::DateTime(old)) => *old = integer,
+            (Form::Decimal(scale), Datum::Decimal(old)) => *old = Decimal { digits: integer.into(), scale },
+            (Form::Date, Datum::Date(old)) => *old = integer as i32,
+            (Form::UInt, Datum::UInt(old)) => *old = integer as u64,
+            _ => return self.load_any(row, value),
+        }
+        Ok(0)
+    }
+
+    fn load_other(&self, row: &RowRef<'_>, value: &mut Datum) -> Result<usize, Malformed> {
+        if let (Form::Text, Datum::Text(buffer)) = (self.form, &mut *value)
+            && let Some(bytes) = self.accessor.bytes(row)
+        {
+            buffer.clear();
+            match bytes {
+                &[letter @ ..0x80] => buffer.push(letter.into()),
+                _ => buffer
+                    .push_str(std::str::from_utf8(bytes).map_err(|_| Malformed("row: text is not UTF-8"))?),
+            }
+            return Ok(bytes.len());
+        }
+        self.load_any(row, value)
+    }
+
+    #[inline(never)]
+    fn load_any(&self, row: &RowRef<'_>, value: &mut Datum) -> Result<usize, Malformed> {
+        match (row.get(self.column)?, &mut *value) {
+            (ValueRef::Text(text), Datum::Text(buffer)) => (*text).clone_into(buffer),
+            (stored, _) => *value = Datum::from_column(stored, self.column_type, self.sql_type),
+        }
+        Ok(value.as_bytes().map_or(0, <[u8]>::len))
+    }
+}
+
+/// The stored form of a value for a lookup in a column of these types; `None` if no stored value equals it.
+pub(super) fn stored_form(value: &Datum, column_type: ColumnType, sql_type: SqlType) -> Option<ValueRef<'_>> {
+    Some(match (value, sql_type) {
+        (Datum::Int(_) | Datum::UInt(_) | Datum::Decimal(_), SqlType::Decimal { scale, .. }) => {
+            let exact = value.to_decimal()?;
+            let scaled = exact.rescale(scale).filter(|scaled| *scaled == exact)?;
+            match column_type {
+                ColumnType::Binary { .. } => ValueRef::Binary(Cow::Owned(scaled.to_bytes().to_vec())),
+                _ => ValueRef::Int(scaled.digits.try_into().ok()?),
+            }
+        }
+        (Datum::Int(value @ (0 | 1)), _) if column_type == ColumnType::Bool => ValueRef::Bool(*value == 1),
+        (Datum::Int(value) | Datum::DateTime(value) | Datum::Time(value), _) => ValueRef::Int(*value),
+        (Datum::UInt(value), _) => ValueRef::UInt(*value),
+        (Datum::Date(days), _) => ValueRef::Int((*days).into()),
+        (Datum::Double(value), _) => ValueRef::Float(*value),
+        (Datum::Text(text), _) => text.as_str().into(),
+        (Datum::Binary(bytes), _) => bytes.as_slice().into(),
+        (Datum::Null | Datum::Decimal(_) | Datum::Wide(_), _) => return None,
+    })
+}
