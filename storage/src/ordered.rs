@@ -21,6 +21,10 @@ use twofold_proto::{
 
 use crate::arena::{Arena, NewRow, RowId, StoredRow};
 
+mod reader;
+
+pub use reader::IndexReader;
+
 /// Entries of a leaf, past which it is split. Few in tests, so that small tables have many leaves.
 const LEAF_MAX: usize = if cfg!(test) { 8 } else { 256 };
 /// Entries of a leaf, below which it is joined with a neighbour that has room for them.

@@ -25,6 +25,10 @@ use crate::{
     scan::Taken,
 };
 
+mod walk;
+
+pub use walk::{Stop, Visitor};
+
 /// The rows of one worker.
 #[derive(Debug)]
 pub struct Store {

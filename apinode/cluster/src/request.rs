@@ -391,6 +391,12 @@ impl fmt::Debug for Results {
 
 #[cfg(test)]
 mod tests {
+    use twofold_proto::{
+        error::{Error, ErrorCode},
+        ids::TransactionId,
+        message::Coordinator,
+    };
+
     use super::*;
 
     #[test]

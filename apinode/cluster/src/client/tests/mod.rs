@@ -8,6 +8,7 @@ mod faults;
 mod inspect;
 mod operations;
 mod outcome;
+mod queries;
 mod ranges;
 mod sharing;
 mod transactions;
