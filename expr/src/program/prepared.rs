@@ -110,6 +110,17 @@ impl Prepared {
     pub fn program(&self) -> &Program {
         &self.program
     }
+
+    /// The memory of the rows that travel with the program, and of their hash tables.
+    pub fn joined_bytes(&self) -> usize {
+        let bytes = |(join, prepared): (&Join, &PreparedJoin)| match (&join.inner, &prepared.lookup) {
+            (Inner::Rows { rows: batch, .. }, Lookup::Rows { table, rows }) => {
+                batch.bytes() + table.bytes() + size_of_val(&rows[..])
+            }
+            _ => 0,
+        };
+        self.program.joins.iter().zip(&self.joins).map(bytes).sum()
+    }
 }
 
 fn output_exprs(output: &Output) -> Vec<&Expr> {
@@ -177,13 +188,21 @@ impl Compiler {
                 let schema =
                     partner_schema(*table, *schema_version).ok_or(Malformed("program: no such table"))?;
                 let key_columns = match index {
-                    Some(index) => {
-                        schema.index(*index).and_then(|index| index.columns.get(..join.keys.len()))
-                    }
-                    None => Some(&schema.primary_key[..]).filter(|columns| columns.len() == join.keys.len()),
+                    // The entries of an index end with the primary key.
+                    Some(index) => schema.index(*index).map(|index| {
+                        index
+                            .columns
+                            .iter()
+                            .chain(&schema.primary_key)
+                            .copied()
+                            .take(join.keys.len())
+                            .collect()
+                    }),
+                    None => Some(schema.primary_key.clone()),
                 };
-                let key_columns =
-                    key_columns.ok_or(Malformed("program: the join keys do not fit the index"))?;
+                let key_columns = key_columns
+                    .filter(|columns| columns.len() == join.keys.len())
+                    .ok_or(Malformed("program: the join keys do not fit the index"))?;
                 let key_columns = key_columns.iter().map(|column| &schema.columns[usize::from(*column)]);
                 Lookup::Table {
                     key_types: key_columns
