@@ -73,6 +73,10 @@ pub enum Mutation {
     FollowClockJumps,
     /// An upgraded data node writes its newest format before the upgrade is finalized.
     MigrateBeforeFinalize,
+    /// A step of a query scan reads every partition that the worker serves, not only those of its stream.
+    QueryAllPartitions,
+    /// A step of a query scan does not wait for write sets that may be committed already.
+    QueryThroughPrepared,
 }
 
 impl Mutation {
@@ -111,5 +115,7 @@ impl Mutation {
         Mutation::GuessReplies,
         Mutation::FollowClockJumps,
         Mutation::MigrateBeforeFinalize,
+        Mutation::QueryAllPartitions,
+        Mutation::QueryThroughPrepared,
     ];
 }

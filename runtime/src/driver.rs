@@ -458,7 +458,9 @@ impl Timer {
         loop {
             let now = clock.now();
             if due <= now {
-                context.waker().wake_by_ref();
+                // Unlike a plain wake-up, this lets the runtime look at the sockets first. A machine that works through
+                // a queue by asking for the timer would otherwise see new requests only after many iterations.
+                let _ = std::pin::pin!(tokio::task::yield_now()).poll(context);
                 return;
             }
             let sleep = self.sleep.get_or_insert_with(|| Box::pin(sleep(Duration::MAX)));

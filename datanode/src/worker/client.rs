@@ -100,6 +100,7 @@ impl Worker {
             Kind::TransactionReq => self.on_transaction(client, body),
             Kind::ScanReq => self.on_scan(client, body),
             Kind::RangeReq => self.on_range(client, body),
+            Kind::QueryReq => self.on_query(client, body),
             Kind::InspectReq => {
                 self.on_inspect(client, message::control(body)?);
                 Ok(())
@@ -315,6 +316,9 @@ impl Worker {
         match observer {
             Observer::Statement { slot, transaction, .. } => {
                 self.resume(slot, transaction, Wait::Decision(ticket));
+            }
+            Observer::Request { client, kind: Kind::QueryReq, body, .. } => {
+                self.query_scans.resume(client, body)
             }
             Observer::Request { client, kind, body, .. } if self.links.get(client).is_some() => {
                 let handled = match kind {

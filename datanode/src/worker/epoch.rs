@@ -72,6 +72,7 @@ impl Worker {
         self.ticked = self.now;
         self.outcomes.complete(self.complete, self.now);
         self.forget_old_disowned();
+        self.query_scans.tick(self.now);
         self.store.free_doomed(FREED_ROWS);
         self.build_indexes(INDEXED_ROWS);
         self.enter_rows();

@@ -8,6 +8,7 @@
 //! | `ahead` | the rows that the next reads are about, brought into the cache |
 //! | `client` | requests of clients: reads, independent writes, questions about outcomes |
 //! | `scan` | steps of scans, by partition or by index |
+//! | `query_scan` | steps of query scans |
 //! | `coordinator` | the TC: statements, Prepare, decision |
 //! | `local` | what a transaction has here |
 //! | `query` | the local handler: operations under locks, pending versions |
@@ -39,6 +40,7 @@ mod participant;
 mod partition;
 mod peers;
 mod query;
+mod query_scan;
 mod ranges;
 mod redo;
 mod replication;
@@ -141,6 +143,8 @@ counters! {
     scans;
     /// Rows returned by scans.
     scanned_rows;
+    /// Steps of query scans that had to wait for other steps.
+    scans_queued;
     /// Index builds on existing rows; indexes added to a table together count as one build.
     index_builds;
     /// Existing rows backfilled into a unique index.
@@ -278,6 +282,7 @@ pub struct Worker {
     outcomes: Outcomes,
     observers: BTreeMap<u64, client::Observer>,
     next_ticket: u64,
+    query_scans: query_scan::QueryScans,
     copies: Vec<copy::CopyOut>,
     copy_in: copy::CopyIn,
     redo: redo::Redo,
@@ -366,6 +371,7 @@ impl Worker {
             outcomes: Outcomes::default(),
             observers: BTreeMap::new(),
             next_ticket: 1,
+            query_scans: query_scan::QueryScans::default(),
             copies: Vec::new(),
             copy_in: copy::CopyIn::default(),
             redo: redo::Redo::default(),
@@ -628,7 +634,10 @@ impl Machine for Worker {
         match input {
             Input::Link(input) => self.step_link(input),
             Input::Node(input) => self.step_node(input),
-            Input::Timer => self.on_timer(),
+            Input::Timer => {
+                self.on_timer();
+                self.run_queued_queries();
+            }
         }
         self.run_tasks();
         while let Some(client) = self.unread.pop_first() {
@@ -641,6 +650,9 @@ impl Machine for Worker {
     }
 
     fn next_timeout(&self) -> Option<Time> {
+        if self.query_scans.has_queued() {
+            return Some(self.now);
+        }
         self.lock_waits.front().map(|(deadline, ..)| *deadline)
     }
 
@@ -692,6 +704,7 @@ impl Machine for Worker {
     fn check(&self) {
         self.locks.check();
         self.ranges.check();
+        self.check_query_scans();
         assert!(self.tasks.is_empty(), "tasks are left: {:?}", self.tasks);
         assert!(self.complete <= self.epoch, "complete {:?} is ahead of {:?}", self.complete, self.epoch);
         for (slot, write_set) in self.write_sets.iter() {
@@ -739,6 +752,7 @@ impl Linked for Worker {
     fn end_turn(&mut self, now: Time, effects: &mut Vec<Effect>) {
         self.now = self.now.max(now);
         std::mem::swap(&mut self.effects, effects);
+        self.query_scans.end_turn();
         let all = std::mem::take(&mut self.seal_all);
         self.links.seal(self.epoch, all);
         std::mem::swap(&mut self.effects, effects);

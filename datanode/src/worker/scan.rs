@@ -50,7 +50,7 @@ impl Worker {
     }
 
     /// Handles a request when these write sets are decided.
-    fn observe_all(&mut self, client: LinkId, kind: Kind, body: &[u8], write_sets: Vec<u32>) {
+    pub(super) fn observe_all(&mut self, client: LinkId, kind: Kind, body: &[u8], write_sets: Vec<u32>) {
         let ticket =
             self.observe(Observer::Request { client, kind, body: body.to_vec(), left: write_sets.len() });
         for slot in write_sets {

@@ -79,6 +79,7 @@ impl Worker {
             for partition in &mut self.partitions {
                 (partition.serving, partition.primary) = (false, None);
             }
+            self.query_scans.served = self.served_partitions();
             self.map = PartitionMap::default();
             return;
         }
@@ -87,6 +88,7 @@ impl Worker {
         self.remember_unfenced(&before);
         let changed = self.update_partitions();
         self.all_served = None;
+        self.query_scans.served = self.served_partitions();
         self.drop_orphans();
         self.redirect_coordinated(&changed, &gone);
         self.ask_again(&changed);
@@ -449,6 +451,7 @@ impl Worker {
         self.reconcile(partition);
         self.rebuild_locks(partition);
         self.partition(partition).serving = true;
+        self.query_scans.served.insert(partition);
         self.all_served = None;
         self.entering.serves(partition);
         let open = self.partition(partition).open.clone();

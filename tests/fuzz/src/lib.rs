@@ -4,6 +4,7 @@ pub mod cluster;
 pub mod directory;
 pub mod fixture;
 mod limits;
+mod queries;
 pub mod requests;
 
 use std::{env, fs, path::Path};

@@ -13,7 +13,7 @@ use twofold_proto::{
     value::Value,
 };
 
-use crate::{cluster, encoded, fixture};
+use crate::{cluster, encoded, fixture, queries};
 
 pub type Request = (Kind, Vec<u8>);
 
@@ -110,6 +110,8 @@ pub fn all(schema: &Schema) -> Vec<Request> {
             requests.push((Kind::RangeReq, encoded(|out| range.encode(out))));
         }
     }
+
+    requests.extend(queries::all(schema));
 
     let transaction = TransactionId { session: cluster::SESSION, number: 2 };
     for subject in [

@@ -7,6 +7,7 @@ pub mod check;
 pub mod config;
 mod coordinator;
 mod properties;
+pub mod query_scan;
 mod register;
 pub mod state;
 pub mod upgrade;

@@ -178,3 +178,20 @@ fn finalizing_an_upgrade_is_safe_and_needs_every_rule() {
         assert!(check(Some(rule)).discovery(property).is_some(), "{rule:?}");
     }
 }
+
+#[test]
+fn a_query_scan_returns_each_row_once_and_needs_every_rule() {
+    use stateright::{Checker, Model};
+    use twofold_model::query_scan::{QueryScan, Rule};
+
+    let check = |rule| QueryScan(rule).checker().spawn_bfs().join();
+    check(None).assert_properties();
+    for (rule, property) in [
+        (Rule::ReadOwnPartitions, "no row is returned twice"),
+        (Rule::RefuseUnlessAllServed, "a finished scan has returned every row"),
+        (Rule::KeepCursor, "no row is returned twice"),
+        (Rule::CursorBelongsToRange, "a finished scan has returned every row"),
+    ] {
+        assert!(check(Some(rule)).discovery(property).is_some(), "{rule:?}");
+    }
+}

@@ -731,6 +731,7 @@ impl Run<'_> {
             ("a row got its entry in a new unique index", totals.rows_entered),
             ("a transaction read the copy of its node group", totals.copies_read),
             ("a scan was answered", totals.scans),
+            ("a step of a query scan waited for its turn", totals.scans_queued),
             (
                 "an acknowledgement met another partition's write set of its number in its slot",
                 totals.strayed,
@@ -758,7 +759,8 @@ impl Run<'_> {
                 *marks.entry(name.to_string()).or_default() += count;
             }
         }
-        let named = self.world.marks.iter().map(|(name, count)| (name.to_string(), *count));
+        let of_users = self.workloads.iter().flat_map(|workload| workload.marks());
+        let named = self.world.marks.iter().chain(of_users).map(|(name, count)| (name.to_string(), *count));
         let faults = self.faults.happened.iter().map(|(name, count)| (name.to_string(), *count));
         marks.extend(counted.map(|(name, count)| (name.to_string(), count)));
         marks.extend(named.chain(faults));

@@ -11,7 +11,7 @@ use twofold_proto::{
 use crate::{
     history::Isolation,
     workload::{
-        Workload, bank::Banking, duties::Duties, expiry::Expiry, ids::Ids, lists::Lists,
+        Workload, bank::Banking, duties::Duties, expiry::Expiry, ids::Ids, lists::Lists, queries::Queries,
         registers::Registers, remade::Remade, replies::Replies, scans::Scans, uniques::Uniques, users::Users,
     },
 };
@@ -20,6 +20,14 @@ use crate::{
 pub const TRANSACTIONS_MIN: u64 = 1000;
 /// Faults that happen before a run with faults may end.
 pub const FAULTS_MIN: u64 = 5;
+
+/// Seeds up to this one keep their scenarios when workloads are added, because tests rely on the rare paths that they take.
+pub const STABLE_SEEDS: u64 = 500;
+
+/// Whether the scenario of a seed runs query scans.
+pub fn has_queries(seed: u64) -> bool {
+    seed > STABLE_SEEDS && matches!(seed % 10, 6 | 7)
+}
 
 /// Which faults there are.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, clap::ValueEnum)]
@@ -67,6 +75,8 @@ pub enum Mix {
     Remade,
     /// [`Replies`].
     Replies,
+    /// [`Queries`].
+    Queries,
 }
 
 /// A scenario.
@@ -128,13 +138,17 @@ impl Scenario {
         Scenario::with(seed, profile, &mut random).with_extras()
     }
 
-    /// Adds workloads by seed, whatever the profile: one drops and recreates a table, and one checks replies.
+    /// Adds workloads by seed, whatever the profile: one drops and recreates a table, one checks replies, and one runs
+    /// query scans.
     fn with_extras(mut self) -> Scenario {
         if self.seed % 4 == 2 {
             self.mix.push((Mix::Remade, 3));
         }
         if self.seed.is_multiple_of(3) {
             self.mix.push((Mix::Replies, 6));
+        }
+        if has_queries(self.seed) {
+            self.mix.push((Mix::Queries, 6));
         }
         self
     }
@@ -150,6 +164,8 @@ impl Scenario {
                 Profile::Deaths
             }
             Mutation::FollowClockJumps => Profile::Pauses,
+            Mutation::QueryAllPartitions => Profile::Deaths,
+            Mutation::QueryThroughPrepared => Profile::Slow,
             Mutation::DurableBeforeFlush
             | Mutation::RestorePastCut
             | Mutation::CheckpointTooNew
@@ -176,6 +192,10 @@ impl Scenario {
         }
         if matches!(mutation, Mutation::ForgetReplies | Mutation::GuessReplies) {
             scenario.mix = vec![(Mix::Replies, 16)];
+            scenario.rest = Duration::from_millis(20);
+        }
+        if matches!(mutation, Mutation::QueryAllPartitions | Mutation::QueryThroughPrepared) {
+            scenario.mix = vec![(Mix::Queries, 12)];
             scenario.rest = Duration::from_millis(20);
         }
         if mutation == Mutation::FollowClockJumps {
@@ -340,6 +360,9 @@ impl Scenario {
             Mix::Uniques => Box::new(Users::new(users, patience(3, 2, 60), Uniques::default())),
             Mix::Remade => Box::new(Users::new(users, None, Remade::new(self.config.partitions))),
             Mix::Replies => Box::new(Users::new(users, patience(6, 2, 60), Replies::default())),
+            Mix::Queries => {
+                Box::new(Users::new(users, None, Queries::new(self.config.partitions, self.is_upgrade())))
+            }
             Mix::Expiry => Box::new(Users::new(users, None, Expiry::new(CLOCKS_AHEAD))),
         }
     }

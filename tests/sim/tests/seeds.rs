@@ -18,11 +18,13 @@ use std::{
 use twofold_datanode::mutation::Mutation;
 use twofold_sim::{
     many::{find, run_many, spread, try_run},
-    scenario::{FAULTS_MIN, Profile, Scenario, TRANSACTIONS_MIN},
+    scenario::{FAULTS_MIN, Profile, STABLE_SEEDS, Scenario, TRANSACTIONS_MIN, has_queries},
 };
 
 /// The fixed set.
-const SEEDS: u64 = 500;
+const SEEDS: u64 = STABLE_SEEDS;
+/// A second fixed set has the seeds with query scans up to this one.
+const QUERY_SEEDS: u64 = SEEDS + 100;
 /// Fresh ones, besides.
 const FRESH: u64 = 20;
 /// A deliberate fault has to be found with one of so many.
@@ -96,6 +98,15 @@ const RARE: &[&str] = &[
     "an upgrade was finalized",
 ];
 
+/// Rare paths that the seeds with query scans have to take.
+const RARE_IN_QUERIES: &[&str] = &[
+    "a query scan was checked",
+    "a query scan was split after it had returned rows",
+    "a query scan was refused before an upgrade was finalized",
+    "a step of a query scan waited for its turn",
+    "a worker had not cached a program",
+];
+
 fn threads() -> usize {
     thread::available_parallelism().map_or(1, Into::into)
 }
@@ -113,6 +124,16 @@ struct Covered {
     groups: BTreeSet<usize>,
     workers: BTreeSet<u16>,
     failed: Vec<String>,
+}
+
+impl Covered {
+    fn assert_passed_through(&self, rare: &[&str]) {
+        assert!(self.failed.is_empty(), "{}", self.failed.join("\n"));
+        self.marks.iter().for_each(|(name, count)| println!("{count:9} {name}"));
+        let missed: Vec<_> =
+            rare.iter().filter(|&&name| self.marks.get(name).copied().unwrap_or(0) == 0).collect();
+        assert!(missed.is_empty(), "never happened: {missed:?}");
+    }
 }
 
 fn run_all(seeds: impl Iterator<Item = u64> + Send) -> Covered {
@@ -141,14 +162,15 @@ fn run_all(seeds: impl Iterator<Item = u64> + Send) -> Covered {
 #[test]
 fn the_fixed_set_of_seeds() {
     let covered = run_all((1..=SEEDS).chain(kept()));
-    assert!(covered.failed.is_empty(), "{}", covered.failed.join("\n"));
-    covered.marks.iter().for_each(|(name, count)| println!("{count:9} {name}"));
-    let missed: Vec<_> =
-        RARE.iter().filter(|&&name| covered.marks.get(name).copied().unwrap_or(0) == 0).collect();
-    assert!(missed.is_empty(), "never happened: {missed:?}");
+    covered.assert_passed_through(RARE);
     assert_eq!(covered.replicas, (1..=4).collect());
     assert_eq!(covered.groups, (1..=3).collect());
     assert_eq!(covered.workers, (1..=4).collect());
+}
+
+#[test]
+fn the_fixed_set_of_seeds_with_queries() {
+    run_all((1..=QUERY_SEEDS).filter(|&seed| has_queries(seed))).assert_passed_through(RARE_IN_QUERIES);
 }
 
 /// `SIM_SEEDS` says how many, else there are some.
@@ -180,7 +202,7 @@ fn every_deliberate_fault_is_found() {
 
 #[test]
 fn a_seed_always_runs_the_same_way() {
-    for seed in [11, 14, 21, 29] {
+    for seed in [11, 14, 21, 29, 506] {
         let trace = || {
             let lines = Rc::new(RefCell::new(Vec::new()));
             let sink = lines.clone();

@@ -42,6 +42,10 @@ impl Run<'_> {
         let mut all = Rows::new();
         for table in self.definitions(client) {
             let schema = Schema::new(table.clone()).expect("the register checks tables");
+            if table.primary_key.len() > 1 {
+                // `Rows` cannot name such rows. `check_stores` has compared their indexes.
+                continue;
+            }
             let mut found = self.read_table(client, &schema);
             for index in &table.indexes {
                 let all = Cursor::entries(index.id, EntryRange::default());

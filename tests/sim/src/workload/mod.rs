@@ -8,6 +8,7 @@
 //! | [`bank`] | move money under locks | the total |
 //! | [`ids`] | draw ids from a counter and store them | uniqueness |
 //! | [`scans`] | insert and delete rows that others scan | each row once |
+//! | [`queries`] | run query scans in tiny steps, while rows change | each row once; acknowledged writes are seen |
 //! | [`remade`] | drop a table, and make it anew | no row of the dropped one |
 //! | [`duties`] | look at ranges under locks, change them, and look again | how many there are |
 //! | [`uniques`] | give rows values of which a unique index has each once | what was acknowledged; who had what others were refused |
@@ -19,6 +20,7 @@ pub mod duties;
 pub mod expiry;
 pub mod ids;
 pub mod lists;
+pub mod queries;
 pub mod registers;
 pub mod remade;
 pub mod replies;
@@ -91,6 +93,8 @@ pub trait Workload: std::fmt::Debug {
     fn restarted(&mut self, restart: SystemRestart);
     /// How many transactions were committed.
     fn finished(&self) -> u64;
+    /// The rare paths that its users have taken, and how often.
+    fn marks(&self) -> &BTreeMap<&'static str, u64>;
     /// Judges what was seen, with what is there in the end.
     fn judge(&mut self, rows: &Rows, now: Time) -> Verdict;
 }

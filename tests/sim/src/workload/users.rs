@@ -1,7 +1,10 @@
 //! Users: each does one thing after the other, alone or in transactions, and asks what became of it where nobody could say. What they do
 //! is a [`Work`].
 
-use std::{collections::VecDeque, fmt};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    fmt,
+};
 
 use twofold_apinode::request::{
     self, Answer, Begin, Durability, End, Failure, Options, Request, TransactionToken,
@@ -86,9 +89,15 @@ pub struct Record {
     restarts: Vec<SystemRestart>,
     finished: u64,
     wrong: Option<Violation>,
+    marks: BTreeMap<&'static str, u64>,
 }
 
 impl Record {
+    /// Counts a rare path.
+    pub fn mark(&mut self, name: &'static str) {
+        *self.marks.entry(name).or_default() += 1;
+    }
+
     /// Something was seen that must not be. The first counts.
     pub fn blame(&mut self, anomaly: &'static str, explanation: String) {
         self.wrong.get_or_insert(Violation { anomaly, explanation });
@@ -266,6 +275,10 @@ impl<W: Work> Workload for Users<W> {
 
     fn finished(&self) -> u64 {
         self.record.finished
+    }
+
+    fn marks(&self) -> &BTreeMap<&'static str, u64> {
+        &self.record.marks
     }
 
     fn judge(&mut self, rows: &Rows, now: Time) -> Verdict {

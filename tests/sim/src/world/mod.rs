@@ -147,6 +147,7 @@ impl Totals {
         sum.lock_timeouts += counters.lock_timeouts;
         sum.cancelled += counters.cancelled;
         sum.scans += counters.scans;
+        sum.scans_queued += counters.scans_queued;
         sum.scanned_rows += counters.scanned_rows;
         sum.index_builds += counters.index_builds;
         sum.rows_entered += counters.rows_entered;

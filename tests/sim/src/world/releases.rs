@@ -9,7 +9,7 @@ use twofold_datanode::disk::{Answer, MANIFEST, Request};
 use twofold_mgmnode::{log::LogWrite, node::AdminCommand};
 use twofold_proto::{
     format::{ClusterVersion, version_of},
-    link::Messages,
+    link::{Message, Messages},
     message::Kind as MessageKind,
 };
 use twofold_storage::disk::manifest::Manifest;
@@ -76,11 +76,15 @@ impl World {
     }
 
     pub(super) fn check_frame_version(&self, payload: &[u8]) {
-        use MessageKind::{CatalogOrd, CatalogReq, ConfigOrd, RegisterConf};
+        use MessageKind::{CatalogOrd, CatalogReq, ConfigOrd, QueryReq, RegisterConf};
         self.check_readable("a message", || {
             let kinds = [CatalogOrd, CatalogReq, ConfigOrd, RegisterConf].map(|kind| kind as u8);
-            let messages = Messages::new(payload).flatten().filter(|message| kinds.contains(&message.kind));
-            messages.map(|message| version_of(message.body)).max().unwrap_or_default()
+            let version = |message: Message<'_>| match message.kind {
+                kind if kind == QueryReq as u8 => ClusterVersion::V5,
+                kind if kinds.contains(&kind) => version_of(message.body),
+                _ => ClusterVersion::OLDEST,
+            };
+            Messages::new(payload).flatten().map(version).max().unwrap_or_default()
         });
     }
 

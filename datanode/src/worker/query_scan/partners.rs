@@ -1,0 +1,112 @@
+//! The rows of joined tables, in the partition of the scanned row.
+
+use std::{cell::RefCell, ops::Bound};
+
+use twofold_expr::program::Partners;
+use twofold_proto::{
+    ids::PartitionId,
+    index::EntryRange,
+    key::{distribution_hash, encode_key},
+    row::RowRef,
+    schema::{Index, Schema},
+    time::ClusterTime,
+    value::ValueRef,
+    wire::Malformed,
+};
+use twofold_storage::{
+    arena::StoredRow, evaluate::CurrentRow, fragment::row_tag, ordered::IndexReader, store::Store,
+};
+
+use super::{Refusal, cache::Compiled, unusable_index};
+
+const WRONG_JOIN: Malformed = Malformed("program: a join is read in the wrong way");
+
+pub(super) struct JoinedTables<'a> {
+    store: &'a Store,
+    now: ClusterTime,
+    /// The partition of the scanned row.
+    pub partition: PartitionId,
+    /// A join is in use while later ones are read, so each has its own cell.
+    joins: Vec<Access<'a>>,
+}
+
+enum Access<'a> {
+    /// The join's rows are part of the program.
+    None,
+    Key(&'a Schema, RefCell<Lookups<'a>>),
+    Index(&'a Schema, &'a Index, RefCell<IndexReader<'a>>),
+}
+
+/// Consecutive rows often have the same partner, so the last lookup is remembered.
+#[derive(Default)]
+struct Lookups<'a> {
+    key: Vec<u8>,
+    last_key: Vec<u8>,
+    last: Option<(PartitionId, Option<RowRef<'a>>)>,
+}
+
+impl<'a> JoinedTables<'a> {
+    pub fn new(store: &'a Store, compiled: &'a Compiled, now: ClusterTime) -> Result<Self, Refusal> {
+        let mut joins = Vec::with_capacity(compiled.joined.len());
+        for join in &compiled.joined {
+            joins.push(match join {
+                None => Access::None,
+                Some((target, schema)) => match target.index {
+                    None => Access::Key(schema, RefCell::default()),
+                    Some(id) => match schema.index(id).zip(store.index_reader(schema.id, id)) {
+                        Some((index, reader)) => Access::Index(schema, index, RefCell::new(reader)),
+                        None => return Err(unusable_index(schema, *target)),
+                    },
+                },
+            });
+        }
+        Ok(JoinedTables { store, now, partition: PartitionId(0), joins })
+    }
+
+    /// The row, unless it has expired.
+    #[inline]
+    pub fn live(&self, schema: &'a Schema, row: StoredRow<'a>) -> Option<RowRef<'a>> {
+        let current = CurrentRow::stored(schema, row);
+        current.is_live(self.now).then_some(current.row)
+    }
+}
+
+impl Partners for JoinedTables<'_> {
+    fn find(&self, join: usize, keys: &[ValueRef<'_>]) -> Result<Option<RowRef<'_>>, Malformed> {
+        let Some(Access::Key(schema, lookups)) = self.joins.get(join) else { return Err(WRONG_JOIN) };
+        let Lookups { key, last_key, last } = &mut *lookups.borrow_mut();
+        key.clear();
+        if encode_key(schema, keys, key).is_err() {
+            return Ok(None);
+        }
+        if let Some((partition, row)) = *last
+            && partition == self.partition
+            && key == last_key
+        {
+            return Ok(row);
+        }
+        let tag = row_tag(schema, &distribution_hash(schema, key)?, key);
+        let row = self.store.read(schema.id, self.partition, tag, key).and_then(|row| self.live(schema, row));
+        std::mem::swap(key, last_key);
+        *last = Some((self.partition, row));
+        Ok(row)
+    }
+
+    fn scan(
+        &self,
+        join: usize,
+        keys: &[ValueRef<'_>],
+        from: Option<&[u8]>,
+        visit: &mut dyn FnMut(&[u8], Option<&RowRef<'_>>) -> bool,
+    ) -> Result<(), Malformed> {
+        let Some(Access::Index(schema, index, reader)) = self.joins.get(join) else { return Err(WRONG_JOIN) };
+        let Ok(range) = EntryRange::new(schema, index, keys, Bound::Unbounded, Bound::Unbounded) else {
+            return Ok(());
+        };
+        let from = from.unwrap_or_default().max(&range.from[..]);
+        reader.borrow_mut().visit(from, range.to.as_deref(), |entry, partition, row| {
+            visit(entry, self.live(schema, row).filter(|_| partition == self.partition).as_ref())
+        });
+        Ok(())
+    }
+}
