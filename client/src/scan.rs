@@ -9,15 +9,13 @@ use std::{
 };
 
 use twofold_cluster_client::request::{Answer, Failure, Operations, RangeStep, Request, Results};
+pub use twofold_cluster_client::scan::{Ranges, locks, program};
 use twofold_proto::{
-    aggregate::{Aggregate, Aggregates},
     error::{self, ErrorCode},
     filter::{FILTER_DEPTH_MAX, FilterBuilder},
     ids::{IndexId, PartitionId},
     index::EntryRange,
-    operation::{BodyRef, Operation, Projection, ResultRef},
-    placement::KeyHash,
-    range_lock::LockedRange,
+    operation::ResultRef,
     schema::Schema,
     value::{Value, ValueRef},
     wire::Reader,
@@ -36,34 +34,6 @@ use crate::{
 const AHEAD: usize = 8;
 /// How long all workers together are tried before partitions are asked: an index may be unfit for a while, and a worker gone.
 const AT_ONCE: Duration = Duration::from_millis(100);
-
-/// What a scan by index goes through.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Ranges {
-    /// The index.
-    pub index: IndexId,
-    /// Ranges of it, none of which overlap, in its order.
-    pub ranges: Vec<EntryRange>,
-    /// The last row of the last range comes first.
-    pub descending: bool,
-    /// Only rows of this partition.
-    pub partition: Option<PartitionId>,
-}
-
-/// The operations that lock what a scan goes through, and what may come among it, for a transaction that runs them before it scans. `ranges`: of
-/// a scan by index.
-pub fn locks(schema: &Schema, ranges: Option<&Ranges>) -> Vec<Operation> {
-    let Some(ranges) = ranges else {
-        let all = LockedRange { everywhere: true, of_index: None };
-        return vec![Operation::lock_range(schema, KeyHash::of(schema.name.as_bytes()), &all)];
-    };
-    let lock = |range: &EntryRange| {
-        let hash = ranges.partition.map_or_else(|| KeyHash::of(&range.from), KeyHash::in_partition);
-        let of_index = Some((ranges.index, range.clone()));
-        Operation::lock_range(schema, hash, &LockedRange { everywhere: ranges.partition.is_none(), of_index })
-    };
-    ranges.ranges.iter().map(lock).collect()
-}
 
 /// The steps of a scan: each is some rows of one partition, in no order, or the next ones of an index.
 #[derive(Debug)]
@@ -95,26 +65,6 @@ pub struct Step {
     pub held: Option<Held>,
 }
 
-/// What a scan returns of the rows for which the filter holds: these columns. With aggregates, groups of rows that are the same in them
-/// ([`twofold_proto::aggregate`]): each step its own.
-pub fn program(columns: &[u16], filter: &FilterBuilder, aggregates: Option<&[Aggregate]>) -> Vec<u8> {
-    let list: Vec<u8> = columns.iter().flat_map(|index| index.to_le_bytes()).collect();
-    let aggregates = aggregates.map(|aggregates| {
-        let mut bytes = Vec::new();
-        aggregates.iter().for_each(|aggregate| aggregate.encode(&mut bytes));
-        bytes
-    });
-    let mut program = Vec::new();
-    BodyRef {
-        conditions: filter.filter(),
-        before: Projection::Columns(&list),
-        aggregates: aggregates.as_deref().map(Aggregates),
-        ..BodyRef::default()
-    }
-    .encode(&mut program);
-    program
-}
-
 impl Steps {
     /// A scan that returns what [`program`] says of at most `limit` rows, at most `batch` of them in a step. 0 is no limit.
     pub fn new(handle: &Handle, schema: &Arc<Schema>, program: Vec<u8>, limit: u64, batch: u32) -> Steps {
@@ -137,6 +87,11 @@ impl Steps {
     #[must_use]
     pub fn by_index(self, ranges: Ranges) -> Steps {
         Steps { ranges: Some(ranges), whole: None, ..self }
+    }
+
+    /// Sets the most rows of each further step; 0 is no limit.
+    pub fn set_batch(&mut self, rows: u32) {
+        self.batch = rows;
     }
 
     /// The next step, which may have no rows; `None`: there are no more. Where this is dropped while it waits, rows are

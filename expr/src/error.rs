@@ -280,6 +280,8 @@ codes! {
     BITWISE_LENGTHS = 3513, "HY000";
     /// Bytes that are not text in the character set they are converted to.
     CANNOT_CONVERT_STRING = 3854, "HY000";
+    /// A recursive query has exceeded `cte_max_recursion_depth`.
+    RECURSION_TOO_DEEP = 3636, "HY000";
     /// Nested too deeply.
     STACK_OVERRUN = 1436, "HY000";
     /// The name of a user, or of a host, that is too long.

@@ -3,3 +3,4 @@
 pub mod client;
 pub mod query;
 pub mod request;
+pub mod scan;

@@ -6,6 +6,8 @@
 
 use std::{ops::Range, time::Duration};
 
+use crate::error::{SqlError, codes};
+
 /// How long an API node relies on what it last saw of a counter. A statement that resets a counter waits this long.
 pub const LEASE: Duration = Duration::from_millis(50);
 /// The number of reservations in a row, without a pause of [`LEASE`], after which a node reserves ahead.
@@ -132,6 +134,17 @@ impl StatementIds {
             self.ids.start = self.ids.start.max(id.saturating_add(1));
         }
     }
+}
+
+/// The largest value of an integer type.
+pub fn type_max(sql_type: crate::types::SqlType) -> u64 {
+    sql_type.integer_range().map_or(0, |(_, max)| max as u64)
+}
+
+/// The error for a counter that has passed the largest value of its column.
+pub fn exhausted() -> SqlError {
+    let text = "Failed to read auto-increment value from storage engine: the column has no values left";
+    SqlError::new(codes::AUTO_INCREMENT_EXHAUSTED, text)
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ pub mod auto_increment;
 pub mod bind;
 #[cfg(test)]
 mod evaluate_tests;
+pub mod exec;
 pub mod gather;
 pub mod information;
 pub mod join;

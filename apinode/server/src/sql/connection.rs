@@ -386,7 +386,7 @@ impl Connection {
     async fn field_list(&mut self, table: &[u8], pattern: &[u8]) -> Result<(), SqlError> {
         let parsed = parse(&format!("SELECT * FROM {}", text::quoted(&self.name(table)?)))?;
         let (statement, _) = self.runner.bind(&parsed, &[]).await?;
-        if let Statement::Select(select) = &*statement {
+        if let Statement::Select(select) = &**statement {
             let pattern = Some(self.name(pattern)?).filter(|pattern| !pattern.is_empty());
             let columns: Vec<_> =
                 select.columns(&[]).into_iter().filter(|column| is_like(&column.name, &pattern)).collect();
@@ -439,7 +439,7 @@ impl Connection {
                 return Err(error);
             }
         };
-        let columns = match &*statement {
+        let columns = match &**statement {
             Statement::Select(select) => select.columns(&[]),
             _ => Vec::new(),
         };

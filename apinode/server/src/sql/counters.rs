@@ -11,9 +11,10 @@ use twofold_apinode::{
     client::DEFAULT_DEADLINE,
     request::Options,
     sql::{
-        auto_increment::{IdCache, LEASE},
+        auto_increment::{IdCache, LEASE, exhausted, type_max},
         error::{SqlError, codes},
-        types::{Declared, SqlType},
+        exec::KEYS_AT_ONCE,
+        types::Declared,
     },
 };
 use twofold_client::{handle::Handle, scan};
@@ -29,7 +30,7 @@ use twofold_proto::{
     wire::Reader,
 };
 
-use super::{define, select::KEYS_AT_ONCE, transaction::encoded};
+use super::{define, transaction::encoded};
 
 /// Holds, by table id, the lowest id that no API node has reserved. A missing row means 1.
 const TABLE: &str = "mysql.auto_increment";
@@ -163,11 +164,6 @@ pub(super) fn id_max(table: &Schema) -> Option<u64> {
     declared.auto_increment.then(|| type_max(declared.sql_type))
 }
 
-/// The largest value of an integer type.
-pub(super) fn type_max(sql_type: SqlType) -> u64 {
-    sql_type.integer_range().map_or(0, |(_, max)| max as u64)
-}
-
 /// The largest committed id of a table; 0 if none is positive. Takes no locks.
 pub(super) async fn largest_id(handle: &Handle, table: &Arc<Schema>) -> Result<u64, SqlError> {
     let program = scan::program(&table.primary_key[..1], &FilterBuilder::new(), None);
@@ -186,12 +182,6 @@ pub(super) async fn largest_id(handle: &Handle, table: &Arc<Schema>) -> Result<u
         }
     }
     Ok(largest)
-}
-
-/// The error for a counter that has passed the largest value of its column.
-pub(super) fn exhausted() -> SqlError {
-    let text = "Failed to read auto-increment value from storage engine: the column has no values left";
-    SqlError::new(codes::AUTO_INCREMENT_EXHAUSTED, text)
 }
 
 /// An operation that returns the previous value of a table's counter. A write stores `next`.

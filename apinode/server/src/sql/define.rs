@@ -20,7 +20,7 @@ use twofold_apinode::{
         error::{SqlError, codes},
         expression::{Context, Level},
         information::{Catalog, DATABASE as INFORMATION, View},
-        plan::Access,
+        plan::rows,
         value::Datum,
     },
 };
@@ -370,7 +370,7 @@ impl Runner {
                 }
                 Ok(0)
             }
-            Define::Truncate(name) => self.truncate(name, context).await,
+            Define::Truncate(name) => self.truncate(name).await,
         }
     }
 
@@ -437,21 +437,28 @@ impl Runner {
     }
 
     /// Removes the rows that are there, each on its own, and resets the AUTO_INCREMENT counter.
-    async fn truncate(&mut self, name: &TableName, context: &Context<'_>) -> Result<u64, Stop> {
+    async fn truncate(&mut self, name: &TableName) -> Result<u64, Stop> {
         let tables = self.handle().tables().newest();
         let Ok(schema) = tables.table(&name.catalog()) else {
             return Err(SqlError::new(codes::NO_SUCH_TABLE, format!("Table '{name}' doesn't exist")).into());
         };
         let table = BoundTable::new(name.clone(), None, schema.clone());
-        let mut scan = self.scan(&table, None, &Access::Scan, None, context).await?;
-        while let Some(keys) = self.next_keys(&mut scan, &table).await? {
+        let mut columns = schema.primary_key.clone();
+        columns.sort_unstable();
+        let program = scan::program(&columns, &twofold_proto::filter::FilterBuilder::new(), None);
+        let mut steps = scan::Steps::new(self.handle(), schema, program, 0, 0);
+        while let Some(scan::Step { rows: found, .. }) = steps.next().await? {
+            let keys = found.iter().map(|result| rows::key(&table, &columns, result?));
+            let keys = keys.collect::<Result<Vec<_>, SqlError>>()?;
+            self.breathe().await?;
             let delete =
                 |key: Vec<u8>| Operation::new(OperationKind::Delete, &table.schema, key).map_err(Error::from);
             let operations = keys.into_iter().map(delete).collect::<Result<Vec<_>, Error>>()?;
             if operations.is_empty() {
                 continue;
             }
-            let (results, _held) = self.alone(&operations).await;
+            let (results, _held) =
+                self.handle().execute(super::transaction::encoded(&operations), self.options()).await;
             // That someone else has deleted one meanwhile is a result, not a failure.
             if let Some(failure) = results.iter().find_map(Result::err) {
                 return Err(failure.into());

@@ -1,29 +1,24 @@
 //! SQL: the requests that statements make of the cluster, and the sockets of the MySQL protocol. gRPC's `Query` runs statements, too.
 
+mod backend;
 mod connection;
 mod connections;
 mod counters;
 mod cursor;
 mod define;
-mod explain;
-mod insert;
-mod join;
 mod output;
 mod prepared;
 mod run;
-mod select;
 mod serializable;
 mod show;
 mod spill;
 mod statement;
-mod subquery;
+mod statistics;
 mod system;
 mod time_limit;
 mod tls;
 mod transaction;
-mod unique;
 mod users;
-mod write;
 
 use std::{
     cell::RefCell,
@@ -40,9 +35,10 @@ use tokio::net::{TcpListener, TcpStream};
 use twofold_apinode::{
     request::{CatalogVersion, Failure},
     sql::{
-        bind::{PlaceholderTypes, Statement},
+        bind::PlaceholderTypes,
         budget::STATEMENT_MAX,
         error::{SqlError, codes},
+        exec::Compiled,
         session::Scope,
         wire::{packet::Packets, result},
     },
@@ -92,6 +88,7 @@ pub struct Server {
     auth: Arc<Authenticator>,
     pub(crate) connections: Connections,
     counters: Counters,
+    statistics: statistics::Statistics,
     query_memory: usize,
     pub(crate) spill: Spill,
     statements: AtomicU64,
@@ -118,6 +115,7 @@ impl Server {
             auth,
             connections: Connections::default(),
             counters: Counters::new(),
+            statistics: statistics::Statistics::default(),
             statements: AtomicU64::new(0),
             errors: AtomicU64::new(0),
         })
@@ -166,7 +164,7 @@ struct Plan {
     version: CatalogVersion,
     placeholders: usize,
     types: Rc<PlaceholderTypes>,
-    statement: Rc<Statement>,
+    statement: Rc<Compiled>,
 }
 
 /// What the connections of one thread share.

@@ -4,6 +4,7 @@ use std::{io, pin::Pin, time::Duration};
 
 use tokio::{net::TcpStream, time};
 use twofold_apinode::sql::{
+    exec::{Pending, ResultWriter},
     value::Datum,
     wire::{
         packet::{Mark, Packets},
@@ -150,5 +151,42 @@ impl Writer for PacketWriter<'_> {
 
     fn send(&mut self) -> Pin<Box<dyn Future<Output = io::Result<()>> + '_>> {
         Box::pin(flush(self.stream, self.tls, self.packets, self.timeout))
+    }
+}
+
+impl ResultWriter for Output<'_> {
+    fn begin(&mut self, columns: &[ResultColumn]) {
+        self.writer.begin(columns);
+    }
+
+    fn row(&mut self, columns: &[ResultColumn], row: &[Datum]) -> bool {
+        self.rows += 1;
+        self.writer.row(columns, row)
+    }
+
+    fn send(&mut self) -> Pending<'_, io::Result<()>> {
+        self.writer.send()
+    }
+}
+
+/// Keeps the rows of a statement that the server runs for itself.
+#[derive(Default)]
+pub(super) struct Collected(pub Vec<Vec<Datum>>);
+
+impl Writer for Collected {
+    fn rewind(&mut self) -> bool {
+        self.0.clear();
+        true
+    }
+
+    fn begin(&mut self, _: &[ResultColumn]) {}
+
+    fn row(&mut self, _: &[ResultColumn], row: &[Datum]) -> bool {
+        self.0.push(row.to_vec());
+        false
+    }
+
+    fn send(&mut self) -> Pending<'_, io::Result<()>> {
+        Box::pin(async { Ok(()) })
     }
 }

@@ -5,8 +5,9 @@ use std::{collections::BTreeMap, rc::Rc};
 use twofold_apinode::{
     request::CatalogVersion,
     sql::{
-        bind::{PlaceholderTypes, Statement},
+        bind::PlaceholderTypes,
         error::{SqlError, codes},
+        exec::Compiled,
         parse::{Parsed, parse, text},
         session::{PACKET_MAX, Scope, Session},
         wire::command::Parameters,
@@ -25,7 +26,7 @@ pub(crate) struct Prepared {
     pub parsed: Rc<Parsed>,
     pub parameters: Parameters,
     /// What it was bound for last, and the catalog's version then; the result, unless it holds once only.
-    pub bound: Option<(Scope, CatalogVersion, PlaceholderTypes, Rc<Statement>)>,
+    pub bound: Option<(Scope, CatalogVersion, PlaceholderTypes, Rc<Compiled>)>,
     pub text: String,
     /// The default database when it was prepared. A later USE does not redirect it.
     pub database: Option<String>,

@@ -3,27 +3,24 @@
 use std::{cell::Cell, rc::Rc, sync::Arc, time::Instant};
 
 use twofold_apinode::{
-    request::{self, CatalogVersion, Durability, End, Failure, Options, Results},
+    request::{self, CatalogVersion, Durability, End, Options},
     sql::{
         account::AccountStatement,
-        bind::{Binder, BoundTable, Define, PlaceholderTypes, Setting, Statement, Transaction},
+        bind::{Binder, Define, PlaceholderTypes, Setting, Statement, Transaction},
         budget::Kept,
         error::{SqlError, codes},
-        expression::{Context, Expr, Level, Warnings},
+        exec::{Compiled, Entered},
+        expression::{Context, Level, Warnings},
         parse::Parsed,
-        plan::rows,
         session::{Identity, Isolation, OWN_DATABASE, Session},
-        types::SqlType,
         value::Datum,
         wire::{result::Done, status},
     },
 };
-use twofold_client::handle::{Handle, Held};
+use twofold_client::handle::Handle;
 use twofold_proto::{
     error::{Error, ErrorCode},
-    operation::{Change, Operation, OperationKind, OperationRef, Refusal, ResultCode, ResultRef},
     schema::Schema,
-    wire::Reader,
 };
 
 use crate::auth::{
@@ -36,7 +33,7 @@ use super::{
     connections::Presence,
     define,
     output::Output,
-    transaction::{Open, encoded, options, unknown_savepoint},
+    transaction::{Open, options, unknown_savepoint},
 };
 
 /// What a statement has come to.
@@ -66,14 +63,8 @@ pub(crate) struct Runner {
     pub deadline: Option<Instant>,
     /// When the running SELECT exceeds `max_execution_time`.
     pub(super) time_limit: Option<Instant>,
-}
-
-/// The transaction of a statement.
-pub(crate) struct Entered {
-    /// It is of this statement alone.
-    own: bool,
-    /// The statement's first number in it.
-    from: u32,
+    /// When the running statement last let the thread's other connections run.
+    pub(super) yielded: Instant,
 }
 
 impl Runner {
@@ -93,6 +84,7 @@ impl Runner {
             cipher: None,
             deadline: None,
             time_limit: None,
+            yielded: Instant::now(),
         }
     }
 
@@ -175,7 +167,7 @@ impl Runner {
         &mut self,
         parsed: &Parsed,
         values: &[Datum],
-    ) -> Result<(Rc<Statement>, Option<PlaceholderTypes>), SqlError> {
+    ) -> Result<(Rc<Compiled>, Option<PlaceholderTypes>), SqlError> {
         self.update_grants()?;
         match self.bind_now(parsed, values) {
             // It may have been granted since the client came.
@@ -191,18 +183,18 @@ impl Runner {
         &self,
         parsed: &Parsed,
         values: &[Datum],
-    ) -> Result<(Rc<Statement>, Option<PlaceholderTypes>), SqlError> {
+    ) -> Result<(Rc<Compiled>, Option<PlaceholderTypes>), SqlError> {
         let tables = self.handle().tables().newest();
         let find = |name: &str| -> Option<Arc<Schema>> { tables.table(name).ok().cloned() };
         let binder = Binder::new(&find, &self.session, Runner::now(), parsed).with_values(values);
-        let statement = Rc::new(binder.bind()?);
+        let statement = Rc::new(binder.bind()?.into());
         Ok((statement, (!binder.volatile.get()).then(|| binder.placeholder_types())))
     }
 
     /// Runs a bound statement with these values of placeholders.
     pub async fn run(
         &mut self,
-        statement: &Statement,
+        statement: &Compiled,
         parameters: &[Datum],
         output: &mut Output<'_>,
     ) -> Result<Outcome, Stop> {
@@ -212,7 +204,7 @@ impl Runner {
             Context::new(parameters, Kept::with_limit(self.share.clone(), self.session.query_memory()));
         context.insert_id = Some(&insert_id);
         context.no_auto_value_on_zero = self.session.no_auto_value_on_zero;
-        let told = matches!(statement, Statement::Show(show) if **show == twofold_apinode::sql::bind::Show::Warnings);
+        let told = matches!(&**statement, Statement::Show(show) if **show == twofold_apinode::sql::bind::Show::Warnings);
         let entered = self.needs_transaction(statement, &context).then(|| self.enter());
         let mut result = match self.time_limit {
             None => self.dispatch(statement, &context, output).await,
@@ -253,22 +245,19 @@ impl Runner {
 
     pub(super) async fn dispatch(
         &mut self,
-        statement: &Statement,
+        statement: &Compiled,
         context: &Context<'_>,
         output: &mut Output<'_>,
     ) -> Result<Outcome, Stop> {
-        match statement {
-            Statement::Select(select) => {
-                let limited = self.session.select_limit().filter(|_| select.limit.is_none()).map(|limit| {
-                    let mut limited = select.clone();
-                    limited.limit = Some(Expr::Constant(Datum::UInt(limit), SqlType::UNSIGNED));
-                    limited
-                });
-                self.select(limited.as_ref().unwrap_or(select), context, output).await.map(|()| Outcome::Rows)
-            }
-            Statement::Insert(insert) => self.insert(insert, Runner::now(), context).await.map(Outcome::Done),
-            Statement::Update(update) => self.update(update, Runner::now(), context).await.map(Outcome::Done),
-            Statement::Delete(delete) => self.delete(delete, context).await.map(Outcome::Done),
+        match &**statement {
+            Statement::Select(_)
+            | Statement::Insert(_)
+            | Statement::Update(_)
+            | Statement::Delete(_)
+            | Statement::Modify(_)
+            | Statement::Explain(_)
+            | Statement::ExplainTree { .. }
+            | Statement::Analyze(_) => self.run_query(statement, context, output).await,
             Statement::Define(define) => {
                 self.check_writable()?;
                 self.commit().await?;
@@ -295,17 +284,11 @@ impl Runner {
                 output.limit = self.session.select_limit().unwrap_or(u64::MAX);
                 self.show(show, output).await.map(|()| Outcome::Rows)
             }
-            Statement::Explain(statement) => {
-                self.explain(statement, context, output).await.map(|()| Outcome::Rows)
-            }
             Statement::Account(statement) => {
                 if !matches!(**statement, AccountStatement::Show(_) | AccountStatement::ShowCreate(_)) {
                     self.commit().await?;
                 }
                 self.administer(statement, context, output).await
-            }
-            Statement::Modify(_) | Statement::ExplainTree { .. } | Statement::Analyze(_) => {
-                Err(SqlError::not_supported("this type of statement").into())
             }
             Statement::Kill { connection, statement_alone } => {
                 self.thread.server.connections.kill(*connection, *statement_alone, &self.session.identity)?;
@@ -515,16 +498,23 @@ impl Runner {
 
     /// The statement has come to its end: what is its own is committed; what has failed is undone.
     pub async fn leave<T>(&mut self, entered: Entered, result: Result<T, Stop>) -> Result<T, Stop> {
+        // A SELECT has no writes to undo, and the undo would queue behind its abandoned lock wait.
+        let is_abandoned = matches!(&result, Err(Stop::Failed(error)) if error.code == codes::QUERY_TIMEOUT);
+        if entered.own || !is_abandoned {
+            self.end_statement(entered, result.is_ok()).await?;
+        }
+        result
+    }
+
+    pub(super) async fn end_statement(&mut self, entered: Entered, succeeded: bool) -> Result<(), SqlError> {
         let over = self.open.as_ref().is_none_or(Open::has_ended);
-        match &result {
+        match succeeded {
             _ if over => self.open = None,
-            Ok(_) if entered.own => self.commit().await?,
+            true if entered.own => self.commit().await?,
             // To drop it rolls it back.
-            Err(_) if entered.own => self.open = None,
-            Ok(_) => {}
-            // A SELECT has no writes to undo, and the undo would queue behind its abandoned lock wait.
-            Err(Stop::Failed(error)) if error.code == codes::QUERY_TIMEOUT => {}
-            Err(_) => {
+            false if entered.own => self.open = None,
+            true => {}
+            false => {
                 if let Some(open) = &mut self.open {
                     let undone = open.undo(&self.thread.handle, entered.from).await;
                     // A part of a statement must not be committed.
@@ -535,121 +525,20 @@ impl Runner {
                 }
             }
         }
-        result
-    }
-
-    /// Whether the statement that has entered may commit with its last operations.
-    pub fn end_of(&self, entered: &Entered) -> End {
-        if entered.own { End::Commit } else { End::Stay }
-    }
-
-    /// Runs operations of the open transaction as one statement of it.
-    pub async fn in_open(
-        &mut self,
-        operations: &[Operation],
-        end: End,
-    ) -> Result<(Results, Option<Held>), Failure> {
-        match &mut self.open {
-            Some(open) => open.run(&self.thread.handle, operations, end).await,
-            None => Err(Error::new(ErrorCode::Internal, "there is no open transaction").into()),
-        }
+        Ok(())
     }
 
     /// Of requests that belong to no transaction.
     pub fn options(&self) -> Options {
         options(self.session.durability, self.deadline)
     }
-
-    /// Runs operations each as a transaction of its own.
-    pub async fn alone(&self, operations: &[Operation]) -> (Results, Option<Held>) {
-        self.handle().execute(encoded(operations), self.options()).await
-    }
-
-    /// Runs one write: in the transaction if there is one, else as one of its own. What it refuses is `Ok` of its code.
-    pub async fn one(&mut self, operation: Operation) -> Result<(ResultCode, bool, bool), SqlError> {
-        if self.open.is_none() {
-            let (results, _held) = self.alone(std::slice::from_ref(&operation)).await;
-            let result = results.get(0)?;
-            return head(result);
-        }
-        match self.in_open(std::slice::from_ref(&operation), End::Stay).await {
-            Ok((results, _held)) => head(results.get(0)?),
-            Err(failure) if self.open.as_ref().is_some_and(|open| !open.has_ended()) => {
-                match failure.error.code {
-                    ErrorCode::NoSuchRow => Ok((ResultCode::NotFound, false, false)),
-                    ErrorCode::ConditionFalse => Ok((ResultCode::ConditionFalse, true, false)),
-                    ErrorCode::DuplicateKey => Ok((ResultCode::AlreadyExists, true, false)),
-                    ErrorCode::BadValue => Ok((ResultCode::OutOfRange, true, false)),
-                    _ => Err(failure.into()),
-                }
-            }
-            Err(failure) => Err(failure.into()),
-        }
-    }
 }
 
-fn uses_tables(statement: &Statement) -> bool {
+pub(super) fn uses_tables(statement: &Statement) -> bool {
     match statement {
         Statement::Select(select) => !select.from.sources.is_empty(),
-        Statement::Insert(_) | Statement::Update(_) | Statement::Delete(_) => true,
+        Statement::Insert(_) | Statement::Update(_) | Statement::Delete(_) | Statement::Modify(_) => true,
         _ => false,
-    }
-}
-
-/// How an operation ended, whether there was a row, and whether it has become another one.
-pub(super) fn head(result: &[u8]) -> Result<(ResultCode, bool, bool), SqlError> {
-    let head = ResultRef::parse(&mut Reader::new(result, "result")).map_err(Error::from)?.head;
-    Ok((head.code, head.existed, head.changed))
-}
-
-/// A write that the cluster refuses.
-pub(super) fn refused(table: &BoundTable, operation: &Operation, code: ResultCode) -> SqlError {
-    match code {
-        ResultCode::AlreadyExists => duplicate(table, operation),
-        ResultCode::OutOfRange => out_of_range(table, operation),
-        code => Refusal::from(code).error(&table.schema, Some(&operation.key)).into(),
-    }
-}
-
-/// A sum does not fit its column: as MySQL has it, either it does not fit the type that sums have, or not the column.
-fn out_of_range(table: &BoundTable, operation: &Operation) -> SqlError {
-    let bytes = operation.to_bytes();
-    let parsed = OperationRef::parse(&mut Reader::new(&bytes, "operation"));
-    let body = parsed.as_ref().ok().and_then(|parsed| parsed.parse_body().ok());
-    let mut changes = body.and_then(|body| body.assignments).unwrap_or_default().iter().flatten();
-    let sum = changes.find_map(|assignment| match assignment.change {
-        Change::Add(number) => Some((usize::from(assignment.column), number)),
-        _ => None,
-    });
-    let Some((column, number)) = sum else {
-        let text = format!("Out of range value in an update of table '{}'", table.name.table);
-        return SqlError::new(codes::OUT_OF_RANGE, text);
-    };
-    let (name, sql_type) = (&table.schema.columns[column].name, table.sql_type(column));
-    let below_zero = sql_type.is_unsigned() && number.as_integer().is_some_and(|number| number < 0);
-    if below_zero || sql_type == SqlType::BIGINT || sql_type == SqlType::UNSIGNED {
-        let kind = if sql_type.is_unsigned() { "BIGINT UNSIGNED" } else { "BIGINT" };
-        let text = format!("{kind} value is out of range in '(`{name}` + {})'", number.excerpt());
-        return SqlError::new(codes::NUMBER_OUT_OF_RANGE, text);
-    }
-    SqlError::new(codes::OUT_OF_RANGE, format!("Out of range value for column '{name}' at row 1"))
-}
-
-/// The key is there already.
-pub(super) fn duplicate(table: &BoundTable, operation: &Operation) -> SqlError {
-    let values = rows::key_text(table, &operation.key, operation.row.as_deref());
-    SqlError::duplicate_entry(&values, &table.name.table, "PRIMARY")
-}
-
-/// A statement of these operations that has failed.
-pub(super) fn failed(table: &BoundTable, operations: &[Operation], failure: Failure) -> SqlError {
-    let operation = failure.operation.and_then(|index| operations.get(usize::from(index)));
-    match (failure.error.code, operation) {
-        (ErrorCode::DuplicateKey, Some(operation)) => duplicate(table, operation),
-        (ErrorCode::BadValue, Some(operation)) if operation.kind != OperationKind::Read => {
-            out_of_range(table, operation)
-        }
-        _ => failure.into(),
     }
 }
 

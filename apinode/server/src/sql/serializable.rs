@@ -23,6 +23,7 @@ impl Runner {
             }
             Statement::Update(update) => !update.given.is_empty() || !update.applied.is_empty(),
             Statement::Delete(delete) => !delete.given.is_empty() || !delete.applied.is_empty(),
+            Statement::Modify(_) => true,
             _ => false,
         }
     }

@@ -9,6 +9,7 @@ use twofold_apinode::{
         bind::{Statement, Transaction},
         charset::Charset,
         error::{SqlError, codes},
+        exec::Compiled,
         parse::{parse, rows::take_literals},
         value::Datum,
     },
@@ -116,8 +117,9 @@ impl Runner {
                 Source::Prepared(prepared) => ("Execute", &*prepared.text),
             };
             // Others need not see passwords.
-            let shown = if matches!(*statement, Statement::Account(_)) { "" } else { text };
+            let shown = if matches!(**statement, Statement::Account(_)) { "" } else { text };
             self.presence.begins(running.began, command, &self.session.database, shown);
+            self.yielded = running.began;
             self.time_limit = self.time_allowed(&statement, text).map(|time| running.began + time);
             let result = self.run(&statement, parameters, output).await;
             self.time_limit = None;
@@ -138,7 +140,7 @@ impl Runner {
         if !self.take_revocation()? || self.open.take().is_none() {
             return Ok(());
         }
-        match self.planned(source, &[], self.version()).await.as_deref() {
+        match self.planned(source, &[], self.version()).await.as_ref().map(|statement| &***statement) {
             Ok(Statement::Transaction(Transaction::Rollback { .. })) => Ok(()),
             _ => Err(revoked().into()),
         }
@@ -150,7 +152,7 @@ impl Runner {
         source: &mut Source<'_>,
         values: &[Datum],
         version: CatalogVersion,
-    ) -> Result<Rc<Statement>, SqlError> {
+    ) -> Result<Rc<Compiled>, SqlError> {
         let scope = self.session.scope();
         // Plans are shared between character sets, but a latin1 string outside ASCII has bytes of its own.
         let is_ascii = |text: &str| {
@@ -211,7 +213,11 @@ impl Runner {
         let Err(Stop::Failed(error)) = result else { return false };
         let is_of_rows = matches!(
             statement,
-            Statement::Select(_) | Statement::Insert(_) | Statement::Update(_) | Statement::Delete(_)
+            Statement::Select(_)
+                | Statement::Insert(_)
+                | Statement::Update(_)
+                | Statement::Delete(_)
+                | Statement::Modify(_)
         );
         let has_changed = [codes::TABLE_CHANGED, codes::NO_SUCH_TABLE].contains(&error.code);
         let is_over = attempt.in_transaction && self.open.is_none();

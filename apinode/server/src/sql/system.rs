@@ -12,7 +12,7 @@ use twofold_apinode::{
 };
 use twofold_proto::error::{Error, ErrorCode};
 
-use super::{Stop, run::Runner, users::needed};
+use super::{run::Runner, users::needed};
 
 impl Runner {
     /// The rows of a system table, but for those for which `own` does not hold: there may be far more than a statement keeps.
@@ -21,12 +21,12 @@ impl Runner {
         system: System,
         own: Option<&Expr>,
         context: &Context<'_>,
-    ) -> Result<KeptRows, Stop> {
+    ) -> Result<KeptRows, SqlError> {
         // What is shown goes by them, and nothing is refused by which they would be learned.
         self.learn_grants().await?;
         // Who knows a transaction's name can ask what became of it, which ends one that is open.
         if matches!(system, System::Transactions | System::Locks) && !self.session.identity.grants.all {
-            return Err(needed("PROCESS").into());
+            return Err(needed("PROCESS"));
         }
         let inspected = match self.handle().submit(Request::Inspect(system.subject())).await {
             Answer::Inspected(inspected) => inspected,

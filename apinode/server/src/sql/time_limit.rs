@@ -50,7 +50,7 @@ impl Runner {
     pub(super) async fn dispatch_until(
         &mut self,
         limit: Instant,
-        statement: &Statement,
+        statement: &twofold_apinode::sql::exec::Compiled,
         context: &Context<'_>,
         output: &mut Output<'_>,
     ) -> Result<Outcome, Stop> {

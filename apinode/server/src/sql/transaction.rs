@@ -1,21 +1,20 @@
 //! A connection's transaction.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use twofold_apinode::{
     client::DEFAULT_DEADLINE,
     request::{
         Answer, Begin, Durability, End, Failure, Isolation, Operations, Options, Request, Results, Statement,
     },
-    sql::error::{SqlError, codes},
+    sql::{
+        error::{SqlError, codes},
+        exec::Written,
+    },
 };
 use twofold_client::handle::{Handle, Held, Transaction};
 use twofold_proto::{
     error::{Error, ErrorCode},
-    ids::TableId,
     message::TransactionState,
     operation::Operation,
 };
@@ -24,9 +23,6 @@ use twofold_proto::{
 const STAY_EVERY: Duration = Duration::from_millis(100);
 /// Savepoints of a transaction.
 const SAVEPOINTS_MAX: usize = 256;
-/// Keys that a transaction remembers to have written, and their bytes.
-const WRITTEN_MAX: usize = 65_536;
-const WRITTEN_BYTES_MAX: usize = 8 << 20;
 
 /// An open transaction. To drop it rolls it back.
 #[derive(Debug)]
@@ -39,10 +35,7 @@ pub(crate) struct Open {
     pub read_only: bool,
     /// Their names, and the number of the first statement after each; in their order.
     savepoints: Vec<(String, u32)>,
-    /// The keys that it has written: a scan does not see what is not committed. `None`: too many to know.
-    written: Option<BTreeMap<TableId, BTreeSet<Vec<u8>>>>,
-    written_count: usize,
-    written_bytes: usize,
+    pub written: Written,
     /// When its last statement was answered.
     heard: Instant,
     /// When its commit is answered.
@@ -95,9 +88,7 @@ impl Open {
             isolation,
             read_only,
             savepoints: Vec::new(),
-            written: Some(BTreeMap::new()),
-            written_count: 0,
-            written_bytes: 0,
+            written: Written::default(),
             heard: Instant::now(),
             durability,
             deadline,
@@ -121,11 +112,7 @@ impl Open {
         operations: &[Operation],
         end: End,
     ) -> Result<(Results, Option<Held>), Failure> {
-        for operation in operations {
-            if operation.kind.writes() {
-                self.remember(operation.table, &operation.key);
-            }
-        }
+        self.written.record(operations);
         self.send(handle, encoded(operations), end, None).await
     }
 
@@ -203,37 +190,6 @@ impl Open {
         {
             name.ended();
         }
-    }
-
-    fn remember(&mut self, table: TableId, key: &[u8]) {
-        let Some(written) = &mut self.written else { return };
-        if written.entry(table).or_default().insert(key.to_vec()) {
-            self.written_count += 1;
-            self.written_bytes += key.len();
-        }
-        if self.written_count > WRITTEN_MAX || self.written_bytes > WRITTEN_BYTES_MAX {
-            self.written = None;
-        }
-    }
-
-    /// The keys of a table that it has written.
-    ///
-    /// # Errors
-    /// 1235 if they are too many to be known.
-    pub fn written(&self, table: TableId) -> Result<BTreeSet<Vec<u8>>, SqlError> {
-        match &self.written {
-            Some(written) => Ok(written.get(&table).cloned().unwrap_or_default()),
-            None => {
-                let what = format!("a scan in a transaction that has written more than {WRITTEN_MAX} rows");
-                Err(SqlError::not_supported(what))
-            }
-        }
-    }
-
-    /// Whether it has written the row of this key, or any row of the table, as far as that is known.
-    pub fn may_have_written(&self, table: TableId, key: Option<&[u8]>) -> bool {
-        let Some(written) = &self.written else { return true };
-        written.get(&table).is_some_and(|keys| key.is_none_or(|key| keys.contains(key)))
     }
 
     /// Sets a savepoint behind all statements so far.

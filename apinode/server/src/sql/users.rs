@@ -4,7 +4,6 @@ use std::{net::SocketAddr, rc::Rc, sync::Arc};
 
 use twofold_apinode::sql::{
     account::{Account, AccountStatement, Grants, LOCALHOST, Options, Privilege, ROOT, Who},
-    bind::Statement,
     budget::Kept,
     error::{SqlError, codes},
     expression::{Context, Level},
@@ -15,7 +14,7 @@ use twofold_apinode::sql::{
 
 use super::{
     Stop, define,
-    output::Output,
+    output::{Collected, Output},
     run::{Outcome, Runner},
     show::text_columns,
 };
@@ -96,21 +95,9 @@ impl Runner {
     async fn on_ours(&mut self, text: &str, values: &[Datum]) -> Result<Vec<Vec<Datum>>, Stop> {
         let (statement, _) = self.bind_now(&parse(text)?, values)?;
         let context = Context::new(values, Kept::default());
-        match &*statement {
-            Statement::Select(select) => {
-                return Ok(self.selected(select, Vec::new(), &context).await?.rows);
-            }
-            Statement::Insert(insert) => drop(self.insert(insert, 0, &context).await?),
-            Statement::Delete(delete) => drop(self.delete(delete, &context).await?),
-            other => {
-                return Err(SqlError::new(
-                    codes::INTERNAL,
-                    format!("unexpected statement on mysql.user: {other:?}"),
-                )
-                .into());
-            }
-        }
-        Ok(Vec::new())
+        let mut rows = Collected::default();
+        self.run_query(&statement, &context, &mut Output::new(&mut rows)).await?;
+        Ok(rows.0)
     }
 
     /// All users of this name.

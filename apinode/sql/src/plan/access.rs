@@ -4,7 +4,10 @@ use twofold_proto::{
     collation::Collation, key::encode_key, schema::ColumnType, unique::encode_entry_key, value::ValueRef,
 };
 
-use super::range::{Ranges, Wish, ranges};
+use super::{
+    range::{Ranges, Wish, best_ranges},
+    tree::Preference,
+};
 use crate::{
     bind::BoundTable,
     decimal::Decimal,
@@ -63,17 +66,54 @@ pub fn access(
     wish: &Wish,
     context: &Context<'_>,
 ) -> Result<Access, SqlError> {
-    if let Some(filter) = filter
+    choose(table, filter, wish, Choice::default(), context)
+}
+
+/// Restricts the access paths that [`choose`] considers.
+#[derive(Clone, Copy, Default)]
+pub struct Choice<'c> {
+    /// The positions of the indexes that must not be used.
+    pub ignored: &'c [usize],
+    /// The path that the statistics suggest.
+    pub preference: Preference,
+    /// Whether many ranges can travel in one request.
+    pub batches_ranges: bool,
+}
+
+impl Choice<'_> {
+    /// Whether the index at this position may be used.
+    pub(super) fn allows(&self, table: &BoundTable, index: usize) -> bool {
+        table.schema.indexes[index].is_public() && !self.ignored.contains(&index)
+    }
+
+    /// Whether rows may be read by their primary key.
+    pub(super) fn allows_key(&self, table: &BoundTable) -> bool {
+        !self.ignored.iter().any(|index| table.schema.indexes[*index].columns.is_empty())
+    }
+}
+
+/// Like [`access`], within the limits of `choice`.
+///
+/// # Errors
+/// Those of values that are computed.
+pub fn choose(
+    table: &BoundTable,
+    filter: Option<&Expr>,
+    wish: &Wish,
+    choice: Choice<'_>,
+    context: &Context<'_>,
+) -> Result<Access, SqlError> {
+    if let Some(filter) = filter.filter(|_| choice.allows_key(table))
         && let Some(keys) = keys(table, filter, context)?
     {
         return Ok(Access::Keys(keys));
     }
     if let Some(filter) = filter
-        && let Some(found) = unique(table, filter, context)?
+        && let Some(found) = unique(table, filter, choice, context)?
     {
         return Ok(Access::Unique(found));
     }
-    Ok(ranges(table, filter, wish, context)?.map_or(Access::Scan, Access::Ranges))
+    Ok(best_ranges(table, filter, wish, choice, context)?.map_or(Access::Scan, Access::Ranges))
 }
 
 /// A comparison as the cluster's own are, if it is by the collations of the columns that it reads; else as it is.
@@ -105,9 +145,14 @@ fn keys(table: &BoundTable, filter: &Expr, context: &Context<'_>) -> Result<Opti
 }
 
 /// The entries of a unique index that all rows have for which the condition may hold; `None` if there is no such index.
-fn unique(table: &BoundTable, filter: &Expr, context: &Context<'_>) -> Result<Option<Unique>, SqlError> {
+fn unique(
+    table: &BoundTable,
+    filter: &Expr,
+    choice: Choice<'_>,
+    context: &Context<'_>,
+) -> Result<Option<Unique>, SqlError> {
     for (place, index) in table.schema.indexes.iter().enumerate() {
-        if !index.is_unique() || !index.is_public() {
+        if !index.is_unique() || !choice.allows(table, place) {
             continue;
         }
         let Some(list) = values_of_all(table, &index.columns, filter, context)? else { continue };
@@ -174,7 +219,7 @@ fn values_of_each(
 }
 
 /// Whether a column compares so; what is no text does so in any case.
-pub(super) fn is_by_own(table: &BoundTable, column: usize, collation: Collation) -> bool {
+pub(crate) fn is_by_own(table: &BoundTable, column: usize, collation: Collation) -> bool {
     let column = &table.schema.columns[column];
     column.collation == collation || !matches!(column.column_type, ColumnType::Text { .. })
 }

@@ -3,12 +3,25 @@
 
 pub mod access;
 pub mod change;
+pub mod conditions;
+mod derived;
+pub(crate) mod estimate;
 pub mod filter;
 pub mod groups;
 pub mod join;
+mod join_graph;
+mod join_order;
+pub mod lookup;
+mod lower;
+pub mod optimize;
+pub mod query;
 pub mod range;
+mod resolve;
 pub mod rows;
+pub mod statistics;
+mod subquery;
 pub mod tally;
+pub mod tree;
 
 #[cfg(test)]
 mod tests;

@@ -13,8 +13,9 @@ use twofold_proto::{
 };
 
 use super::{
-    access::{Held, as_own, is_by_own, values_of},
+    access::{Choice, Held, KEYS_MAX, as_own, is_by_own, values_of},
     filter::{compared, comparison_of},
+    tree::Preference,
 };
 use crate::{
     bind::{AggregateKind, BoundTable, Select},
@@ -94,38 +95,50 @@ pub fn ranges(
     wish: &Wish,
     context: &Context<'_>,
 ) -> Result<Option<Ranges>, SqlError> {
+    best_ranges(table, filter, wish, Choice::default(), context)
+}
+
+pub(super) fn best_ranges(
+    table: &BoundTable,
+    filter: Option<&Expr>,
+    wish: &Wish,
+    choice: Choice<'_>,
+    context: &Context<'_>,
+) -> Result<Option<Ranges>, SqlError> {
+    let ranges_max = if choice.batches_ranges { KEYS_MAX } else { RANGES_MAX };
     let mut best: Option<Ranges> = None;
-    for index in 0..table.schema.indexes.len() {
-        if !table.schema.indexes[index].is_public() {
-            continue;
-        }
-        let found = of_index(table, index, filter, wish, context)?;
-        let worth = |ranges: &Ranges| (ranges.columns, ranges.ordered);
+    for index in (0..table.schema.indexes.len()).filter(|index| choice.allows(table, *index)) {
+        let found = of_index(table, index, filter, wish, ranges_max, context)?;
+        let worth = |ranges: &Ranges| {
+            (choice.preference == Preference::Index(ranges.index), ranges.columns, ranges.ordered)
+        };
         let better = best.as_ref().is_none_or(|best| worth(&found) > worth(best));
-        if better && worth(&found) > (0, false) {
+        if better && (found.ordered || found.columns > 0 && choice.preference != Preference::Table) {
             best = Some(found);
         }
     }
     let hash = distribution(table, filter, context)?;
     if let (None, Some(_)) = (&best, hash)
         && let Some(whole) = table.schema.indexes.iter().position(|index| index.columns.is_empty())
+        && choice.allows(table, whole)
     {
         // One partition is looked at instead of all.
-        best = Some(of_index(table, whole, filter, wish, context)?);
+        best = Some(of_index(table, whole, filter, wish, ranges_max, context)?);
     }
     Ok(best.map(|best| Ranges { hash, ..best }))
 }
 
 /// The columns by which an index is ordered.
-fn columns_of<'t>(table: &'t BoundTable, index: &'t Index) -> impl Iterator<Item = usize> + 't {
+pub(crate) fn columns_of<'t>(table: &'t BoundTable, index: &'t Index) -> impl Iterator<Item = usize> + 't {
     index.columns.iter().chain(&table.schema.primary_key).map(|&column| usize::from(column))
 }
 
-fn of_index(
+pub(super) fn of_index(
     table: &BoundTable,
     place: usize,
     filter: Option<&Expr>,
     wish: &Wish,
+    ranges_max: usize,
     context: &Context<'_>,
 ) -> Result<Ranges, SqlError> {
     let index = &table.schema.indexes[place];
@@ -134,7 +147,7 @@ fn of_index(
     let (mut bounds, mut skip_null) = (Bounds::default(), false);
     for column in columns_of(table, index) {
         if let Some(values) = equal_to(table, column, filter, context)?
-            && prefixes.len() * values.len() <= RANGES_MAX
+            && prefixes.len() * values.len() <= ranges_max
         {
             columns += 1;
             fixed.extend((values.len() == 1).then_some(column));
@@ -179,7 +192,7 @@ fn of_index(
 }
 
 /// Whether an index gives the wished order, and whether from its end. `fixed` columns have one value.
-fn direction(table: &BoundTable, index: &Index, fixed: &[usize], wish: &Wish) -> Option<bool> {
+pub(super) fn direction(table: &BoundTable, index: &Index, fixed: &[usize], wish: &Wish) -> Option<bool> {
     let mut ordered = columns_of(table, index);
     let mut direction = None;
     for &(column, descending) in &wish.order {
@@ -212,7 +225,7 @@ fn distribution(
 }
 
 /// The values that a column has to have, NULL among them; `None` if it may have any.
-fn equal_to(
+pub(super) fn equal_to(
     table: &BoundTable,
     column: usize,
     filter: Option<&Expr>,
@@ -231,12 +244,12 @@ fn equal_to(
 
 /// What a column is compared with.
 #[derive(Clone, PartialEq, Debug, Default)]
-struct Bounds {
-    lower: Option<(Value, bool)>,
-    upper: Option<(Value, bool)>,
+pub(super) struct Bounds {
+    pub lower: Option<(Value, bool)>,
+    pub upper: Option<(Value, bool)>,
 }
 
-fn bound(bound: &Option<(Value, bool)>) -> Bound<&Value> {
+pub(super) fn bound(bound: &Option<(Value, bool)>) -> Bound<&Value> {
     match bound {
         None => Bound::Unbounded,
         Some((value, true)) => Bound::Included(value),
@@ -260,7 +273,7 @@ impl Bounds {
     }
 }
 
-fn bounds_of(
+pub(super) fn bounds_of(
     table: &BoundTable,
     column: usize,
     filter: Option<&Expr>,

@@ -6,22 +6,7 @@
 
 use std::borrow::Cow;
 
-use twofold_apinode::{
-    request::{End, Failure},
-    sql::{
-        auto_increment::StatementIds,
-        bind::{Conflict, Insert, NewRows, value_count},
-        budget::{Kept, KeptRows},
-        error::{SqlError, codes},
-        expression::{Context, Expr, Level, store::store},
-        plan::{
-            rows,
-            tally::{Effect, RowId, Tally},
-        },
-        value::Datum,
-        wire::result::Done,
-    },
-};
+use twofold_cluster_client::request::{End, Failure};
 use twofold_proto::{
     error::{Error, ErrorCode},
     limits::{REQUEST_OPERATIONS_MAX, TRANSACTION_BYTES_MAX},
@@ -30,11 +15,25 @@ use twofold_proto::{
 };
 
 use super::{
-    Stop,
-    counters::{exhausted, largest_id, type_max},
-    run::{Entered, Runner, duplicate, failed, head, refused},
+    Demand, Entered, Env, Execution, Flow, Halt, Route, open,
+    spill::Spool,
+    transaction::{duplicate, failed, head, refused},
     unique::Placement,
     write::{changed, pushed_changes, update_of},
+};
+use crate::{
+    auto_increment::{StatementIds, exhausted, type_max},
+    bind::{Conflict, Insert, NewRows, value_count},
+    budget::Kept,
+    error::{SqlError, codes},
+    expression::{Context, Expr, Level, store::store},
+    plan::{
+        rows,
+        tally::{Effect, RowId, Tally},
+        tree::Plan,
+    },
+    value::Datum,
+    wire::result::Done,
 };
 
 /// Bytes of the rows of a request.
@@ -49,72 +48,67 @@ const PROBES_MAX: u32 = 12;
 /// The values that a statement gives for a row; `None` is the column's default.
 type Given = Vec<Option<Datum>>;
 
-impl Runner {
-    pub(super) async fn insert(
-        &mut self,
-        insert: &Insert,
-        now: i64,
-        context: &Context<'_>,
-    ) -> Result<Done, Stop> {
-        self.touch(true)?;
-        context.strict.set(true);
-        context.ignore.set(insert.conflict == Conflict::Ignore);
-        let inner = context.within(self.given(&insert.given, Vec::new(), context).await?)?;
-        let result = self.insert_given(insert, now, &inner).await;
-        context.warnings.borrow_mut().append(inner.warnings.take());
-        result
-    }
+/// The rows of a statement. They are all computed first: an attempt may be repeated, and a SELECT must not see the new rows.
+struct NewValues {
+    listed: Vec<Given>,
+    selected: Option<Spool>,
+}
 
-    async fn insert_given(&mut self, insert: &Insert, now: i64, context: &Context<'_>) -> Result<Done, Stop> {
-        let (source, _kept): (Vec<Given>, Kept) = match &insert.source {
-            NewRows::Select(select) => {
-                let KeptRows { rows, kept } = self.selected(select, Vec::new(), context).await?;
-                (rows.into_iter().map(|row| row.into_iter().map(Some).collect()).collect(), kept)
-            }
-            NewRows::Rows(rows) => {
-                let mut kept = context.keep();
-                (rows.iter().map(|row| evaluate(row, &mut kept, context)).collect::<Result<_, _>>()?, kept)
-            }
-        };
-        let (schema, in_transaction) = (&insert.table.schema, self.open.is_some());
-        let (warnings, assigned_id) = (context.warnings.borrow().clone(), context.assigned_id());
-        for attempt in 0..ATTEMPTS_MAX {
-            let mut inserter = Inserter::new(self, insert, now, context);
-            let result = inserter.run(&source).await;
-            let Inserter { tally, taken_id, .. } = inserter;
-            // A statement cannot run again in a transaction that has ended.
-            let Some(taken_id) = taken_id.filter(|_| self.open.is_some() == in_transaction) else {
-                let done = tally.done(
-                    insert,
-                    self.found_rows,
-                    context.assigned_id(),
-                    context.warnings.borrow().count,
-                );
-                context.assign_id(tally.first_generated.or(context.assigned_id()));
-                return result.map(|()| done);
-            };
-            // A growing margin outruns a client that keeps storing ascending ids.
-            let margin = 4u64.pow(attempt.saturating_sub(1)) - 1;
-            let largest = largest_id(self.handle(), schema).await?.max(taken_id);
-            self.thread.server.counters.pass(self.handle(), schema, largest.saturating_add(margin)).await?;
-            context.warnings.replace(warnings.clone());
-            context.assign_id(assigned_id);
-            self.breathe().await?;
-        }
-        let text = format!(
-            "IDs generated for table '{}' repeatedly conflicted with other clients' rows; try again",
-            insert.table.name
-        );
-        Err(SqlError::new(codes::TEMPORARY, text).into())
+/// Runs an INSERT. `select` is the plan of its SELECT.
+pub(super) async fn insert<'e>(
+    insert: &Insert,
+    select: Option<&'e Plan>,
+    execution: Execution,
+    env: &mut Env<'e>,
+) -> Result<Done, Halt> {
+    let (mut source, mut kept) = (NewValues { listed: Vec::new(), selected: None }, env.context.keep());
+    if let NewRows::Rows(rows) = &insert.source {
+        source.listed =
+            rows.iter().map(|row| evaluate(row, &mut kept, &env.context)).collect::<Result<_, _>>()?;
     }
+    if let Some(plan) = select {
+        let spool = source.selected.insert(Spool::new(env));
+        let rows = open(plan, env, Demand { visible: true, ..Demand::default() }).await?;
+        rows.each(env, async |env, batch| Ok(spool.push(env, batch).await?)).await?;
+    }
+    let (schema, in_transaction) = (&insert.table.schema, env.in_transaction());
+    let (warnings, assigned_id) = (env.context.warnings.borrow().clone(), env.context.assigned_id());
+    for attempt in 0..ATTEMPTS_MAX {
+        let mut inserter = Inserter::new(env, insert, execution.now);
+        let result = inserter.run(&source).await;
+        let Inserter { tally, taken_id, .. } = inserter;
+        let context = &env.context;
+        // A statement cannot run again in a transaction that has ended.
+        let Some(taken_id) = taken_id.filter(|_| env.in_transaction() == in_transaction) else {
+            let done = tally.done(
+                insert,
+                execution.found_rows,
+                context.assigned_id(),
+                context.warnings.borrow().count,
+            );
+            context.assign_id(tally.first_generated.or(context.assigned_id()));
+            return result.map(|()| done);
+        };
+        // A growing margin outruns a client that keeps storing ascending ids.
+        let margin = 4u64.pow(attempt.saturating_sub(1)) - 1;
+        let largest = env.backend.largest_id(schema).await?.max(taken_id);
+        env.backend.pass_id(schema, largest.saturating_add(margin)).await?;
+        env.context.warnings.replace(warnings.clone());
+        env.context.assign_id(assigned_id);
+        env.pause().await?;
+    }
+    let text = format!(
+        "IDs generated for table '{}' repeatedly conflicted with other clients' rows; try again",
+        insert.table.name
+    );
+    Err(SqlError::new(codes::TEMPORARY, text).into())
 }
 
 /// One attempt at a statement.
 struct Inserter<'i, 'c> {
-    runner: &'i mut Runner,
+    env: &'i mut Env<'c>,
     insert: &'i Insert,
     now: i64,
-    context: &'i Context<'c>,
     /// The AUTO_INCREMENT column and the largest value of its type.
     id_column: Option<(usize, u64)>,
     ids: StatementIds,
@@ -130,18 +124,17 @@ struct Inserter<'i, 'c> {
 }
 
 impl<'i, 'c> Inserter<'i, 'c> {
-    fn new(runner: &'i mut Runner, insert: &'i Insert, now: i64, context: &'i Context<'c>) -> Self {
+    fn new(env: &'i mut Env<'c>, insert: &'i Insert, now: i64) -> Self {
         let count = match &insert.source {
             NewRows::Rows(rows) => Some((rows.len() + insert.more.count()) as u64),
             NewRows::Select(_) => None,
         };
         let id_column = insert.table.columns.iter().position(|column| column.auto_increment);
         Inserter {
-            entered: (count != Some(1) || runner.open.is_some()).then(|| runner.enter()),
-            runner,
+            entered: (count != Some(1) || env.in_transaction()).then(|| env.backend.enter()),
+            env,
             insert,
             now,
-            context,
             id_column: id_column.map(|column| (column, type_max(insert.table.sql_type(column)))),
             ids: StatementIds::new(count),
             pending: Vec::new(),
@@ -153,64 +146,81 @@ impl<'i, 'c> Inserter<'i, 'c> {
     }
 
     /// Writes all of the statement's rows, or none.
-    async fn run(&mut self, source: &[Given]) -> Result<(), Stop> {
+    async fn run(&mut self, source: &NewValues) -> Flow {
         let added = self.add_all(source).await;
         let end = match (&added, &self.entered) {
-            (Ok(()), Some(entered)) => self.runner.end_of(entered),
+            (Ok(()), Some(Entered { own: true, .. })) => End::Commit,
             _ => End::Stay,
         };
         // The rows before an invalid one are sent too, because the first error is the one to report.
-        let mut result = self.flush(end).await.and(added).map_err(Stop::from);
+        let mut result = self.flush(end).await.and(added).map_err(Halt::from);
         if let Some(entered) = self.entered.take() {
-            result = self.runner.leave(entered, result).await;
+            result = self.env.leave(entered, result).await;
         }
         // The rows may be committed, so this must not fail the statement. A lagging counter catches up when it meets a row.
         if let Err(error) = self.pass_explicit_ids().await {
-            self.context.warnings.borrow_mut().push(Level::Warning, error);
+            self.env.context.warnings.borrow_mut().push(Level::Warning, error);
         }
         result
     }
 
-    async fn add_all(&mut self, source: &[Given]) -> Result<(), SqlError> {
-        let insert = self.insert;
-        let rows = source.iter().map(Cow::Borrowed).chain(insert.more.iter().map(Cow::Owned));
-        for (given, number) in rows.zip(1..) {
-            if number > source.len() && given.len() != insert.columns.len() {
+    async fn add_all(&mut self, source: &NewValues) -> Result<(), SqlError> {
+        let (insert, mut number) = (self.insert, 0);
+        for given in source.listed.iter().map(Cow::Borrowed).chain(insert.more.iter().map(Cow::Owned)) {
+            number += 1;
+            if number > source.listed.len() && given.len() != insert.columns.len() {
                 return Err(value_count(number));
             }
-            if self.pending.len() == REQUEST_ROWS || self.pending_bytes > REQUEST_BYTES {
-                self.flush(End::Stay).await?;
-            }
             self.add(&given, number).await?;
+        }
+        for block in source.selected.iter().flat_map(|spool| &spool.blocks) {
+            let mut batch = block.read().await?;
+            for index in 0..batch.len() {
+                number += 1;
+                self.add(
+                    &batch.row_mut(index).iter_mut().map(|value| Some(std::mem::take(value))).collect(),
+                    number,
+                )
+                .await?;
+            }
+            self.env.pause().await?;
         }
         Ok(())
     }
 
     /// Queues or writes the row with this number in the statement.
     async fn add(&mut self, given: &Given, number: usize) -> Result<(), SqlError> {
-        let (insert, table, context) = (self.insert, &self.insert.table, self.context);
-        let mut values = rows::stored(table, &insert.columns, given, number, self.now, context)?;
+        if self.pending.len() == REQUEST_ROWS || self.pending_bytes > REQUEST_BYTES {
+            self.flush(End::Stay).await?;
+        }
+        let (insert, table) = (self.insert, &self.insert.table);
+        let mut values = rows::stored(table, &insert.columns, given, number, self.now, &self.env.context)?;
         let id = match self.id_column {
             None => RowId::Absent,
             Some((column, max)) => match &values[column] {
                 Some(value) => value.as_integer().map_or(RowId::Absent, RowId::Explicit),
                 None => {
                     let (id, definition) = (self.generate(max).await?, &table.schema.columns[column]);
-                    values[column] =
-                        Some(store(&Datum::UInt(id), definition, table.sql_type(column), number, context)?);
+                    values[column] = Some(store(
+                        &Datum::UInt(id),
+                        definition,
+                        table.sql_type(column),
+                        number,
+                        &self.env.context,
+                    )?);
                     RowId::Generated(id)
                 }
             },
         };
         let values: Vec<Value> = values.into_iter().map(|value| value.unwrap_or(Value::Null)).collect();
-        if let Some(operation) = blind_write(insert, &values, id, context)? {
+        if let Some(operation) = blind_write(insert, &values, id, &self.env.context)? {
             self.pending_bytes += operation.key.len() + operation.row.as_ref().map_or(0, Vec::len);
             self.pending.push(operation);
             self.pending_ids.push(id);
             self.ids.advance(id.unsigned());
             return Ok(());
         }
-        self.entered.get_or_insert_with(|| self.runner.enter());
+        self.entered.get_or_insert_with(|| self.env.backend.enter());
         self.flush(End::Stay).await?;
         self.tally.attempted(insert, id);
         let (id, effect) = self.read_and_write(&values, id, number).await?;
@@ -224,8 +234,7 @@ impl<'i, 'c> Inserter<'i, 'c> {
         if self.ids.peek().is_none() {
             self.flush(End::Stay).await?;
             self.pass_explicit_ids().await?;
-            let (thread, schema) = (&self.runner.thread, &self.insert.table.schema);
-            let first = thread.server.counters.reserve(&thread.handle, schema, self.ids.wanted()).await?;
+            let first = self.env.backend.reserve_ids(&self.insert.table.schema, self.ids.wanted()).await?;
             // As in MySQL, an exhausted counter keeps yielding the largest value, which is then a duplicate.
             self.ids.reserved(first.min(max));
         }
@@ -234,8 +243,7 @@ impl<'i, 'c> Inserter<'i, 'c> {
 
     async fn pass_explicit_ids(&mut self) -> Result<(), SqlError> {
         let Some(id) = self.tally.largest_explicit.take() else { return Ok(()) };
-        let thread = &self.runner.thread;
-        thread.server.counters.pass(&thread.handle, &self.insert.table.schema, id).await
+        self.env.backend.pass_id(&self.insert.table.schema, id).await
     }
 
     /// Records that a row's primary key is taken. If it was generated and larger ids exist, the statement runs again.
@@ -252,11 +260,8 @@ impl<'i, 'c> Inserter<'i, 'c> {
         }
         let (operations, ids) = (std::mem::take(&mut self.pending), std::mem::take(&mut self.pending_ids));
         self.pending_bytes = 0;
-        let sent = match self.entered {
-            Some(_) => self.runner.in_open(&operations, end).await,
-            None => Ok(self.runner.alone(&operations).await),
-        };
-        let (results, _held) = match sent {
+        let route = if self.entered.is_some() { Route::Transaction(end) } else { Route::Independent };
+        let results = match self.env.backend.execute(&operations, route).await {
             Ok(sent) => sent,
             Err(failure) => return Err(self.batch_failed(&operations, &ids, end, failure).await),
         };
@@ -277,7 +282,7 @@ impl<'i, 'c> Inserter<'i, 'c> {
                 _ if !existed => Effect::Inserted(0),
                 Conflict::Fail | Conflict::Replace => Effect::Inserted(changed.into()),
                 Conflict::Ignore => {
-                    self.context.warnings.borrow_mut().push(Level::Warning, duplicate(table, operation));
+                    self.env.context.warnings.borrow_mut().push(Level::Warning, duplicate(table, operation));
                     Effect::Ignored
                 }
                 Conflict::Update(_) if changed => Effect::Updated,
@@ -308,10 +313,10 @@ impl<'i, 'c> Inserter<'i, 'c> {
             }
             if is_duplicate && index > 0 && probes_left > 0 && self.taken_id.is_none() {
                 // A failed commit ends the statement's own transaction.
-                if end == End::Commit && self.runner.open.take_if(|open| open.has_ended()).is_some() {
-                    self.entered = Some(self.runner.enter());
+                if end == End::Commit && !self.env.in_transaction() {
+                    self.entered = Some(self.env.backend.enter());
                 }
-                if let Err(earlier) = self.runner.in_open(&operations[..index], End::Stay).await {
+                if let Err(earlier) = self.env.in_open(&operations[..index]).await {
                     failure = earlier;
                     continue;
                 }
@@ -331,8 +336,8 @@ impl<'i, 'c> Inserter<'i, 'c> {
         id: RowId,
         number: usize,
     ) -> Result<(RowId, Effect), SqlError> {
-        let (insert, table, context) = (self.insert, &self.insert.table, self.context);
-        match self.runner.insert_among(insert, values, id.is_generated(), context).await? {
+        let (insert, table) = (self.insert, &self.insert.table);
+        match self.env.insert_among(insert, values, id.is_generated()).await? {
             Placement::Done(effect) => Ok((id, effect)),
             Placement::KeyTaken(error) => {
                 self.note_duplicate(id);
@@ -342,11 +347,12 @@ impl<'i, 'c> Inserter<'i, 'c> {
                 let id = self.id_column.and_then(|(column, _)| row[column].to_i128());
                 let id = id.map_or(RowId::Absent, RowId::Explicit);
                 let new = rows::datums(table, values);
-                let Some(changes) = changed(table, assignments, &row, Some(&new), self.now, number, context)?
+                let Some(changes) =
+                    changed(table, assignments, &row, Some(&new), self.now, number, &self.env.context)?
                 else {
                     return Ok((id, Effect::Unchanged));
                 };
-                self.runner.put(table, vec![update_of(table, key, changes)?]).await?;
+                self.env.put(table, &[update_of(table, key, changes)?]).await?;
                 Ok((id, Effect::Updated))
             }
         }

@@ -2,20 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use twofold_apinode::{
-    request::End,
-    sql::{
-        bind::{BoundTable, Conflict, Insert, index_rank},
-        error::{SqlError, codes},
-        expression::{Context, Expr, Level},
-        plan::{
-            access::{Held, held},
-            rows,
-            tally::Effect,
-        },
-        value::Datum,
-    },
-};
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::TableId,
@@ -28,14 +14,25 @@ use twofold_proto::{
 };
 
 use super::{
-    run::{Runner, duplicate, failed},
-    transaction::Open,
+    Env, Written,
+    transaction::{duplicate, failed},
+};
+use crate::{
+    bind::{BoundTable, Conflict, Insert, index_rank},
+    error::{SqlError, codes},
+    expression::{Expr, Level},
+    plan::{
+        access::{Held, held},
+        rows,
+        tally::Effect,
+    },
+    value::Datum,
 };
 
 /// How often entries are looked up whose rows have others by the time that they are read.
 const LOOKUPS_MAX: usize = 10;
 
-/// The outcome of [`Runner::insert_among`].
+/// The outcome of [`Env::insert_among`].
 pub(super) enum Placement<'i> {
     /// The row was written or skipped.
     Done(Effect),
@@ -82,7 +79,7 @@ fn entry_of(table: &BoundTable, index: usize, row: &[Datum]) -> Option<Vec<u8>> 
     Some(entry)
 }
 
-impl Runner {
+impl Env<'_> {
     /// Reads the rows that these entries of a unique index name.
     ///
     /// Without locks a row may have other values by the time that it is read, and another row those that are wanted: then its entry
@@ -142,8 +139,8 @@ impl Runner {
             .iter()
             .map(|entry| entry_read(schema, entry, LockMode::None))
             .collect::<Result<_, _>>()?;
-        let written = |open: &Open| open.may_have_written(table, None);
-        let (results, _held) = self.look_up(schema, &mut reads, lock, written).await?;
+        let written = |written: &Written| written.may_include(table, None);
+        let results = self.look_up(schema, &mut reads, lock, written).await?;
         let result = |index| named(results.get(index)?);
         (0..reads.len()).map(result).collect()
     }
@@ -154,7 +151,6 @@ impl Runner {
         insert: &'i Insert,
         values: &[Value],
         key_is_generated: bool,
-        context: &Context<'_>,
     ) -> Result<Placement<'i>, SqlError> {
         let table = &insert.table;
         let all: Vec<u16> = (0..table.columns.len() as u16).collect();
@@ -176,8 +172,7 @@ impl Runner {
                 entries.push((place, entry));
             }
         }
-        let (results, _held) =
-            self.in_open(&reads, End::Stay).await.map_err(|failure| failed(table, &reads, failure))?;
+        let results = self.in_open(&reads).await.map_err(|failure| failed(table, &reads, failure))?;
         let result = |index: usize| results.get(index).map_err(SqlError::from);
         let there = rows::row(table, &all, result(0)?)?;
         let mut others = Vec::new();
@@ -195,7 +190,7 @@ impl Runner {
         match (&insert.conflict, there, others.first()) {
             (_, Some(_), _) if key_is_generated => Ok(Placement::KeyTaken(duplicate(table, &put))),
             (_, None, None) => {
-                self.put(table, vec![put]).await?;
+                self.put(table, &[put]).await?;
                 Ok(Placement::Done(Effect::Inserted(0)))
             }
             (Conflict::Replace, there, _) => {
@@ -206,7 +201,7 @@ impl Runner {
                 let mut operations =
                     rest.into_iter().map(delete).collect::<Result<Vec<_>, _>>().map_err(Error::from)?;
                 operations.push(put);
-                self.put(table, operations).await?;
+                self.put(table, &operations).await?;
                 Ok(Placement::Done(Effect::Inserted(deleted)))
             }
             (Conflict::Update(assignments), Some(row), _) => Ok(Placement::Update { key, row, assignments }),
@@ -228,19 +223,9 @@ impl Runner {
                     }
                     _ => duplicate(table, &put),
                 };
-                context.warnings.borrow_mut().push(Level::Warning, error);
+                self.context.warnings.borrow_mut().push(Level::Warning, error);
                 Ok(Placement::Done(Effect::Ignored))
             }
         }
-    }
-
-    /// Writes in the open transaction.
-    pub(super) async fn put(
-        &mut self,
-        table: &BoundTable,
-        operations: Vec<Operation>,
-    ) -> Result<(), SqlError> {
-        let done = self.in_open(&operations, End::Stay).await;
-        done.map(drop).map_err(|failure| failed(table, &operations, failure))
     }
 }

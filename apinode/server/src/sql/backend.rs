@@ -1,0 +1,207 @@
+//! Connects the SQL executor to the cluster client, to temporary files and to Tokio.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use twofold_apinode::{
+    query::Query,
+    request::{Failure, Results},
+    sql::{
+        bind::Statement,
+        budget::KeptRows,
+        error::SqlError,
+        exec::{
+            self, Backend, ClusterState, Compiled, Entered, Execution, Halt, IndexScan, Pending, Replies,
+            Route, TempFile, Transaction,
+        },
+        expression::{Context, Expr},
+        plan::{statistics::TableStatistics, tree::SystemSource},
+    },
+};
+use twofold_client::{query::QueryScan, scan::Steps};
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    ids::TableId,
+    operation::Operation,
+    schema::Schema,
+};
+
+use super::{
+    SpillFile, Stop, counters,
+    output::Output,
+    run::{Outcome, Runner, uses_tables},
+    transaction::encoded,
+};
+
+/// How long a statement runs before it lets the other connections of its thread have a turn.
+const TIME_SLICE: Duration = Duration::from_micros(500);
+
+impl Runner {
+    /// Runs a statement through the executor.
+    pub(super) async fn run_query(
+        &mut self,
+        statement: &Compiled,
+        context: &Context<'_>,
+        output: &mut Output<'_>,
+    ) -> Result<Outcome, Stop> {
+        if uses_tables(statement) {
+            self.touch(!matches!(**statement, Statement::Select(_)))?;
+        }
+        let execution = Execution {
+            now: Runner::now(),
+            literals: self.session.collation(),
+            found_rows: self.found_rows,
+            select_limit: self.session.select_limit(),
+        };
+        match exec::execute(statement, execution, context, self, output).await {
+            Ok(done) => Ok(done.map_or(Outcome::Rows, Outcome::Done)),
+            Err(Halt::Failed(error)) => Err(Stop::Failed(error)),
+            Err(Halt::Disconnected(error)) => Err(Stop::Gone(error)),
+            Err(Halt::Enough) => Err(Error::new(ErrorCode::Internal, "the statement stopped early").into()),
+        }
+    }
+}
+
+impl Backend for Runner {
+    fn cluster(&self) -> ClusterState {
+        let partitions = self.handle().tables().newest().partitions;
+        ClusterState { partitions, has_query_scans: QueryScan::is_available(self.handle()) }
+    }
+
+    fn transaction(&self) -> Option<Transaction<'_>> {
+        let open = self.open.as_ref().filter(|open| !open.has_ended())?;
+        Some(Transaction { isolation: open.isolation, written: &open.written })
+    }
+
+    fn enter(&mut self) -> Entered {
+        self.open.take_if(|open| open.has_ended());
+        Runner::enter(self)
+    }
+
+    fn leave(&mut self, entered: Entered, succeeded: bool) -> Pending<'_, Result<(), SqlError>> {
+        Box::pin(self.end_statement(entered, succeeded))
+    }
+
+    fn execute<'a>(
+        &'a mut self,
+        operations: &'a [Operation],
+        route: Route,
+    ) -> Pending<'a, Result<Results, Failure>> {
+        Box::pin(async move {
+            let (options, handle) = (self.options(), &self.thread.handle);
+            let (results, _held) = match (route, &mut self.open) {
+                (Route::Transaction(end), Some(open)) => open.run(handle, operations, end).await?,
+                (Route::Transaction(_), None) => {
+                    return Err(Error::new(ErrorCode::Internal, "there is no open transaction").into());
+                }
+                (Route::Independent, Some(open)) => {
+                    open.stay(handle).await?;
+                    // A transaction may hold locks, so it does not wait for admission.
+                    handle.execute_admitted(encoded(operations), options, Ok(None)).await
+                }
+                (Route::Independent, None) => handle.execute(encoded(operations), options).await,
+            };
+            Ok(results)
+        })
+    }
+
+    fn scan(&mut self, scan: IndexScan) -> Box<dyn Replies<Results>> {
+        let steps = Steps::new(self.handle(), &scan.schema, scan.program, 0, 0);
+        Box::new(Ordered(match scan.ranges {
+            Some(ranges) => steps.by_index(ranges),
+            None => steps,
+        }))
+    }
+
+    fn query(&mut self, query: Query) -> Box<dyn Replies<Vec<u8>>> {
+        Box::new(Unordered(QueryScan::new(self.handle(), query)))
+    }
+
+    fn temp_file(&mut self) -> Result<Box<dyn TempFile>, SqlError> {
+        Ok(Box::new(self.thread.server.spill.create()?))
+    }
+
+    fn pause(&mut self) -> Pending<'_, Result<(), SqlError>> {
+        Box::pin(async move {
+            if self.yielded.elapsed() >= TIME_SLICE {
+                tokio::task::yield_now().await;
+                self.yielded = Instant::now();
+            }
+            self.breathe().await
+        })
+    }
+
+    fn clock(&self) -> Duration {
+        self.thread.server.statistics.clock()
+    }
+
+    fn statistics(&self, table: TableId) -> Option<Arc<TableStatistics>> {
+        self.thread.server.statistics.get(table)
+    }
+
+    fn store_statistics(&mut self, statistics: Arc<TableStatistics>) {
+        self.thread.server.statistics.store(statistics);
+    }
+
+    fn reserve_ids<'a>(&'a mut self, table: &'a Schema, count: u64) -> Pending<'a, Result<u64, SqlError>> {
+        Box::pin(self.thread.server.counters.reserve(self.handle(), table, count))
+    }
+
+    fn pass_id<'a>(&'a mut self, table: &'a Schema, id: u64) -> Pending<'a, Result<(), SqlError>> {
+        Box::pin(self.thread.server.counters.pass(self.handle(), table, id))
+    }
+
+    fn largest_id<'a>(&'a mut self, table: &'a Arc<Schema>) -> Pending<'a, Result<u64, SqlError>> {
+        Box::pin(counters::largest_id(self.handle(), table))
+    }
+
+    fn system_rows<'a>(
+        &'a mut self,
+        source: SystemSource,
+        filter: Option<&'a Expr>,
+        context: &'a Context<'_>,
+    ) -> Pending<'a, Result<KeptRows, SqlError>> {
+        Box::pin(async move {
+            let view = match source {
+                SystemSource::Cluster(system) => return self.system(system, filter, context).await,
+                SystemSource::Information(view) => view,
+            };
+            let mut rows = KeptRows::new(context.keep());
+            for row in self.view_rows(view).await? {
+                if filter.map_or(Ok(true), |filter| filter.holds(&row, context))? {
+                    rows.push(row)?;
+                }
+            }
+            Ok(rows)
+        })
+    }
+}
+
+struct Ordered(Steps);
+
+impl Replies<Results> for Ordered {
+    fn next(&mut self, rows: u32) -> Pending<'_, Result<Option<Results>, Failure>> {
+        self.0.set_batch(rows);
+        Box::pin(async move { Ok(self.0.next().await?.map(|step| step.rows)) })
+    }
+}
+
+struct Unordered(QueryScan);
+
+impl Replies<Vec<u8>> for Unordered {
+    fn next(&mut self, _rows: u32) -> Pending<'_, Result<Option<Vec<u8>>, Failure>> {
+        Box::pin(self.0.next())
+    }
+}
+
+impl TempFile for SpillFile {
+    fn append(&mut self, bytes: Vec<u8>) -> Pending<'_, Result<u64, SqlError>> {
+        Box::pin(SpillFile::append(self, bytes))
+    }
+
+    fn read(&mut self, offset: u64, length: usize) -> Pending<'_, Result<Vec<u8>, SqlError>> {
+        Box::pin(SpillFile::read(self, offset, length))
+    }
+}

@@ -1,0 +1,211 @@
+//! Hash aggregation. When memory runs out, the partial groups are partitioned on disk and merged partition by partition.
+
+use twofold_expr::{
+    batch::Batch,
+    group::{Grouping, Groups},
+    key::{self, Folding},
+    program,
+};
+
+use super::{
+    BATCH_ROWS, Demand, Env, Flow, Halt, Opened, Pending, Sink,
+    distinct::Deduplicator,
+    finished,
+    lookup::through_groups,
+    spill::{Partitions, must_spill},
+};
+use crate::{
+    bind::Aggregate,
+    budget::Kept,
+    error::SqlError,
+    expression::{Context, Expr},
+    plan::tree::{Aggregation, Plan},
+    value::Datum,
+};
+
+pub(super) async fn open<'e>(
+    plan: &'e Plan,
+    aggregation: &'e Aggregation,
+    env: &mut Env<'e>,
+    demand: Demand,
+) -> Result<Opened<'e>, Halt> {
+    let Aggregation { input, grouping, takes_first, .. } = aggregation;
+    // GROUP_CONCAT without ORDER BY shows the order of its input.
+    let visible = grouping
+        .aggregates
+        .iter()
+        .any(|aggregate| aggregate.concat.as_ref().is_some_and(|concat| concat.order.is_empty()));
+    let pushes = !visible && grouping.aggregates.iter().all(|aggregate| !aggregate.distinct);
+    let keys = through_groups(demand.keys, &grouping.keys, &input.columns);
+    let mut input =
+        super::open(input, env, Demand { keys, rows: takes_first.then_some(1), visible, pushes }).await?;
+    let takes_first = *takes_first && input.sorted;
+    let mut merges = false;
+    if let Some(pipeline) = input.pipeline() {
+        pipeline.rows = None;
+        let mut partial = grouping.clone();
+        partial.keys.iter_mut().for_each(|(key, _)| *key = pipeline.inline(key, &env.context));
+        for aggregate in &mut partial.aggregates {
+            aggregate.each_expr_mut(&mut |expr| *expr = pipeline.inline(expr, &env.context));
+        }
+        merges = pushes && pipeline.close(program::Output::Groups(partial));
+    }
+    if merges {
+        env.note(plan, || "Using groups at data nodes".into());
+    }
+    if !grouping.keys.is_empty() {
+        env.note(plan, || "Using temporary".into());
+    }
+    Ok(Opened::new(async move |env, sink| {
+        let mut aggregator = Aggregator::new(env, grouping, 0);
+        match (merges, takes_first) {
+            (true, _) => input.each(env, async |env, batch| Ok(aggregator.merge(&batch, env).await?)).await?,
+            (_, true) => aggregator.add_first(input, env).await?,
+            _ => Box::pin(aggregator.add_all(input, env)).await?,
+        }
+        if grouping.keys.is_empty() {
+            aggregator.groups.ensure_group();
+        }
+        aggregator.finish(env, sink).await
+    }))
+}
+
+/// The key under which a DISTINCT aggregate counts a row once: the group's, and its own value.
+fn distinct_key(grouping: &Grouping, aggregate: &Aggregate, context: &Context<'_>) -> Vec<(Expr, Folding)> {
+    let parts =
+        aggregate.concat.iter().flat_map(|concat| &concat.parts).map(|part| (part.clone(), Folding::None));
+    let mut own: Vec<_> = parts.collect();
+    if own.is_empty() {
+        let folded = |argument: &Expr| {
+            (argument.clone(), Folding::of(argument.sql_type(context.parameters), aggregate.collation))
+        };
+        own.extend(aggregate.argument.as_ref().map(folded));
+    }
+    [grouping.keys.clone(), own].concat()
+}
+
+struct Aggregator<'g> {
+    grouping: &'g Grouping,
+    groups: Groups<'g>,
+    memory: Kept,
+    spilled: Option<Partitions>,
+    level: u32,
+}
+
+impl<'g> Aggregator<'g> {
+    fn new(env: &Env<'_>, grouping: &'g Grouping, level: u32) -> Aggregator<'g> {
+        Aggregator {
+            grouping,
+            groups: Groups::new(grouping),
+            memory: env.context.keep(),
+            spilled: None,
+            level,
+        }
+    }
+
+    async fn add_all<'e>(&mut self, input: Opened<'e>, env: &mut Env<'e>) -> Flow {
+        let distinct =
+            self.grouping.aggregates.iter().enumerate().filter(|(_, aggregate)| aggregate.distinct);
+        let keys: Vec<_> = distinct
+            .map(|(at, aggregate)| (at, distinct_key(self.grouping, aggregate, &env.context)))
+            .collect();
+        let mut seen: Vec<_> = keys.iter().map(|(at, keys)| (*at, Deduplicator::new(env, keys, 0))).collect();
+        input
+            .each(env, async |env, batch| {
+                batch.rows().try_for_each(|row| self.groups.add(row, &env.context).map(drop))?;
+                for (aggregate, seen) in &mut seen {
+                    let fresh = seen.filter(batch.clone(), env).await?;
+                    fresh.rows().try_for_each(|row| self.groups.add_to(*aggregate, row, &env.context))?;
+                }
+                Ok(self.make_room(env).await?)
+            })
+            .await?;
+        for (aggregate, seen) in seen {
+            let mut add = async |env: &mut Env<'e>, fresh: Batch| {
+                fresh.rows().try_for_each(|row| self.groups.add_to(aggregate, row, &env.context))?;
+                Ok(self.make_room(env).await?)
+            };
+            seen.finish(env, &mut add).await?;
+        }
+        Ok(())
+    }
+
+    /// Computes a lone MIN or MAX from the first row in which its column is not NULL.
+    async fn add_first<'e>(&mut self, input: Opened<'e>, env: &mut Env<'e>) -> Flow {
+        let argument = self.grouping.aggregates[0].argument.as_ref().unwrap_or(&Expr::NULL);
+        let flow = input
+            .each(env, async |env, batch| {
+                for row in batch.rows() {
+                    if !argument.evaluate(row, &env.context)?.is_null() {
+                        self.groups.add(row, &env.context)?;
+                        return Err(Halt::Enough);
+                    }
+                }
+                Ok(())
+            })
+            .await;
+        finished(flow, true)
+    }
+
+    async fn merge(&mut self, partials: &Batch, env: &mut Env<'_>) -> Result<(), SqlError> {
+        partials.rows().try_for_each(|partial| self.groups.merge(partial, &env.context))?;
+        self.make_room(env).await
+    }
+
+    async fn make_room(&mut self, env: &mut Env<'_>) -> Result<(), SqlError> {
+        if must_spill(&mut self.memory, self.groups.bytes(), self.groups.len(), self.level)? {
+            Box::pin(self.spill(env)).await?;
+        }
+        Ok(())
+    }
+
+    async fn spill(&mut self, env: &mut Env<'_>) -> Result<(), SqlError> {
+        let Grouping { keys, .. } = self.grouping;
+        let spilled = self
+            .spilled
+            .get_or_insert_with(|| Partitions::new(env, self.grouping.partial_width(), self.level));
+        let mut groups = std::mem::replace(&mut self.groups, Groups::new(self.grouping));
+        let (count, mut key) = (groups.len(), Vec::<Datum>::new());
+        for start in (0..count).step_by(BATCH_ROWS) {
+            let mut partials = groups.take_partial(start..count.min(start + BATCH_ROWS));
+            for index in 0..partials.len() {
+                key.clear();
+                key.extend(
+                    partials.row(index).iter().zip(keys).map(|(value, (_, folding))| folding.apply(value)),
+                );
+                spilled.add(key::hash(&key), partials.row_mut(index));
+            }
+            spilled.write(env).await?;
+        }
+        self.memory = self.memory.another();
+        Ok(())
+    }
+
+    fn finish<'a, 'e>(mut self, env: &'a mut Env<'e>, sink: &'a mut dyn Sink<'e>) -> Pending<'a, Flow>
+    where
+        'g: 'a,
+    {
+        Box::pin(async move {
+            if self.spilled.is_some() {
+                self.spill(env).await?;
+            }
+            let Some(spilled) = self.spilled.take() else {
+                let count = self.groups.len();
+                for start in (0..count).step_by(BATCH_ROWS) {
+                    let rows = self.groups.take_final(start..count.min(start + BATCH_ROWS), &env.context)?;
+                    sink.push(env, rows).await?;
+                    env.pause().await?;
+                }
+                return Ok(());
+            };
+            for blocks in spilled.finish(env).await? {
+                let mut partition = Aggregator::new(env, self.grouping, self.level + 1);
+                for block in blocks {
+                    partition.merge(&block.into_batch().await?, env).await?;
+                }
+                partition.finish(env, sink).await?;
+            }
+            Ok(())
+        })
+    }
+}

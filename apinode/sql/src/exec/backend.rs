@@ -1,0 +1,148 @@
+//! What the executor needs from its surroundings. The API node and the simulator each implement it.
+
+use std::{io, sync::Arc, time::Duration};
+
+use twofold_cluster_client::{
+    query::Query,
+    request::{End, Isolation, Results},
+    scan::Ranges,
+};
+use twofold_proto::{failure::Failure, ids::TableId, operation::Operation, schema::Schema};
+
+use super::{Entered, Pending, Written};
+use crate::{
+    budget::KeptRows,
+    error::SqlError,
+    expression::{Context, Expr},
+    plan::{statistics::TableStatistics, tree::SystemSource},
+    value::Datum,
+    wire::result::ResultColumn,
+};
+
+/// One session's access to the cluster, to temporary files and to its scheduler.
+pub trait Backend {
+    /// The properties of the cluster that plans depend on.
+    fn cluster(&self) -> ClusterState;
+
+    /// The session's open transaction.
+    fn transaction(&self) -> Option<Transaction<'_>>;
+
+    /// Starts a statement of several requests. If no transaction is open, it gets one of its own.
+    fn enter(&mut self) -> Entered;
+
+    /// Ends that statement. A failed one is undone; a successful one commits if the transaction is its own.
+    fn leave(&mut self, entered: Entered, succeeded: bool) -> Pending<'_, Result<(), SqlError>>;
+
+    /// Runs operations by key. Outside a transaction, each operation's failure is in its result.
+    fn execute<'a>(
+        &'a mut self,
+        operations: &'a [Operation],
+        route: Route,
+    ) -> Pending<'a, Result<Results, Failure>>;
+
+    /// Starts a scan that returns committed rows, in the order of its index if it has one.
+    fn scan(&mut self, scan: IndexScan) -> Box<dyn Replies<Results>>;
+
+    /// Starts a query scan, whose replies are encoded. Requires [`ClusterState::has_query_scans`].
+    fn query(&mut self, query: Query) -> Box<dyn Replies<Vec<u8>>>;
+
+    /// Creates a file that disappears when it is dropped.
+    ///
+    /// # Errors
+    /// If the directory is full or unusable.
+    fn temp_file(&mut self) -> Result<Box<dyn TempFile>, SqlError>;
+
+    /// Lets other sessions run. Fails if the statement was killed or has timed out.
+    fn pause(&mut self) -> Pending<'_, Result<(), SqlError>>;
+
+    /// A monotonic time, common to all sessions that share statistics.
+    fn clock(&self) -> Duration;
+
+    /// The statistics last stored for a table. The backend may forget them.
+    fn statistics(&self, table: TableId) -> Option<Arc<TableStatistics>>;
+
+    /// Stores a table's statistics.
+    fn store_statistics(&mut self, statistics: Arc<TableStatistics>);
+
+    /// Reserves `count` consecutive AUTO_INCREMENT values and returns the first.
+    fn reserve_ids<'a>(&'a mut self, table: &'a Schema, count: u64) -> Pending<'a, Result<u64, SqlError>>;
+
+    /// Moves a table's AUTO_INCREMENT counter past `id`.
+    fn pass_id<'a>(&'a mut self, table: &'a Schema, id: u64) -> Pending<'a, Result<(), SqlError>>;
+
+    /// The largest committed value of a table's AUTO_INCREMENT column, or 0.
+    fn largest_id<'a>(&'a mut self, table: &'a Arc<Schema>) -> Pending<'a, Result<u64, SqlError>>;
+
+    /// The rows of a system table for which `filter` holds.
+    fn system_rows<'a>(
+        &'a mut self,
+        source: SystemSource,
+        filter: Option<&'a Expr>,
+        context: &'a Context<'_>,
+    ) -> Pending<'a, Result<KeptRows, SqlError>>;
+}
+
+/// See [`Backend::cluster`].
+#[derive(Clone, Copy, Debug)]
+pub struct ClusterState {
+    /// The number of partitions.
+    pub partitions: u16,
+    /// Whether the cluster version allows query scans.
+    pub has_query_scans: bool,
+}
+
+/// An open transaction.
+#[derive(Clone, Copy, Debug)]
+pub struct Transaction<'t> {
+    /// Its isolation level.
+    pub isolation: Isolation,
+    /// The keys that it has written.
+    pub written: &'t Written,
+}
+
+/// How [`Backend::execute`] runs operations.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Route {
+    /// Each as a transaction of its own, sent directly to its row's primary.
+    Independent,
+    /// As one request of the open transaction, followed by this end.
+    Transaction(End),
+}
+
+/// See [`Backend::scan`].
+#[derive(Clone, Debug)]
+pub struct IndexScan {
+    /// The table.
+    pub schema: Arc<Schema>,
+    /// The filter and the columns, from [`twofold_cluster_client::scan::program`].
+    pub program: Vec<u8>,
+    /// `None` reads the whole table in no order.
+    pub ranges: Option<Ranges>,
+}
+
+/// The replies to a scan.
+pub trait Replies<T> {
+    /// The next reply, which may be empty; `None` at the end. `rows` is how many rows the caller wants, or 0 for a full reply.
+    fn next(&mut self, rows: u32) -> Pending<'_, Result<Option<T>, Failure>>;
+}
+
+/// See [`Backend::temp_file`].
+pub trait TempFile {
+    /// Appends bytes and returns their offset.
+    fn append(&mut self, bytes: Vec<u8>) -> Pending<'_, Result<u64, SqlError>>;
+
+    /// Reads bytes that were appended.
+    fn read(&mut self, offset: u64, length: usize) -> Pending<'_, Result<Vec<u8>, SqlError>>;
+}
+
+/// Receives the rows of a statement's result.
+pub trait ResultWriter {
+    /// Begins the result.
+    fn begin(&mut self, columns: &[ResultColumn]);
+
+    /// Adds a row. Returns whether [`ResultWriter::send`] must be called before the next.
+    fn row(&mut self, columns: &[ResultColumn], row: &[Datum]) -> bool;
+
+    /// Sends the buffered rows, no faster than the client reads them.
+    fn send(&mut self) -> Pending<'_, io::Result<()>>;
+}

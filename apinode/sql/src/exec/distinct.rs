@@ -1,0 +1,133 @@
+//! Removes duplicates. Rows pass at once while their keys fit in memory; the others are partitioned and follow at the end.
+
+use twofold_expr::{
+    batch::Batch,
+    group::Grouping,
+    key::{self, Folding, KeyTable},
+    program,
+};
+
+use super::{
+    Demand, Env, Flow, Halt, Opened, Pending, Sink,
+    lookup::through_groups,
+    rows::evaluate_into,
+    spill::{Partitions, must_spill},
+};
+use crate::{budget::Kept, error::SqlError, expression::Expr, plan::tree::Plan, value::Datum};
+
+pub(super) async fn open<'e>(
+    plan: &'e Plan,
+    input: &'e Plan,
+    keys: &'e [(Expr, Folding)],
+    env: &mut Env<'e>,
+    demand: Demand,
+) -> Result<Opened<'e>, Halt> {
+    // If the rows are all that matters, each worker can remove its own duplicates first.
+    let pushes = demand.rows.is_none();
+    let visible = demand.visible && !(pushes && matches!(input.node, crate::plan::tree::Node::Scan(_)));
+    let demand = Demand {
+        keys: through_groups(demand.keys, keys, &input.columns),
+        pushes,
+        visible,
+        rows: demand.rows,
+    };
+    let mut input = super::open(input, env, demand).await?;
+    env.note(plan, || "Using temporary".into());
+    if let Some(pipeline) = input.pipeline().filter(|pipeline| pushes && !pipeline.values.is_empty()) {
+        let keys = pipeline.values.iter().map(|value| (value.clone(), Folding::None)).collect();
+        if pipeline.close(program::Output::Groups(Grouping { keys, aggregates: Vec::new() })) {
+            env.note(plan, || "Using groups at data nodes".into());
+        }
+    }
+    Ok(Opened::new(async move |env, sink| {
+        let mut seen = Deduplicator::new(env, keys, 0);
+        input
+            .each(env, async |env, batch| {
+                let fresh = seen.filter(batch, env).await?;
+                sink.push(env, fresh).await
+            })
+            .await?;
+        seen.finish(env, sink).await
+    }))
+}
+
+/// Replaces `key` by the folded values of these expressions.
+pub(super) fn folded_key(
+    keys: &[(Expr, Folding)],
+    row: &[Datum],
+    env: &Env<'_>,
+    key: &mut Vec<Datum>,
+) -> Result<(), SqlError> {
+    key.clear();
+    evaluate_into(keys.iter().map(|(expr, _)| expr), row, &env.context, key)?;
+    for (value, (_, folding)) in
+        key.iter_mut().zip(keys).filter(|(_, (_, folding))| *folding != Folding::None)
+    {
+        *value = folding.apply(value);
+    }
+    Ok(())
+}
+
+/// Lets the first row of each key through.
+pub(super) struct Deduplicator<'k> {
+    keys: &'k [(Expr, Folding)],
+    seen: KeyTable,
+    memory: Kept,
+    /// Present once `seen` is full: the rows whose keys are not in it.
+    deferred: Option<Partitions>,
+    level: u32,
+}
+
+impl<'k> Deduplicator<'k> {
+    pub fn new(env: &Env<'_>, keys: &'k [(Expr, Folding)], level: u32) -> Deduplicator<'k> {
+        Deduplicator {
+            keys,
+            seen: KeyTable::new(keys.len()),
+            memory: env.context.keep(),
+            deferred: None,
+            level,
+        }
+    }
+
+    /// The rows that are known to be the first of their keys.
+    pub async fn filter(&mut self, mut batch: Batch, env: &mut Env<'_>) -> Result<Batch, SqlError> {
+        let mut key = Vec::with_capacity(self.keys.len());
+        let Some(deferred) = &mut self.deferred else {
+            batch
+                .retain(|row| folded_key(self.keys, row, env, &mut key).map(|()| self.seen.insert(&key).1))?;
+            if must_spill(&mut self.memory, self.seen.bytes(), self.seen.len(), self.level)? {
+                self.deferred = Some(Partitions::new(env, batch.width(), self.level));
+            }
+            return Ok(batch);
+        };
+        for index in 0..batch.len() {
+            folded_key(self.keys, batch.row(index), env, &mut key)?;
+            if self.seen.find(&key).is_none() {
+                deferred.add(key::hash(&key), batch.row_mut(index));
+            }
+        }
+        deferred.write(env).await?;
+        Ok(Batch::new(batch.width()))
+    }
+
+    /// Passes on the first rows of the deferred keys.
+    pub fn finish<'a, 'e>(self, env: &'a mut Env<'e>, sink: &'a mut dyn Sink<'e>) -> Pending<'a, Flow>
+    where
+        'k: 'a,
+    {
+        let Deduplicator { keys, deferred, level, .. } = self;
+        Box::pin(async move {
+            let Some(deferred) = deferred else { return Ok(()) };
+            for blocks in deferred.finish(env).await? {
+                let mut seen = Deduplicator::new(env, keys, level + 1);
+                for block in blocks {
+                    let fresh = seen.filter(block.into_batch().await?, env).await?;
+                    sink.push(env, fresh).await?;
+                    env.pause().await?;
+                }
+                seen.finish(env, sink).await?;
+            }
+            Ok(())
+        })
+    }
+}

@@ -1,0 +1,271 @@
+//! The executor: runs a [`Plan`] against a [`Backend`].
+//!
+//! [`open`] turns a plan node into an operator. Opening chooses access paths from the current values, and moves as much work
+//! as it can into a program for the data nodes. Running an operator pushes batches of rows into a [`Sink`], which is usually a
+//! closure of its parent. EXPLAIN reports the decisions of the same `open`, so it cannot disagree with execution.
+//!
+//! An operator handles one batch between two calls of [`Env::pause`]. Whatever it holds beyond one batch is charged to the
+//! statement's memory, and goes to a temporary file when that is exhausted.
+
+mod aggregate;
+mod apply;
+mod backend;
+mod distinct;
+mod explain;
+mod hash_table;
+mod insert;
+mod join;
+mod local_join;
+mod lookup;
+mod pipeline;
+mod read;
+mod recursive;
+mod rows;
+mod sample;
+mod scan;
+mod sort;
+mod spill;
+mod statement;
+mod trace;
+mod transaction;
+mod unique;
+mod window;
+mod write;
+
+use std::{collections::BTreeMap, io, pin::Pin, rc::Rc};
+
+use twofold_expr::batch::Batch;
+use twofold_proto::{error::Error, failure::Failure};
+
+pub use self::{
+    backend::{Backend, ClusterState, IndexScan, Replies, ResultWriter, Route, TempFile, Transaction},
+    read::KEYS_AT_ONCE,
+    rows::row_count,
+    statement::{Compiled, Execution, execute},
+    transaction::{Entered, Written},
+};
+use self::{lookup::KeySet, pipeline::Pipeline, spill::Spool, trace::Trace};
+use crate::{
+    error::SqlError,
+    expression::Context,
+    plan::tree::{Node, Plan},
+};
+
+/// The rows at which an operator passes a batch on.
+const BATCH_ROWS: usize = 1024;
+/// The bytes at which it does so.
+const BATCH_BYTES: usize = 512 << 10;
+
+/// A future of the executor or its backend. Neither leaves its thread.
+pub type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
+
+/// Why an operator stopped early.
+#[derive(Debug)]
+pub enum Halt {
+    /// The statement failed.
+    Failed(SqlError),
+    /// The result cannot be sent to the client.
+    Disconnected(io::Error),
+    /// A consumer needs no more rows. That consumer catches it, so [`execute`] never returns it.
+    Enough,
+}
+
+impl From<SqlError> for Halt {
+    fn from(error: SqlError) -> Halt {
+        Halt::Failed(error)
+    }
+}
+
+impl From<Failure> for Halt {
+    fn from(failure: Failure) -> Halt {
+        Halt::Failed(failure.into())
+    }
+}
+
+impl From<&Failure> for Halt {
+    fn from(failure: &Failure) -> Halt {
+        Halt::Failed(failure.into())
+    }
+}
+
+impl From<Error> for Halt {
+    fn from(error: Error) -> Halt {
+        Halt::Failed(error.into())
+    }
+}
+
+/// The result of running an operator, or of passing it a batch.
+type Flow = Result<(), Halt>;
+
+/// Ends a consumer's run: [`Halt::Enough`] is a success if this consumer was the one that had enough.
+fn finished(flow: Flow, had_enough: bool) -> Flow {
+    match flow {
+        Err(Halt::Enough) if had_enough => Ok(()),
+        other => other,
+    }
+}
+
+/// The state that all operators of a statement share.
+struct Env<'e> {
+    backend: &'e mut dyn Backend,
+    context: Context<'e>,
+    /// The rows of the previous iteration of each running recursive query.
+    previous: BTreeMap<usize, Rc<Spool>>,
+    /// Present for EXPLAIN.
+    trace: Option<Trace>,
+}
+
+impl Env<'_> {
+    /// Lets other connections run, and fails if the statement was cancelled.
+    async fn pause(&mut self) -> Result<(), SqlError> {
+        self.backend.pause().await
+    }
+}
+
+/// A consumer of rows. An async closure is one.
+trait Sink<'e> {
+    fn push<'a>(&'a mut self, env: &'a mut Env<'e>, batch: Batch) -> Pending<'a, Flow>;
+}
+
+impl<'e, F: AsyncFnMut(&mut Env<'e>, Batch) -> Flow> Sink<'e> for F {
+    fn push<'a>(&'a mut self, env: &'a mut Env<'e>, batch: Batch) -> Pending<'a, Flow> {
+        Box::pin(async move { if batch.is_empty() { Ok(()) } else { self(env, batch).await } })
+    }
+}
+
+/// A producer of rows that runs on the API node. An async closure is one.
+trait Operator<'e> {
+    fn run<'a>(self: Box<Self>, env: &'a mut Env<'e>, sink: &'a mut dyn Sink<'e>) -> Pending<'a, Flow>;
+}
+
+impl<'e, F: AsyncFnOnce(&mut Env<'e>, &mut dyn Sink<'e>) -> Flow + 'e> Operator<'e> for F {
+    fn run<'a>(self: Box<Self>, env: &'a mut Env<'e>, sink: &'a mut dyn Sink<'e>) -> Pending<'a, Flow> {
+        Box::pin(self(env, sink))
+    }
+}
+
+/// What a consumer tells its input before it runs. An input may ignore all of it.
+#[derive(Clone, Default)]
+struct Demand {
+    /// The consumer discards rows whose values are not in these sets.
+    keys: Vec<KeySet>,
+    /// The consumer will probably stop after this many rows, if they arrive in the order that the planner asked for.
+    rows: Option<u64>,
+    /// The client can see the order of the rows, so a small result should keep the order of its index.
+    visible: bool,
+    /// The consumer would add work to a query scan, so one is worth using even for a few rows.
+    pushes: bool,
+}
+
+/// An operator that is ready to run.
+struct Opened<'e> {
+    source: Source<'e>,
+    /// Whether its rows come in the order that the planner asked its scan for.
+    sorted: bool,
+}
+
+enum Source<'e> {
+    /// A scan to which the parent can still add work for the data nodes.
+    Remote(Box<Pipeline<'e>>),
+    Local(Box<dyn Operator<'e> + 'e>),
+}
+
+impl<'e> Opened<'e> {
+    /// An operator on the API node, whose rows are not sorted.
+    fn new(run: impl AsyncFnOnce(&mut Env<'e>, &mut dyn Sink<'e>) -> Flow + 'e) -> Opened<'e> {
+        Opened { source: Source::Local(Box::new(run)), sorted: false }
+    }
+
+    fn sorted(self, sorted: bool) -> Opened<'e> {
+        Opened { sorted, ..self }
+    }
+
+    fn pipeline(&mut self) -> Option<&mut Pipeline<'e>> {
+        match &mut self.source {
+            Source::Remote(pipeline) => Some(pipeline),
+            Source::Local(_) => None,
+        }
+    }
+
+    fn run<'a>(self, env: &'a mut Env<'e>, sink: &'a mut dyn Sink<'e>) -> Pending<'a, Flow> {
+        match self.source {
+            Source::Remote(pipeline) => Box::pin(pipeline.run(env, sink)),
+            Source::Local(operator) => operator.run(env, sink),
+        }
+    }
+
+    /// Runs it with a closure as its sink.
+    async fn each(self, env: &mut Env<'e>, mut sink: impl AsyncFnMut(&mut Env<'e>, Batch) -> Flow) -> Flow {
+        self.run(env, &mut sink).await
+    }
+}
+
+/// Prepares a node for running. This takes no locks and changes nothing.
+fn open<'a, 'e>(
+    plan: &'e Plan,
+    env: &'a mut Env<'e>,
+    demand: Demand,
+) -> Pending<'a, Result<Opened<'e>, Halt>> {
+    Box::pin(async move {
+        let opened = match &plan.node {
+            Node::Scan(scan) => scan::open(plan, scan, env, demand)?,
+            Node::Single => rows::single(),
+            Node::System { source, filter } => rows::system(plan, source, filter),
+            Node::Previous { id } => recursive::previous(*id),
+            Node::Filter { input, conditions } => {
+                rows::filter(open(input, env, demand).await?, conditions, env)
+            }
+            Node::Project { input, exprs } => rows::project(open(input, env, demand).await?, exprs, env),
+            Node::Repeat { input, count, .. } => rows::repeat(open(input, env, demand).await?, count),
+            Node::Limit { input, bounds } => Box::pin(rows::limit(input, bounds, env, demand)).await?,
+            Node::Union { inputs } => rows::union(plan, inputs, demand),
+            Node::Sort(sort) => Box::pin(sort::open(plan, sort, env, demand)).await?,
+            Node::Distinct { input, keys } => {
+                Box::pin(distinct::open(plan, input, keys, env, demand)).await?
+            }
+            Node::Aggregate(aggregate) => Box::pin(aggregate::open(plan, aggregate, env, demand)).await?,
+            Node::Window { input, windows, .. } => {
+                window::open(open(input, env, Demand::default()).await?, windows)
+            }
+            Node::Join(join) => Box::pin(join::open(plan, join, env, demand)).await?,
+            Node::Apply(apply) => apply::open(open(&apply.input, env, demand).await?, apply),
+            Node::Recursive(recursive) => recursive::open(recursive),
+            Node::Block(_) => unreachable!("the optimizer replaces every block"),
+        };
+        Ok(trace::measured(plan, opened, env))
+    })
+}
+
+/// Collects rows and passes them on in batches of bounded size.
+struct Output {
+    batch: Batch,
+    bytes: usize,
+}
+
+impl Output {
+    fn new(width: usize) -> Output {
+        Output { batch: Batch::new(width), bytes: 0 }
+    }
+
+    /// Appends a row. Returns whether the batch is full and must be flushed.
+    #[must_use]
+    fn push(&mut self, row: impl IntoIterator<Item = crate::value::Datum>) -> bool {
+        let bytes = &mut self.bytes;
+        self.batch.push(row.into_iter().inspect(|value| *bytes += value.bytes()));
+        self.batch.len() >= BATCH_ROWS || self.bytes >= BATCH_BYTES
+    }
+
+    fn take(&mut self) -> Batch {
+        self.bytes = 0;
+        let empty = Batch::new(self.batch.width());
+        std::mem::replace(&mut self.batch, empty)
+    }
+
+    async fn flush<'e>(&mut self, env: &mut Env<'e>, sink: &mut dyn Sink<'e>) -> Flow {
+        if self.batch.is_empty() {
+            return Ok(());
+        }
+        sink.push(env, self.take()).await?;
+        Ok(env.pause().await?)
+    }
+}

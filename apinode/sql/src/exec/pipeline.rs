@@ -1,0 +1,159 @@
+//! A query scan, and the program that the operators above it build for the data nodes.
+
+use twofold_cluster_client::query::{Query, QuerySource};
+use twofold_expr::{
+    batch::Batch,
+    program::{KeyFilter, Output, PROGRAM_BYTES_MAX, Program, Reply},
+    sort::{SortKey, compare_rows},
+};
+use twofold_proto::operation::Operation;
+
+use super::{Env, Flow, Opened, Sink, read::lock_ranges, trace::timed};
+use crate::{
+    expression::{Context, Expr},
+    plan::{
+        conditions::fold,
+        tree::{Plan, Scan},
+    },
+    value::Datum,
+};
+
+/// The Bloom filters of a program. Together they take at most half of it.
+pub(super) const KEY_FILTERS_MAX: usize = 2;
+/// The encoded size of the rest of a program.
+const STAGES_BYTES_MAX: usize = PROGRAM_BYTES_MAX / 4;
+/// A result of up to this many rows is put into the order of its index, as applications often assume.
+const TIDY_ROWS_MAX: usize = 2048;
+const TIDY_BYTES_MAX: usize = 1 << 20;
+
+/// A scan that has not started.
+pub(super) struct Pipeline<'e> {
+    /// The node of the scan, and the last node that the program includes.
+    pub bottom: &'e Plan,
+    pub top: &'e Plan,
+    pub scan: &'e Scan,
+    pub source: QuerySource,
+    /// The range locks that a SERIALIZABLE transaction takes first.
+    pub locks: Vec<Operation>,
+    pub program: Program,
+    pub key_filters: Vec<KeyFilter>,
+    /// The columns of the top node, as expressions of the program's row.
+    pub values: Vec<Expr>,
+    /// The width of the program's row.
+    pub width: usize,
+    /// The rows that the consumer expects to need.
+    pub rows: Option<u64>,
+    /// The sort keys of the index, if the client can see the order of the rows.
+    pub index_order: Vec<Expr>,
+    /// Whether the program's output has been set to something other than `values`.
+    pub is_closed: bool,
+}
+
+/// Whether the data nodes accept a program.
+pub(super) fn is_acceptable(program: &Program) -> bool {
+    let mut bytes = Vec::new();
+    program.check().is_ok() && {
+        program.encode(&mut bytes);
+        bytes.len() <= STAGES_BYTES_MAX
+    }
+}
+
+impl<'e> Pipeline<'e> {
+    /// Translates an expression of the top node's columns into one of the program's row.
+    pub fn inline(&self, expr: &Expr, context: &Context<'_>) -> Expr {
+        inline(expr, &self.values, context)
+    }
+
+    /// Changes the program, unless the data nodes would refuse the result.
+    pub fn extend(&mut self, change: impl FnOnce(&mut Program)) -> bool {
+        let mut program = self.program.clone();
+        change(&mut program);
+        let is_accepted = is_acceptable(&program);
+        if is_accepted {
+            self.program = program;
+        }
+        is_accepted
+    }
+
+    /// Makes the workers return groups or the first rows. Nothing can be added afterwards.
+    pub fn close(&mut self, output: Output) -> bool {
+        self.is_closed = self.extend(|program| program.output = output);
+        self.is_closed
+    }
+
+    pub async fn run(self: Box<Self>, env: &mut Env<'e>, sink: &mut dyn Sink<'e>) -> Flow {
+        if env.trace.is_none() {
+            return self.stream(env, sink).await;
+        }
+        let top = self.top;
+        timed(top, Opened::new(async move |env, sink| self.stream(env, sink).await)).run(env, sink).await
+    }
+
+    /// Runs it without counting its rows for EXPLAIN.
+    pub async fn stream(self: Box<Self>, env: &mut Env<'e>, sink: &mut dyn Sink<'e>) -> Flow {
+        let Pipeline {
+            bottom,
+            scan,
+            source,
+            locks,
+            mut program,
+            key_filters,
+            values,
+            rows,
+            mut index_order,
+            is_closed,
+            ..
+        } = *self;
+        lock_ranges(env, &locks).await?;
+        let width = values.len();
+        if is_closed {
+            index_order.clear();
+        } else {
+            program.output = Output::Rows([values, index_order.clone()].concat());
+        }
+        program.key_filters = key_filters;
+        let mut encoded = Vec::new();
+        program.encode(&mut encoded);
+        let limit = rows.filter(|_| !is_closed).map_or(0, |rows| rows.clamp(1, u32::MAX.into()) as u32);
+        let mut replies =
+            env.backend.query(Query { schema: scan.table.schema.clone(), source, program: encoded, limit });
+        let mut held = (!index_order.is_empty()).then(|| Batch::new(width + index_order.len()));
+        while let Some(reply) = replies.next(0).await? {
+            let Reply { rows: mut batch, warnings, examined } = Reply::decode(&reply)?;
+            env.context.warnings.borrow_mut().append(warnings);
+            env.report(bottom).into_iter().for_each(|report| report.examined += examined);
+            if let Some(all) = held.as_mut().filter(|_| !batch.is_empty()) {
+                all.append(std::mem::take(&mut batch));
+                if all.len() > TIDY_ROWS_MAX || all.bytes() > TIDY_BYTES_MAX {
+                    batch = held.take().unwrap_or_default();
+                }
+            }
+            if !index_order.is_empty() {
+                batch = leading_columns(&mut batch, None, width);
+            }
+            sink.push(env, batch).await?;
+            env.pause().await?;
+        }
+        let Some(mut all) = held else { return Ok(()) };
+        let keys: Vec<SortKey> =
+            (width..all.width()).map(|column| SortKey { column, descending: false }).collect();
+        let mut order: Vec<usize> = (0..all.len()).collect();
+        order.sort_by(|a, b| compare_rows(all.row(*a), all.row(*b), &keys));
+        sink.push(env, leading_columns(&mut all, Some(&order), width)).await
+    }
+}
+
+/// Replaces the columns of an expression by these values, and computes its constant parts.
+pub(super) fn inline(expr: &Expr, values: &[Expr], context: &Context<'_>) -> Expr {
+    fold(expr.with_columns(&|column, _| values[column].clone()), context)
+}
+
+/// Moves the first `width` values of each row into a new batch, in the given order of rows.
+pub(super) fn leading_columns(batch: &mut Batch, order: Option<&[usize]>, width: usize) -> Batch {
+    let mut result = Batch::with_capacity(width, batch.len());
+    for index in 0..order.map_or(batch.len(), <[usize]>::len) {
+        let row: &mut [Datum] = batch.row_mut(order.map_or(index, |order| order[index]));
+        result.push(row[..width].iter_mut().map(std::mem::take));
+    }
+    result
+}

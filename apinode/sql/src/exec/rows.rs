@@ -1,0 +1,227 @@
+//! Operators that hold no rows: filter, projection, repetition, limit and union, and the sources that need no scan.
+
+use twofold_expr::batch::Batch;
+
+use super::{Demand, Env, Halt, Opened, Output, finished, open, scan::for_workers};
+use crate::{
+    error::{SqlError, codes},
+    expression::{Context, Expr},
+    plan::{
+        conditions::{column, conjunction},
+        tree::{Bounds, ColumnId, Plan, SystemSource},
+    },
+    value::Datum,
+};
+
+/// A value of at least this many bytes is charged to the statement's memory while its row is computed.
+const LARGE_VALUE_BYTES: usize = 4096;
+
+pub(super) fn all_hold(conditions: &[Expr], row: &[Datum], context: &Context<'_>) -> Result<bool, SqlError> {
+    for condition in conditions {
+        if !condition.holds(row, context)? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Appends the values of expressions to `values`.
+pub(super) fn evaluate_into<'x>(
+    exprs: impl IntoIterator<Item = &'x Expr>,
+    row: &[Datum],
+    context: &Context<'_>,
+    values: &mut Vec<Datum>,
+) -> Result<(), SqlError> {
+    let mut memory = None;
+    for expr in exprs {
+        let value = match expr {
+            Expr::Column(index, _) => row[*index].clone(),
+            other => other.evaluate(row, context)?,
+        };
+        if value.as_bytes().is_some_and(|bytes| bytes.len() >= LARGE_VALUE_BYTES) {
+            memory.get_or_insert_with(|| context.keep()).more(value.bytes())?;
+        }
+        values.push(value);
+    }
+    Ok(())
+}
+
+/// The batch with only these columns, which are distinct.
+pub(super) fn pick(mut batch: Batch, columns: &[usize]) -> Batch {
+    if columns.iter().copied().eq(0..batch.width()) {
+        return batch;
+    }
+    let mut picked = Batch::with_capacity(columns.len(), batch.len());
+    for index in 0..batch.len() {
+        let row = batch.row_mut(index);
+        picked.push(columns.iter().map(|column| std::mem::take(&mut row[*column])));
+    }
+    picked
+}
+
+pub(super) fn single<'e>() -> Opened<'e> {
+    Opened::new(async |env, sink| {
+        let mut batch = Batch::new(0);
+        batch.push([]);
+        sink.push(env, batch).await
+    })
+}
+
+pub(super) fn system<'e>(plan: &'e Plan, source: &'e SystemSource, filter: &'e [Expr]) -> Opened<'e> {
+    Opened::new(async move |env, sink| {
+        let filter = conjunction(filter.to_vec());
+        let all = env.backend.system_rows(*source, filter.as_ref(), &env.context).await?;
+        let mut output = Output::new(plan.columns.len());
+        for row in all.rows {
+            if output.push(row) {
+                output.flush(env, sink).await?;
+            }
+        }
+        output.flush(env, sink).await
+    })
+}
+
+pub(super) fn filter<'e>(mut input: Opened<'e>, conditions: &'e [Expr], env: &Env<'e>) -> Opened<'e> {
+    if let Some(pipeline) = input.pipeline() {
+        let own = conditions
+            .iter()
+            .map(|condition| for_workers(&pipeline.inline(condition, &env.context), &env.context));
+        let own: Vec<Expr> = own.collect();
+        if pipeline.extend(|program| {
+            program.joins.last_mut().map_or(&mut program.filter, |join| &mut join.filter).extend(own)
+        }) {
+            return input;
+        }
+    }
+    let sorted = input.sorted;
+    let filtered = Opened::new(async move |env, sink| {
+        input
+            .each(env, async |env, mut batch| {
+                batch.retain(|row| all_hold(conditions, row, &env.context))?;
+                sink.push(env, batch).await
+            })
+            .await
+    });
+    filtered.sorted(sorted)
+}
+
+pub(super) fn project<'e>(mut input: Opened<'e>, exprs: &'e [(ColumnId, Expr)], env: &Env<'e>) -> Opened<'e> {
+    if let Some(pipeline) = input.pipeline() {
+        let values: Vec<Expr> = exprs.iter().map(|(_, expr)| pipeline.inline(expr, &env.context)).collect();
+        let output = twofold_expr::program::Output::Rows([&values[..], &pipeline.index_order].concat());
+        // Rows beyond a LIMIT must not cause warnings or errors.
+        let is_safe = pipeline.rows.is_none() || values.iter().all(|value| column(value).is_some());
+        if is_safe && pipeline.extend(|program| program.output = output) {
+            pipeline.values = values;
+            return input;
+        }
+    }
+    let sorted = input.sorted;
+    let projected = Opened::new(async move |env, sink| {
+        let (mut output, mut values) = (Output::new(exprs.len()), Vec::with_capacity(exprs.len()));
+        input
+            .each(env, async |env, batch| {
+                for row in batch.rows() {
+                    evaluate_into(exprs.iter().map(|(_, expr)| expr), row, &env.context, &mut values)?;
+                    if output.push(values.drain(..)) {
+                        output.flush(env, sink).await?;
+                    }
+                }
+                sink.push(env, output.take()).await
+            })
+            .await
+    });
+    projected.sorted(sorted)
+}
+
+pub(super) fn repeat<'e>(input: Opened<'e>, count: &'e Expr) -> Opened<'e> {
+    Opened::new(async move |env, sink| {
+        input
+            .each(env, async |env, batch| {
+                let mut output = Output::new(batch.width() + 1);
+                for row in batch.rows() {
+                    for ordinal in 0..count.evaluate(row, &env.context)?.to_i128().unwrap_or(0) as i64 {
+                        if output.push(row.iter().cloned().chain([Datum::Int(ordinal)])) {
+                            output.flush(env, sink).await?;
+                        }
+                    }
+                }
+                output.flush(env, sink).await
+            })
+            .await
+    })
+}
+
+/// The value of LIMIT or OFFSET.
+///
+/// # Errors
+/// 1210 if it is not a number of rows.
+pub fn row_count(count: Option<&Expr>, context: &Context<'_>) -> Result<Option<u64>, SqlError> {
+    let Some(count) = count else { return Ok(None) };
+    let count = match count.evaluate(&[], context)? {
+        // Some drivers send every parameter as a string.
+        Datum::Text(text) => text.parse().ok(),
+        number => number.to_i128().and_then(|count| u64::try_from(count).ok()),
+    };
+    count.map(Some).ok_or_else(|| SqlError::new(codes::WRONG_ARGUMENTS, "Incorrect arguments to LIMIT"))
+}
+
+/// The rows to skip, and the number of the last row to return.
+pub(super) fn window_of(bounds: &Bounds, context: &Context<'_>) -> Result<(u64, Option<u64>), SqlError> {
+    let skip = row_count(bounds.offset.as_ref(), context)?.unwrap_or(0);
+    Ok((skip, row_count(bounds.limit.as_ref(), context)?.map(|limit| limit.saturating_add(skip))))
+}
+
+pub(super) async fn limit<'e>(
+    input: &'e Plan,
+    bounds: &Bounds,
+    env: &mut Env<'e>,
+    demand: Demand,
+) -> Result<Opened<'e>, Halt> {
+    let (skip, last) = window_of(bounds, &env.context)?;
+    let rows = [last, demand.rows.map(|rows| rows.saturating_add(skip))].into_iter().flatten().min();
+    let input = open(input, env, Demand { rows, visible: true, ..Demand::default() }).await?;
+    Ok(first_rows(input, skip, last.unwrap_or(u64::MAX)))
+}
+
+/// The rows after the first `skip`, up to the one with the number `last`.
+pub(super) fn first_rows(input: Opened<'_>, skip: u64, last: u64) -> Opened<'_> {
+    Opened::new(async move |env, sink| {
+        if last <= skip {
+            return Ok(());
+        }
+        let (mut seen, mut is_done) = (0u64, false);
+        let flow = input
+            .each(env, async |env, mut batch| {
+                let before = seen;
+                seen += batch.len() as u64;
+                batch.truncate(usize::try_from(last - before).unwrap_or(usize::MAX));
+                if before < skip {
+                    batch = batch.split_off(usize::try_from(skip - before).unwrap_or(usize::MAX));
+                }
+                sink.push(env, batch).await?;
+                is_done = seen >= last;
+                if is_done { Err(Halt::Enough) } else { Ok(()) }
+            })
+            .await;
+        finished(flow, is_done)
+    })
+}
+
+pub(super) fn union<'e>(plan: &'e Plan, inputs: &'e [(Plan, Vec<ColumnId>)], demand: Demand) -> Opened<'e> {
+    Opened::new(async move |env, sink| {
+        for (input, ids) in inputs {
+            open(input, env, union_demand(plan, ids, &demand)).await?.run(env, sink).await?;
+        }
+        Ok(())
+    })
+}
+
+/// A union's demand, for the input with these columns.
+pub(super) fn union_demand(plan: &Plan, ids: &[ColumnId], demand: &Demand) -> Demand {
+    let mut demand = Demand { pushes: false, ..demand.clone() };
+    for part in demand.keys.iter_mut().flat_map(|set| &mut set.parts) {
+        part.id = plan.columns.iter().position(|id| *id == part.id).map_or(part.id, |at| ids[at]);
+    }
+    demand
+}

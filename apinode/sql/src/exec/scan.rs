@@ -1,0 +1,368 @@
+//! Opens a scan: chooses its access path, and whether it runs as a query scan or through [`Reader`].
+
+use std::collections::BTreeSet;
+
+use twofold_cluster_client::query::QuerySource;
+use twofold_expr::program::{KeyFilter, Output, Program, is_pushable};
+use twofold_proto::{
+    error::counted, filter::FilterBuilder, index::EntryRange, key::distribution_hash, operation::LockMode,
+};
+
+use super::{
+    Demand, Env, Halt, Opened, Source,
+    lookup::{self, Chosen},
+    pipeline::{KEY_FILTERS_MAX, Pipeline, is_acceptable},
+    read::{Path, Reader},
+    rows,
+    trace::AccessReport,
+};
+use crate::{
+    error::SqlError,
+    expression::{Context, Expr},
+    plan::{
+        Access, Pushed, Wish,
+        access::{Choice, choose},
+        conditions::fold,
+        lookup::Places,
+        push,
+        range::columns_of,
+        tree::{Plan, Scan},
+    },
+};
+
+/// Up to this many keys are read by ordinary operations, which cost less than setting up a program.
+const FEW_KEYS: usize = 32;
+/// The values of a subquery that are sent to the data nodes as an IN list.
+const SET_VALUES_MAX: usize = 4096;
+
+/// The way to a scan's rows.
+struct Way {
+    path: Path,
+    /// Whether the rows come in the order that the planner asked for.
+    sorted: bool,
+    /// Whether the keys of a join determine the path.
+    is_lookup: bool,
+    /// The columns that the path restricts.
+    columns: usize,
+    key_filters: Vec<KeyFilter>,
+}
+
+pub(super) fn open<'e>(
+    plan: &'e Plan,
+    scan: &'e Scan,
+    env: &mut Env<'e>,
+    demand: Demand,
+) -> Result<Opened<'e>, Halt> {
+    for condition in &scan.preconditions {
+        if !condition.holds(&[], &env.context)? && !env.is_dry() {
+            return Ok(Opened::new(async |_, _| Ok(())));
+        }
+    }
+    // A query scan neither locks rows nor sees the transaction's writes.
+    let locks = scan.lock != LockMode::None && (env.in_transaction() || scan.returns_key());
+    let can_query =
+        env.backend.cluster().has_query_scans && !locks && !env.may_have_written(scan.table.schema.id);
+    let way = find_way(scan, env, &demand, can_query, locks)?;
+    let mut conditions = FilterBuilder::new();
+    let pushed = match way.path {
+        Path::Keys(_) | Path::Unique(_) => Pushed::Nothing,
+        _ => push(&scan.table, scan.filter.as_ref(), &env.context, &mut conditions)?,
+    };
+    let is_query = can_query
+        && match &way.path {
+            Path::Keys(keys) => keys.len() > FEW_KEYS && !env.is_serializable(),
+            Path::Unique(_) => false,
+            _ if way.sorted => false,
+            // LIMIT without ORDER BY should return the same rows each time.
+            _ if demand.visible
+                && demand.rows.is_some()
+                && scan.wish.order.is_empty()
+                && !way.is_lookup
+                && way.path.requests() == 1 =>
+            {
+                false
+            }
+            Path::Ranges { ranges, .. } => {
+                ranges.len() > 1
+                    || pushed != Pushed::All
+                    || demand.pushes
+                    || !demand.visible && scan.examined > 4096.0
+            }
+            Path::Table => true,
+        };
+    if env.trace.is_some() {
+        let report = describe(scan, &way, is_query, pushed, &demand, env);
+        env.report(plan).into_iter().for_each(|own| own.access = Some(report.clone()));
+    }
+    if is_query {
+        return Ok(query(plan, scan, way, &demand, env));
+    }
+    let Way { path, sorted, key_filters, .. } = way;
+    let reader = Reader {
+        scan,
+        locks,
+        sorted,
+        conditions,
+        is_filtered: pushed == Pushed::All,
+        key_filters,
+        rows: demand.rows,
+    };
+    Ok(Opened::new(async move |env, sink| reader.run(path, env, sink).await).sorted(sorted))
+}
+
+fn find_way(
+    scan: &Scan,
+    env: &Env<'_>,
+    demand: &Demand,
+    can_query: bool,
+    locks: bool,
+) -> Result<Way, SqlError> {
+    let (table, filter, context) = (&scan.table, scan.filter.as_ref(), &env.context);
+    // Rows that the transaction has written are read last, out of order.
+    let can_sort = !scan.wish.order.is_empty() && !env.may_have_written(table.schema.id);
+    let choice =
+        Choice { ignored: &scan.hints.ignored, preference: scan.preference, batches_ranges: can_query };
+    let no_wish = Wish::default();
+    let mut access = choose(table, filter, if can_sort { &scan.wish } else { &no_wish }, choice, context)?;
+    if let Access::Ranges(ranges) = &mut access
+        && ranges.ordered
+    {
+        let is_slow = match demand.rows {
+            Some(_) => ranges.ranges.len() > 64,
+            // Sorting is faster than a request for each range, or than sending every row for a filter on the API node.
+            None if can_query => {
+                ranges.ranges.len() > 4
+                    || ranges.columns == 0
+                        && push(table, filter, context, &mut FilterBuilder::new())? != Pushed::All
+            }
+            // A row can move in a secondary index before it is locked.
+            None => locks && !table.schema.indexes[ranges.index].columns.is_empty(),
+        };
+        if is_slow {
+            access = choose(table, filter, &no_wish, choice, context)?;
+        }
+    }
+    let partitions = env.backend.cluster().partitions;
+    let mut way = match access {
+        Access::Keys(keys) => Way::of(Path::Keys(keys), table.schema.primary_key.len()),
+        Access::Unique(unique) => {
+            let columns = table.schema.indexes[unique.index].columns.len();
+            Way::of(Path::Unique(unique), columns)
+        }
+        Access::Scan => Way::of(Path::Table, 0),
+        Access::Ranges(found) => {
+            let partition = found.hash.map(|hash| hash.partition(partitions));
+            let ranges = found.ranges.into_iter().map(|range| (range, partition)).collect();
+            let path = Path::Ranges { index: found.index, ranges, descending: found.descending };
+            Way { sorted: found.ordered, ..Way::of(path, found.columns) }
+        }
+    };
+    if demand.keys.is_empty() {
+        return Ok(way);
+    }
+    let mut exhausted = None;
+    if !matches!(way.path, Path::Keys(_) | Path::Unique(_))
+        && let Some(Chosen { lookup, places, exhausts }) = lookup::choose(scan, &demand.keys, can_query, env)?
+    {
+        let path = match places {
+            Places::Keys(keys) => Path::Keys(keys),
+            Places::Ranges(index, ranges) => Path::Ranges { index, ranges, descending: false },
+        };
+        (way, exhausted) = (Way { is_lookup: true, ..Way::of(path, lookup.keyed().count()) }, exhausts);
+    }
+    let sets = demand.keys.iter().enumerate().filter(|(position, _)| Some(*position) != exhausted);
+    way.key_filters = sets.filter_map(|(_, set)| set.filter(scan)).take(KEY_FILTERS_MAX).collect();
+    Ok(way)
+}
+
+impl Way {
+    fn of(path: Path, columns: usize) -> Way {
+        Way { path, sorted: false, is_lookup: false, columns, key_filters: Vec::new() }
+    }
+}
+
+/// A condition that must hold, as a worker can evaluate it.
+pub(super) fn for_workers(condition: &Expr, context: &Context<'_>) -> Expr {
+    match (condition, context.set_of(condition)) {
+        // A NULL in the set turns false into NULL, and neither holds.
+        (Expr::Among(comparison, _), Some(set)) if (1..=SET_VALUES_MAX).contains(&set.values().len()) => {
+            let values = set
+                .values()
+                .iter()
+                .map(|value| Expr::Constant(value.clone(), crate::expression::datum_type(value)));
+            let list = Expr::In(Box::new(fold(comparison.of.clone(), context)), values.collect());
+            list.collated(Some(comparison.collation))
+        }
+        _ => fold(condition.clone(), context),
+    }
+}
+
+fn query<'e>(plan: &'e Plan, scan: &'e Scan, way: Way, demand: &Demand, env: &mut Env<'e>) -> Opened<'e> {
+    let (table, context) = (&scan.table, &env.context);
+    let mut columns: Vec<_> =
+        scan.read.iter().map(|column| (*column, table.sql_type((*column).into()))).collect();
+    let read: Vec<Expr> =
+        columns.iter().enumerate().map(|(at, (_, sql_type))| Expr::Column(at, *sql_type)).collect();
+    let mut index_order = Vec::new();
+    if demand.visible && demand.rows.is_none() {
+        let key = table.schema.primary_key.iter().map(|column| usize::from(*column));
+        let order: Vec<usize> = match &way.path {
+            Path::Ranges { index, .. } => columns_of(table, &table.schema.indexes[*index]).collect(),
+            _ => key.collect(),
+        };
+        for column in order {
+            let (own, collation) =
+                ((column as u16, table.sql_type(column)), table.schema.columns[column].collation);
+            let position = columns.iter().position(|known| *known == own).unwrap_or_else(|| {
+                columns.push(own);
+                columns.len() - 1
+            });
+            index_order.push(Expr::Column(position, own.1).sort_key(collation));
+        }
+    }
+    let strict = context.strict.get() && !context.ignore.get();
+    let mut program = Program {
+        columns,
+        filter: vec![],
+        key_filters: vec![],
+        joins: vec![],
+        output: Output::Rows(read.clone()),
+        strict,
+    };
+    let mut residual = Vec::new();
+    for condition in &scan.conditions {
+        match for_workers(condition, context) {
+            folded if is_pushable(&folded) => program.filter.push(folded),
+            _ => residual.push(condition.clone()),
+        }
+    }
+    if !program.filter.is_empty() && !is_acceptable(&program) {
+        (program.filter, residual) = (Vec::new(), scan.conditions.clone());
+    }
+    if let Some(access) = env.report(plan).and_then(|report| report.access.as_mut()) {
+        let pushed = match (residual.is_empty(), program.filter.is_empty()) {
+            (true, _) => Pushed::All,
+            (false, false) => Pushed::Part,
+            (false, true) => Pushed::Nothing,
+        };
+        access.extra.splice(..0, scan.filter.as_ref().map(|_| where_clause(pushed).to_owned()));
+    }
+    let locks = if env.is_serializable() { way.path.locks(&table.schema) } else { Vec::new() };
+    let source = match way.path {
+        Path::Keys(keys) => QuerySource::Keys(keys),
+        Path::Ranges { index, ranges, .. } => {
+            QuerySource::Ranges { index: table.schema.indexes[index].id, ranges }
+        }
+        Path::Table | Path::Unique(_) => QuerySource::Table,
+    };
+    let values =
+        if residual.is_empty() { scan.output.iter().map(|at| read[*at].clone()).collect() } else { read };
+    let (width, key_filters, rows) = (program.columns.len(), way.key_filters, demand.rows);
+    let pipeline = Pipeline {
+        bottom: plan,
+        top: plan,
+        scan,
+        source,
+        locks,
+        program,
+        key_filters,
+        values,
+        width,
+        rows,
+        index_order,
+        is_closed: false,
+    };
+    let pipeline = Box::new(pipeline);
+    if residual.is_empty() {
+        return Opened { source: Source::Remote(pipeline), sorted: false };
+    }
+    Opened::new(async move |env, sink| {
+        let mut rest = async |env: &mut Env<'e>, mut batch: twofold_expr::batch::Batch| {
+            batch.retain(|row| rows::all_hold(&residual, row, &env.context))?;
+            sink.push(env, rows::pick(batch, &scan.output)).await
+        };
+        pipeline.stream(env, &mut rest).await
+    })
+}
+
+fn where_clause(pushed: Pushed) -> &'static str {
+    match pushed {
+        Pushed::All => "Using where at data nodes",
+        Pushed::Part => "Using where, partly at data nodes",
+        Pushed::Nothing => "Using where",
+    }
+}
+
+/// A way in the terms of EXPLAIN. A query scan adds where its filter runs.
+fn describe(
+    scan: &Scan,
+    way: &Way,
+    is_query: bool,
+    pushed: Pushed,
+    demand: &Demand,
+    env: &Env<'_>,
+) -> AccessReport {
+    let (schema, all) = (&scan.table.schema, env.backend.cluster().partitions);
+    let by_key = |count: usize| if count == 1 { "const" } else { "range" };
+    let whole = EntryRange::default();
+    let (kind, index, partitions, rows, requests) = match &way.path {
+        Path::Keys(_) if way.is_lookup => ("eq_ref", None, None, None, "batched lookups".to_owned()),
+        Path::Ranges { index, .. } if way.is_lookup => {
+            ("ref", Some(*index), None, None, "batched lookups".to_owned())
+        }
+        Path::Keys(keys) => {
+            let asked: BTreeSet<_> = keys
+                .iter()
+                .filter_map(|key| Some(distribution_hash(schema, key).ok()?.partition(all)))
+                .collect();
+            let requests =
+                if is_query { "batched lookups".to_owned() } else { counted(keys.len(), "request") };
+            (by_key(keys.len()), None, Some(asked.len()), Some(keys.len()), requests)
+        }
+        Path::Unique(unique) => {
+            let count = unique.entries.len();
+            (
+                by_key(count),
+                Some(unique.index),
+                None,
+                Some(count),
+                format!("at most {}", counted(2 * count, "request")),
+            )
+        }
+        Path::Ranges { index, ranges, .. } => {
+            let is_routed = ranges.iter().any(|(_, partition)| partition.is_some());
+            let kind = if way.columns == 0 || ranges.iter().any(|(range, _)| *range == whole) {
+                "index"
+            } else {
+                "range"
+            };
+            let count = counted(if is_query { 1 } else { ranges.len() }, "request");
+            let requests = format!("at least {count}{}", if is_routed { "" } else { " to each worker" });
+            (kind, Some(*index), Some(if is_routed { 1 } else { all.into() }), None, requests)
+        }
+        Path::Table if is_query || schema.indexes.iter().any(|index| index.columns.is_empty()) => {
+            ("ALL", None, Some(all.into()), None, "at least 1 request to each worker".to_owned())
+        }
+        Path::Table => {
+            ("ALL", None, Some(all.into()), None, format!("at least {}", counted(all.into(), "request")))
+        }
+    };
+    let is_by_key = matches!(way.path, Path::Keys(_) | Path::Unique(_));
+    let has_filter = scan.conditions.len() > if is_by_key && !way.is_lookup { way.columns } else { 0 };
+    let mut extra: Vec<String> =
+        (has_filter && !is_query).then(|| where_clause(pushed).to_owned()).into_iter().collect();
+    extra.push(requests);
+    extra.extend((!way.key_filters.is_empty()).then(|| "Using join key filter".to_owned()));
+    let limit = demand
+        .rows
+        .filter(|_| !is_by_key && pushed == Pushed::All && (way.sorted || scan.wish.order.is_empty()));
+    extra.extend(
+        limit
+            .filter(|_| !demand.pushes || way.sorted)
+            .map(|rows| format!("Using limit {rows} at data nodes")),
+    );
+    let key = index
+        .map(|index| schema.indexes[index].name.clone())
+        .or_else(|| is_by_key.then(|| "PRIMARY".to_owned()));
+    AccessReport { kind, key, partitions, rows, extra }
+}

@@ -1,0 +1,286 @@
+//! External merge sort. Runs are short, so that sorting one does not hold up other connections.
+
+use std::collections::VecDeque;
+
+use twofold_expr::{
+    batch::Batch,
+    program,
+    sort::{SortKey, compare_rows},
+};
+
+use super::{
+    BATCH_BYTES, Demand, Env, Flow, Halt, Opened, Output, Sink,
+    pipeline::leading_columns,
+    rows::{evaluate_into, window_of},
+    spill::{Block, SpillFile, block_bytes},
+};
+use crate::{
+    budget::Kept,
+    error::SqlError,
+    expression::Expr,
+    plan::{
+        conditions::column,
+        tree::{Plan, Sort},
+    },
+    value::Datum,
+};
+
+/// The rows that are sorted at once.
+const RUN_ROWS: usize = 4096;
+/// The runs on disk that are merged at once.
+const MERGE_WIDTH: usize = 32;
+/// The largest LIMIT for which the data nodes select the first rows.
+const TOP_ROWS_MAX: u64 = 2048;
+
+pub(super) async fn open<'e>(
+    plan: &'e Plan,
+    sort: &'e Sort,
+    env: &mut Env<'e>,
+    demand: Demand,
+) -> Result<Opened<'e>, Halt> {
+    let (_, last) = window_of(&sort.bounds, &env.context)?;
+    let is_top = last.is_some_and(|last| last <= TOP_ROWS_MAX);
+    let rows = demand.rows.filter(|_| sort.requested);
+    let input_demand = Demand { keys: demand.keys, rows, visible: demand.visible && !is_top, pushes: is_top };
+    let mut input = super::open(&sort.input, env, input_demand).await?;
+    if sort.requested && input.sorted {
+        env.note(plan, || "provided by an index".into());
+        return Ok(input.sorted(false));
+    }
+    env.note(plan, || "Using filesort".into());
+    // Keys that are not columns are appended to the rows.
+    let width = plan.columns.len();
+    let (mut computed, mut order): (Vec<&Expr>, Vec<SortKey>) = (Vec::new(), Vec::new());
+    for key in &sort.order {
+        let position = column(&key.expr).unwrap_or_else(|| {
+            computed.push(&key.expr);
+            width + computed.len() - 1
+        });
+        order.push(SortKey { column: position, descending: key.descending });
+    }
+    let full_width = width + computed.len();
+    if let Some(pipeline) = input.pipeline() {
+        pipeline.rows = None;
+        let values = pipeline
+            .values
+            .iter()
+            .cloned()
+            .chain(computed.iter().map(|key| pipeline.inline(key, &env.context)));
+        let count = last.unwrap_or(0).max(1) as u32;
+        if is_top
+            && pipeline.close(program::Output::Top { values: values.collect(), order: order.clone(), count })
+        {
+            env.note(plan, || format!("Using top {count} at data nodes"));
+            computed.clear();
+        }
+    }
+    Ok(Opened::new(async move |env, sink| {
+        let (mut sorter, mut values) = (Sorter::new(env, full_width, order, last), Vec::new());
+        input
+            .each(env, async |env, mut batch| {
+                for index in 0..batch.len() {
+                    evaluate_into(computed.iter().copied(), batch.row(index), &env.context, &mut values)?;
+                    if sorter.add(batch.row_mut(index), &mut values) {
+                        sorter.end_run(env).await?;
+                    }
+                }
+                Ok(())
+            })
+            .await?;
+        sorter.drain(width, env, sink).await
+    }))
+}
+
+/// Sorted rows.
+type Run = VecDeque<Block>;
+
+/// A stable sort of any number of rows.
+pub(super) struct Sorter {
+    order: Vec<SortKey>,
+    /// Only this many of the first rows are needed.
+    limit: u64,
+    /// A row that does not sort before this one is not needed.
+    threshold: Option<Vec<Datum>>,
+    unsorted: Batch,
+    unsorted_bytes: usize,
+    /// The runs on disk hold earlier rows than those in memory.
+    on_disk: Vec<Run>,
+    in_memory: Vec<Run>,
+    memory: Kept,
+    file: SpillFile,
+}
+
+impl Sorter {
+    pub fn new(env: &Env<'_>, width: usize, order: Vec<SortKey>, limit: Option<u64>) -> Sorter {
+        Sorter {
+            order,
+            limit: limit.unwrap_or(u64::MAX),
+            threshold: None,
+            unsorted: Batch::new(width),
+            unsorted_bytes: 0,
+            on_disk: Vec::new(),
+            in_memory: Vec::new(),
+            memory: env.context.keep(),
+            file: SpillFile::default(),
+        }
+    }
+
+    /// Takes the values of `row` and `more` as one row. Returns whether [`Sorter::end_run`] must follow.
+    #[must_use]
+    pub fn add(&mut self, row: &mut [Datum], more: &mut Vec<Datum>) -> bool {
+        self.unsorted.push(row.iter_mut().map(std::mem::take).chain(more.drain(..)));
+        let row = self.unsorted.row(self.unsorted.len() - 1);
+        if self.threshold.as_ref().is_some_and(|threshold| compare_rows(row, threshold, &self.order).is_ge())
+        {
+            self.unsorted.truncate(self.unsorted.len() - 1);
+            return false;
+        }
+        self.unsorted_bytes += row.iter().map(Datum::bytes).sum::<usize>();
+        self.unsorted.len() >= RUN_ROWS || self.unsorted_bytes >= 4 * BATCH_BYTES
+    }
+
+    /// The buffered rows in order, up to the limit, with their first `width` columns.
+    fn take_sorted(&mut self, width: usize) -> Batch {
+        let empty = Batch::new(self.unsorted.width());
+        let mut rows = std::mem::replace(&mut self.unsorted, empty);
+        self.unsorted_bytes = 0;
+        let mut order: Vec<usize> = (0..rows.len()).collect();
+        order.sort_by(|a, b| compare_rows(rows.row(*a), rows.row(*b), &self.order));
+        order.truncate(usize::try_from(self.limit).unwrap_or(usize::MAX));
+        leading_columns(&mut rows, Some(&order), width)
+    }
+
+    pub async fn end_run(&mut self, env: &mut Env<'_>) -> Flow {
+        let run = self.take_sorted(self.unsorted.width());
+        let (bytes, is_complete) = (run.bytes(), run.len() as u64 == self.limit && !run.is_empty());
+        if is_complete {
+            self.threshold = Some(run.row(run.len() - 1).to_vec());
+        }
+        if is_complete && run.len() <= RUN_ROWS / 2 && bytes <= BATCH_BYTES {
+            // The first rows so far compete with the next ones.
+            (self.unsorted, self.unsorted_bytes) = (run, bytes);
+        } else if !run.is_empty() {
+            self.in_memory.push(Run::from([Block::Memory(run)]));
+            if !self.memory.more_to_spare(bytes) {
+                let runs = std::mem::take(&mut self.in_memory);
+                let merged = Box::pin(self.merge_to_disk(runs, env)).await?;
+                self.on_disk.push(merged);
+                self.memory = self.memory.another();
+            }
+        }
+        Ok(env.pause().await?)
+    }
+
+    async fn merge_to_disk(&self, runs: Vec<Run>, env: &mut Env<'_>) -> Result<Run, Halt> {
+        let (mut merge, mut run) = (Merge::new(runs, &self.order, self.limit).await?, Run::new());
+        let bytes = block_bytes(env, MERGE_WIDTH);
+        while let Some(batch) = merge.next(self.unsorted.width(), bytes).await? {
+            run.push_back(self.file.write(env, &batch).await?);
+            env.pause().await?;
+        }
+        Ok(run)
+    }
+
+    /// Passes on the first `width` columns of all rows, in order.
+    pub async fn drain<'e>(mut self, width: usize, env: &mut Env<'e>, sink: &mut dyn Sink<'e>) -> Flow {
+        if self.on_disk.is_empty() && self.in_memory.is_empty() {
+            return sink.push(env, self.take_sorted(width)).await;
+        }
+        let last = self.take_sorted(self.unsorted.width());
+        let mut runs = std::mem::take(&mut self.on_disk);
+        while runs.len() > MERGE_WIDTH {
+            let mut shorter = std::mem::take(&mut runs).into_iter().peekable();
+            while shorter.peek().is_some() {
+                runs.push(
+                    Box::pin(self.merge_to_disk(shorter.by_ref().take(MERGE_WIDTH).collect(), env)).await?,
+                );
+            }
+        }
+        runs.append(&mut self.in_memory);
+        runs.push(Run::from([Block::Memory(last)]));
+        let mut merge = Merge::new(runs, &self.order, self.limit).await?;
+        while let Some(batch) = merge.next(width, BATCH_BYTES).await? {
+            sink.push(env, batch).await?;
+            env.pause().await?;
+        }
+        Ok(())
+    }
+}
+
+/// The position in one run of a merge.
+struct Cursor {
+    rest: Run,
+    batch: Batch,
+    next: usize,
+}
+
+impl Cursor {
+    /// Loads the next block if this one is used up. Returns whether there is a row.
+    async fn fill(&mut self) -> Result<bool, SqlError> {
+        while self.next == self.batch.len() {
+            (self.batch, self.next) = (Batch::default(), 0);
+            let Some(block) = self.rest.pop_front() else { return Ok(false) };
+            self.batch = block.into_batch().await?;
+        }
+        Ok(true)
+    }
+}
+
+/// A merge of runs. Of equal rows, that of the earlier run comes first.
+struct Merge<'o> {
+    cursors: Vec<Cursor>,
+    /// A binary heap of the cursors that have rows left.
+    heap: Vec<usize>,
+    order: &'o [SortKey],
+    left: u64,
+}
+
+impl<'o> Merge<'o> {
+    async fn new(runs: Vec<Run>, order: &'o [SortKey], limit: u64) -> Result<Merge<'o>, SqlError> {
+        let mut merge = Merge { cursors: Vec::new(), heap: Vec::new(), order, left: limit };
+        for rest in runs {
+            let mut cursor = Cursor { rest, batch: Batch::default(), next: 0 };
+            if cursor.fill().await? {
+                merge.heap.push(merge.cursors.len());
+                merge.cursors.push(cursor);
+            }
+        }
+        (0..merge.heap.len() / 2).rev().for_each(|at| merge.sift_down(at));
+        Ok(merge)
+    }
+
+    fn sift_down(&mut self, mut at: usize) {
+        let row = |cursor: usize| self.cursors[cursor].batch.row(self.cursors[cursor].next);
+        let is_before = |a: usize, b: usize| compare_rows(row(a), row(b), self.order).then(a.cmp(&b)).is_lt();
+        loop {
+            let mut child = 2 * at + 1;
+            if child + 1 < self.heap.len() && is_before(self.heap[child + 1], self.heap[child]) {
+                child += 1;
+            }
+            if child >= self.heap.len() || is_before(self.heap[at], self.heap[child]) {
+                return;
+            }
+            self.heap.swap(at, child);
+            at = child;
+        }
+    }
+
+    /// The next rows, with their first `width` columns, up to about so many bytes.
+    async fn next(&mut self, width: usize, bytes: usize) -> Result<Option<Batch>, SqlError> {
+        let mut output = Output::new(width);
+        while let Some(&least) = self.heap.first().filter(|_| self.left > 0) {
+            let cursor = &mut self.cursors[least];
+            let is_full =
+                output.push(cursor.batch.row_mut(cursor.next)[..width].iter_mut().map(std::mem::take));
+            (cursor.next, self.left) = (cursor.next + 1, self.left - 1);
+            if cursor.next == cursor.batch.len() && !cursor.fill().await? {
+                self.heap.swap_remove(0);
+            }
+            self.sift_down(0);
+            if is_full || output.bytes >= bytes {
+                break;
+            }
+        }
+        Ok(Some(output.take()).filter(|batch| !batch.is_empty()))
+    }
+}

@@ -1,0 +1,222 @@
+//! Plans and runs a SELECT, INSERT, UPDATE, DELETE, EXPLAIN or ANALYZE TABLE.
+
+use std::{cell::OnceCell, collections::BTreeMap, ops::Deref, rc::Rc};
+
+use twofold_cluster_client::request::Isolation;
+use twofold_proto::collation::Collation;
+
+use super::{
+    Backend, Demand, Env, Flow, Halt, ResultWriter, apply, explain, insert, open, rows::first_rows, sample,
+    trace::Trace, write,
+};
+use crate::{
+    bind::{BoundTable, Conflict, NewRows, Statement, TableName},
+    error::SqlError,
+    expression::{Context, GivenValue},
+    plan::{optimize::Facts, query::Query},
+    types::SqlType,
+    value::Datum,
+    wire::result::{Done, ResultColumn},
+};
+
+/// A bound statement, with whatever its executions can share.
+#[derive(Debug)]
+pub struct Compiled {
+    statement: Statement,
+    /// Set if the plan depends on neither values nor statistics.
+    query: OnceCell<Rc<Query>>,
+    /// Set if the result's columns do not depend on values.
+    columns: OnceCell<Vec<ResultColumn>>,
+}
+
+impl From<Statement> for Compiled {
+    fn from(statement: Statement) -> Compiled {
+        Compiled { statement, query: OnceCell::new(), columns: OnceCell::new() }
+    }
+}
+
+impl Deref for Compiled {
+    type Target = Statement;
+
+    fn deref(&self) -> &Statement {
+        &self.statement
+    }
+}
+
+/// The session's settings for one execution.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Execution {
+    /// The time for CURRENT_TIMESTAMP defaults, in microseconds since 1970.
+    pub now: i64,
+    /// The collation of the connection's literals.
+    pub literals: Collation,
+    /// Whether an UPDATE reports the rows that it found instead of those that it changed.
+    pub found_rows: bool,
+    /// `sql_select_limit`.
+    pub select_limit: Option<u64>,
+}
+
+/// Runs a statement. Returns `None` if it has written a result, whose end is the caller's to send.
+///
+/// # Errors
+/// The statement's error, or the writer's.
+pub async fn execute(
+    compiled: &Compiled,
+    execution: Execution,
+    context: &Context<'_>,
+    backend: &mut dyn Backend,
+    writer: &mut dyn ResultWriter,
+) -> Result<Option<Done>, Halt> {
+    let (statement, trace) = match &compiled.statement {
+        Statement::Analyze(tables) => return Box::pin(analyze(tables, backend, writer)).await.map(|()| None),
+        Statement::Explain(statement) => (&**statement, Some(Trace::new(true))),
+        Statement::ExplainTree { statement, analyze } => (&**statement, Some(Trace::new(!analyze))),
+        statement => (statement, None),
+    };
+    context.strict.set(!matches!(statement, Statement::Select(_)) && trace.is_none());
+    context.ignore.set(matches!(statement, Statement::Insert(insert) if insert.conflict == Conflict::Ignore));
+    let query = match compiled.query.get() {
+        Some(query) => query.clone(),
+        None => Box::pin(plan(compiled, statement, execution, context, backend)).await?,
+    };
+    let inner = context.within(vec![GivenValue::Value(Datum::Null); query.slots])?;
+    let mut env = Env { backend, context: inner, previous: BTreeMap::new(), trace };
+    let result = run(compiled, statement, &query, execution, &mut env, writer).await;
+    context.warnings.borrow_mut().append(env.context.warnings.take());
+    result
+}
+
+async fn plan(
+    compiled: &Compiled,
+    statement: &Statement,
+    execution: Execution,
+    context: &Context<'_>,
+    backend: &mut dyn Backend,
+) -> Result<Rc<Query>, SqlError> {
+    let query = Query::new(statement, context.parameters, execution.literals)?;
+    let tables: Vec<BoundTable> = query.scans().into_iter().map(|scan| scan.table.clone()).collect();
+    // Estimates evaluate constants, which must leave no warnings or side effects.
+    let scratch = Context::new(context.parameters, context.keep());
+    if tables.len() <= 1 {
+        let (simple, uses_statistics) = query.clone().optimized(&Facts::default(), &scratch)?;
+        if !uses_statistics {
+            return Ok(compiled.query.get_or_init(|| Rc::new(simple)).clone());
+        }
+    }
+    let mut facts = Facts::default();
+    for table in &tables {
+        let id = table.schema.id;
+        facts.statistics.insert(id, sample::current(table, backend).await?);
+        let is_hidden = backend.transaction().is_some_and(|open| {
+            open.isolation == Isolation::Serializable || open.written.may_include(id, None)
+        });
+        facts.remote.extend((backend.cluster().has_query_scans && !is_hidden).then_some(id));
+    }
+    Ok(Rc::new(query.optimized(&facts, &scratch)?.0))
+}
+
+async fn run<'e>(
+    compiled: &Compiled,
+    statement: &'e Statement,
+    query: &'e Query,
+    execution: Execution,
+    env: &mut Env<'e>,
+    writer: &mut dyn ResultWriter,
+) -> Result<Option<Done>, Halt> {
+    for subquery in &query.subqueries {
+        let answer =
+            Box::pin(apply::answer(&subquery.plan, subquery.answer, subquery.collation, env)).await?;
+        env.context.given[subquery.slot] = answer;
+    }
+    match statement {
+        _ if env.trace.is_some() => {
+            Box::pin(explain::explain(&compiled.statement, statement, query, env, writer))
+                .await
+                .map(|()| None)
+        }
+        Statement::Select(select) => {
+            let computed;
+            let columns = match compiled.columns.get() {
+                Some(columns) => columns,
+                None if select.output.iter().all(|output| output.column.is_some()) => {
+                    compiled.columns.get_or_init(|| select.columns(&[]))
+                }
+                None => {
+                    computed = select.columns(env.context.parameters);
+                    &computed
+                }
+            };
+            let limit = execution.select_limit.filter(|_| select.limit.is_none());
+            send_rows(query, columns, limit, env, writer).await.map(|()| None)
+        }
+        Statement::Insert(bound) => {
+            let selected = matches!(bound.source, NewRows::Select(_)).then_some(&query.root);
+            Box::pin(insert::insert(bound, selected, execution, env)).await.map(Some)
+        }
+        _ => Box::pin(write::change(statement, query, execution, env)).await.map(Some),
+    }
+}
+
+async fn send_rows<'e>(
+    query: &'e Query,
+    columns: &[ResultColumn],
+    limit: Option<u64>,
+    env: &mut Env<'e>,
+    writer: &mut dyn ResultWriter,
+) -> Flow {
+    // An error that opening finds is reported without a result.
+    let mut rows = open(&query.root, env, Demand { rows: limit, visible: true, ..Demand::default() }).await?;
+    if let Some(limit) = limit {
+        rows = first_rows(rows, 0, limit);
+    }
+    writer.begin(columns);
+    rows.each(env, async |_, batch| {
+        for row in batch.rows() {
+            write_row(writer, columns, row).await?;
+        }
+        Ok(())
+    })
+    .await
+}
+
+pub(super) async fn write_row(
+    writer: &mut dyn ResultWriter,
+    columns: &[ResultColumn],
+    row: &[Datum],
+) -> Flow {
+    if writer.row(columns, row) {
+        writer.send().await.map_err(Halt::Disconnected)?;
+    }
+    Ok(())
+}
+
+async fn analyze(
+    tables: &[(TableName, Option<std::sync::Arc<twofold_proto::schema::Schema>>)],
+    backend: &mut dyn Backend,
+    writer: &mut dyn ResultWriter,
+) -> Flow {
+    let columns = ["Table", "Op", "Msg_type", "Msg_text"]
+        .map(|name| ResultColumn::computed(name, SqlType::Varchar(1024)));
+    writer.begin(&columns);
+    for (name, schema) in tables {
+        let messages = match schema {
+            Some(schema) => {
+                sample::analyze(&BoundTable::new(name.clone(), None, schema.clone()), backend).await?;
+                vec![("status", "OK".to_owned())]
+            }
+            None => vec![
+                ("Error", format!("Table '{name}' doesn't exist")),
+                ("status", "Operation failed".to_owned()),
+            ],
+        };
+        for (kind, text) in messages {
+            write_row(
+                writer,
+                &columns,
+                &[Datum::Text(name.to_string()), "analyze".into(), kind.into(), Datum::Text(text)],
+            )
+            .await?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,110 @@
+//! What EXPLAIN learns while operators are opened and run.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use super::{Env, Opened};
+use crate::plan::tree::Plan;
+
+/// The reports of a statement's nodes.
+#[derive(Default)]
+pub(super) struct Trace {
+    /// Operators are only opened. Those that would be opened later are opened at once, with estimated keys.
+    pub dry: bool,
+    pub spilled_bytes: u64,
+    /// By the address of the node.
+    reports: BTreeMap<*const Plan, Report>,
+}
+
+/// What is known about one node.
+#[derive(Clone, Default)]
+pub(super) struct Report {
+    /// Of a scan: the access path that was chosen last.
+    pub access: Option<AccessReport>,
+    /// The decisions of `open`.
+    pub notes: Vec<String>,
+    /// Its work is part of a program on the data nodes.
+    pub is_remote: bool,
+    pub loops: u64,
+    pub rows: u64,
+    /// Of a query scan: the rows that the workers examined.
+    pub examined: u64,
+    /// Includes its inputs.
+    pub time: Duration,
+}
+
+/// An access path, in the terms of MySQL's EXPLAIN.
+#[derive(Clone, Default)]
+pub(super) struct AccessReport {
+    pub kind: &'static str,
+    pub key: Option<String>,
+    /// The number of partitions, if it is known.
+    pub partitions: Option<usize>,
+    /// The most rows, if keys determine it.
+    pub rows: Option<usize>,
+    /// Where the filter is evaluated, and the requests that are made.
+    pub extra: Vec<String>,
+}
+
+impl Trace {
+    pub fn new(dry: bool) -> Trace {
+        Trace { dry, ..Trace::default() }
+    }
+
+    /// The report of a node that has been opened.
+    pub fn get(&self, plan: &Plan) -> Option<&Report> {
+        self.reports.get(&std::ptr::from_ref(plan))
+    }
+}
+
+impl Env<'_> {
+    /// The report of a node, if the statement is being explained.
+    pub(super) fn report(&mut self, plan: &Plan) -> Option<&mut Report> {
+        Some(self.trace.as_mut()?.reports.entry(std::ptr::from_ref(plan)).or_default())
+    }
+
+    pub(super) fn note(&mut self, plan: &Plan, note: impl FnOnce() -> String) {
+        if let Some(report) = self.report(plan) {
+            let note = note();
+            if !report.notes.contains(&note) {
+                report.notes.push(note);
+            }
+        }
+    }
+
+    pub(super) fn is_dry(&self) -> bool {
+        self.trace.as_ref().is_some_and(|trace| trace.dry)
+    }
+}
+
+/// Makes an operator count its rows and its time, if the statement is being explained.
+pub(super) fn measured<'e>(plan: &'e Plan, mut opened: Opened<'e>, env: &mut Env<'e>) -> Opened<'e> {
+    let Some(report) = env.report(plan) else { return opened };
+    if let Some(pipeline) = opened.pipeline() {
+        // Wrapping it would keep its parent from adding to the program.
+        (report.is_remote, pipeline.top) = (true, plan);
+        return opened;
+    }
+    let sorted = opened.sorted;
+    timed(plan, opened).sorted(sorted)
+}
+
+pub(super) fn timed<'e>(plan: &'e Plan, opened: Opened<'e>) -> Opened<'e> {
+    Opened::new(async move |env, sink| {
+        let (start, mut rows, mut downstream) = (env.backend.clock(), 0, Duration::ZERO);
+        let flow = opened
+            .each(env, async |env, batch| {
+                let start = env.backend.clock();
+                rows += batch.len() as u64;
+                let flow = sink.push(env, batch).await;
+                downstream += env.backend.clock() - start;
+                flow
+            })
+            .await;
+        let time = (env.backend.clock() - start).saturating_sub(downstream);
+        if let Some(report) = env.report(plan) {
+            (report.loops, report.rows, report.time) =
+                (report.loops + 1, report.rows + rows, report.time + time);
+        }
+        flow
+    })
+}

@@ -1,0 +1,233 @@
+//! UPDATE and DELETE.
+
+use twofold_expr::batch::Batch;
+use twofold_proto::{
+    error::Error,
+    filter::FilterBuilder,
+    operation::{Change, Operation, OperationKind, ResultCode},
+    value::Value,
+};
+
+use super::{
+    Demand, Env, Execution, Flow, Halt, KEYS_AT_ONCE, open,
+    spill::{Spool, replay},
+    transaction::refused,
+};
+use crate::{
+    bind::{Answer, BoundTable, Given, Statement},
+    error::SqlError,
+    expression::{Context, Expr, store::store},
+    plan::{
+        Access, Pushed, Wish, access, interpreted, push,
+        query::{Query, Target},
+        rows,
+    },
+    value::Datum,
+    wire::result::Done,
+};
+
+/// How many rows a statement has found, and how many of them it has changed.
+#[derive(Clone, Copy, Default)]
+struct Counts {
+    found: u64,
+    changed: u64,
+}
+
+/// Runs an UPDATE or DELETE.
+pub(super) async fn change<'e>(
+    statement: &Statement,
+    query: &'e Query,
+    execution: Execution,
+    env: &mut Env<'e>,
+) -> Result<Done, Halt> {
+    let (mut counts, is_delete) = (Counts::default(), query.targets[0].assignments.is_none());
+    if let Some(operation) = direct_write(statement, &env.context)? {
+        match env.write_one(&operation).await? {
+            (ResultCode::Ok, _, changed) => {
+                counts = Counts { found: 1, changed: (changed || is_delete).into() }
+            }
+            (ResultCode::NotFound | ResultCode::ConditionFalse, ..) => {}
+            (code, ..) => return Err(refused(&query.targets[0].table, &operation, code).into()),
+        }
+    } else {
+        let entered = env.backend.enter();
+        let result = Box::pin(change_all(query, execution.now, &mut counts, env)).await;
+        env.leave(entered, result).await?;
+    }
+    let (Counts { found, changed }, warnings) = (counts, env.context.warnings.borrow().count);
+    if is_delete {
+        return Ok(Done { affected: changed, ..Done::default() });
+    }
+    Ok(Done {
+        affected: if execution.found_rows { found } else { changed },
+        info: format!("Rows matched: {found}  Changed: {changed}  Warnings: {warnings}"),
+        insert_id: env.context.assigned_id().unwrap_or(0),
+    })
+}
+
+/// The one operation that does the whole statement, if it changes one row and the data node can do that alone.
+pub(super) fn direct_write(
+    statement: &Statement,
+    context: &Context<'_>,
+) -> Result<Option<Operation>, SqlError> {
+    let (table, given, is_simple, filter, assignments) = match statement {
+        Statement::Update(update) => {
+            let is_simple = update.applied.is_empty() && update.order.is_empty() && update.limit.is_none();
+            (&update.table, &update.given, is_simple, update.filter.as_ref(), Some(&update.assignments))
+        }
+        Statement::Delete(delete) => {
+            let is_simple = delete.applied.is_empty() && delete.order.is_empty() && delete.limit.is_none();
+            (&delete.table, &delete.given, is_simple, delete.filter.as_ref(), None)
+        }
+        _ => return Ok(None),
+    };
+    // The planner may have turned such a subquery into a join, and then its slot has no value.
+    let is_set =
+        |given: &Given| matches!(given, Given::Subquery(subquery) if subquery.answer != Answer::Value);
+    if !is_simple || given.iter().any(is_set) {
+        return Ok(None);
+    }
+    let Access::Keys(mut keys) = access(table, filter, &Wish::default(), context)? else { return Ok(None) };
+    let (Some(key), true) = (keys.pop(), keys.is_empty()) else { return Ok(None) };
+    let mut conditions = FilterBuilder::new();
+    if push(table, filter, context, &mut conditions)? != Pushed::All {
+        return Ok(None);
+    }
+    let mut operation = match assignments.map(|assignments| pushed_changes(table, assignments, None, context))
+    {
+        Some(Some(changes)) => update_of(table, key, changes)?,
+        Some(None) => return Ok(None),
+        None => Operation::new(OperationKind::Delete, &table.schema, key).map_err(Error::from)?,
+    };
+    operation.conditions = conditions;
+    Ok(Some(operation))
+}
+
+/// Changes the rows of the plan, which has locked them.
+async fn change_all<'e>(query: &'e Query, now: i64, counts: &mut Counts, env: &mut Env<'e>) -> Flow {
+    let rows = open(&query.root, env, Demand { visible: true, ..Demand::default() }).await?;
+    let mut write = async |env: &mut Env<'e>, mut batch: Batch| {
+        for (number, target) in query.targets.iter().enumerate() {
+            let own = (query.targets.len() > 1).then_some(Datum::Int(number as i64));
+            write_rows(target, own, &mut batch, now, counts, env).await?;
+        }
+        Ok(())
+    };
+    if query.is_single_scan {
+        return rows.run(env, &mut write).await;
+    }
+    // A join or a subquery could read a row after it was changed.
+    let mut spool = Spool::new(env);
+    rows.each(env, async |env, batch| Ok(spool.push(env, batch).await?)).await?;
+    replay(&spool.blocks, env, &mut write).await
+}
+
+/// Changes one table's rows. If there are several tables, its rows end with `own`.
+async fn write_rows(
+    target: &Target,
+    own: Option<Datum>,
+    batch: &mut Batch,
+    now: i64,
+    counts: &mut Counts,
+    env: &mut Env<'_>,
+) -> Result<(), SqlError> {
+    let (table, mut operations) = (&target.table, Vec::new());
+    for index in 0..batch.len() {
+        let row = batch.row_mut(index);
+        if (own.is_none() || row.last() == own.as_ref())
+            && let Datum::Binary(key) = std::mem::take(&mut row[target.key])
+        {
+            counts.found += 1;
+            let Some(assignments) = &target.assignments else {
+                operations
+                    .push(Operation::new(OperationKind::Delete, &table.schema, key).map_err(Error::from)?);
+                continue;
+            };
+            let row: Vec<Datum> = target
+                .inputs
+                .iter()
+                .map(|at| at.map(|at| std::mem::take(&mut row[at])).unwrap_or_default())
+                .collect();
+            let changes = changed(table, assignments, &row, None, now, counts.found as usize, &env.context)?;
+            operations.extend(changes.map(|changes| update_of(table, key, changes)).transpose()?);
+        }
+    }
+    counts.changed += operations.len() as u64;
+    for some in operations.chunks(KEYS_AT_ONCE) {
+        env.put(table, some).await?;
+    }
+    Ok(())
+}
+
+/// What assignments make of a row; `None` if it stays as it is.
+pub(super) fn changed(
+    table: &BoundTable,
+    assignments: &[(usize, Option<Expr>)],
+    row: &[Datum],
+    new: Option<&[Datum]>,
+    now: i64,
+    number: usize,
+    context: &Context<'_>,
+) -> Result<Option<Vec<(u16, Change<'static>)>>, SqlError> {
+    let width = table.columns.len();
+    // Each sees what those before it did, but for subqueries, whose answers stand behind the row.
+    let mut current = row.to_vec();
+    current.extend_from_slice(new.unwrap_or_default());
+    let mut values: Vec<Option<Value>> = vec![None; width];
+    for (column, expr) in assignments {
+        let definition = &table.schema.columns[*column];
+        let sql_type = table.sql_type(*column);
+        let value = match expr {
+            Some(expr) => store(&expr.evaluate(&current, context)?, definition, sql_type, number, context)?,
+            None => rows::default(table, *column, now)?.unwrap_or(Value::Null),
+        };
+        current[*column] = Datum::from_column(value.borrowed(), definition.column_type, sql_type);
+        values[*column] = Some(value);
+    }
+    if current[..width] == row[..width] {
+        return Ok(None);
+    }
+    for column in table.schema.primary_key.iter().map(|&column| usize::from(column)) {
+        // An upsert may assign a key column its own value.
+        if values[column].take().is_some() && current[column] != row[column] {
+            return Err(SqlError::not_supported("changing a column of the primary key"));
+        }
+    }
+    for (index, declared) in table.columns.iter().enumerate() {
+        if declared.update_now && values[index].is_none() {
+            values[index] = Some(rows::current_time(now, declared.sql_type));
+        }
+    }
+    let set = |(index, value): (usize, Option<Value>)| Some((index as u16, Change::Set(value?)));
+    Ok(Some(values.into_iter().enumerate().filter_map(set).collect()))
+}
+
+pub(super) fn update_of(
+    table: &BoundTable,
+    key: Vec<u8>,
+    changes: Vec<(u16, Change<'static>)>,
+) -> Result<Operation, SqlError> {
+    let mut operation = Operation::new(OperationKind::Update, &table.schema, key).map_err(Error::from)?;
+    for (column, change) in changes {
+        operation.assign(column, change);
+    }
+    Ok(operation)
+}
+
+/// The assignments as changes that a data node applies by itself; `None` if the row must be read first.
+pub(super) fn pushed_changes(
+    table: &BoundTable,
+    assignments: &[(usize, Option<Expr>)],
+    new: Option<&[Datum]>,
+    context: &Context<'_>,
+) -> Option<Vec<(u16, Change<'static>)>> {
+    if assignments.iter().any(|(column, _)| table.schema.primary_key.contains(&(*column as u16))) {
+        return None;
+    }
+    // Errors and side effects of the values apply only if the row exists, which is not known yet.
+    let (earlier, id) = (context.warnings.take(), context.assigned_id());
+    let changes = interpreted(table, assignments, new, context);
+    let warned = context.warnings.replace(earlier).count > 0;
+    let assigned = context.assign_id(id) != id;
+    changes.ok().flatten().filter(|_| !warned && !assigned)
+}

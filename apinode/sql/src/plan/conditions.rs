@@ -1,0 +1,174 @@
+//! Analysis and rewriting of conditions.
+
+use std::collections::BTreeSet;
+
+use twofold_proto::collation::Collation;
+
+use super::tree::ColumnId;
+use crate::{
+    expression::{Binary, Context, Conversion, Expr, Function, Unary, set::Class},
+    types::SqlType,
+    value::Datum,
+};
+
+/// The largest value that [`fold`] computes in advance.
+const FOLDED_BYTES_MAX: usize = 4096;
+
+/// The ID of an expression that is a column.
+pub fn column(expr: &Expr) -> Option<ColumnId> {
+    if let Expr::Column(id, _) = expr { Some(*id) } else { None }
+}
+
+/// Whether `holds` is true for every column that an expression reads.
+pub fn all_columns(expr: &Expr, mut holds: impl FnMut(ColumnId) -> bool) -> bool {
+    let mut all = true;
+    expr.each_column(&mut |id| all = all && holds(id));
+    all
+}
+
+/// Whether an expression reads only these columns.
+pub fn reads_only(expr: &Expr, columns: &BTreeSet<ColumnId>) -> bool {
+    all_columns(expr, |id| columns.contains(&id))
+}
+
+/// Whether `found` is true for the expression or a part of it.
+pub fn contains(expr: &Expr, found: &impl Fn(&Expr) -> bool) -> bool {
+    let mut any = found(expr);
+    expr.each_child(&mut |child| any = any || contains(child, found));
+    any
+}
+
+/// Replaces each direct operand of an expression.
+pub fn map_operands(expr: Expr, mut replace: impl FnMut(Expr) -> Expr) -> Expr {
+    expr.map_children(&mut |child| Ok(replace(child))).expect("the replacement cannot fail")
+}
+
+/// The conjunction of conditions; `None` if there are none.
+pub fn conjunction(mut conditions: Vec<Expr>) -> Option<Expr> {
+    if conditions.len() > 1 { Some(Expr::All(conditions)) } else { conditions.pop() }
+}
+
+/// An integer constant.
+pub fn integer(value: usize) -> Expr {
+    Expr::Constant(Datum::Int(value as i64), SqlType::BIGINT)
+}
+
+/// Appends the conjuncts of a condition. Those that every branch of an OR has are moved out of it.
+pub fn split(condition: Expr, out: &mut Vec<Expr>) {
+    match condition {
+        Expr::All(parts) => parts.into_iter().for_each(|part| split(part, out)),
+        Expr::Any(branches) if branches.iter().any(|branch| matches!(branch, Expr::All(_))) => {
+            let in_all = |part: &&Expr| branches[1..].iter().all(|branch| branch.conjuncts().contains(part));
+            let common: Vec<Expr> = branches[0].conjuncts().iter().filter(in_all).cloned().collect();
+            if common.is_empty() {
+                return out.push(Expr::Any(branches));
+            }
+            let rest = |branch: &Expr| {
+                conjunction(
+                    branch.conjuncts().iter().filter(|part| !common.contains(part)).cloned().collect(),
+                )
+            };
+            // A branch with nothing left makes the OR true.
+            let rest: Option<Vec<Expr>> = branches.iter().map(rest).collect();
+            common.into_iter().for_each(|part| split(part, out));
+            out.extend(rest.map(Expr::Any));
+        }
+        other => out.push(other),
+    }
+}
+
+/// A weaker condition that an OR implies and that reads only these columns.
+pub fn implied(condition: &Expr, columns: &BTreeSet<ColumnId>) -> Option<Expr> {
+    let Expr::Any(branches) = condition else { return None };
+    let is_own = |part: &&Expr| !part.is_constant() && reads_only(part, columns);
+    let own = |branch: &Expr| conjunction(branch.conjuncts().iter().filter(is_own).cloned().collect());
+    branches.iter().map(own).collect::<Option<_>>().map(Expr::Any)
+}
+
+/// A condition without the collation that it compares by, and that collation.
+pub fn uncollated(condition: &Expr) -> (&Expr, Collation) {
+    match condition {
+        Expr::Collated(inner, collation) => (inner, *collation),
+        other => (other, Collation::Binary),
+    }
+}
+
+/// The sides of an equality that a hash table can test, and its collation.
+pub fn equality<'c>(condition: &'c Expr, parameters: &[Datum]) -> Option<([&'c Expr; 2], Collation)> {
+    let (Expr::Binary(Binary::Equal, left, right), collation) = uncollated(condition) else { return None };
+    let types = [left, right].map(|side| side.sql_type(parameters));
+    let is_hashable = match types {
+        [SqlType::Float | SqlType::Double, SqlType::Float | SqlType::Double] => true,
+        [SqlType::Time(_), SqlType::Time(_)] => true,
+        // Bytes compare with text as bytes, whatever the collation.
+        _ if !collation.is_binary() && types.iter().any(|side| side.is_binary()) => false,
+        [left, right] => Class::of_type(left).is_some_and(|class| Class::of_type(right) == Some(class)),
+    };
+    is_hashable.then_some(([left, right], collation))
+}
+
+/// Likewise, for an equality between these columns and others. The side that reads these columns comes second.
+pub fn correlation<'c>(
+    condition: &'c Expr,
+    columns: &BTreeSet<ColumnId>,
+    parameters: &[Datum],
+) -> Option<([&'c Expr; 2], Collation)> {
+    let ([a, b], collation) = equality(condition, parameters)?;
+    let fits = |outer: &Expr, inner: &Expr| {
+        !outer.is_constant()
+            && !inner.is_constant()
+            && reads_only(inner, columns)
+            && all_columns(outer, |id| !columns.contains(&id))
+    };
+    [[a, b], [b, a]].into_iter().find(|[outer, inner]| fits(outer, inner)).map(|sides| (sides, collation))
+}
+
+/// Whether an expression is NULL whenever all of these columns are.
+fn is_null_with(expr: &Expr, columns: &BTreeSet<ColumnId>) -> bool {
+    let is_null = |operand: &Expr| is_null_with(operand, columns);
+    match expr {
+        Expr::Column(id, _) => columns.contains(id),
+        Expr::Binary(Binary::NullSafeEqual, ..) => false,
+        Expr::Binary(_, left, right) | Expr::Like(left, right, _) => is_null(left) || is_null(right),
+        Expr::Unary(Unary::Not | Unary::Negate | Unary::BitNot, operand)
+        | Expr::In(operand, _)
+        | Expr::Between(operand, _)
+        | Expr::Collated(operand, _)
+        | Expr::Convert(operand, Conversion::Declare(_) | Conversion::Widen(_) | Conversion::Double) => {
+            is_null(operand)
+        }
+        _ => false,
+    }
+}
+
+/// Whether a condition cannot hold for a row in which all of these columns are NULL.
+pub fn rejects_nulls(condition: &Expr, columns: &BTreeSet<ColumnId>) -> bool {
+    match condition {
+        Expr::Unary(Unary::Not, inner) if let Expr::Unary(Unary::IsNull, operand) = &**inner => {
+            is_null_with(operand, columns)
+        }
+        Expr::All(parts) => parts.iter().any(|part| rejects_nulls(part, columns)),
+        Expr::Any(parts) => parts.iter().all(|part| rejects_nulls(part, columns)),
+        other => is_null_with(other, columns),
+    }
+}
+
+/// Replaces the parts that read no column by their values. A part that warns or fails stays, so that it does so for each row.
+pub fn fold(expr: Expr, context: &Context<'_>) -> Expr {
+    let has_effect = |part: &Expr| matches!(part, Expr::Call(Function::SetInsertId, _));
+    if !matches!(expr, Expr::Constant(..)) && expr.is_constant() && !contains(&expr, &has_effect) {
+        let earlier = context.warnings.take();
+        let value = expr.evaluate(&[], context);
+        let has_warned = context.warnings.replace(earlier).count > 0;
+        if let Some(value) = value.ok().filter(|value| !has_warned && value.bytes() <= FOLDED_BYTES_MAX) {
+            return Expr::Constant(value, expr.sql_type(context.parameters));
+        }
+    }
+    let around = context.collation.get();
+    if let Expr::Collated(_, collation) = expr {
+        context.collation.set(collation);
+    }
+    let folded = map_operands(expr, |operand| fold(operand, context));
+    context.collation.set(around);
+    folded
+}

@@ -1,0 +1,192 @@
+//! Translates derived tables, set operations and recursive queries.
+
+use twofold_expr::{group::Grouping, key::Folding};
+use twofold_proto::collation::Collation;
+
+use super::{
+    conditions::integer,
+    lower::{Lowered, Lowering, Purpose, Scope, sorted},
+    tree::{Block, Bounds, ColumnId, Node, Plan, Recursive, SystemSource},
+};
+use crate::{
+    bind::{self, Aggregate, AggregateKind, Made, Part, Select, SetOperation, What},
+    error::SqlError,
+    expression::{Binary, Expr, Function},
+    types::SqlType,
+};
+
+/// A plan, and its columns in the order of a set operation's.
+type Operand = (Plan, Vec<ColumnId>);
+
+/// The columns that all operands of a set operation share.
+struct Signature {
+    types: Vec<SqlType>,
+    foldings: Vec<Folding>,
+}
+
+impl Signature {
+    fn columns(&self, ids: &[ColumnId]) -> Vec<Expr> {
+        ids.iter().zip(&self.types).map(|(id, sql_type)| Expr::Column(*id, *sql_type)).collect()
+    }
+
+    fn keys(&self, ids: &[ColumnId]) -> Vec<(Expr, Folding)> {
+        self.columns(ids).into_iter().zip(self.foldings.iter().copied()).collect()
+    }
+}
+
+impl Lowering<'_> {
+    /// A source that is not a base table. `scope` and `block` belong to the query that reads it.
+    pub(super) fn derived(
+        &mut self,
+        made: &Made,
+        scope: &mut Scope<'_>,
+        block: &mut Block,
+        purpose: Purpose,
+    ) -> Result<Lowered, SqlError> {
+        let types: Vec<SqlType> = made.columns.iter().map(|(_, sql_type)| *sql_type).collect();
+        let collations = types.iter().zip(made.collations(self.literals));
+        let foldings = collations.map(|(sql_type, collation)| Folding::of(*sql_type, collation)).collect();
+        let signature = Signature { types, foldings };
+        let mut leaf = |node: Node| {
+            let columns = self.new_columns(made.columns.len())?;
+            Ok::<_, SqlError>((Plan { columns: columns.clone(), ..node.into() }, columns))
+        };
+        let (plan, ids) = match &made.what {
+            What::View(view) => {
+                leaf(Node::System { source: SystemSource::Information(*view), filter: Vec::new() })?
+            }
+            What::System(system) => {
+                leaf(Node::System { source: SystemSource::Cluster(*system), filter: Vec::new() })?
+            }
+            What::Previous(id) => leaf(Node::Previous { id: *id })?,
+            What::Recursive(recursive) => self.recursive(recursive, &signature, scope, block)?,
+            What::Parts(parts) if let [Part { select, .. }] = &parts[..] => {
+                let outer = self.outer_values(select, scope, block)?;
+                let mut lowered = self.select(select, outer, purpose)?;
+                // MySQL merges such a query into its reader, so a quotient keeps the digits beyond its scale.
+                if !select.is_mergeable() {
+                    lowered.output = self.all_converted(lowered.output, &signature);
+                }
+                return Ok(lowered);
+            }
+            What::Parts(parts) => {
+                let purpose = if purpose == Purpose::Visible { purpose } else { Purpose::Unordered };
+                self.set_operations(parts, &signature, purpose, scope, block)?
+            }
+        };
+        Ok(Lowered { plan, output: signature.columns(&ids) })
+    }
+
+    fn all_converted(&self, output: Vec<Expr>, signature: &Signature) -> Vec<Expr> {
+        output.into_iter().zip(&signature.types).map(|(expr, to)| self.converted(expr, *to)).collect()
+    }
+
+    fn operand(
+        &mut self,
+        select: &Select,
+        signature: &Signature,
+        purpose: Purpose,
+        scope: &mut Scope<'_>,
+        block: &mut Block,
+    ) -> Result<Operand, SqlError> {
+        let outer = self.outer_values(select, scope, block)?;
+        let Lowered { plan, output } = self.select(select, outer, purpose)?;
+        self.project(plan, self.all_converted(output, signature))
+    }
+
+    fn union(&mut self, mut inputs: Vec<Operand>) -> Result<Operand, SqlError> {
+        if inputs.len() == 1 {
+            return Ok(inputs.remove(0));
+        }
+        let columns = self.new_columns(inputs.first().map_or(0, |(_, ids)| ids.len()))?;
+        Ok((Plan { columns: columns.clone(), ..Node::Union { inputs }.into() }, columns))
+    }
+
+    fn set_operations(
+        &mut self,
+        parts: &[Part],
+        signature: &Signature,
+        purpose: Purpose,
+        scope: &mut Scope<'_>,
+        block: &mut Block,
+    ) -> Result<Operand, SqlError> {
+        // The operands of the UNION ALL that the result so far consists of.
+        let mut result = Vec::new();
+        for (index, part) in parts.iter().enumerate() {
+            let operand = self.operand(&part.select, signature, purpose, scope, block)?;
+            if part.operation != SetOperation::Union {
+                let left = self.union(result)?;
+                result = vec![self.counted([left, operand], part, signature)?];
+                continue;
+            }
+            result.push(operand);
+            // A later UNION DISTINCT removes these duplicates too.
+            let mut later =
+                parts[index + 1..].iter().take_while(|part| part.operation == SetOperation::Union);
+            if !part.all && later.all(|part| part.all) {
+                let (plan, ids) = self.union(result)?;
+                result =
+                    vec![(Node::Distinct { input: Box::new(plan), keys: signature.keys(&ids) }.into(), ids)];
+            }
+        }
+        self.union(result)
+    }
+
+    /// INTERSECT or EXCEPT: counts each distinct row in both operands, and repeats it as often as the counts call for.
+    fn counted(
+        &mut self,
+        operands: [Operand; 2],
+        part: &Part,
+        signature: &Signature,
+    ) -> Result<Operand, SqlError> {
+        let mut inputs = Vec::new();
+        for (side, (plan, mut ids)) in operands.into_iter().enumerate() {
+            let marks = self.new_columns(2)?;
+            let mark = |(at, id): (usize, &ColumnId)| (*id, if at == side { integer(1) } else { Expr::NULL });
+            ids.extend(&marks);
+            inputs.push((plan.projected(marks.iter().enumerate().map(mark).collect()), ids));
+        }
+        let (plan, mut ids) = self.union(inputs)?;
+        let count = |mark| Aggregate {
+            kind: AggregateKind::Count,
+            argument: Some(Expr::Column(mark, SqlType::BIGINT)),
+            distinct: false,
+            collation: Collation::Binary,
+            concat: None,
+        };
+        let aggregates = ids.split_off(signature.types.len()).into_iter().map(count).collect();
+        let (plan, columns) = self.aggregate(plan, Grouping { keys: signature.keys(&ids), aggregates })?;
+        let [left, right] = [0, 1].map(|side| {
+            let count = columns[ids.len() + side].clone();
+            if part.all { count } else { Expr::binary(Binary::Greater, count, integer(0)) }
+        });
+        let count = match part.operation {
+            SetOperation::Intersect => Expr::Call(Function::Least, vec![left, right]),
+            _ => Expr::binary(Binary::Subtract, left, right),
+        };
+        Ok((Node::Repeat { input: Box::new(plan), count, ordinal: self.new_column()? }.into(), ids))
+    }
+
+    fn recursive(
+        &mut self,
+        bound: &bind::Recursive,
+        signature: &Signature,
+        scope: &mut Scope<'_>,
+        block: &mut Block,
+    ) -> Result<Operand, SqlError> {
+        let anchor = self.set_operations(&bound.anchor, signature, Purpose::Visible, scope, block)?;
+        let steps =
+            bound.steps.iter().map(|step| self.operand(step, signature, Purpose::Unordered, scope, block));
+        let steps = steps.collect::<Result<_, _>>()?;
+        let recursive = Recursive {
+            id: bound.id,
+            anchor,
+            step: self.union(steps)?,
+            distinct: bound.distinct.then(|| signature.foldings.clone()),
+            depth_max: bound.depth_max,
+        };
+        let columns = self.new_columns(signature.types.len())?;
+        let plan = Plan { columns: columns.clone(), ..Node::Recursive(Box::new(recursive)).into() };
+        Ok((sorted(plan, Vec::new(), Bounds { limit: bound.limit.clone(), offset: None }), columns))
+    }
+}

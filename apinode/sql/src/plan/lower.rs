@@ -1,0 +1,528 @@
+//! Translates a bound query into a plan. Derived tables are merged into the query that reads them wherever that is possible.
+
+use std::collections::BTreeMap;
+
+use twofold_expr::{group::Grouping, key::Folding};
+use twofold_proto::{collation::Collation, operation::LockMode};
+
+use super::{
+    Wish,
+    conditions::{column, integer, split},
+    tree::{
+        Aggregation, Block, Bounds, ColumnId, Item, JoinKind, Node, Plan, Preference, Scan, Sort, Subquery,
+    },
+};
+use crate::{
+    bind::{
+        self, AggregateKind, Apply, BoundTable, GROUP_ANSWERS, Given, Group, IndexHints, Order, ROLLUP_LEVEL,
+        Rows, Select, WINDOWS, Window,
+    },
+    error::{SqlError, codes},
+    expression::{Binary, Conversion, Expr},
+    types::SqlType,
+    value::Datum,
+};
+
+/// The columns of all tables and intermediate results of a statement.
+const COLUMNS_MAX: usize = 1 << 20;
+/// The items up to which derived tables are merged into a block.
+const MERGED_ITEMS_MAX: usize = 61;
+/// The size of an expression that is copied to each place that uses it.
+pub(super) const INLINED_SIZE_MAX: usize = 64;
+
+/// The state of a statement's translation.
+pub(super) struct Lowering<'p> {
+    pub parameters: &'p [Datum],
+    /// The collation of the connection's literals.
+    pub literals: Collation,
+    /// The uncorrelated subqueries, each after those that it needs.
+    pub subqueries: Vec<Subquery>,
+    /// The slots of `Context::given` in use.
+    pub slots: usize,
+    /// By column ID.
+    pub columns: Vec<ColumnFacts>,
+}
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct ColumnFacts {
+    /// It is read from a table, so its values have exactly its type.
+    pub stored: bool,
+    pub not_null: bool,
+}
+
+/// A translated query.
+pub(super) struct Lowered {
+    pub plan: Plan,
+    /// The select list, as expressions of the plan's columns.
+    pub output: Vec<Expr>,
+}
+
+/// What the reader of a query needs from it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// The client sees its rows and their order.
+    Visible,
+    /// Its rows, in the order of its ORDER BY.
+    Ordered,
+    /// Its rows.
+    Unordered,
+    /// Its only row.
+    Value,
+    /// Whether it has a row.
+    Exists,
+}
+
+/// The meaning of a bound query's columns and given values.
+#[derive(Default)]
+pub(super) struct Scope<'s> {
+    pub given: &'s [Given],
+    /// By position in `given`: an outer reference, or the slot of a subquery that has been translated.
+    pub known: BTreeMap<usize, Expr>,
+    /// Whether a subquery in `given` must use the slot of its position, because untranslated expressions read it there.
+    pub keeps_slots: bool,
+    /// The columns of the current row: a joined row, or a group's.
+    pub columns: Vec<Expr>,
+    /// The subqueries whose answers are the columns from `first_answer` on.
+    pub applied: &'s [Apply],
+    pub first_answer: usize,
+    /// The answers, window functions and the rollup level, by bound column number.
+    pub extra: BTreeMap<usize, Expr>,
+}
+
+impl<'s> Scope<'s> {
+    /// `outer` has the values of the outer references in `given`.
+    pub fn new(given: &'s [Given], outer: Vec<Expr>, width: usize, applied: &'s [Apply]) -> Scope<'s> {
+        let positions = given.iter().enumerate().filter(|(_, given)| matches!(given, Given::Outer(_)));
+        let known = positions.map(|(position, _)| position).zip(outer).collect();
+        Scope {
+            given,
+            known,
+            columns: vec![Expr::NULL; width],
+            applied,
+            first_answer: width,
+            ..Scope::default()
+        }
+    }
+}
+
+/// The tables that a statement locks, by position among the sources.
+pub(super) type Locks<'l> = &'l dyn Fn(usize) -> LockMode;
+
+impl Block {
+    pub(super) fn of(plan: Plan, keeps_order: bool) -> Block {
+        Block { items: vec![Item::inner(plan)], keeps_order, ..Block::default() }
+    }
+
+    /// Its plan; that of its item, if it adds nothing to it.
+    pub(super) fn into_plan(mut self) -> Plan {
+        match &self.items[..] {
+            [Item { kind: JoinKind::Inner, plan, .. }]
+                if self.conditions.is_empty() && !matches!(plan.node, Node::Scan(_)) =>
+            {
+                self.items.remove(0).plan
+            }
+            _ => Node::Block(self).into(),
+        }
+    }
+}
+
+impl Lowering<'_> {
+    pub fn new_columns(&mut self, count: usize) -> Result<Vec<ColumnId>, SqlError> {
+        let first = self.columns.len();
+        if first + count > COLUMNS_MAX {
+            let text =
+                format!("Too many columns; the tables and subqueries of a statement can have {COLUMNS_MAX}");
+            return Err(SqlError::new(codes::TOO_MANY_COLUMNS, text));
+        }
+        self.columns.resize(first + count, ColumnFacts::default());
+        Ok((first..first + count).collect())
+    }
+
+    pub fn new_column(&mut self) -> Result<ColumnId, SqlError> {
+        Ok(self.new_columns(1)?[0])
+    }
+
+    pub fn type_of(&self, expr: &Expr) -> SqlType {
+        expr.sql_type(self.parameters)
+    }
+
+    /// Makes each expression a column of the plan.
+    pub fn project(&mut self, plan: Plan, exprs: Vec<Expr>) -> Result<(Plan, Vec<ColumnId>), SqlError> {
+        let defined = plan.defined();
+        let (mut computed, mut ids) = (Vec::new(), Vec::with_capacity(exprs.len()));
+        for expr in exprs {
+            let existing = column(&expr).filter(|id| defined.contains(id));
+            let id = existing.map_or_else(|| self.new_column(), Ok)?;
+            computed.extend(existing.is_none().then_some((id, expr)));
+            ids.push(id);
+        }
+        Ok((plan.projected(computed), ids))
+    }
+
+    /// The value as a column of this type stores it.
+    pub fn converted(&self, expr: Expr, to: SqlType) -> Expr {
+        let from = self.type_of(&expr);
+        let is_same = from == to
+            || from.is_text() && to.is_text() && from != SqlType::Json && to != SqlType::Json
+            || matches!((from, to), (SqlType::Integer { .. }, SqlType::Integer { .. }))
+                && from.is_unsigned() == to.is_unsigned();
+        match column(&expr) {
+            Some(id) if is_same && self.columns[id].stored => Expr::Column(id, to),
+            _ => Expr::Convert(Box::new(expr), Conversion::Widen(to)),
+        }
+    }
+
+    /// The value to sort or group by. A quotient carries more digits than it shows, and those must not tell rows apart.
+    pub fn rounded(&self, expr: Expr) -> Expr {
+        match self.type_of(&expr) {
+            to @ SqlType::Decimal { .. } => self.converted(expr, to),
+            _ => expr,
+        }
+    }
+
+    pub fn key(&self, expr: Expr, collation: Collation) -> (Expr, Folding) {
+        let folding = Folding::of(self.type_of(&expr), collation);
+        (self.rounded(expr), folding)
+    }
+
+    pub fn select(
+        &mut self,
+        select: &Select,
+        outer: Vec<Expr>,
+        purpose: Purpose,
+    ) -> Result<Lowered, SqlError> {
+        let mut scope = Scope::new(&select.given, outer, select.from.width(), &select.applied);
+        let bounds = needed_bounds(select, purpose);
+        let is_limited = bounds.limit.is_some() || bounds.offset.is_some();
+        let is_ordered = is_limited || matches!(purpose, Purpose::Visible | Purpose::Ordered);
+        let is_visible = is_limited || purpose == Purpose::Visible;
+        // As in MySQL, a query that only reads one derived table returns the rows in that table's order.
+        let inherited = match select.from.sources.len() == 1 && select.order.is_empty() {
+            true if is_visible && select.group.is_none() => Purpose::Visible,
+            true if is_ordered || select.group.is_some() => Purpose::Ordered,
+            _ => Purpose::Unordered,
+        };
+        let mut block = self.joined_rows(select, &mut scope, &|_| select.lock, inherited)?;
+        let mut group_order = Vec::new();
+        if let Some(group) = &select.group {
+            (block, group_order) = self.group(group, block, &mut scope)?;
+        }
+        block = self.windows(&select.windows, block, &mut scope)?;
+        if purpose == Purpose::Exists && !is_limited {
+            return Ok(Lowered { plan: block.into_plan(), output: Vec::new() });
+        }
+        let mut order = self.order(if is_ordered { &select.order } else { &[] }, &mut scope, &mut block)?;
+        if is_visible && (select.distinct.is_none() || order.is_empty()) {
+            order.extend(group_order);
+        }
+        // Subqueries of the select list need to run only for the rows that LIMIT returns.
+        if is_limited && select.distinct.is_none() {
+            block = Block::of(sorted(block.into_plan(), order, bounds), true);
+            let output = self.select_list(select, &mut scope, &mut block)?;
+            return Ok(Lowered { plan: block.into_plan(), output });
+        }
+        let output = self.select_list(select, &mut scope, &mut block)?;
+        let mut plan = block.into_plan();
+        if let Some(collations) = &select.distinct {
+            let keys =
+                output.iter().zip(collations).map(|(expr, collation)| self.key(expr.clone(), *collation));
+            plan = Node::Distinct { input: Box::new(plan), keys: keys.collect() }.into();
+        }
+        Ok(Lowered { plan: sorted(plan, order, bounds), output })
+    }
+
+    fn select_list(
+        &mut self,
+        select: &Select,
+        scope: &mut Scope<'_>,
+        block: &mut Block,
+    ) -> Result<Vec<Expr>, SqlError> {
+        select.output.iter().map(|output| self.expr(&output.expr, scope, block)).collect()
+    }
+
+    pub fn order(
+        &mut self,
+        order: &[Order],
+        scope: &mut Scope<'_>,
+        block: &mut Block,
+    ) -> Result<Vec<Order>, SqlError> {
+        let mut lowered = Vec::with_capacity(order.len());
+        for key in order {
+            let expr = self.expr(&key.expr, scope, block)?;
+            lowered.push(Order { expr: self.rounded(expr), descending: key.descending });
+        }
+        Ok(lowered)
+    }
+
+    /// FROM and WHERE. `purpose` applies to the derived tables.
+    pub fn joined_rows(
+        &mut self,
+        select: &Select,
+        scope: &mut Scope<'_>,
+        locks: Locks<'_>,
+        purpose: Purpose,
+    ) -> Result<Block, SqlError> {
+        let mut block = Block { straight: select.from.straight, ..Block::default() };
+        self.items(
+            &select.from.items,
+            &Sources { from: &select.from, locks, purpose, nullable: false },
+            scope,
+            &mut block,
+        )?;
+        let is_sorted = |item: &Item| matches!(item.plan.node, Node::Sort(_) | Node::Limit { .. });
+        block.keeps_order = purpose != Purpose::Unordered && block.items.first().is_some_and(is_sorted);
+        let conditions = self.conditions(select.filter.as_slice(), scope, &mut block)?;
+        block.conditions.extend(conditions);
+        Ok(block)
+    }
+
+    fn items(
+        &mut self,
+        items: &[bind::Item],
+        sources: &Sources<'_>,
+        scope: &mut Scope<'_>,
+        block: &mut Block,
+    ) -> Result<(), SqlError> {
+        for item in items {
+            match item {
+                bind::Item::Source(source) => self.source(*source, sources, scope, block)?,
+                bind::Item::Left { items, on } => {
+                    let mut inner = Block { straight: block.straight, ..Block::default() };
+                    self.items(items, &Sources { nullable: true, ..*sources }, scope, &mut inner)?;
+                    let mut on = self.conditions(on, scope, &mut inner)?;
+                    let mut plan = inner.into_plan();
+                    on.extend(super::subquery::decorrelate(&mut plan).unwrap_or_default());
+                    plan.defined().into_iter().for_each(|id| self.columns[id].not_null = false);
+                    block.items.push(Item { kind: JoinKind::Left, on, ..Item::inner(plan) });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn source(
+        &mut self,
+        position: usize,
+        sources: &Sources<'_>,
+        scope: &mut Scope<'_>,
+        block: &mut Block,
+    ) -> Result<(), SqlError> {
+        let source = &sources.from.sources[position];
+        let Lowered { mut plan, mut output } = match &source.rows {
+            Rows::Table(table) => self.table(table, (sources.locks)(position), source.hints.clone())?,
+            Rows::Made(made) => self.derived(made, scope, block, sources.purpose)?,
+        };
+        // An outer join replaces a computed value by NULL, so the value must be computed below the join.
+        if sources.nullable || output.iter().any(|expr| expr.size() > INLINED_SIZE_MAX) {
+            let ids;
+            (plan, ids) = self.project(plan, output)?;
+            output =
+                ids.into_iter().enumerate().map(|(at, id)| Expr::Column(id, source.sql_type(at))).collect();
+        }
+        scope.columns.splice(source.range(), output);
+        match plan.node {
+            Node::Block(inner)
+                if !(inner.keeps_order || inner.straight || block.straight)
+                    && block.items.len() + inner.items.len() <= MERGED_ITEMS_MAX =>
+            {
+                block.items.extend(inner.items);
+                block.conditions.extend(inner.conditions);
+            }
+            _ => block.items.push(Item::inner(plan)),
+        }
+        Ok(())
+    }
+
+    pub fn table(
+        &mut self,
+        table: &BoundTable,
+        lock: LockMode,
+        hints: IndexHints,
+    ) -> Result<Lowered, SqlError> {
+        let columns = self.new_columns(table.columns.len() + 1)?;
+        let mut output = Vec::with_capacity(table.columns.len());
+        for (at, (&id, column)) in columns.iter().zip(&table.schema.columns).enumerate() {
+            self.columns[id] = ColumnFacts { stored: true, not_null: !column.nullable };
+            output.push(Expr::Column(id, table.sql_type(at)));
+        }
+        let scan = Scan {
+            table: table.clone(),
+            first: columns[0],
+            filter: None,
+            preconditions: Vec::new(),
+            lock,
+            hints,
+            wish: Wish::default(),
+            statistics: None,
+            preference: Preference::ByRule,
+            examined: 0.0,
+            read: Vec::new(),
+            conditions: Vec::new(),
+            output: Vec::new(),
+        };
+        Ok(Lowered { plan: Plan { columns, ..Node::Scan(Box::new(scan)).into() }, output })
+    }
+
+    /// Groups the rows, and makes the scope that of a group. Also returns the order of the groups' keys.
+    fn group<'s>(
+        &mut self,
+        group: &'s Group,
+        mut block: Block,
+        scope: &mut Scope<'s>,
+    ) -> Result<(Block, Vec<Order>), SqlError> {
+        let mut keys = Vec::with_capacity(group.keys.len());
+        for (key, collation) in group.keys.iter().zip(&group.collations) {
+            let key = self.expr(key, scope, &mut block)?;
+            keys.push(self.key(key, *collation));
+        }
+        let mut aggregates = group.aggregates.clone();
+        for aggregate in &mut aggregates {
+            self.in_place(|visit| aggregate.each_expr_mut(visit), scope, &mut block)?;
+            aggregate.distinct &= !matches!(aggregate.kind, AggregateKind::Min | AggregateKind::Max);
+            if aggregate.distinct {
+                aggregate.argument = aggregate.argument.take().map(|argument| self.rounded(argument));
+            }
+        }
+        let mut input = block.into_plan();
+        if group.rollup {
+            let ordinal = self.new_column()?;
+            let level = Expr::Column(ordinal, SqlType::BIGINT);
+            input = Node::Repeat { input: Box::new(input), count: integer(keys.len() + 1), ordinal }.into();
+            for (position, (key, _)) in keys.iter_mut().enumerate() {
+                let is_kept = Expr::binary(Binary::Greater, level.clone(), integer(position));
+                *key = Expr::Case(None, vec![(is_kept, key.clone())], None);
+            }
+            keys.push((level, Folding::None));
+        }
+        let (plan, mut columns) = self.aggregate(input, Grouping { keys, aggregates })?;
+        let level = group.rollup.then(|| columns.remove(group.keys.len()));
+        let mut order = Vec::new();
+        for (position, (key, collation)) in columns.iter().zip(&group.collations).enumerate() {
+            // A subtotal follows the groups that it sums.
+            let is_total =
+                level.clone().map(|level| Expr::binary(Binary::LessOrEqual, level, integer(position)));
+            let key =
+                if self.type_of(key).is_text() { key.clone().sort_key(*collation) } else { key.clone() };
+            order.extend(is_total.into_iter().chain([key]).map(|expr| Order { expr, descending: false }));
+        }
+        (scope.columns, scope.applied, scope.first_answer) = (columns, &group.applied, GROUP_ANSWERS);
+        scope.extra = level.map(|level| (ROLLUP_LEVEL, level)).into_iter().collect();
+        let mut block = Block::of(plan, false);
+        block.conditions = self.conditions(group.having.as_slice(), scope, &mut block)?;
+        Ok((block, order))
+    }
+
+    /// An aggregation, and its columns: the keys, then the aggregates.
+    pub fn aggregate(&mut self, input: Plan, grouping: Grouping) -> Result<(Plan, Vec<Expr>), SqlError> {
+        let defined = input.defined();
+        let (mut ids, mut types) = (Vec::new(), Vec::new());
+        for (key, _) in &grouping.keys {
+            ids.push(column(key).filter(|id| defined.contains(id)).map_or_else(|| self.new_column(), Ok)?);
+            types.push(self.type_of(key));
+        }
+        ids.extend(self.new_columns(grouping.aggregates.len())?);
+        types.extend(grouping.aggregates.iter().map(|aggregate| aggregate.sql_type(self.parameters)));
+        let columns = ids.iter().zip(types).map(|(id, sql_type)| Expr::Column(*id, sql_type)).collect();
+        let aggregation = Aggregation { input, grouping, ids, takes_first: false };
+        Ok((Node::Aggregate(Box::new(aggregation)).into(), columns))
+    }
+
+    fn windows(
+        &mut self,
+        windows: &[Window],
+        mut block: Block,
+        scope: &mut Scope<'_>,
+    ) -> Result<Block, SqlError> {
+        if windows.is_empty() {
+            return Ok(block);
+        }
+        let mut pending = Vec::with_capacity(windows.len());
+        for (index, window) in windows.iter().enumerate() {
+            let mut window = window.clone();
+            self.in_place(|visit| window.each_expr_mut(visit), scope, &mut block)?;
+            for key in window.partition.iter_mut().chain(window.order.iter_mut().map(|order| &mut order.expr))
+            {
+                *key = self.rounded(key.clone());
+            }
+            let id = self.new_column()?;
+            scope.extra.insert(WINDOWS + index, Expr::Column(id, window.sql_type));
+            pending.push((window, id));
+        }
+        let mut plan = block.into_plan();
+        while let Some((first, _)) = pending.first() {
+            let (partition, order) = (first.partition.clone(), first.order.clone());
+            let shares_sort =
+                |(window, _): &mut (Window, ColumnId)| window.partition == partition && window.order == order;
+            let (windows, ids) = pending.extract_if(.., shares_sort).unzip();
+            let keys = partition.into_iter().map(|expr| Order { expr, descending: false }).chain(order);
+            let input = Box::new(sorted(plan, keys.collect(), Bounds::default()));
+            plan = Node::Window { input, windows, ids }.into();
+        }
+        Ok(Block::of(plan, true))
+    }
+
+    /// Translates the expressions that `each` visits.
+    fn in_place(
+        &mut self,
+        each: impl FnOnce(&mut dyn FnMut(&mut Expr)),
+        scope: &mut Scope<'_>,
+        block: &mut Block,
+    ) -> Result<(), SqlError> {
+        let mut result = Ok(());
+        each(&mut |expr| match self.expr(expr, scope, block) {
+            Ok(lowered) => *expr = lowered,
+            Err(error) => result = Err(error),
+        });
+        result
+    }
+
+    /// Translates conditions that must all hold. Some of those with a subquery become items of the block instead.
+    pub fn conditions(
+        &mut self,
+        bound: &[Expr],
+        scope: &mut Scope<'_>,
+        block: &mut Block,
+    ) -> Result<Vec<Expr>, SqlError> {
+        let (mut conjuncts, mut lowered) = (Vec::new(), Vec::new());
+        bound.iter().for_each(|condition| split(condition.clone(), &mut conjuncts));
+        for condition in &conjuncts {
+            lowered.extend(self.condition(condition, scope, block)?);
+        }
+        Ok(lowered)
+    }
+}
+
+/// The sources of a FROM, and how they are read.
+#[derive(Clone, Copy)]
+struct Sources<'s> {
+    from: &'s bind::From,
+    locks: Locks<'s>,
+    purpose: Purpose,
+    /// They are on the inner side of an outer join.
+    nullable: bool,
+}
+
+/// A query's LIMIT and OFFSET, unless its reader stops at least as early.
+fn needed_bounds(select: &Select, purpose: Purpose) -> Bounds {
+    let enough = match purpose {
+        Purpose::Exists => 1,
+        Purpose::Value => 2,
+        _ => i128::MAX,
+    };
+    match (&select.limit, &select.offset) {
+        (Some(Expr::Constant(limit, _)), None) if limit.to_i128() >= Some(enough) => Bounds::default(),
+        (limit, offset) => Bounds { limit: limit.clone(), offset: offset.clone() },
+    }
+}
+
+/// Applies ORDER BY, LIMIT and OFFSET.
+pub(super) fn sorted(mut plan: Plan, order: Vec<Order>, bounds: Bounds) -> Plan {
+    if !order.is_empty() {
+        plan = Node::Sort(Box::new(Sort { input: plan, order, bounds: bounds.clone(), requested: false }))
+            .into();
+    }
+    if bounds.limit.is_some() || bounds.offset.is_some() {
+        plan = Node::Limit { input: Box::new(plan), bounds }.into();
+    }
+    plan
+}

@@ -1,0 +1,448 @@
+//! The optimizer's walk over a plan: moves conditions toward the scans, asks scans for useful orders, and estimates rows.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use twofold_expr::key::Folding;
+use twofold_proto::{collation::Collation, ids::TableId};
+
+use super::{
+    Wish,
+    access::is_by_own,
+    conditions::{all_columns, column, conjunction, reads_only, split, uncollated},
+    estimate::{self, HANDLE_ROW, SHIP_ROW, UNKNOWN_ROWS, guess},
+    lookup::Lookup,
+    lower::INLINED_SIZE_MAX,
+    statistics::TableStatistics,
+    tree::{Aggregation, Bounds, ColumnId, JoinKind, Node, Plan, Scan, Sort},
+};
+use crate::{
+    bind::{AggregateKind, Order},
+    expression::{Context, Expr},
+};
+
+/// What the optimizer knows beyond the statement.
+#[derive(Default)]
+pub struct Facts {
+    /// The statistics of the statement's tables.
+    pub statistics: BTreeMap<TableId, Arc<TableStatistics>>,
+    /// The tables that query scans can read now.
+    pub remote: BTreeSet<TableId>,
+}
+
+/// The state of a statement's optimization.
+pub(super) struct Optimizer<'o> {
+    pub facts: &'o Facts,
+    pub context: &'o Context<'o>,
+    /// The slots of `Context::given` in use.
+    pub slots: usize,
+    /// Whether statistics could change a choice that was made.
+    pub uses_statistics: bool,
+    /// How many more inputs may be optimized a second time. Without a limit, nested ones would take exponential time.
+    pub second_passes: usize,
+    /// The tables seen so far, by the ID of their first column.
+    tables: BTreeMap<ColumnId, Arc<TableStatistics>>,
+}
+
+/// What a node's consumer would like.
+#[derive(Clone, Default)]
+pub(super) struct Want {
+    /// Columns to order the rows by, each with its collation and whether it is descending.
+    pub order: Vec<(ColumnId, Collation, bool)>,
+    /// The first row that is not NULL in that order is enough.
+    pub first: bool,
+    /// It will stop after so many rows in that order.
+    pub rows: Option<f64>,
+    /// It will supply so many values of these columns to look up.
+    pub keys: Option<(Vec<ColumnId>, f64)>,
+    /// It can run on the data nodes and return far fewer rows.
+    pub reduces: bool,
+}
+
+/// An optimized plan and its estimates.
+#[derive(Clone)]
+pub(super) struct Planned {
+    pub plan: Plan,
+    pub rows: f64,
+    pub cost: f64,
+    /// Its rows are still on the data nodes: `cost` does not include sending them.
+    pub remote: bool,
+    /// Its scan was asked for the wanted order, and the nodes above it keep that order.
+    pub ordered: bool,
+}
+
+impl Planned {
+    /// The cost of having its rows on the API node.
+    pub fn total(&self) -> f64 {
+        self.cost + if self.remote { self.rows * SHIP_ROW } else { 0.0 }
+    }
+}
+
+/// The effect of looking up keys in a plan.
+pub(super) struct Restricted {
+    pub rows: f64,
+    /// Including sending the rows.
+    pub cost: f64,
+    /// Whether an index finds the keys.
+    pub indexed: bool,
+}
+
+fn take(plan: &mut Plan) -> Plan {
+    std::mem::replace(plan, Node::Single.into())
+}
+
+impl<'o> Optimizer<'o> {
+    pub fn new(facts: &'o Facts, context: &'o Context<'o>, slots: usize) -> Optimizer<'o> {
+        Optimizer {
+            facts,
+            context,
+            slots,
+            uses_statistics: false,
+            second_passes: 64,
+            tables: BTreeMap::new(),
+        }
+    }
+
+    pub fn optimize_root(&mut self, plan: Plan, rows: Option<f64>) -> Plan {
+        self.optimize(plan, Vec::new(), &Want { rows, ..Want::default() }).plan
+    }
+
+    /// Optimizes a plan whose rows must satisfy `conditions`.
+    pub fn optimize(&mut self, mut plan: Plan, mut conditions: Vec<Expr>, want: &Want) -> Planned {
+        let input = match &mut plan.node {
+            Node::Block(block) => return self.block(std::mem::take(block), conditions, want),
+            Node::Filter { input, conditions: own } => {
+                own.append(&mut conditions);
+                return self.optimize(take(input), std::mem::take(own), want);
+            }
+            Node::Scan(_) => return self.scan(plan, conditions, want),
+            Node::Single => Estimate::of(1.0),
+            Node::Previous { .. } => Estimate::of(10.0),
+            Node::System { filter, .. } => {
+                let first = plan.columns.first().copied().unwrap_or_default();
+                let local = |condition: Expr| {
+                    condition.with_columns(&|id, sql_type| Expr::Column(id - first, sql_type))
+                };
+                filter.extend(conditions.drain(..).map(local));
+                Estimate::of(UNKNOWN_ROWS)
+            }
+            Node::Project { input, exprs } => self.project(input, exprs, &mut conditions, want),
+            Node::Repeat { input, ordinal, .. } => {
+                let below = conditions
+                    .extract_if(.., |condition| all_columns(condition, |id| id != *ordinal))
+                    .collect();
+                self.input(input, below, &Want::default()).unordered()
+            }
+            Node::Limit { input, bounds } => {
+                let rows = self.last_row(bounds);
+                let input = self.input(input, Vec::new(), &Want { rows, ..Want::default() });
+                Estimate { rows: input.rows.min(rows.unwrap_or(f64::MAX)), ..input.unordered() }
+            }
+            Node::Union { inputs } => self.union(inputs, &plan.columns, &mut conditions, want),
+            Node::Sort(sort) => self.sort(sort, &mut conditions, want),
+            Node::Distinct { input, keys } => {
+                let below = conditions.extract_if(.., |condition| respects(condition, keys)).collect();
+                let input = self.input(
+                    input,
+                    below,
+                    &Want { keys: want.keys.clone(), reduces: true, ..Want::default() },
+                );
+                Estimate { rows: self.groups(keys, input.rows), ..input.unordered() }
+            }
+            Node::Aggregate(aggregation) => self.aggregation(aggregation, &mut conditions, want),
+            Node::Window { input, windows, .. } => {
+                let keys = windows[0].partition.iter().map(|key| {
+                    let (key, collation) = key.sorted();
+                    (key.clone(), Folding::of(key.sql_type(self.context.parameters), collation))
+                });
+                let keys: Vec<_> = keys.collect();
+                let below = conditions.extract_if(.., |condition| respects(condition, &keys)).collect();
+                self.input(input, below, &Want::default()).unordered()
+            }
+            Node::Recursive(recursive) => {
+                let anchor = self.input(&mut recursive.anchor.0, Vec::new(), &Want::default());
+                let step = self.input(&mut recursive.step.0, Vec::new(), &Want::default());
+                Estimate {
+                    cost: anchor.cost + 10.0 * step.cost,
+                    ..Estimate::of(anchor.rows + 10.0 * step.rows)
+                }
+            }
+            Node::Join(_) | Node::Apply(_) => unreachable!("only the optimizer makes joins"),
+        };
+        let cost = input.cost + input.rows * HANDLE_ROW;
+        plan.rows = self.shown(input.rows);
+        self.filtered(
+            Planned { plan, rows: input.rows, cost, remote: false, ordered: input.ordered },
+            conditions,
+        )
+    }
+
+    /// The estimate to record in a plan.
+    pub fn shown(&self, rows: f64) -> Option<f64> {
+        (!self.facts.statistics.is_empty()).then_some(rows)
+    }
+
+    pub fn filtered(&self, input: Planned, conditions: Vec<Expr>) -> Planned {
+        let rows = (input.rows * conditions.iter().map(guess).product::<f64>()).max(1.0);
+        Planned { plan: Plan { rows: self.shown(rows), ..input.plan.filtered(conditions) }, rows, ..input }
+    }
+
+    /// Optimizes a node's input in place.
+    fn input(&mut self, input: &mut Plan, conditions: Vec<Expr>, want: &Want) -> Estimate {
+        let planned = self.optimize(take(input), conditions, want);
+        let cost = if want.reduces { planned.cost } else { planned.total() };
+        *input = planned.plan;
+        Estimate { rows: planned.rows, cost, ordered: planned.ordered }
+    }
+
+    /// The number of the last row that a LIMIT returns.
+    fn last_row(&self, bounds: &Bounds) -> Option<f64> {
+        let count = |count: &Expr| count.evaluate(&[], self.context).map_or(0.0, |count| count.to_f64());
+        Some(count(bounds.limit.as_ref()?) + bounds.offset.as_ref().map_or(0.0, count))
+    }
+
+    fn scan(&mut self, mut plan: Plan, conditions: Vec<Expr>, want: &Want) -> Planned {
+        let Node::Scan(scan) = &mut plan.node else { unreachable!("it is a scan") };
+        let mut own = Vec::with_capacity(conditions.len());
+        for condition in conditions {
+            split(condition.with_columns(&|id, sql_type| Expr::Column(id - scan.first, sql_type)), &mut own);
+        }
+        scan.preconditions = own.extract_if(.., |condition| condition.is_constant()).collect();
+        scan.filter = conjunction(own);
+        scan.statistics = self.facts.statistics.get(&scan.table.schema.id).cloned();
+        self.tables.extend(scan.statistics.clone().map(|statistics| (scan.first, statistics)));
+        let estimate = estimate::scan(scan, self.context);
+        self.uses_statistics |= estimate.has_choice;
+        scan.wish = wish(scan, want);
+        let ordered = !scan.wish.order.is_empty();
+        let mut planned = Planned { plan, rows: estimate.rows, cost: estimate.cost, remote: true, ordered };
+        if let Some((columns, keys)) = &want.keys {
+            let Restricted { rows, cost, .. } = self.restricted(&planned, columns, *keys);
+            (planned.rows, planned.cost) = (rows, cost - rows * SHIP_ROW);
+        }
+        planned.plan.rows = self.shown(planned.rows);
+        planned
+    }
+
+    fn project(
+        &mut self,
+        input: &mut Plan,
+        exprs: &[(ColumnId, Expr)],
+        conditions: &mut Vec<Expr>,
+        want: &Want,
+    ) -> Estimate {
+        let computed = |id: ColumnId| exprs.iter().find(|(own, _)| *own == id).map(|(_, expr)| expr);
+        let inlined = |condition: &Expr| {
+            condition
+                .with_columns(&|id, sql_type| computed(id).cloned().unwrap_or(Expr::Column(id, sql_type)))
+        };
+        let stays_small = |condition: &mut Expr| {
+            let mut added = 0;
+            condition.each_column(&mut |id| added += computed(id).map_or(0, Expr::size));
+            added == 0 || added + condition.size() <= 4 * INLINED_SIZE_MAX
+        };
+        let below = conditions.extract_if(.., stays_small).map(|condition| inlined(&condition)).collect();
+        self.input(input, below, &Want { reduces: false, ..want.clone() })
+    }
+
+    fn union(
+        &mut self,
+        inputs: &mut [(Plan, Vec<ColumnId>)],
+        columns: &[ColumnId],
+        conditions: &mut Vec<Expr>,
+        want: &Want,
+    ) -> Estimate {
+        let mut total = Estimate::of(0.0);
+        let is_small = |condition: &mut Expr| condition.size() * inputs.len() <= 1 << 16;
+        let below: Vec<Expr> = conditions.extract_if(.., is_small).collect();
+        for (input, ids) in inputs {
+            let own = |id: ColumnId| columns.iter().position(|column| *column == id).map_or(id, |at| ids[at]);
+            let renamed =
+                |condition: &Expr| condition.with_columns(&|id, sql_type| Expr::Column(own(id), sql_type));
+            let keys =
+                want.keys.as_ref().map(|(keys, count)| (keys.iter().copied().map(own).collect(), *count));
+            let want = Want { keys, rows: want.rows.filter(|_| want.order.is_empty()), ..Want::default() };
+            let input = self.input(input, below.iter().map(renamed).collect(), &want);
+            (total.rows, total.cost) = (total.rows + input.rows, total.cost + input.cost);
+        }
+        total
+    }
+
+    fn sort(&mut self, sort: &mut Sort, conditions: &mut Vec<Expr>, want: &Want) -> Estimate {
+        let key = |order: &Order| {
+            let (expr, collation) = order.expr.sorted();
+            Some((column(expr)?, collation, order.descending))
+        };
+        let order: Vec<_> = sort.order.iter().map(key).collect::<Option<_>>().unwrap_or_default();
+        let rows = self.last_row(&sort.bounds);
+        let want = Want {
+            rows: rows.filter(|_| !order.is_empty()),
+            order,
+            keys: want.keys.clone(),
+            reduces: rows.is_some(),
+            first: false,
+        };
+        let input = self.input(&mut sort.input, std::mem::take(conditions), &want);
+        sort.requested = input.ordered;
+        // Workers reply in any order, so ties would make the pages of a LIMIT overlap from one execution to the next.
+        if let (Node::Scan(scan), Some(_)) = (&sort.input.node, rows) {
+            for &at in &scan.table.schema.primary_key {
+                let expr = Expr::Column(scan.first + usize::from(at), scan.table.sql_type(at.into()));
+                if !sort.order.iter().any(|order| *order.expr.sorted().0 == expr) {
+                    sort.order.push(Order { expr, descending: false });
+                }
+            }
+        }
+        input.unordered()
+    }
+
+    fn aggregation(
+        &mut self,
+        aggregation: &mut Aggregation,
+        conditions: &mut Vec<Expr>,
+        want: &Want,
+    ) -> Estimate {
+        let Aggregation { input, grouping, takes_first, .. } = aggregation;
+        let keys = &grouping.keys;
+        let below =
+            conditions.extract_if(.., |condition| !keys.is_empty() && respects(condition, keys)).collect();
+        let mut want = Want { keys: want.keys.clone(), reduces: true, ..Want::default() };
+        if let ([], [aggregate]) = (&keys[..], &grouping.aggregates[..])
+            && let Some(id) = aggregate.argument.as_ref().and_then(column)
+            && matches!(aggregate.kind, AggregateKind::Min | AggregateKind::Max)
+        {
+            want.order = vec![(id, aggregate.collation, aggregate.kind == AggregateKind::Max)];
+            (want.first, want.rows) = (true, Some(1.0));
+        }
+        // If all aggregates are DISTINCT of one value, the data nodes can remove the duplicates.
+        if let Some(first) = grouping.aggregates.first().cloned()
+            && grouping.aggregates.iter().all(|other| other.distinct && other.concat.is_none())
+            && grouping
+                .aggregates
+                .iter()
+                .all(|other| (&other.argument, other.collation) == (&first.argument, first.collation))
+            && let Some(argument) = first.argument
+        {
+            let folding = Folding::of(argument.sql_type(self.context.parameters), first.collation);
+            let keys = keys.iter().cloned().chain([(argument, folding)]).collect();
+            *input = Node::Distinct { input: Box::new(take(input)), keys }.into();
+            grouping.aggregates.iter_mut().for_each(|aggregate| aggregate.distinct = false);
+        }
+        let input = self.input(input, below, &want);
+        *takes_first = input.ordered;
+        Estimate {
+            rows: self.groups(keys, input.rows),
+            cost: input.cost + input.rows * HANDLE_ROW,
+            ordered: false,
+        }
+    }
+
+    /// The number of distinct keys among so many rows.
+    fn groups(&self, keys: &[(Expr, Folding)], rows: f64) -> f64 {
+        let mut columns = Vec::new();
+        keys.iter().for_each(|(key, _)| key.each_column(&mut |id| columns.push(id)));
+        self.distinct(&columns).unwrap_or(rows).min(rows).max(1.0)
+    }
+
+    /// The number of distinct combinations of columns in their whole tables; `None` unless all are table columns.
+    pub fn distinct(&self, columns: &[ColumnId]) -> Option<f64> {
+        let mut by_table: BTreeMap<ColumnId, Vec<usize>> = BTreeMap::new();
+        for id in columns {
+            let (first, statistics) = self.tables.range(..=id).next_back()?;
+            let own = Some(id - first).filter(|own| *own < statistics.schema.columns.len())?;
+            by_table.entry(*first).or_default().push(own);
+        }
+        let of_table = |(first, mut columns): (ColumnId, Vec<usize>)| {
+            columns.sort_unstable();
+            columns.dedup();
+            self.tables[&first].distinct(&columns)
+        };
+        Some(by_table.into_iter().map(of_table).product())
+    }
+
+    /// The effect of restricting a plan to so many values of these columns.
+    pub fn restricted(&self, planned: &Planned, columns: &[ColumnId], keys: f64) -> Restricted {
+        let unchanged = Restricted { rows: planned.rows, cost: planned.total(), indexed: false };
+        let Some(scan) = columns.first().and_then(|id| keyed_scan(&planned.plan, *id)) else {
+            return unchanged;
+        };
+        let (Some(statistics), own) = (&scan.statistics, columns.iter().filter_map(|id| scan.column(*id)))
+        else {
+            return unchanged;
+        };
+        let own: Vec<usize> = own.collect();
+        let distinct = statistics.distinct(&own);
+        let (keys, fraction) = (keys.min(distinct), (keys / distinct).min(1.0));
+        let lookup = Lookup::new(scan, &own, self.context).ok().flatten();
+        let batched = self.facts.remote.contains(&scan.table.schema.id);
+        let looked_up = lookup.map(|lookup| estimate::lookups(scan, &lookup, keys, batched));
+        let own_access = estimate::own_access(scan);
+        let access =
+            looked_up.map_or(own_access, |cost| if scan.hints.force { cost } else { cost.min(own_access) });
+        // All other work is roughly proportional to the rows that the scan returns.
+        let rest = (unchanged.cost - own_access - estimate::REQUEST).max(0.0);
+        let cost = estimate::REQUEST + access + rest * fraction;
+        Restricted { rows: (planned.rows * fraction).max(1.0), cost, indexed: looked_up.is_some() }
+    }
+}
+
+/// The estimates of a node's input, or of the node without its own work.
+#[derive(Clone, Copy)]
+struct Estimate {
+    rows: f64,
+    cost: f64,
+    ordered: bool,
+}
+
+impl Estimate {
+    fn of(rows: f64) -> Estimate {
+        Estimate { rows, cost: 0.0, ordered: false }
+    }
+
+    fn unordered(self) -> Estimate {
+        Estimate { ordered: false, ..self }
+    }
+}
+
+/// The order to ask a scan for: the wanted one, if it consists of the table's columns under their own collations.
+pub(super) fn wish(scan: &Scan, want: &Want) -> Wish {
+    let own = |&(id, collation, descending): &(ColumnId, Collation, bool)| {
+        Some((scan.column(id).filter(|column| is_by_own(&scan.table, *column, collation))?, descending))
+    };
+    let order: Vec<_> = want.order.iter().map(own).collect::<Option<_>>().unwrap_or_default();
+    Wish { first: want.first && !order.is_empty(), order }
+}
+
+/// The scan that the executor passes a set of values of this column to.
+fn keyed_scan(plan: &Plan, id: ColumnId) -> Option<&Scan> {
+    match &plan.node {
+        Node::Scan(scan) => scan.column(id).map(|_| &**scan),
+        Node::Limit { .. } | Node::Window { .. } | Node::Recursive(_) | Node::Union { .. } => None,
+        Node::Join(join) if join.kind != JoinKind::Inner => keyed_scan(&join.inputs[0], id),
+        Node::Apply(apply) => keyed_scan(&apply.input, id),
+        Node::Distinct { keys, .. } if !keys.iter().any(|(key, _)| column(key) == Some(id)) => None,
+        _ => plan.inputs().into_iter().find_map(|input| keyed_scan(input, id)),
+    }
+}
+
+/// Whether a condition has the same truth value for all rows with equal keys, so that it can be tested before grouping.
+fn respects(condition: &Expr, keys: &[(Expr, Folding)]) -> bool {
+    let with = |wanted: Folding| -> BTreeSet<ColumnId> {
+        keys.iter().filter(|(_, folding)| *folding == wanted).filter_map(|(key, _)| column(key)).collect()
+    };
+    if reads_only(condition, &with(Folding::None)) {
+        return true;
+    }
+    let (comparison, collation) = uncollated(condition);
+    let (columns, mut plain) = (with(Folding::Collation(collation)), true);
+    comparison.each_child(&mut |operand| {
+        plain &= operand.is_constant() || column(operand).is_some_and(|id| columns.contains(&id))
+    });
+    let is_comparison = match comparison {
+        Expr::Binary(operator, ..) => operator.is_comparison(),
+        other => matches!(other, Expr::In(..) | Expr::Between(..)),
+    };
+    plain && is_comparison
+}

@@ -1,0 +1,281 @@
+//! The plan of a whole statement.
+
+use std::collections::BTreeMap;
+
+use twofold_expr::key::Folding;
+use twofold_proto::{collation::Collation, operation::LockMode};
+
+use super::{
+    conditions::{column, integer},
+    lower::{Lowered, Lowering, Purpose, Scope, sorted},
+    optimize::{Facts, Optimizer},
+    resolve::resolve_exactly,
+    tree::{Block, Bounds, ColumnId, Node, Plan, Scan, Subquery},
+};
+use crate::{
+    bind::{Apply, BoundTable, Given, IndexHints, Modify, NewRows, Order, Statement},
+    error::{SqlError, codes},
+    expression::{Context, Expr},
+    types::SqlType,
+    value::Datum,
+};
+
+/// The depth of a plan. Planning and execution recurse once for each level.
+const DEPTH_MAX: usize = 400;
+
+/// The assignments of an UPDATE; a value of `None` is the column's default.
+pub type Assignments = Vec<(usize, Option<Expr>)>;
+
+/// The plan of a SELECT, INSERT, UPDATE or DELETE.
+#[derive(Clone, Debug)]
+pub struct Query {
+    /// The subqueries that run first, in this order.
+    pub subqueries: Vec<Subquery>,
+    /// The rows to return, to insert or to change.
+    pub root: Plan,
+    /// The columns of the root that the statement uses.
+    columns: Vec<ColumnId>,
+    /// The slots of `Context::given` that it needs.
+    pub slots: usize,
+    /// The tables that an UPDATE or DELETE changes. With several, the last column of a row says which one it is for.
+    pub targets: Vec<Target>,
+    /// Whether the root reads just one table, once. Its rows can then be changed while it runs.
+    pub is_single_scan: bool,
+}
+
+/// A table whose rows are changed.
+#[derive(Clone, Debug)]
+pub struct Target {
+    /// The table.
+    pub table: BoundTable,
+    /// The position of the encoded key in the root's rows. It is NULL where an outer join found no row.
+    pub key: usize,
+    /// The row that the assignments read, by positions in the root's rows: the table's columns, then other values.
+    pub inputs: Vec<Option<usize>>,
+    /// `None` for DELETE.
+    pub assignments: Option<Assignments>,
+}
+
+impl Query {
+    /// Translates a statement, without optimizing it. `literals` is the collation of the connection's literals.
+    ///
+    /// # Errors
+    /// 1117 or 1436 if the statement is too large; 1235 if it is of another kind.
+    pub fn new(statement: &Statement, parameters: &[Datum], literals: Collation) -> Result<Query, SqlError> {
+        let mut lowering =
+            Lowering { parameters, literals, subqueries: Vec::new(), slots: 0, columns: Vec::new() };
+        let mut targets = Vec::new();
+        let Lowered { plan, output } = match statement {
+            Statement::Select(select) => lowering.select(select, Vec::new(), Purpose::Visible)?,
+            Statement::Insert(insert) => {
+                let mut scope = lowering.statement_scope(&insert.given, 0, &[]);
+                lowering.all_given(&mut scope)?;
+                match &insert.source {
+                    NewRows::Select(select) => lowering.select(select, Vec::new(), Purpose::Visible)?,
+                    NewRows::Rows(_) => Lowered { plan: Node::Single.into(), output: Vec::new() },
+                }
+            }
+            Statement::Update(update) => {
+                let scope =
+                    lowering.statement_scope(&update.given, update.table.columns.len(), &update.applied);
+                let rows = (&update.filter, &update.order[..], &update.limit);
+                lowering.change(&update.table, scope, rows, Some(&update.assignments), &mut targets)?
+            }
+            Statement::Delete(delete) => {
+                let scope =
+                    lowering.statement_scope(&delete.given, delete.table.columns.len(), &delete.applied);
+                lowering.change(
+                    &delete.table,
+                    scope,
+                    (&delete.filter, &delete.order, &delete.limit),
+                    None,
+                    &mut targets,
+                )?
+            }
+            Statement::Modify(modify) => lowering.modify(modify, &mut targets)?,
+            _ => return Err(SqlError::not_supported("EXPLAIN for this type of statement")),
+        };
+        let (root, columns) = lowering.project(plan, output)?;
+        let mut scans = 0;
+        root.each_node(&mut |plan| scans += usize::from(matches!(plan.node, Node::Scan(_))));
+        let Lowering { subqueries, slots, .. } = lowering;
+        let query = Query {
+            subqueries,
+            root,
+            columns,
+            slots,
+            targets,
+            is_single_scan: scans == 1 && !matches!(statement, Statement::Modify(_)),
+        };
+        if query.plans().any(|plan| depth(plan) > DEPTH_MAX) {
+            let text = format!(
+                "Thread stack overrun: a query can chain at most {DEPTH_MAX} joins, subqueries and set operations"
+            );
+            return Err(SqlError::new(codes::STACK_OVERRUN, text));
+        }
+        Ok(query)
+    }
+
+    /// The plans of the subqueries, and then the root.
+    pub fn plans(&self) -> impl Iterator<Item = &Plan> {
+        self.subqueries.iter().map(|subquery| &subquery.plan).chain([&self.root])
+    }
+
+    /// Its scans of tables.
+    pub fn scans(&self) -> Vec<&Scan> {
+        let mut scans = Vec::new();
+        for plan in self.plans() {
+            plan.each_node(&mut |plan| {
+                if let Node::Scan(scan) = &plan.node {
+                    scans.push(&**scan);
+                }
+            });
+        }
+        scans
+    }
+
+    /// Chooses the join orders and methods, and makes the plan ready to run.
+    ///
+    /// Also returns whether statistics could have changed a choice. A plan for which they could not suits any values.
+    ///
+    /// # Errors
+    /// 1815 if the plan is inconsistent.
+    pub fn optimized(mut self, facts: &Facts, context: &Context<'_>) -> Result<(Query, bool), SqlError> {
+        let mut optimizer = Optimizer::new(facts, context, self.slots);
+        let mut finish = |plan: &mut Plan, columns: &[ColumnId], rows: Option<f64>| {
+            let optimized = optimizer.optimize_root(std::mem::replace(plan, Node::Single.into()), rows);
+            *plan = resolve_exactly(optimized, columns)?;
+            Ok::<_, SqlError>(())
+        };
+        for subquery in &mut self.subqueries {
+            finish(&mut subquery.plan, subquery.value.as_slice(), subquery.value.is_none().then_some(1.0))?;
+        }
+        finish(&mut self.root, &self.columns, None)?;
+        self.slots = optimizer.slots;
+        Ok((self, optimizer.uses_statistics))
+    }
+}
+
+/// The most levels that a plan can have once its blocks are chains of joins.
+fn depth(plan: &Plan) -> usize {
+    let own = if let Node::Block(block) = &plan.node { block.items.len() } else { 1 };
+    own + plan.inputs().into_iter().map(depth).max().unwrap_or(0)
+}
+
+impl Lowering<'_> {
+    /// The scope of a statement whose bound expressions may also run untranslated.
+    fn statement_scope<'s>(&mut self, given: &'s [Given], width: usize, applied: &'s [Apply]) -> Scope<'s> {
+        self.slots = given.len();
+        Scope { keeps_slots: true, ..Scope::new(given, Vec::new(), width, applied) }
+    }
+
+    /// An UPDATE or DELETE of one table.
+    fn change(
+        &mut self,
+        table: &BoundTable,
+        mut scope: Scope<'_>,
+        (filter, order, limit): (&Option<Expr>, &[Order], &Option<Expr>),
+        assignments: Option<&Assignments>,
+        targets: &mut Vec<Target>,
+    ) -> Result<Lowered, SqlError> {
+        let Lowered { plan, output } = self.table(table, LockMode::Exclusive, IndexHints::default())?;
+        scope.columns = output;
+        let mut block = Block::of(plan, false);
+        block.conditions = self.conditions(filter.as_slice(), &mut scope, &mut block)?;
+        if !order.is_empty() || limit.is_some() {
+            let order = self.order(order, &mut scope, &mut block)?;
+            block = Block::of(
+                sorted(block.into_plan(), order, Bounds { limit: limit.clone(), offset: None }),
+                true,
+            );
+        }
+        let mut output = Vec::new();
+        targets.push(self.target(table, 0, assignments, &mut scope, &mut block, &mut output)?);
+        Ok(Lowered { plan: block.into_plan(), output })
+    }
+
+    /// An UPDATE or DELETE of joined tables: one row for each changed row of each target.
+    fn modify(&mut self, modify: &Modify, targets: &mut Vec<Target>) -> Result<Lowered, SqlError> {
+        let select = &modify.select;
+        let mut scope = Scope::new(&select.given, Vec::new(), select.from.width(), &select.applied);
+        let is_target = |source| modify.targets.iter().any(|target| target.source == source);
+        let lock = |source| if is_target(source) { LockMode::Exclusive } else { select.lock };
+        let mut block = self.joined_rows(select, &mut scope, &lock, Purpose::Unordered)?;
+        let mut output = Vec::new();
+        for target in &modify.targets {
+            let source = &select.from.sources[target.source];
+            let table = source.table().ok_or_else(|| SqlError::not_supported("changing a derived table"))?;
+            targets.push(self.target(
+                table,
+                source.offset,
+                target.assignments.as_ref(),
+                &mut scope,
+                &mut block,
+                &mut output,
+            )?);
+        }
+        let mut plan = block.into_plan();
+        let keys = match &targets[..] {
+            [target] => vec![output[target.key].clone()],
+            _ => {
+                let ordinal = self.new_column()?;
+                plan = Node::Repeat { input: Box::new(plan), count: integer(targets.len()), ordinal }.into();
+                output.push(Expr::Column(ordinal, SqlType::BIGINT));
+                let by_target = |value: &dyn Fn(usize, &Target) -> Expr| {
+                    let cases =
+                        targets.iter().enumerate().map(|(at, target)| (integer(at), value(at, target)));
+                    Expr::Case(Some(Box::new(Expr::Column(ordinal, SqlType::BIGINT))), cases.collect(), None)
+                };
+                // A row that two aliases of its table delete is deleted once.
+                let owner = |at, target: &Target| {
+                    let first = targets.iter().position(|other| other.table.name == target.table.name);
+                    integer(first.filter(|_| target.assignments.is_none()).unwrap_or(at))
+                };
+                vec![by_target(&owner), by_target(&|_, target| output[target.key].clone())]
+            }
+        };
+        let keys = keys.into_iter().map(|key| (key, Folding::None)).collect();
+        Ok(Lowered { plan: Node::Distinct { input: Box::new(plan), keys }.into(), output })
+    }
+
+    /// Appends to `output` what is needed to change the table whose columns begin at `offset` in the joined row.
+    fn target(
+        &mut self,
+        table: &BoundTable,
+        offset: usize,
+        assignments: Option<&Assignments>,
+        scope: &mut Scope<'_>,
+        block: &mut Block,
+        output: &mut Vec<Expr>,
+    ) -> Result<Target, SqlError> {
+        let width = table.columns.len();
+        let first = column(&scope.columns[offset]).expect("a table's columns are columns");
+        let key = output.len();
+        output.push(Expr::Column(first + width, SqlType::Varbinary(u16::MAX.into())));
+        let mut assignments = assignments.cloned();
+        // The position in the assignments' row of each column that they read or write.
+        let mut places: BTreeMap<ColumnId, usize> = BTreeMap::new();
+        let mut length = width;
+        for (assigned, value) in assignments.iter_mut().flatten() {
+            places.insert(first + *assigned, *assigned);
+            let Some(value) = value else { continue };
+            let lowered = self.expr(value, scope, block)?;
+            lowered.each_column(&mut |id| {
+                places.entry(id).or_insert_with(|| match id.checked_sub(first).filter(|own| *own < width) {
+                    Some(own) => own,
+                    None => {
+                        length += 1;
+                        length - 1
+                    }
+                });
+            });
+            *value = lowered.with_columns(&|id, sql_type| Expr::Column(places[&id], sql_type));
+        }
+        let mut inputs = vec![None; length];
+        for (id, place) in places {
+            inputs[place] = Some(output.len());
+            output.push(Expr::Column(id, SqlType::Null));
+        }
+        Ok(Target { table: table.clone(), key, inputs, assignments })
+    }
+}

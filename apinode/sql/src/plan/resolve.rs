@@ -1,0 +1,185 @@
+//! The last step of planning: drops the columns that nothing reads, and replaces column IDs by positions.
+
+use super::{
+    conditions::all_columns,
+    tree::{Apply, ColumnId, Join, JoinKind, Node, Plan, Scan},
+};
+use crate::{
+    error::{SqlError, codes},
+    expression::Expr,
+    types::SqlType,
+};
+
+/// Resolves a plan so that its rows are exactly these columns.
+pub(super) fn resolve_exactly(plan: Plan, columns: &[ColumnId]) -> Result<Plan, SqlError> {
+    let plan = resolve(plan, &distinct(columns.to_vec()))?;
+    if plan.columns == columns {
+        return Ok(plan);
+    }
+    let value = |id: &ColumnId| Ok((*id, Expr::Column(position(&plan.columns, *id)?, SqlType::Null)));
+    let exprs = columns.iter().map(value).collect::<Result<_, SqlError>>()?;
+    Ok(Plan {
+        rows: plan.rows,
+        node: Node::Project { input: Box::new(plan), exprs },
+        columns: columns.to_vec(),
+    })
+}
+
+fn distinct(mut columns: Vec<ColumnId>) -> Vec<ColumnId> {
+    let mut seen = std::collections::BTreeSet::new();
+    columns.retain(|id| seen.insert(*id));
+    columns
+}
+
+fn missing(id: ColumnId) -> SqlError {
+    SqlError::new(codes::INTERNAL, format!("the plan reads column {id} where it is not available"))
+}
+
+fn position(columns: &[ColumnId], id: ColumnId) -> Result<usize, SqlError> {
+    columns.iter().position(|column| *column == id).ok_or_else(|| missing(id))
+}
+
+fn place(expr: &mut Expr, columns: &[ColumnId]) -> Result<(), SqlError> {
+    let mut last = 0;
+    if !all_columns(expr, |id| {
+        last = id;
+        columns.contains(&id)
+    }) {
+        return Err(missing(last));
+    }
+    *expr =
+        expr.with_columns(&|id, sql_type| Expr::Column(position(columns, id).unwrap_or_default(), sql_type));
+    Ok(())
+}
+
+fn in_place(plan: &mut Plan, resolved: impl FnOnce(Plan) -> Result<Plan, SqlError>) -> Result<(), SqlError> {
+    *plan = resolved(std::mem::replace(plan, Node::Single.into()))?;
+    Ok(())
+}
+
+/// Resolves a plan whose rows must include the `wanted` columns.
+fn resolve(mut plan: Plan, wanted: &[ColumnId]) -> Result<Plan, SqlError> {
+    if let Node::Project { input, exprs } = &mut plan.node {
+        exprs.retain(|(id, _)| wanted.contains(id));
+        if exprs.is_empty() {
+            return resolve(std::mem::replace(input, Node::Single.into()), wanted);
+        }
+    }
+    let own: Vec<ColumnId> = match &plan.node {
+        Node::Project { exprs, .. } => exprs.iter().map(|(id, _)| *id).collect(),
+        Node::Repeat { ordinal, .. } => vec![*ordinal],
+        Node::Window { ids, .. } => ids.clone(),
+        Node::Aggregate(_) => wanted.to_vec(),
+        Node::Join(join) => join.kind.result().into_iter().collect(),
+        Node::Apply(apply) => apply.kind.result().into_iter().collect(),
+        _ => Vec::new(),
+    };
+    let mut needed: Vec<ColumnId> = wanted.iter().copied().filter(|id| !own.contains(id)).collect();
+    plan.each_own_expr(&mut |expr| expr.each_column(&mut |id| needed.push(id)));
+    let needed = distinct(needed);
+    match &mut plan.node {
+        Node::Single | Node::System { .. } | Node::Previous { .. } | Node::Block(_) => {}
+        Node::Scan(scan) => {
+            resolve_scan(scan, wanted)?;
+            plan.columns = wanted.to_vec();
+        }
+        Node::Union { inputs } => {
+            let positions =
+                wanted.iter().map(|id| position(&plan.columns, *id)).collect::<Result<Vec<_>, _>>()?;
+            for (input, ids) in inputs {
+                *ids = positions.iter().map(|at| ids[*at]).collect();
+                in_place(input, |input| resolve_exactly(input, ids))?;
+            }
+            plan.columns = wanted.to_vec();
+        }
+        Node::Recursive(recursive) => {
+            for (input, ids) in [&mut recursive.anchor, &mut recursive.step] {
+                in_place(input, |input| resolve_exactly(input, ids))?;
+            }
+        }
+        Node::Join(join) => {
+            resolve_join(join, wanted, needed)?;
+            plan.columns = wanted.to_vec();
+        }
+        Node::Apply(apply) => plan.columns = resolve_apply(apply, needed)?,
+        _ => resolve_unary(&mut plan, wanted, &needed, own)?,
+    }
+    Ok(plan)
+}
+
+/// Resolves a node with one input, from which it needs `needed` and to which it adds `own`.
+fn resolve_unary(
+    plan: &mut Plan,
+    wanted: &[ColumnId],
+    needed: &[ColumnId],
+    own: Vec<ColumnId>,
+) -> Result<(), SqlError> {
+    let input = plan.inputs_mut().remove(0);
+    in_place(input, |input| resolve(input, needed))?;
+    let columns = input.columns.clone();
+    if let Node::Project { exprs, .. } = &mut plan.node {
+        let mut computed: std::collections::BTreeMap<_, _> = std::mem::take(exprs).into_iter().collect();
+        *exprs = wanted
+            .iter()
+            .map(|id| (*id, computed.remove(id).unwrap_or(Expr::Column(*id, SqlType::Null))))
+            .collect();
+    }
+    let mut placed = Ok(());
+    plan.each_own_expr(&mut |expr| placed = placed.clone().and(place(expr, &columns)));
+    plan.columns = match &plan.node {
+        Node::Project { .. } => wanted.to_vec(),
+        Node::Aggregate(aggregation) => aggregation.ids.clone(),
+        _ => [columns, own].concat(),
+    };
+    placed
+}
+
+fn resolve_scan(scan: &mut Scan, wanted: &[ColumnId]) -> Result<(), SqlError> {
+    let mut read: Vec<usize> = wanted.iter().filter_map(|id| scan.column(*id)).collect();
+    scan.filter.iter().for_each(|filter| filter.each_column(&mut |column| read.push(column)));
+    read.sort_unstable();
+    read.dedup();
+    let output = |id: &ColumnId| match scan.column(*id) {
+        Some(column) => position(&read, column),
+        None if *id == scan.key_column() => Ok(read.len()),
+        None => Err(missing(*id)),
+    };
+    scan.output = wanted.iter().map(output).collect::<Result<_, _>>()?;
+    scan.conditions = scan.filter.as_ref().map(Expr::conjuncts).unwrap_or_default().to_vec();
+    scan.conditions.iter_mut().try_for_each(|condition| place(condition, &read))?;
+    scan.read = read.into_iter().map(|column| column as u16).collect();
+    Ok(())
+}
+
+fn resolve_join(join: &mut Join, wanted: &[ColumnId], needed: Vec<ColumnId>) -> Result<(), SqlError> {
+    let of_right = join.inputs[1].defined();
+    let (right, left): (Vec<_>, Vec<_>) = needed.into_iter().partition(|id| of_right.contains(id));
+    for (side, (input, needed)) in join.inputs.iter_mut().zip([left, right]).enumerate() {
+        in_place(input, |input| resolve(input, &needed))?;
+        join.keys.iter_mut().try_for_each(|key| place(&mut key.sides[side], &input.columns))?;
+    }
+    let all = join.inputs.iter().flat_map(|input| &input.columns).copied().chain(join.kind.result());
+    let all: Vec<ColumnId> = all.collect();
+    join.on.iter_mut().try_for_each(|condition| place(condition, &all))?;
+    join.output = wanted.iter().map(|id| position(&all, *id)).collect::<Result<_, _>>()?;
+    Ok(())
+}
+
+/// Returns its columns: the input's, followed by the subquery's or by the answer.
+fn resolve_apply(apply: &mut Apply, needed: Vec<ColumnId>) -> Result<Vec<ColumnId>, SqlError> {
+    let of_subquery = apply.subquery.defined();
+    let (mut inner, outer): (Vec<_>, Vec<_>) = needed.into_iter().partition(|id| of_subquery.contains(id));
+    in_place(&mut apply.input, |input| resolve(input, &outer))?;
+    let columns = &apply.input.columns;
+    apply.arguments.iter_mut().try_for_each(|(_, value)| place(value, columns))?;
+    match &mut apply.kind {
+        JoinKind::Scalar { value } => inner = vec![*value],
+        JoinKind::Quantified { value, comparison, .. } => {
+            place(&mut comparison.of, columns)?;
+            inner = vec![*value];
+        }
+        _ => {}
+    }
+    in_place(&mut apply.subquery, |subquery| resolve_exactly(subquery, &inner))?;
+    Ok([columns.clone(), apply.kind.result().map_or(inner, |result| vec![result])].concat())
+}
