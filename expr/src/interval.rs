@@ -60,7 +60,7 @@ pub fn later(at: i64, count: i64, unit: Unit) -> Option<i64> {
 /// How many whole units lie between two times; negative if the second is earlier.
 pub fn between(from: i64, to: i64, unit: Unit) -> i64 {
     match unit {
-        Unit::Micros(micros) => (to - from) / micros,
+        Unit::Micros(micros) => to.saturating_sub(from) / micros,
         Unit::Months(months) => {
             let (first, last) = (from.min(to), from.max(to));
             let parts = |at: i64| {

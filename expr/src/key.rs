@@ -28,7 +28,17 @@ pub fn hash(values: &[Datum]) -> u64 {
 /// [`hash`] for values that are not adjacent.
 #[inline]
 pub fn hash_each<'v>(values: impl IntoIterator<Item = &'v Datum>) -> u64 {
-    values.into_iter().fold(0, |state, value| mix(state ^ word(value)))
+    let mut state = 0;
+    for value in values {
+        state = mix(state ^ if let Datum::Int(value) = value { *value as u64 } else { word(value) });
+    }
+    state
+}
+
+/// The [`hash`] of a key that is one BIGINT, or one BIGINT UNSIGNED with the same bits.
+#[inline]
+pub(crate) fn hash_integer(value: i64) -> u64 {
+    mix(value as u64)
 }
 
 /// A bijection in which every input bit affects every output bit.
@@ -41,7 +51,6 @@ fn mix(word: u64) -> u64 {
 }
 
 /// Reduces a value to 64 bits that are the same for equal values.
-#[inline]
 fn word(value: &Datum) -> u64 {
     match value {
         Datum::Int(value) | Datum::DateTime(value) | Datum::Time(value) => *value as u64,
@@ -58,7 +67,7 @@ fn word(value: &Datum) -> u64 {
 }
 
 #[inline]
-pub(crate) fn bytes_word(bytes: &[u8]) -> u64 {
+fn bytes_word(bytes: &[u8]) -> u64 {
     let (chunks, rest) = bytes.as_chunks::<8>();
     let start = (bytes.len() as u64).wrapping_mul(GOLDEN_RATIO);
     let state = chunks.iter().fold(start, |state, chunk| mix(state ^ u64::from_le_bytes(*chunk)));
@@ -100,14 +109,18 @@ pub fn equal(a: &[Datum], b: &[Datum]) -> bool {
 }
 
 /// Whether two values are equal as parts of keys.
-#[inline]
+#[inline(always)]
 pub fn equal_values(a: &Datum, b: &Datum) -> bool {
     match (a, b) {
         (Datum::Int(a), Datum::Int(b)) => a == b,
         (Datum::Text(a), Datum::Text(b)) => equal_bytes(a.as_bytes(), b.as_bytes()),
         (Datum::Binary(a), Datum::Binary(b)) => equal_bytes(a, b),
-        _ => class(a) == class(b) && a.sort_order(b).is_eq(),
+        _ => equal_others(a, b),
     }
+}
+
+fn equal_others(a: &Datum, b: &Datum) -> bool {
+    class(a) == class(b) && a.sort_order(b).is_eq()
 }
 
 /// Avoids the call to `memcmp` for the one-letter codes that are common as keys.

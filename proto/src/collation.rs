@@ -135,6 +135,7 @@ impl Collation {
     pub fn compare(self, a: &str, b: &str) -> Ordering {
         match self {
             Collation::Binary => a.cmp(b),
+            Collation::AiCi if let Some(order) = first_difference(a.as_bytes(), b.as_bytes()) => order,
             Collation::AiCi if a.is_ascii() && b.is_ascii() => ascii_codes(a).cmp(ascii_codes(b)),
             _ if a == b => Ordering::Equal,
             Collation::GeneralCi if a.is_ascii() && b.is_ascii() => ascii_weights(a).cmp(ascii_weights(b)),
@@ -246,6 +247,19 @@ fn value_of(char: char) -> u16 {
 
 fn ascii_codes(text: &str) -> impl Iterator<Item = u8> + '_ {
     text.bytes().map(|byte| ASCII[usize::from(byte)]).filter(|&code| code != 0)
+}
+
+/// The order of two texts under [`Collation::AiCi`], if ASCII characters at the same position decide it.
+fn first_difference(a: &[u8], b: &[u8]) -> Option<Ordering> {
+    for (index, (x, y)) in a.iter().zip(b).enumerate() {
+        let (x, y) = (ASCII.get(usize::from(*x))?, ASCII.get(usize::from(*y))?);
+        if x != y {
+            // A character that is followed by one outside ASCII may begin a contraction.
+            let is_alone = |text: &[u8]| text.get(index + 1).is_none_or(u8::is_ascii);
+            return (*x != 0 && *y != 0 && is_alone(a) && is_alone(b)).then(|| x.cmp(y));
+        }
+    }
+    (a.len() == b.len()).then_some(Ordering::Equal)
 }
 
 /// The sort key of an ASCII text under [`Collation::GeneralCi`].

@@ -140,7 +140,6 @@ impl<'a> RowRef<'a> {
     }
 }
 
-#[inline]
 fn is_null(body: &[u8], bit: usize) -> bool {
     body[bit / 8] & (1 << (bit % 8)) != 0
 }

@@ -1,10 +1,12 @@
+use std::cmp::Ordering;
+
 use proptest::prelude::*;
 use twofold_proto::collation::Collation;
 
 use crate::{
     bind::{Binder, Statement},
     decimal::Decimal,
-    expression::{Binary, Context, evaluate::*},
+    expression::{Binary, Context, Expr, Unary, compare::compare, datum_type, evaluate::*},
     parse::{parse, text},
     session::{Identity, Session},
     value::Datum,
@@ -277,7 +279,8 @@ proptest! {
             let _ = binary(operator, &a, &b, &context);
         }
         for operator in [Unary::Not, Unary::Negate, Unary::BitNot, Unary::IsTrue] {
-            let _ = unary(operator, a.clone(), &context);
+            let operand = Expr::Constant(a.clone(), datum_type(&a));
+            let _ = Expr::Unary(operator, Box::new(operand)).evaluate(&[], &context);
         }
     }
 }

@@ -155,7 +155,9 @@ pub fn as_type(datum: Datum, wanted: SqlType) -> Result<Datum, SqlError> {
         (_, Datum::Null) => Datum::Null,
         (SqlType::Decimal { scale, .. }, datum) => datum.rescaled(scale).unwrap_or(datum),
         (SqlType::Double, datum) => Datum::Double(datum.to_f64()),
-        (SqlType::Float, datum) => Datum::Double(f64::from(datum.to_f64() as f32)),
+        (SqlType::Float, datum) => {
+            Datum::Double(f64::from((datum.to_f64() as f32).clamp(f32::MIN, f32::MAX)))
+        }
         (SqlType::Integer { unsigned, .. }, datum) => {
             datum.to_i128().and_then(|number| Datum::integer(number, unsigned)).unwrap_or(datum)
         }

@@ -9,6 +9,9 @@ use super::{
 pub use super::{convert::as_type, pattern::like};
 use crate::{error::SqlError, key::Folding, types::SqlType, value::Datum};
 
+/// A string up to this length does not count toward the statement's memory while it waits for a column or a constant.
+const UNCOUNTED_BYTES_MAX: usize = 4096;
+
 impl Expr {
     /// Its value for this row of the input.
     ///
@@ -98,7 +101,8 @@ impl Expr {
         computed: &'v mut Datum,
     ) -> Result<&'v Datum, SqlError> {
         if let Some(value) = self.stored(row, context) {
-            return Ok(value);
+            let is_long = waiting.as_bytes().is_some_and(|bytes| bytes.len() > UNCOUNTED_BYTES_MAX);
+            return if is_long { context.beside(waiting, || Ok(value)) } else { Ok(value) };
         }
         *computed = context.beside(waiting, || self.evaluate(row, context))?;
         Ok(computed)

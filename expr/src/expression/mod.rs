@@ -9,7 +9,7 @@ pub mod evaluate;
 pub mod function;
 pub mod json;
 mod numeric;
-mod pattern;
+pub(crate) mod pattern;
 mod predicate;
 pub mod set;
 mod small;

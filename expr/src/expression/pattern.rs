@@ -169,57 +169,68 @@ pub fn like(text: &str, pattern: &str, escape: Option<char>, collation: Collatio
     like_ascii(text, pattern, escape, collation).or_else(|| like_chars(text, pattern, escape, collation))
 }
 
-/// LIKE for an ASCII text and a pattern of printable ASCII whose only wildcard is `%`; `None` for others. Under every collation, such
-/// a character equals no other ASCII character, except possibly itself in the other case.
+/// LIKE for an ASCII text and a plain pattern; `None` for others.
 fn like_ascii(text: &str, pattern: &str, escape: Option<char>, collation: Collation) -> Option<bool> {
-    let is_plain =
-        |byte: u8| matches!(byte, b' '..=b'~') & (byte != b'_') & (Some(char::from(byte)) != escape);
-    if !pattern.bytes().all(is_plain)
-        || !text.is_ascii()
-        || text.len().saturating_mul(pattern.len()) > LIKE_MAX / 2
-    {
-        return None;
-    }
-    let exact = collation.is_by_code_point();
+    let is_short = text.len().saturating_mul(pattern.len()) <= LIKE_MAX / 2;
+    let literals = pattern.as_bytes().split(|byte| *byte == b'%');
+    (is_short && is_plain_pattern(pattern, escape) && text.is_ascii())
+        .then(|| has_literals(text.as_bytes(), literals, collation.is_by_code_point()))
+}
+
+/// Whether a pattern is printable ASCII and its only wildcard is `%`. Under every collation, such a character equals no other
+/// ASCII character, except possibly itself in the other case.
+pub(crate) fn is_plain_pattern(pattern: &str, escape: Option<char>) -> bool {
+    pattern
+        .bytes()
+        .all(|byte| matches!(byte, b' '..=b'~') & (byte != b'_') & (Some(char::from(byte)) != escape))
+}
+
+/// Whether an ASCII text matches the plain pattern that has a `%` between each two `literals`. Case counts if `exact` is set.
+pub(crate) fn has_literals<'l>(
+    text: &[u8],
+    mut literals: impl DoubleEndedIterator<Item = &'l [u8]>,
+    exact: bool,
+) -> bool {
     let is_same = |a: &[u8], b: &[u8]| if exact { a == b } else { a.eq_ignore_ascii_case(b) };
-    let mut literals = pattern.as_bytes().split(|byte| *byte == b'%');
-    let (text, prefix) = (text.as_bytes(), literals.next()?);
-    let Some(suffix) = literals.next_back() else { return Some(is_same(text, prefix)) };
+    let prefix = literals.next().unwrap_or_default();
+    let Some(suffix) = literals.next_back() else { return is_same(text, prefix) };
     let Some(mut rest) = text.len().checked_sub(suffix.len()).and_then(|end| text.get(prefix.len()..end))
     else {
-        return Some(false);
+        return false;
     };
     if !is_same(&text[..prefix.len()], prefix) || !is_same(&text[text.len() - suffix.len()..], suffix) {
-        return Some(false);
+        return false;
     }
     for literal in literals.filter(|literal| !literal.is_empty()) {
+        let (last, last_letter) = (literal.len() - 1, literal[literal.len() - 1]);
         let mut starts =
             memchr::memchr2_iter(literal[0].to_ascii_lowercase(), literal[0].to_ascii_uppercase(), rest);
-        match starts
-            .find(|start| rest[*start..].get(..literal.len()).is_some_and(|part| is_same(part, literal)))
-        {
+        // Comparing the last letter first rejects most candidates cheaply.
+        let is_match = |start: &usize| {
+            rest.get(start + last).is_some_and(|letter| letter.eq_ignore_ascii_case(&last_letter))
+                && is_same(&rest[*start..=start + last], literal)
+        };
+        match starts.find(is_match) {
             Some(start) => rest = &rest[start + literal.len()..],
-            None => return Some(false),
+            None => return false,
         }
     }
-    Some(true)
+    true
 }
 
 fn like_chars(text: &str, pattern: &str, escape: Option<char>, collation: Collation) -> Option<bool> {
-    let is_same = |a: char, b: char| {
-        a == b || collation.compare(a.encode_utf8(&mut [0; 4]), b.encode_utf8(&mut [0; 4])).is_eq()
-    };
-    let text: Vec<char> = text.chars().collect();
+    let mut buffer = Vec::new();
+    let mut text: Vec<Letter> = text.chars().map(Letter::new).collect();
     let mut parts = Vec::new();
     let mut chars = pattern.chars().peekable();
     while let Some(char) = chars.next() {
         parts.push(match char {
             char if Some(char) == escape && chars.peek().is_some() => {
-                Part::Char(chars.next().unwrap_or(char))
+                Part::Char(Letter::new(chars.next().unwrap_or(char)))
             }
             '%' => Part::Any,
             '_' => Part::One,
-            char => Part::Char(char),
+            char => Part::Char(Letter::new(char)),
         });
     }
     // Where the last `%` stands, and how far into the text it reaches: only there another attempt is to be made.
@@ -227,13 +238,17 @@ fn like_chars(text: &str, pattern: &str, escape: Option<char>, collation: Collat
     let mut left = text.len() + LIKE_MAX;
     while at < text.len() {
         left = left.checked_sub(1)?;
+        let is_same = match parts.get_mut(part) {
+            Some(Part::Char(letter)) => letter.equals(&mut text[at], collation, &mut buffer),
+            _ => false,
+        };
         match parts.get(part) {
             Some(Part::Any) => {
                 back = Some((part, at));
                 part += 1;
             }
             Some(Part::One) => (at, part) = (at + 1, part + 1),
-            Some(Part::Char(char)) if is_same(*char, text[at]) => (at, part) = (at + 1, part + 1),
+            Some(Part::Char(_)) if is_same => (at, part) = (at + 1, part + 1),
             _ => {
                 let Some((any, reach)) = back else { return Some(false) };
                 back = Some((any, reach + 1));
@@ -248,7 +263,44 @@ fn like_chars(text: &str, pattern: &str, escape: Option<char>, collation: Collat
 enum Part {
     Any,
     One,
-    Char(char),
+    Char(Letter),
+}
+
+/// A character that remembers its sort key, because backtracking can compare it many times.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Letter {
+    char: char,
+    /// The key's length and its first three bytes; 0 until it is needed.
+    digest: u32,
+}
+
+impl Letter {
+    fn new(char: char) -> Letter {
+        Letter { char, digest: 0 }
+    }
+
+    fn digest(&mut self, collation: Collation, buffer: &mut Vec<u8>) -> u32 {
+        if self.digest == 0 {
+            buffer.clear();
+            collation.put_sort_key(self.char.encode_utf8(&mut [0; 4]), buffer);
+            let byte = |index: usize| buffer.get(index).copied().unwrap_or(0);
+            self.digest = u32::from_be_bytes([buffer.len() as u8 + 1, byte(0), byte(1), byte(2)]);
+        }
+        self.digest
+    }
+
+    fn equals(&mut self, other: &mut Letter, collation: Collation, buffer: &mut Vec<u8>) -> bool {
+        if self.char == other.char || collation.is_by_code_point() {
+            return self.char == other.char;
+        }
+        let digest = self.digest(collation, buffer);
+        let is_whole_key = digest >> 24 <= 4;
+        digest == other.digest(collation, buffer)
+            && (is_whole_key
+                || collation
+                    .compare(self.char.encode_utf8(&mut [0; 4]), other.char.encode_utf8(&mut [0; 4]))
+                    .is_eq())
+    }
 }
 
 #[cfg(test)]
@@ -259,15 +311,14 @@ mod tests {
     use crate::collation::{ALL, by_name};
 
     #[test]
-    fn ascii_characters_compare_as_their_collation_does() {
+    fn characters_compare_as_their_collation_does() {
+        let characters = || ('\0'..='\x7f').chain("äÄßẞ\u{301}ﬃﬄ㍿ﷺ한국😀😁".chars()).map(String::from);
         for collation in ALL.map(|named| by_name(named.name).unwrap()) {
-            for (text, pattern) in
-                ('\0'..='\x7f').flat_map(|a| ('\0'..='\x7f').map(move |b| (a.to_string(), b.to_string())))
-            {
-                assert_eq!(
-                    like(&text, &pattern, None, collation),
-                    like_chars(&text, &pattern, None, collation)
-                );
+            for pattern in characters().filter(|pattern| pattern != "%" && pattern != "_") {
+                for text in characters() {
+                    let expected = Some(collation.compare(&text, &pattern).is_eq());
+                    assert_eq!(like(&text, &pattern, None, collation), expected, "{text:?} {pattern:?}");
+                }
             }
         }
     }

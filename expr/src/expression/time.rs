@@ -66,7 +66,9 @@ pub(super) fn call(function: Function, values: &[Datum], context: &Context<'_>) 
             let unit = unit_of(&values[0])?;
             at(1)?.zip(at(2)?).map(|(from, to)| Datum::Int(interval::between(from, to, unit)))
         }
-        Function::Part => part(&values[0].text(), &values[1], context)?.map(|part| Datum::Int(part.abs())),
+        Function::Part => {
+            part(&values[0].text(), &values[1], context)?.map(|part| Datum::Int(part.saturating_abs()))
+        }
         Function::SignedPart => part(&values[0].text(), &values[1], context)?.map(Datum::Int),
         Function::DateDiff => at(0)?.zip(at(1)?).map(|(a, b)| Datum::Int((day(a) - day(b)).into())),
         Function::DateOf => at(0)?.map(|at| Datum::Date(day(at))),
@@ -130,9 +132,8 @@ pub(super) fn calendar_part(name: &str, value: &Datum) -> Option<i64> {
 fn part(name: &str, value: &Datum, context: &Context<'_>) -> Result<Option<i64>, SqlError> {
     Ok(match name {
         "hour" => to_span(value, context)?.map(|span| span / 3_600_000_000),
-        "minute" | "second" | "microsecond" => {
-            to_span(value, context)?.and_then(|span| Some(interval::part(name, span.abs())? * span.signum()))
-        }
+        "minute" | "second" | "microsecond" => to_span(value, context)?
+            .and_then(|span| Some(interval::part(name, span.saturating_abs())? * span.signum())),
         "year" => fields(value, context)?.map(|date| date.year),
         "quarter" => fields(value, context)?.map(|date| (date.month + 2) / 3),
         "month" => fields(value, context)?.map(|date| date.month),

@@ -85,7 +85,7 @@ impl States {
     }
 
     /// Adds an input row to a group, and adjusts `bytes` by the change in memory.
-    #[inline]
+    #[inline(always)]
     pub fn add(
         &mut self,
         aggregate: &Aggregate,
@@ -102,13 +102,14 @@ impl States {
         };
         if let States::Sums(sums) = self
             && let Some(value) = argument.small_number(row)
-            && sums[group].try_add(value.digits.into(), value.scale)
+            && sums[group].try_add(value.digits.into(), value.scale())
         {
             return Ok(());
         }
         self.add_value(aggregate, argument, group, row, context, bytes)
     }
 
+    #[inline(never)]
     fn add_value(
         &mut self,
         aggregate: &Aggregate,

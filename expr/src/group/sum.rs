@@ -27,14 +27,14 @@ impl Default for Sum {
 }
 
 impl Sum {
-    /// Adds one value if that needs no change of scale or representation. Returns whether it did.
+    /// Adds one value if that needs no rescaling and the total fits. Returns whether it did.
     #[inline]
     pub fn try_add(&mut self, more_digits: i128, more_scale: u8) -> bool {
         if let Sum::Exact { digits, scale, count } = self
-            && *scale == more_scale
+            && (*scale == more_scale || *count == 0)
             && let Some(total) = digits.checked_add(more_digits)
         {
-            (*digits, *count) = (total, count.wrapping_add(1));
+            (*digits, *scale, *count) = (total, more_scale, count.wrapping_add(1));
             return true;
         }
         false

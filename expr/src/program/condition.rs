@@ -5,7 +5,10 @@
 
 use twofold_proto::collation::Collation;
 
-use super::cost::{KEY_GROWTH, Linear, UNIT, Usage};
+use super::{
+    cost::{KEY_GROWTH, Linear, UNIT, Usage},
+    text_test::TextTest,
+};
 use crate::{
     decimal::SCALE_MAX,
     error::SqlError,
@@ -15,9 +18,6 @@ use crate::{
     value::Datum,
     wide::Rounding,
 };
-
-/// Up to this many texts, comparing with each is faster than computing a sort key.
-const SHORT_LIST: usize = 3;
 
 /// Has the same value and the same warnings as its expression.
 #[derive(Debug)]
@@ -56,6 +56,7 @@ pub(super) enum Test {
         sorted_keys: Vec<Vec<u8>>,
         otherwise: Option<bool>,
     },
+    Text(TextTest),
 }
 
 /// A mapping of values to integers that preserves their order.
@@ -179,12 +180,13 @@ impl Condition {
 }
 
 impl Test {
-    /// The result of a list's test, or of any test for NULL; `None` if the expression must decide.
+    /// The result of any test but that of a range; `None` if the expression must decide.
     #[inline]
     fn look_up(&self, value: &Datum, usage: &mut Usage) -> Option<Option<bool>> {
         usage.cost += 4 * UNIT;
         let (found, otherwise) = match (self, value) {
             (_, Datum::Null) => return Some(None),
+            (Test::Text(test), Datum::Text(text)) => return test.holds(text.as_bytes(), usage).map(Some),
             (Test::Numbers { domain, sorted, otherwise }, _) => {
                 (sorted.binary_search(&domain.integer(value)?), otherwise)
             }
@@ -203,6 +205,15 @@ impl Test {
 fn direct(expr: &Expr, collation: Collation) -> Option<(usize, Test)> {
     match expr {
         Expr::Collated(inner, collation) => direct(inner, *collation),
+        Expr::Binary(Binary::Equal, of, constant)
+            if let Expr::Column(column, _) = **of
+                && let Some(test) = TextTest::one_of(std::slice::from_ref(constant), collation) =>
+        {
+            Some((column, Test::Text(test)))
+        }
+        Expr::Like(of, pattern, escape) if let Expr::Column(column, _) = **of => {
+            Some((column, Test::Text(TextTest::like(pattern, *escape, collation)?)))
+        }
         Expr::Binary(operator, left, right) => match (&**left, &**right) {
             (Expr::Column(column, of), constant) => Some((*column, comparison(*operator, *of, constant)?)),
             (constant, Expr::Column(column, of)) => {
@@ -248,8 +259,11 @@ fn list(of: SqlType, items: &[Expr], collation: Collation) -> Option<Test> {
         sorted.sort_unstable();
         return Some(Test::Numbers { domain, sorted, otherwise });
     }
+    if let Some(test) = TextTest::one_of(items, collation) {
+        return Some(Test::Text(test));
+    }
     let key = |item: &Expr| match item {
-        Expr::Constant(Datum::Text(text), _) if items.len() > SHORT_LIST => Some(collation.sort_key(text)),
+        Expr::Constant(Datum::Text(text), _) => Some(collation.sort_key(text)),
         _ => None,
     };
     let mut sorted_keys: Vec<Vec<u8>> = values.map(key).collect::<Option<_>>()?;

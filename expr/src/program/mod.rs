@@ -16,8 +16,10 @@ mod reply;
 mod run;
 mod sink;
 mod source;
+mod stored_test;
 #[cfg(test)]
 mod tests;
+mod text_test;
 
 use twofold_proto::ids::{IndexId, TableId};
 

@@ -2,6 +2,7 @@
 
 use twofold_proto::{
     ids::TableId,
+    row::Accessor,
     schema::{ColumnType, Schema},
     wire::Malformed,
 };
@@ -11,7 +12,8 @@ use super::{
     check::{COST_MAX, require},
     condition::Condition,
     cost::{Linear, Meter, UNIT},
-    source::Source,
+    source::{Form, Source},
+    stored_test::StoredTest,
 };
 use crate::{
     batch::Batch,
@@ -33,7 +35,7 @@ pub struct Prepared {
     pub(super) program: Program,
     pub(super) filter: Vec<Filter>,
     /// One for each of [`Program::key_filters`].
-    pub(super) key_filters: Vec<Stage>,
+    pub(super) key_filters: Vec<PreparedKeyFilter>,
     pub(super) joins: Vec<PreparedJoin>,
     pub(super) output: Stage,
     /// The most columns that the row has at any stage.
@@ -51,8 +53,17 @@ pub(super) struct Stage {
 
 #[derive(Debug)]
 pub(super) struct Filter {
+    /// Tried first. If it decides, nothing is loaded.
+    pub stored: Option<StoredTest>,
     pub loads: Vec<Source>,
     pub condition: Condition,
+}
+
+#[derive(Debug)]
+pub(super) struct PreparedKeyFilter {
+    /// Set if the key is one integer column. If that can be read directly, nothing is loaded.
+    pub integer: Option<Accessor>,
+    pub stage: Stage,
 }
 
 #[derive(Debug)]
@@ -92,11 +103,13 @@ impl Prepared {
     ) -> Result<Prepared, Malformed> {
         let costs = program.costs()?;
         let mut compiler = Compiler {
-            unread: Source::all(schema, &program.columns, 0)?.into_iter().map(Some).collect(),
+            sources: Source::all(schema, &program.columns, 0)?,
+            is_loaded: vec![false; program.columns.len()],
             strings: program.columns.iter().map(|(_, sql_type)| sql_type.is_string()).collect(),
         };
         let filter = compiler.filters(&program.filter);
-        let key_filters = program.key_filters.iter().map(|filter| compiler.stage(&filter.values)).collect();
+        let key_filters =
+            program.key_filters.iter().map(|filter| compiler.key_filter(&filter.values)).collect();
         let joins = program.joins.iter().map(|join| compiler.join(join, &partner_schema));
         let joins = joins.collect::<Result<Vec<_>, _>>()?;
         let output = Stage { loads: compiler.loads(output_exprs(&program.output)), cost: costs.output };
@@ -137,8 +150,10 @@ fn output_exprs(output: &Output) -> Vec<&Expr> {
 }
 
 struct Compiler {
-    /// The columns of the scanned table that no stage has loaded yet.
-    unread: Vec<Option<Source>>,
+    /// The columns of the scanned table.
+    sources: Vec<Source>,
+    /// For each of them, whether a stage so far always loads it.
+    is_loaded: Vec<bool>,
     /// For each column of the row so far, whether it can hold strings.
     strings: Vec<bool>,
 }
@@ -147,7 +162,12 @@ impl Compiler {
     fn loads<'e>(&mut self, exprs: impl IntoIterator<Item = &'e Expr>) -> Vec<Source> {
         let mut loads = Vec::new();
         for expr in exprs {
-            expr.each_column(&mut |column| loads.extend(self.unread.get_mut(column).and_then(Option::take)));
+            expr.each_column(&mut |column| {
+                if let Some(is_loaded @ false) = self.is_loaded.get_mut(column) {
+                    *is_loaded = true;
+                    loads.push(self.sources[column].clone());
+                }
+            });
         }
         loads
     }
@@ -163,15 +183,28 @@ impl Compiler {
         Stage { loads: self.loads(exprs), cost }
     }
 
+    fn key_filter(&mut self, values: &[Expr]) -> PreparedKeyFilter {
+        let source = if let [Expr::Column(column, _)] = values { self.sources.get(*column) } else { None };
+        let integer = source
+            .filter(|source| matches!(source.form, Form::Int | Form::UInt))
+            .map(|source| source.accessor);
+        let stage = self.stage(values);
+        stage.loads.iter().for_each(|source| self.is_loaded[source.target] = integer.is_none());
+        PreparedKeyFilter { integer, stage }
+    }
+
     fn condition(&self, expr: &Expr) -> Condition {
         Condition::new(expr, &|expr| self.cost(expr))
     }
 
     fn filters(&mut self, exprs: &[Expr]) -> Vec<Filter> {
-        exprs
-            .iter()
-            .map(|expr| Filter { loads: self.loads([expr]), condition: self.condition(expr) })
-            .collect()
+        let filter = |expr| {
+            let (loads, condition) = (self.loads([expr]), self.condition(expr));
+            let stored = StoredTest::new(expr, &condition, &self.sources);
+            loads.iter().for_each(|source| self.is_loaded[source.target] = stored.is_none());
+            Filter { stored, loads, condition }
+        };
+        exprs.iter().map(filter).collect()
     }
 
     fn join<'s>(

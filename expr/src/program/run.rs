@@ -201,6 +201,7 @@ impl<'p> Runner<'p> {
         }
     }
 
+    #[inline]
     fn run(&mut self, stored: &RowRef<'_>, partners: &dyn Partners) -> Result<(), Stop> {
         self.usage.longest = 0;
         self.usage.cost += WORK_UNIT;
@@ -230,12 +231,20 @@ impl<'p> Runner<'p> {
 
     #[inline(always)]
     fn load(&mut self, sources: &[Source], stored: &RowRef<'_>) -> Result<(), Stop> {
+        let row = *stored;
         for source in sources {
-            let length = source.load(stored, &mut self.row[source.target])?;
-            self.note_string(length)?;
+            if !source.reload(&row, &mut self.row[source.target]) {
+                self.load_one(source, stored)?;
+            }
         }
         self.usage.cost += UNIT * sources.len() as u64;
         Ok(())
+    }
+
+    #[inline(never)]
+    fn load_one(&mut self, source: &Source, stored: &RowRef<'_>) -> Result<(), Stop> {
+        let length = source.load(stored, &mut self.row[source.target])?;
+        self.note_string(length)
     }
 
     /// Accounts for a string that has entered the row.
@@ -254,8 +263,11 @@ impl<'p> Runner<'p> {
     #[inline(always)]
     fn passes(&mut self, filters: &[Filter], stored: &RowRef<'_>) -> Result<bool, Stop> {
         for filter in filters {
-            self.load(&filter.loads, stored)?;
-            if filter.condition.truth(&self.row, &self.context, &mut self.usage)? != Some(true) {
+            let holds = match filter.stored.as_ref().and_then(|test| test.holds(stored, &mut self.usage)) {
+                Some(holds) => holds,
+                None => self.holds(filter, stored)?,
+            };
+            if !holds {
                 return Ok(false);
             }
         }
@@ -263,24 +275,37 @@ impl<'p> Runner<'p> {
     }
 
     #[inline(never)]
+    fn holds(&mut self, filter: &Filter, stored: &RowRef<'_>) -> Result<bool, Stop> {
+        self.load(&filter.loads, stored)?;
+        Ok(filter.condition.truth(&self.row, &self.context, &mut self.usage)? == Some(true))
+    }
+
+    #[inline]
     fn passes_key_filters(&mut self, stored: &RowRef<'_>) -> Result<bool, Stop> {
-        let prepared = self.prepared;
-        for (index, (filter, stage)) in
-            prepared.program.key_filters.iter().zip(&prepared.key_filters).enumerate()
-        {
-            self.load(&stage.loads, stored)?;
-            self.usage.charge(stage.cost);
-            let key = key_of(
-                &filter.values,
-                &self.row,
-                &self.context,
-                &mut self.keys[prepared.joins.len() + index],
-            )?;
-            if !key.is_some_and(|key| filter.filter.contains(key::hash(key))) {
+        let filters = self.prepared.program.key_filters.iter().zip(&self.prepared.key_filters);
+        for (index, (filter, prepared)) in filters.enumerate() {
+            self.usage.cost += WORK_UNIT;
+            let hash = match prepared.integer.as_ref().and_then(|column| column.integer(stored)) {
+                Some(integer) => Some(key::hash_integer(integer)),
+                None => self.key_hash(index, stored)?,
+            };
+            if !hash.is_some_and(|hash| filter.filter.contains(hash)) {
                 return Ok(false);
             }
         }
         Ok(true)
+    }
+
+    /// The hash of the values of key filter number `index`; `None` if one is NULL.
+    #[inline(never)]
+    fn key_hash(&mut self, index: usize, stored: &RowRef<'_>) -> Result<Option<u64>, Stop> {
+        let prepared = self.prepared;
+        let (values, stage) =
+            (&prepared.program.key_filters[index].values, &prepared.key_filters[index].stage);
+        self.load(&stage.loads, stored)?;
+        self.usage.charge(stage.cost);
+        let buffer = &mut self.keys[prepared.joins.len() + index];
+        Ok(key_of(values, &self.row, &self.context, buffer)?.map(key::hash))
     }
 
     #[inline(never)]

@@ -56,9 +56,12 @@ impl<'p> Sink<'p> {
     pub fn push(&mut self, row: &[Datum], context: &Context<'_>) -> Result<usize, SqlError> {
         match self {
             Sink::Rows { values, encoded, len } => {
-                let (start, mut computed) = (encoded.len(), Datum::Null);
+                let start = encoded.len();
                 for value in *values {
-                    put_datum(value.borrow(row, context, &mut computed)?, encoded);
+                    match value {
+                        Expr::Column(column, _) => put_datum(&row[*column], encoded),
+                        _ => put_datum(&value.evaluate(row, context)?, encoded),
+                    }
                     check_size(encoded.len() - start)?;
                 }
                 *len += 1;

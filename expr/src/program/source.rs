@@ -20,16 +20,16 @@ use crate::{
 #[derive(Clone, Debug)]
 pub(super) struct Source {
     pub target: usize,
-    accessor: Accessor,
-    form: Form,
+    pub accessor: Accessor,
+    pub form: Form,
     column: u16,
     column_type: ColumnType,
     sql_type: SqlType,
 }
 
 /// The variant of [`Datum`] that [`Datum::from_column`] produces, where there is a fast path for it.
-#[derive(Clone, Copy, Debug)]
-enum Form {
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Form {
     Int,
     UInt,
     Decimal(u8),
@@ -70,22 +70,23 @@ impl Source {
         Ok(Source { target, accessor: Accessor::new(schema, column), form, column, column_type, sql_type })
     }
 
-    /// Reads the column into `value`, reusing its buffer. Returns the length of a string, or 0.
+    /// Reads an integer into `value` if that is of the same variant already, as it is after an earlier row. Returns whether it did.
     #[inline(always)]
-    pub fn load(&self, row: &RowRef<'_>, value: &mut Datum) -> Result<usize, Malformed> {
-        let Some(integer) = self.accessor.integer(row) else { return self.load_other(row, value) };
-        // Overwriting the payload of the previous row's value avoids the check whether that value must be dropped.
-        match (self.form, &mut *value) {
+    pub fn reload(&self, row: &RowRef<'_>, value: &mut Datum) -> bool {
+        let Some(integer) = self.accessor.integer(row) else { return false };
+        match (self.form, value) {
             (Form::Int, Datum::Int(old)) | (Form::DateTime, Datum::DateTime(old)) => *old = integer,
             (Form::Decimal(scale), Datum::Decimal(old)) => *old = Decimal { digits: integer.into(), scale },
             (Form::Date, Datum::Date(old)) => *old = integer as i32,
             (Form::UInt, Datum::UInt(old)) => *old = integer as u64,
-            _ => return self.load_any(row, value),
+            _ => return false,
         }
-        Ok(0)
+        true
     }
 
-    fn load_other(&self, row: &RowRef<'_>, value: &mut Datum) -> Result<usize, Malformed> {
+    /// Reads the column into `value`, reusing its buffer. Returns the length of a string, or 0.
+    #[inline]
+    pub fn load(&self, row: &RowRef<'_>, value: &mut Datum) -> Result<usize, Malformed> {
         if let (Form::Text, Datum::Text(buffer)) = (self.form, &mut *value)
             && let Some(bytes) = self.accessor.bytes(row)
         {

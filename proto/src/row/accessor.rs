@@ -1,6 +1,6 @@
 //! Fast reads of one column from many rows.
 
-use super::{RowRef, is_null};
+use super::RowRef;
 use crate::schema::{Family, Place, Schema};
 
 /// The position of a column in rows of the schema's newest layout, computed once for a scan.
@@ -11,14 +11,19 @@ use crate::schema::{Family, Place, Schema};
 pub struct Accessor {
     /// The number of columns, which identifies a layout among those of a table.
     columns: usize,
+    /// The byte of the null bitmap that has the column's bit, and the mask of that bit.
+    null: (u32, u8),
     position: Position,
 }
 
+/// The two most common types have variants of their own, which saves a second dispatch per value.
 #[derive(Clone, Copy, Debug)]
 enum Position {
-    KeyInteger { offset: usize, width: usize, signed: bool },
-    BodyInteger { bit: usize, offset: usize, width: usize, signed: bool },
-    Variable { bit: usize, rank: usize },
+    I64 { offset: u32 },
+    I32 { offset: u32 },
+    BodyInteger { offset: u32, width: u8, signed: bool },
+    KeyInteger { offset: u32, width: u8, signed: bool },
+    Variable { rank: u32 },
     Other,
 }
 
@@ -34,43 +39,64 @@ impl Accessor {
                 Place::Key(position) if is_integer => {
                     let before = schema.primary_key[..position].iter().map(|column| type_of(*column).width());
                     let offset = before.sum::<Option<usize>>()?;
-                    Some(Position::KeyInteger { offset, width: type_of(column).width()?, signed })
+                    Some(Position::KeyInteger {
+                        offset: offset as u32,
+                        width: type_of(column).width()? as u8,
+                        signed,
+                    })
                 }
-                Place::Fixed { bit, offset, width } if is_integer => {
-                    Some(Position::BodyInteger { bit, offset, width, signed })
+                Place::Fixed { offset, width: 8, .. } if is_integer => {
+                    Some(Position::I64 { offset: offset as u32 })
                 }
-                Place::Variable { bit, rank } => Some(Position::Variable { bit, rank }),
+                Place::Fixed { offset, width: 4, .. } if signed => {
+                    Some(Position::I32 { offset: offset as u32 })
+                }
+                Place::Fixed { offset, width, .. } if is_integer => {
+                    Some(Position::BodyInteger { offset: offset as u32, width: width as u8, signed })
+                }
+                Place::Variable { rank, .. } => Some(Position::Variable { rank: rank as u32 }),
                 Place::Key(_) | Place::Fixed { .. } => None,
             }
         });
-        Accessor { columns: places.len(), position: position.unwrap_or(Position::Other) }
+        let null = match places.get(usize::from(column)) {
+            Some(Place::Fixed { bit, .. } | Place::Variable { bit, .. }) => (*bit as u32 / 8, 1 << (bit % 8)),
+            _ => (0, 0),
+        };
+        Accessor { columns: places.len(), null, position: position.unwrap_or(Position::Other) }
+    }
+
+    /// The row's body, if it has the expected layout and the column is not NULL.
+    #[inline(always)]
+    fn body<'a>(&self, row: &RowRef<'a>) -> Option<&'a [u8]> {
+        let (byte, mask) = self.null;
+        (row.layout.places.len() == self.columns && row.body.get(byte as usize)? & mask == 0)
+            .then_some(row.body)
     }
 
     /// The value of an integer, date or time column. An unsigned value is cast to `i64`.
     #[inline(always)]
     pub fn integer(&self, row: &RowRef<'_>) -> Option<i64> {
         match self.position {
-            Position::BodyInteger { bit, offset, width, signed } => {
-                if row.layout.places.len() != self.columns || is_null(row.body, bit) {
-                    return None;
-                }
-                let bytes = row.body.get(offset..)?;
-                let bits = match width {
-                    8 => return Some(i64::from_le_bytes(*bytes.first_chunk()?)),
-                    4 => u32::from_le_bytes(*bytes.first_chunk()?).into(),
-                    2 => u16::from_le_bytes(*bytes.first_chunk()?).into(),
-                    _ => i64::from(*bytes.first()?),
-                };
-                let unused = if signed { 64 - 8 * width } else { 0 };
-                Some(bits << unused >> unused)
+            Position::I64 { offset } => chunk(self.body(row)?, offset).map(i64::from_le_bytes),
+            Position::I32 { offset } => {
+                chunk(self.body(row)?, offset).map(|bytes| i32::from_le_bytes(bytes).into())
+            }
+            Position::BodyInteger { offset, width, signed } => {
+                let body = self.body(row)?;
+                Some(match (width, signed) {
+                    (4, _) => u32::from_le_bytes(chunk(body, offset)?).into(),
+                    (2, true) => i16::from_le_bytes(chunk(body, offset)?).into(),
+                    (2, false) => u16::from_le_bytes(chunk(body, offset)?).into(),
+                    (_, true) => i8::from_le_bytes(chunk(body, offset)?).into(),
+                    (_, false) => u8::from_le_bytes(chunk(body, offset)?).into(),
+                })
             }
             Position::KeyInteger { offset, width, signed } => {
-                let bytes = row.key.get(offset..)?;
                 let bits = match width {
-                    8 => i64::from_be_bytes(*bytes.first_chunk()?),
-                    4 => u32::from_be_bytes(*bytes.first_chunk()?).into(),
-                    2 => u16::from_be_bytes(*bytes.first_chunk()?).into(),
-                    _ => i64::from(*bytes.first()?),
+                    8 => i64::from_be_bytes(chunk(row.key, offset)?),
+                    4 => u32::from_be_bytes(chunk(row.key, offset)?).into(),
+                    2 => u16::from_be_bytes(chunk(row.key, offset)?).into(),
+                    _ => u8::from_be_bytes(chunk(row.key, offset)?).into(),
                 };
                 // Flipping the sign bit has added half of the range.
                 Some(bits.wrapping_sub(i64::from(signed) << (8 * width - 1)))
@@ -82,19 +108,22 @@ impl Accessor {
     /// The bytes of a text or binary column.
     #[inline(always)]
     pub fn bytes<'a>(&self, row: &RowRef<'a>) -> Option<&'a [u8]> {
-        let Position::Variable { bit, rank } = self.position else { return None };
-        if row.layout.places.len() != self.columns || is_null(row.body, bit) {
-            return None;
-        }
+        let Position::Variable { rank } = self.position else { return None };
+        let body = self.body(row)?;
         // Only lengths that take one byte.
         let length_at =
-            |at: usize| row.body.get(at).filter(|length| **length < 0x80).map(|length| usize::from(*length));
+            |at: usize| body.get(at).filter(|length| **length < 0x80).map(|length| usize::from(*length));
         let mut at = row.layout.variable_start;
         for _ in 0..rank {
             at += 1 + length_at(at)?;
         }
-        row.body.get(at + 1..at + 1 + length_at(at)?)
+        body.get(at + 1..at + 1 + length_at(at)?)
     }
+}
+
+#[inline(always)]
+fn chunk<const N: usize>(bytes: &[u8], offset: u32) -> Option<[u8; N]> {
+    bytes.get(offset as usize..offset as usize + N)?.try_into().ok()
 }
 
 #[cfg(test)]

@@ -35,6 +35,7 @@ const TYPES: [SqlType; 6] = [
     SqlType::Varchar(20),
     SqlType::Decimal { precision: 30, scale: 1 },
 ];
+const TEXTS: &str = "[aA ]{0,2}|[aAä1 %\t]{0,3}";
 const UNLIMITED: Limits = Limits { work: u64::MAX, bytes: usize::MAX, rows: usize::MAX };
 
 /// A table with the columns [`TYPES`], a primary key on the first and an index on the second. It is its own partner.
@@ -168,7 +169,7 @@ fn any_rows() -> impl Strategy<Value = Vec<Vec<Datum>>> {
         nullable((0i64..3).prop_map(Datum::Int).boxed()),
         nullable("-?[0-2]\\.[05]0".prop_map(|text| number(&text)).boxed()),
         nullable((-2i32..3).prop_map(Datum::Date).boxed()),
-        nullable("[aAä1 ]{0,2}".prop_map(Datum::Text).boxed()),
+        nullable(TEXTS.prop_map(Datum::Text).boxed()),
         nullable("[1-9][0-9]{0,25}\\.[0-9]".prop_map(|text| number(&text)).boxed()),
     ];
     let numbered = |(index, values): (i64, Vec<Datum>)| [vec![Datum::Int(index)], values].concat();
@@ -182,14 +183,14 @@ fn any_condition() -> impl Strategy<Value = Expr> {
             SqlType::Date => {
                 (-4i64..5).prop_map(|halves| Datum::DateTime(halves * crate::temporal::DAY / 2)).boxed()
             }
-            SqlType::Varchar(_) => "[aAä1 ]{0,2}".prop_map(Datum::Text).boxed(),
+            SqlType::Varchar(_) => TEXTS.prop_map(Datum::Text).boxed(),
             _ => "-?[0-2](\\.[05]0?1?)?".prop_map(|text| number(&text)).boxed(),
         };
         prop::collection::vec(prop_oneof![8 => typed, 1 => any_datum()].prop_map(constant), 2..7)
     };
     let operands = (0..TYPES.len()).prop_flat_map(move |index| (Just(column(index)), near(index)));
     let choices = (
-        0..4,
+        0..7,
         prop::sample::select(&BINARY[11..18]),
         prop::option::of(prop::sample::select(&COLLATIONS[..])),
     );
@@ -199,18 +200,22 @@ fn any_condition() -> impl Strategy<Value = Expr> {
             0 => Expr::binary(operator, of, a),
             1 => Expr::binary(operator, a, of),
             2 => Expr::Between(Box::new(of), Box::new((a, b))),
+            3 => Expr::binary(Binary::Equal, of, a),
+            4 => Expr::Like(Box::new(of), Box::new(a), Some('1')),
+            5 => Expr::binary(operator, of, column(items.len() - 2)),
             _ => Expr::In(Box::new(of), items),
         };
         condition.collated(collation)
     });
-    leaf.prop_recursive(2, 6, 3, |inner| {
+    let nested = leaf.clone().prop_recursive(2, 6, 3, |inner| {
         let parts = prop::collection::vec(inner.clone(), 0..3);
         prop_oneof![
             parts.clone().prop_map(Expr::All),
             parts.prop_map(Expr::Any),
             inner.prop_map(|inner| inner.negated(true))
         ]
-    })
+    });
+    prop_oneof![(leaf, any::<bool>()).prop_map(|(leaf, negated)| leaf.negated(negated)), nested]
 }
 
 #[test]
@@ -282,6 +287,14 @@ proptest! {
     }
 
     #[test]
+    fn tests_of_stored_rows_agree_with_evaluation(expr in any_condition(), rows in any_rows()) {
+        let expected: Vec<_> = rows.iter().filter(|row| expr.holds(row, &Context::default()).unwrap()).cloned().collect();
+        let program = Program { filter: vec![expr], ..program(Output::Rows((0..6).map(column).collect())) };
+        prop_assume!(program.check().is_ok());
+        prop_assert_eq!(Stored::new(&rows).run(&program, UNLIMITED), expected);
+    }
+
+    #[test]
     fn fast_arithmetic_agrees_with_the_operators(a in any_datum(), b in any_datum(), operator in prop::sample::select(&BINARY[..3])) {
         let (expr, context) = (Expr::binary(operator, column(0), column(1)), Context::default());
         let expected = binary(operator, &a, &b, &context);
@@ -291,14 +304,14 @@ proptest! {
 
 proptest! {
     #[test]
-    fn filters_select_rows(rows in any_rows(), filter in prop::collection::vec(any_condition(), 0..3), wanted in 0i64..3) {
+    fn filters_select_rows(rows in any_rows(), filter in prop::collection::vec(any_condition(), 0..3), wanted in 0i64..3, direct: bool) {
         let mut bloom = BloomFilter::new(1000);
         bloom.insert(key::hash(&[Datum::Int(wanted)]));
         let is_selected = |row: &&Vec<Datum>| {
             row[1] == Datum::Int(wanted) && filter.iter().all(|condition| condition.holds(row, &Context::default()).unwrap())
         };
         let expected: Vec<Vec<Datum>> = rows.iter().filter(is_selected).cloned().collect();
-        let key_filters = vec![KeyFilter { values: vec![column(1)], filter: bloom }];
+        let key_filters = vec![KeyFilter { values: vec![if direct { column(1) } else { column(1).collated(Some(Collation::AiCi)) }], filter: bloom }];
         let program = Program { filter, key_filters, ..program(Output::Rows((0..6).map(column).collect())) };
         prop_assert_eq!(Stored::new(&rows).run(&program, Limits { rows: 2, ..UNLIMITED }), expected);
     }
