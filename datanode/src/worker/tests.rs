@@ -36,6 +36,7 @@ mod inspect;
 mod joining;
 mod memory;
 mod outcomes;
+mod query_scans;
 mod ranges;
 mod unique;
 

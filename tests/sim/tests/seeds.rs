@@ -104,7 +104,6 @@ const RARE_IN_QUERIES: &[&str] = &[
     "a query scan was split after it had returned rows",
     "a query scan was refused before an upgrade was finalized",
     "a step of a query scan waited for its turn",
-    "a worker had not cached a program",
 ];
 
 fn threads() -> usize {
