@@ -86,6 +86,62 @@ codes! {
     AGGREGATE_ONLY_IN_ORDER = 3029, "HY000";
     /// SELECT DISTINCT is ordered by a column that it does not select.
     ORDER_NOT_SELECTED = 3065, "HY000";
+    /// An index hint names an index that does not exist.
+    NO_SUCH_KEY = 1176, "42000";
+    /// Two clauses that exclude each other.
+    WRONG_USAGE = 1221, "HY000";
+    /// The target of an UPDATE or DELETE is not a table.
+    NOT_UPDATABLE = 1288, "HY000";
+    /// A recursive common table expression is not a UNION.
+    RECURSION_WITHOUT_UNION = 3573, "HY000";
+    /// Its non-recursive queries do not come first.
+    RECURSION_WITHOUT_ANCHOR = 3574, "HY000";
+    /// A recursive query has aggregates or window functions.
+    RECURSION_AGGREGATES = 3575, "HY000";
+    /// The recursive table is on the inner side of an outer join.
+    RECURSION_JOIN_ORDER = 3576, "HY000";
+    /// The recursive table is read twice, or in a subquery.
+    RECURSION_REFERENCE = 3577, "HY000";
+    /// The recursive table is read in an operand of INTERSECT or EXCEPT.
+    RECURSION_IN_SET_OPERATION = 4114, "HY000";
+    /// A window name that is not defined.
+    NO_SUCH_WINDOW = 3579, "HY000";
+    /// Named windows inherit from each other.
+    WINDOW_CYCLE = 3580, "HY000";
+    /// A window that inherits from another has PARTITION BY.
+    WINDOW_PARTITION_INHERITED = 3581, "HY000";
+    /// A window inherits from one that has a frame.
+    WINDOW_FRAME_INHERITED = 3582, "HY000";
+    /// A window and the one that it inherits from both have ORDER BY.
+    WINDOW_ORDER_INHERITED = 3583, "HY000";
+    /// A frame starts at UNBOUNDED FOLLOWING.
+    FRAME_START = 3584, "HY000";
+    /// A frame ends at UNBOUNDED PRECEDING.
+    FRAME_END = 3585, "HY000";
+    /// A frame's offset is invalid, or its bounds are reversed.
+    FRAME_ILLEGAL = 3586, "HY000";
+    /// A RANGE frame with an offset lacks a single numeric or temporal sort key.
+    FRAME_ORDER_TYPE = 3587, "HY000";
+    /// A numeric offset for a temporal sort key.
+    FRAME_TEMPORAL = 3588, "HY000";
+    /// An INTERVAL offset for a numeric sort key.
+    FRAME_NUMERIC = 3589, "HY000";
+    /// A frame's offset reads a column.
+    FRAME_NOT_CONSTANT = 3590, "HY000";
+    /// Two windows of one name.
+    WINDOW_DEFINED_TWICE = 3591, "HY000";
+    /// A window is ordered or partitioned by a position in the select list.
+    WINDOW_POSITION = 3592, "HY000";
+    /// A window function where there can be none.
+    MISPLACED_WINDOW = 3593, "HY000";
+    /// The alias of a window function where there can be none.
+    MISPLACED_WINDOW_ALIAS = 3594, "HY000";
+    /// A window function in the definition of a window.
+    WINDOW_NESTED = 3595, "HY000";
+    /// An INTERVAL offset in a ROWS frame.
+    FRAME_ROWS_INTERVAL = 3596, "HY000";
+    /// An argument of GROUPING() is not a key of GROUP BY.
+    GROUPING_ARGUMENT = 3602, "HY000";
     /// A name that is too long.
     NAME_TOO_LONG = 1059, "42000";
     /// Two columns of one name.

@@ -1,5 +1,6 @@
 //! Hash aggregation. Workers build partial groups, and the API node merges them or aggregates rows itself.
 
+mod accumulator;
 mod concat;
 mod state;
 mod sum;
@@ -8,6 +9,7 @@ mod tests;
 
 use std::{mem::take, ops::Range};
 
+pub use self::accumulator::Accumulator;
 use self::state::States;
 use crate::{
     aggregate::Aggregate,

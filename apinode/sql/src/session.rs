@@ -185,6 +185,9 @@ const YEAR: u64 = 31_536_000;
 const WAIT_TIMEOUT: u64 = 28_800;
 const READ_TIMEOUT: u64 = 30;
 const WRITE_TIMEOUT: u64 = 60;
+/// The defaults of `cte_max_recursion_depth` and `group_concat_max_len`.
+const RECURSION_DEPTH: u64 = 1000;
+const GROUP_CONCAT_BYTES: u64 = 1024;
 /// What is always so.
 const SQL_MODE: &str = "ONLY_FULL_GROUP_BY,STRICT_TRANS_TABLES,NO_ZERO_IN_DATE,NO_ZERO_DATE,\
                         ERROR_FOR_DIVISION_BY_ZERO,NO_ENGINE_SUBSTITUTION";
@@ -205,10 +208,12 @@ const VARIABLES: &[(&str, Initial, Settable)] = &[
     ("character_set_system", Text("utf8mb3"), No),
     ("collation_database", Text("utf8mb4_0900_ai_ci"), Same),
     ("collation_server", Text("utf8mb4_0900_ai_ci"), Same),
+    ("cte_max_recursion_depth", Number(RECURSION_DEPTH as i64), Range(0, u32::MAX as u64)),
     ("default_storage_engine", Text("twofold"), Same),
     ("div_precision_increment", Number(4), Same),
     // There are no foreign keys to check.
     ("foreign_key_checks", Number(1), Switch),
+    ("group_concat_max_len", Number(GROUP_CONCAT_BYTES as i64), Range(4, u64::MAX)),
     // An upper bound on staleness; statistics are never cached.
     ("information_schema_stats_expiry", Number(86400), Range(0, YEAR)),
     ("init_connect", Text(""), Same),
@@ -337,6 +342,16 @@ impl Session {
     /// `max_execution_time`: how long a SELECT may run, if that is limited.
     pub fn max_execution_time(&self) -> Option<Duration> {
         self.number("max_execution_time").filter(|ms| *ms > 0).map(Duration::from_millis)
+    }
+
+    /// `cte_max_recursion_depth`: the most iterations of a recursive query.
+    pub fn recursion_depth_max(&self) -> u64 {
+        self.number("cte_max_recursion_depth").unwrap_or(RECURSION_DEPTH)
+    }
+
+    /// `group_concat_max_len`: the most bytes that GROUP_CONCAT returns. A longer value would not fit a packet.
+    pub fn group_concat_bytes_max(&self) -> usize {
+        self.number("group_concat_max_len").unwrap_or(GROUP_CONCAT_BYTES).min(PACKET_MAX as u64) as usize
     }
 
     /// `sql_notes`: whether notes are recorded among the warnings.

@@ -54,13 +54,15 @@ pub enum Conversion {
     JsonString,
     /// From a value of this type to bytes that sort in the order of JSON values.
     JsonKey(SqlType),
+    /// To this type, as if stored in a column: a value that does not fit is an error.
+    Store(SqlType),
 }
 
 impl Conversion {
     /// The type of the result for an operand of type `from`.
     pub fn sql_type(self, from: SqlType) -> SqlType {
         match self {
-            Conversion::Declare(to) | Conversion::Widen(to) => to,
+            Conversion::Declare(to) | Conversion::Widen(to) | Conversion::Store(to) => to,
             Conversion::HexLiteral { .. } => from,
             Conversion::HexNumber => SqlType::UNSIGNED,
             Conversion::Render(_)
@@ -128,6 +130,7 @@ impl Conversion {
                 other => warn_truncated("CHAR", &other, context).map(|()| Datum::Null)?,
             },
             (Conversion::JsonKey(from), value) => Datum::Binary(json::sort_key(&value, from)),
+            (Conversion::Store(to), value) => super::store::as_stored(&value, to, context)?,
             (_, value) => value,
         })
     }

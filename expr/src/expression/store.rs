@@ -56,6 +56,21 @@ pub fn store(
     }
 }
 
+/// The value that a column of a recursive common table expression holds after `datum` is stored in it.
+pub(super) fn as_stored(datum: &Datum, sql_type: SqlType, context: &Context<'_>) -> Result<Datum, SqlError> {
+    let column = Column::new("(recursive)", sql_type.column_type());
+    match sql_type {
+        // Computed decimals can have more digits than any table column.
+        SqlType::Decimal { .. } if sql_type.decimal_bound().is_none() => {
+            cast(datum.clone(), sql_type, context)
+        }
+        _ => {
+            let value = store(datum, &column, sql_type, 1, context)?;
+            Ok(Datum::from_column(value.borrowed(), column.column_type, sql_type))
+        }
+    }
+}
+
 /// The value that IGNORE stores in a NOT NULL column for which a row has none. `error` becomes a warning, once per column.
 ///
 /// # Errors

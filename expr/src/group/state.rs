@@ -73,6 +73,17 @@ impl States {
         }
     }
 
+    /// Removes all groups.
+    pub fn clear(&mut self) {
+        match self {
+            States::Counts(counts) => counts.clear(),
+            States::Sums(sums) => sums.clear(),
+            States::Values(values) => values.clear(),
+            States::Moments(moments) => moments.clear(),
+            States::Pieces(pieces, _) => pieces.clear(),
+        }
+    }
+
     /// Appends the state of a new group.
     pub fn push(&mut self) {
         match self {

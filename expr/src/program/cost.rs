@@ -214,6 +214,8 @@ fn converted(conversion: Conversion, operand: Linear) -> Option<Linear> {
     use Conversion::*;
     match conversion {
         Declare(to) | Widen(to) | Render(to) | ColumnConstant(to) | JsonKey(to) if !is_valid(to) => None,
+        // It may pad its operand to any length.
+        Store(_) => None,
         JsonKey(_) => Some(rendered(operand) * KEY_GROWTH),
         // An invalid byte becomes a replacement character of three bytes.
         Render(_) | RenderUnpadded(_) => Some(rendered(operand * 3)),

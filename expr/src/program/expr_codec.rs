@@ -170,6 +170,7 @@ fn put_conversion(conversion: Conversion, out: &mut Vec<u8>) {
         DateConstant => out.put_u8(14),
         JsonScalar => out.put_u8(15),
         JsonString => out.put_u8(16),
+        Store(sql_type) => typed(17, sql_type),
     }
 }
 
@@ -193,6 +194,7 @@ fn read_conversion(reader: &mut Reader<'_>) -> Result<Conversion, Malformed> {
         14 => DateConstant,
         15 => JsonScalar,
         16 => JsonString,
+        17 => Store(read_type(reader)?),
         _ => return Err(Malformed("program: unknown conversion")),
     })
 }

@@ -14,7 +14,7 @@ fn convert(expr: &mut Expr, conversion: impl FnOnce(Expr) -> Expr) {
 
 impl Select {
     /// Converts an item of the select list for use with a value of type `other`.
-    fn convert_output(
+    pub(super) fn convert_output(
         &mut self,
         index: usize,
         other: SqlType,

@@ -1,13 +1,10 @@
 //! Function calls.
 
 use sqlparser::ast::{self, Expr as Ast};
-use twofold_proto::collation::Collation;
 
 use super::{
-    Aggregate, AggregateKind, Binder,
-    comparison::Construct,
-    constant,
-    names::{AGGREGATES, Names},
+    AggregateKind, Binder, comparison::Construct, constant, names::Names, syntax_error,
+    window::is_window_function,
 };
 use crate::{
     error::{SqlError, codes},
@@ -22,31 +19,36 @@ use crate::{
 impl Binder<'_> {
     pub(super) fn function(&self, function: &ast::Function, names: &Names<'_>) -> Result<Expr, SqlError> {
         let name = function.name.to_string().to_lowercase();
-        let (arguments, distinct): (&[ast::FunctionArg], bool) = match &function.args {
-            ast::FunctionArguments::None => (&[], false),
-            ast::FunctionArguments::Subquery(_) => {
-                return Err(SqlError::not_supported(format_args!("a subquery in {name}()")));
-            }
-            ast::FunctionArguments::List(list) => {
-                if !list.clauses.is_empty() {
-                    return Err(SqlError::not_supported(format_args!("clauses in {name}()")));
-                }
-                (&list.args, list.duplicate_treatment == Some(ast::DuplicateTreatment::Distinct))
-            }
-        };
         super::refuse([
-            (function.over.is_some(), "window functions"),
             (function.filter.is_some(), "FILTER"),
             (!function.within_group.is_empty(), "WITHIN GROUP"),
-            (function.null_treatment.is_some(), "IGNORE NULLS and RESPECT NULLS"),
+            (function.null_treatment == Some(ast::NullTreatment::IgnoreNulls), "IGNORE NULLS"),
             (function.parameters != ast::FunctionArguments::None, "parameterized functions"),
         ])?;
-        if let Some(kind) = AggregateKind::from_name(&name) {
-            return self.aggregate(kind, arguments, distinct, names);
-        }
-        if distinct {
-            return Err(SqlError::not_supported(format_args!("DISTINCT in {name}()")));
-        }
+        let arguments: &[ast::FunctionArg] = match (&function.args, &function.over) {
+            (ast::FunctionArguments::None, _) => &[],
+            (ast::FunctionArguments::Subquery(_), _) => {
+                return Err(SqlError::not_supported(format_args!("a subquery in {name}()")));
+            }
+            (ast::FunctionArguments::List(call), Some(over)) => {
+                return self.window_call(&name, call, over, names);
+            }
+            _ if is_window_function(&name) || function.null_treatment.is_some() => {
+                return Err(syntax_error(format_args!("Expected: OVER after {name}()")));
+            }
+            (ast::FunctionArguments::List(call), None) => {
+                if let Some(kind) = AggregateKind::from_name(&name) {
+                    return self.aggregate_call(kind, call, names);
+                }
+                if !call.clauses.is_empty() {
+                    return Err(SqlError::not_supported(format_args!("clauses in {name}()")));
+                }
+                if call.duplicate_treatment == Some(ast::DuplicateTreatment::Distinct) {
+                    return Err(SqlError::not_supported(format_args!("DISTINCT in {name}()")));
+                }
+                &call.args
+            }
+        };
         let plain: Result<Vec<&Ast>, SqlError> = arguments
             .iter()
             .map(|argument| match argument {
@@ -80,6 +82,8 @@ impl Binder<'_> {
             ));
         }
         match (&*name, &plain[..]) {
+            ("grouping", keys) => return self.grouping(keys, names),
+            ("any_value", [value]) => return self.any_value(value, names),
             ("date_add" | "adddate", [at, Ast::Interval(span)]) => return self.later(at, span, false, names),
             ("date_sub" | "subdate", [at, Ast::Interval(span)]) => return self.later(at, span, true, names),
             ("timestampdiff", [unit, from, to]) => {
@@ -131,7 +135,12 @@ impl Binder<'_> {
     }
 
     /// Converts the arguments as the function's signature says.
-    fn call(&self, function: Function, arguments: Vec<Expr>, names: &Names<'_>) -> Result<Expr, SqlError> {
+    pub(super) fn call(
+        &self,
+        function: Function,
+        arguments: Vec<Expr>,
+        names: &Names<'_>,
+    ) -> Result<Expr, SqlError> {
         let (mut converted, mut alternatives) = (Vec::new(), Vec::new());
         for (index, argument) in arguments.into_iter().enumerate() {
             match function.argument(index) {
@@ -322,59 +331,6 @@ impl Binder<'_> {
         };
         self.volatile.set(true);
         Ok(Some(constant(&value)))
-    }
-
-    fn aggregate(
-        &self,
-        kind: AggregateKind,
-        arguments: &[ast::FunctionArg],
-        distinct: bool,
-        names: &Names<'_>,
-    ) -> Result<Expr, SqlError> {
-        let inner = Names { aggregates: None, ..*names };
-        let argument = match arguments {
-            [ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Wildcard)]
-                if kind == AggregateKind::Count && !distinct =>
-            {
-                None
-            }
-            [ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(expr))] => Some(self.expr(expr, &inner)?),
-            _ => {
-                return Err(SqlError::not_supported(format_args!(
-                    "this argument syntax in {}()",
-                    kind.name()
-                )));
-            }
-        };
-        if argument.as_ref().is_some_and(|argument| argument.is_constant() && names.reads_outer(argument)) {
-            return Err(SqlError::not_supported("aggregates of an outer query"));
-        }
-        let Some(aggregates) = names.aggregates else {
-            return Err(SqlError::new(codes::MISPLACED_AGGREGATE, "Invalid use of group function"));
-        };
-        let sums = matches!(kind, AggregateKind::Sum | AggregateKind::Avg);
-        let argument = argument.map(|argument| match argument.bound_type() {
-            // Different strings can be the same number.
-            of if sums && distinct && of.is_string() => inner.real(argument),
-            _ if sums => inner.term(argument),
-            // Data nodes would compare the documents as text.
-            SqlType::Json if kind != AggregateKind::Count => {
-                argument.converted(Conversion::Declare(SqlType::Json))
-            }
-            _ => argument,
-        });
-        let collation = match &argument {
-            Some(argument) => self.collation(inner.coercibility(argument)?),
-            None => Collation::Binary,
-        };
-        let aggregate = Aggregate { kind, argument, distinct, collation, concat: None };
-        let mut aggregates = aggregates.borrow_mut();
-        let index = aggregates.iter().position(|known| *known == aggregate).unwrap_or_else(|| {
-            aggregates.push(aggregate);
-            aggregates.len() - 1
-        });
-        let sql_type = aggregates[index].sql_type(&[]);
-        Ok(Expr::Column(AGGREGATES + index, sql_type))
     }
 }
 

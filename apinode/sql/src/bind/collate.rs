@@ -3,7 +3,7 @@
 use twofold_proto::collation::Collation;
 
 use super::{
-    Binder,
+    Binder, WINDOWS, WindowFunction,
     names::{AGGREGATES, Names},
     subquery::Given,
 };
@@ -74,6 +74,12 @@ impl Names<'_> {
         if let Some(source) = self.sources.iter().find(|source| source.range().contains(&index)) {
             return Ok(source.coercibility(index - source.offset));
         }
+        if let (Some(place), Some(frame)) = (index.checked_sub(WINDOWS), self.frame) {
+            return match frame.windows.borrow().get(place).map(|window| &window.function) {
+                Some(WindowFunction::Shifted { value, default, .. }) => self.of_all([value, default]),
+                function => self.of_all(function.and_then(WindowFunction::argument)),
+            };
+        }
         if let Some(place) = index.checked_sub(AGGREGATES) {
             let aggregates = self.aggregates.map(|aggregates| aggregates.borrow());
             let argument = aggregates.as_ref().and_then(|all| all.get(place)?.argument.as_ref());
@@ -84,7 +90,7 @@ impl Names<'_> {
         if self.new_row {
             return self.coercibility_of_column(index - width);
         }
-        let applied = self.frame.map(|frame| (frame.applied.borrow(), frame.width.get().unwrap_or(width)));
+        let applied = self.frame.map(|frame| (frame.applied.borrow(), frame.first_answer()));
         let answer = applied.as_ref().and_then(|(applied, width)| applied.get(index.checked_sub(*width)?));
         Ok(answer.map_or(Coercibility::Coercible, |apply| apply.subquery.select.output[0].coercibility))
     }

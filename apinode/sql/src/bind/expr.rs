@@ -13,9 +13,15 @@ use crate::{
 impl Binder<'_> {
     /// Resolves an expression.
     pub(super) fn expr(&self, expr: &Ast, names: &Names<'_>) -> Result<Expr, SqlError> {
+        let bound = self.deeper(1, || self.operator(expr, names))?;
+        self.count_nodes(if matches!(expr, Ast::Value(_) | Ast::Identifier(_)) { bound.size() } else { 1 })?;
+        Ok(bound)
+    }
+
+    /// The operators that form long chains. The rest is kept out of this function to keep its stack frame small.
+    fn operator(&self, expr: &Ast, names: &Names<'_>) -> Result<Expr, SqlError> {
         let bind = |expr: &Ast| self.expr(expr, names);
         let unary = |operator: Unary, expr: &Ast| bind(expr).map(|operand| unary(operator, operand, names));
-        let call = |function: Function, arguments: &[&Ast]| self.call_with(function, arguments, names);
         let not = |expr: Expr| expr.negated(true);
         match expr {
             Ast::Nested(inner) => bind(inner),
@@ -27,6 +33,12 @@ impl Binder<'_> {
             }
             Ast::BinaryOp { left, op, right } => match (&**left, op, &**right) {
                 (Ast::Tuple(a), _, Ast::Tuple(b)) => self.rows(binary_operator(op)?, a, b, names),
+                (Ast::Tuple(row), _, Ast::Subquery(query)) => {
+                    self.row_comparison(binary_operator(op)?, row, query, names)
+                }
+                (Ast::Subquery(query), _, Ast::Tuple(row)) => {
+                    self.row_comparison(binary_operator(op)?.mirrored(), row, query, names)
+                }
                 (at, BinaryOperator::Plus | BinaryOperator::Minus, Ast::Interval(span)) => {
                     self.later(at, span, *op == BinaryOperator::Minus, names)
                 }
@@ -46,6 +58,15 @@ impl Binder<'_> {
             Ast::IsNotTrue(inner) => unary(Unary::IsTrue, inner).map(not),
             Ast::IsFalse(inner) => unary(Unary::IsFalse, inner),
             Ast::IsNotFalse(inner) => unary(Unary::IsFalse, inner).map(not),
+            other => self.construct(other, names),
+        }
+    }
+
+    #[inline(never)]
+    fn construct(&self, expr: &Ast, names: &Names<'_>) -> Result<Expr, SqlError> {
+        let bind = |expr: &Ast| self.expr(expr, names);
+        let call = |function: Function, arguments: &[&Ast]| self.call_with(function, arguments, names);
+        match expr {
             Ast::InList { expr, list, negated } if matches!(**expr, Ast::Tuple(_)) => {
                 let Ast::Tuple(row) = &**expr else { return Err(SqlError::not_supported("row values")) };
                 let equal = |item: &Ast| match item {
@@ -259,14 +280,24 @@ impl Binder<'_> {
             self.copied(&pair.0)?;
             pairs.push(pair);
         }
+        self.compare_rows(operator, &pairs, names)
+    }
+
+    /// Compares two rows that are given as pairs of values.
+    pub(super) fn compare_rows(
+        &self,
+        operator: Binary,
+        pairs: &[(Expr, Expr)],
+        names: &Names<'_>,
+    ) -> Result<Expr, SqlError> {
         let compare =
             |operator, (a, b): &(Expr, Expr)| self.computed(operator, [a.clone(), b.clone()], names);
         let each = |operator, pairs: &[(Expr, Expr)]| {
             pairs.iter().map(|pair| compare(operator, pair)).collect::<Result<Vec<Expr>, SqlError>>()
         };
         let strict = match operator {
-            Binary::Equal | Binary::NullSafeEqual => return each(operator, &pairs).map(Expr::All),
-            Binary::NotEqual => return each(operator, &pairs).map(Expr::Any),
+            Binary::Equal | Binary::NullSafeEqual => return each(operator, pairs).map(Expr::All),
+            Binary::NotEqual => return each(operator, pairs).map(Expr::Any),
             Binary::Less | Binary::LessOrEqual => Binary::Less,
             Binary::Greater | Binary::GreaterOrEqual => Binary::Greater,
             _ => return Err(operand_columns(1)),
@@ -287,7 +318,7 @@ impl Binder<'_> {
     }
 }
 
-fn operand_columns(count: usize) -> SqlError {
+pub(super) fn operand_columns(count: usize) -> SqlError {
     SqlError::new(codes::OPERAND_COLUMNS, format!("Operand should contain {count} column(s)"))
 }
 

@@ -1,15 +1,18 @@
 //! FROM: tables, and how they are joined.
 
-use std::ops::Range;
+use std::{collections::BTreeSet, ops::Range};
 
 use sqlparser::ast;
 use twofold_proto::collation::Collation;
 
 use super::{
-    Binder, BoundTable, TableName, identifiers,
-    names::{Names, column_of, same_name},
+    Binder, BoundTable, TableName,
+    hints::index_hints,
+    identifiers,
+    names::{Names, column_of},
     refuse,
     select::Select,
+    subquery::Frame,
 };
 use crate::{
     collation::Coercibility,
@@ -87,21 +90,46 @@ impl Made {
         let is_name = |suffix: &&str| self.columns[column].0.ends_with(suffix);
         let parts = match &self.what {
             What::Parts(parts) => parts,
+            What::Recursive(recursive) => &recursive.anchor,
             // Names of databases and tables are case-sensitive.
             What::View(_) if ["_SCHEMA", "SCHEMA_NAME", "TABLE_NAME"].iter().any(is_name) => {
                 return Coercibility::Implicit(Collation::Mb3Binary);
             }
             _ => return Coercibility::Coercible,
         };
-        let all = parts.iter().map(|part| part.select.output[column].coercibility);
-        // COLLATE in one part holds for the others; where two disagree the first one decides.
-        all.reduce(|a, b| a.and(b).unwrap_or(a)).unwrap_or(Coercibility::Ignorable)
+        coercibility_of(parts, column)
+    }
+
+    /// Applies the column list of a derived table or common table expression, and checks that the names differ.
+    pub(super) fn name_columns(&mut self, alias: &ast::TableAlias) -> Result<(), SqlError> {
+        if !alias.columns.is_empty() && alias.columns.len() != self.columns.len() {
+            let text = "In definition of view, derived table or common table expression, SELECT list and column \
+                        names list have different column counts";
+            return Err(SqlError::new(codes::NAME_COUNT, text));
+        }
+        for (column, named) in self.columns.iter_mut().zip(&alias.columns) {
+            column.0 = named.name.value.clone();
+        }
+        let mut seen = BTreeSet::new();
+        match self.columns.iter().find(|(name, _)| !seen.insert(name.to_lowercase())) {
+            Some((name, _)) => {
+                Err(SqlError::new(codes::DUPLICATE_COLUMN, format!("Duplicate column name '{name}'")))
+            }
+            None => Ok(()),
+        }
     }
 
     /// By what its columns compare, for a connection whose literals compare so.
     pub fn collations(&self, literals: Collation) -> Vec<Collation> {
         (0..self.columns.len()).map(|column| self.coercibility(column).collation(literals)).collect()
     }
+}
+
+/// Why a column of a set operation compares as it does.
+pub(super) fn coercibility_of(parts: &[Part], column: usize) -> Coercibility {
+    let all = parts.iter().map(|part| part.select.output[column].coercibility);
+    // COLLATE in one part holds for the others; where two disagree the first one decides.
+    all.reduce(|a, b| a.and(b).unwrap_or(a)).unwrap_or(Coercibility::Ignorable)
 }
 
 /// Where rows come from that are made here.
@@ -139,12 +167,14 @@ pub struct Source {
     pub rows: Rows,
     /// The index hints of a table.
     pub hints: IndexHints,
+    /// For [`What::Previous`], the coercibility of each column; otherwise empty.
+    pub coercibilities: Vec<Coercibility>,
 }
 
 impl Source {
     /// A source without index hints.
     pub fn new(alias: String, offset: usize, rows: Rows) -> Source {
-        Source { alias, offset, rows, hints: IndexHints::default() }
+        Source { alias, offset, rows, hints: IndexHints::default(), coercibilities: Vec::new() }
     }
 
     /// How many columns it has.
@@ -181,7 +211,9 @@ impl Source {
         match &self.rows {
             _ if !self.sql_type(column).is_text() => Coercibility::Ignorable,
             Rows::Table(table) => Coercibility::Implicit(table.schema.columns[column].collation),
-            Rows::Made(made) => made.coercibility(column),
+            Rows::Made(made) => {
+                self.coercibilities.get(column).copied().unwrap_or_else(|| made.coercibility(column))
+            }
         }
     }
 
@@ -314,6 +346,16 @@ struct Joined {
     sources: Range<usize>,
 }
 
+impl Joined {
+    /// Adds the part after a comma.
+    fn append(&mut self, next: Joined) {
+        self.items.extend(next.items);
+        self.conditions.extend(next.conditions);
+        self.star.extend(next.star);
+        self.sources.end = next.sources.end;
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Inner,
@@ -326,17 +368,17 @@ impl Binder<'_> {
     pub(super) fn from(
         &self,
         list: &[ast::TableWithJoins],
-        names: &Names<'_>,
+        frame: &Frame<'_>,
     ) -> Result<(From, Vec<Expr>), SqlError> {
+        let names = Names { frame: Some(frame), ..Names::none("from clause") };
         let mut sources = Vec::new();
         let mut all = Joined::default();
         for part in list {
-            let joined = self.joined(&mut sources, part, names)?;
-            all.items.extend(joined.items);
-            all.conditions.extend(joined.conditions);
-            all.star.extend(joined.star);
+            all.append(self.joined(&mut sources, part, &names)?);
         }
-        Ok((From { sources, items: all.items, star: all.star, straight: false }, all.conditions))
+        let mut from = From { sources, items: all.items, star: all.star, straight: frame.straight.get() };
+        frame.set_width(&mut from, &mut all.conditions);
+        Ok((from, all.conditions))
     }
 
     fn joined(
@@ -345,6 +387,7 @@ impl Binder<'_> {
         part: &ast::TableWithJoins,
         names: &Names<'_>,
     ) -> Result<Joined, SqlError> {
+        let mut before_comma = Joined { sources: sources.len()..sources.len(), ..Joined::default() };
         let mut left = self.factor(sources, &part.relation, names)?;
         for join in &part.joins {
             use ast::JoinOperator as Operator;
@@ -352,14 +395,27 @@ impl Binder<'_> {
                 Operator::Join(on) | Operator::Inner(on) | Operator::CrossJoin(on) => (Kind::Inner, on),
                 Operator::Left(on) | Operator::LeftOuter(on) => (Kind::Left, on),
                 Operator::Right(on) | Operator::RightOuter(on) => (Kind::Right, on),
-                Operator::StraightJoin(_) => return Err(SqlError::not_supported("STRAIGHT_JOIN")),
+                Operator::StraightJoin(on) => {
+                    names.frame.inspect(|frame| frame.straight.set(true));
+                    (Kind::Inner, on)
+                }
+                // The parser's spelling of a comma.
+                Operator::CrossApply => {
+                    before_comma.append(left);
+                    left = self.factor(sources, &join.relation, names)?;
+                    continue;
+                }
                 _ => return Err(SqlError::not_supported("this form of join")),
             };
             refuse([(join.global, "GLOBAL joins")])?;
             let right = self.factor(sources, &join.relation, names)?;
+            if kind == Kind::Right {
+                refuse_lateral(&sources[left.sources.clone()], &sources[right.sources.clone()])?;
+            }
             left = self.join(sources, left, right, kind, constraint, names)?;
         }
-        Ok(left)
+        before_comma.append(left);
+        Ok(before_comma)
     }
 
     fn factor(
@@ -368,34 +424,25 @@ impl Binder<'_> {
         factor: &ast::TableFactor,
         names: &Names<'_>,
     ) -> Result<Joined, SqlError> {
-        let (alias, rows) = match factor {
+        let offset = sources.last().map_or(0, |source| source.range().end);
+        let source = match factor {
             ast::TableFactor::NestedJoin { table_with_joins, alias: None } => {
                 return self.joined(sources, table_with_joins, names);
             }
             ast::TableFactor::Derived { lateral, subquery, alias, sample: None } => {
-                refuse([(*lateral, "LATERAL")])?;
                 let none =
                     || SqlError::new(codes::NO_DERIVED_ALIAS, "Every derived table must have its own alias");
                 let alias = alias.as_ref().ok_or_else(none)?;
-                let mut made = self.made(subquery, names)?;
-                if !alias.columns.is_empty() {
-                    if alias.columns.len() != made.columns.len() {
-                        let text = "In definition of view, derived table or common table expression, SELECT list and column \
-                                    names list have different column counts";
-                        return Err(SqlError::new(codes::NAME_COUNT, text));
-                    }
-                    for (column, named) in made.columns.iter_mut().zip(&alias.columns) {
-                        column.0 = named.name.value.clone();
-                    }
+                let (mut visible, mut star) = (&sources[..0], Vec::new());
+                if let (true, Some(frame)) = (*lateral, names.frame) {
+                    visible = sources;
+                    star.extend((0..offset).filter(|column| !frame.merged.borrow().contains(column)));
                 }
-                for (index, (name, _)) in made.columns.iter().enumerate() {
-                    if made.columns[..index].iter().any(|(other, _)| same_name(other, name)) {
-                        let text = format!("Duplicate column name '{name}'");
-                        return Err(SqlError::new(codes::DUPLICATE_COLUMN, text));
-                    }
-                }
-                (alias.name.value.clone(), Rows::Made(made))
+                let mut made = self.made(subquery, &Names { sources: visible, star: &star, ..*names })?;
+                made.name_columns(alias)?;
+                Source::new(alias.name.value.clone(), offset, Rows::Made(made))
             }
+            other if let Some(source) = self.common_table(other, names)? => Source { offset, ..source },
             other => match self.named(other)? {
                 Some((name, alias)) => {
                     let shown = alias.clone().unwrap_or_else(|| name.table.clone());
@@ -403,15 +450,14 @@ impl Binder<'_> {
                         Some(made) => Rows::Made(made),
                         None => Rows::Table(self.table_of(name, alias)?),
                     };
-                    (shown, rows)
+                    let source = Source::new(shown, offset, rows);
+                    Source { hints: index_hints(other, &source)?, ..source }
                 }
                 None => {
                     return Ok(Joined { sources: sources.len()..sources.len(), ..Joined::default() });
                 }
             },
         };
-        let offset = sources.last().map_or(0, |source| source.range().end);
-        let source = Source::new(alias, offset, rows);
         if sources.iter().any(|other| other.alias == source.alias && other.database() == source.database()) {
             let text = format!("Not unique table/alias: '{}'", source.alias);
             return Err(SqlError::new(codes::SAME_ALIAS, text));
@@ -439,37 +485,14 @@ impl Binder<'_> {
         &self,
         factor: &ast::TableFactor,
     ) -> Result<Option<(TableName, Option<String>)>, SqlError> {
-        let ast::TableFactor::Table {
-            name,
-            alias,
-            args,
-            with_hints,
-            version,
-            with_ordinality,
-            partitions,
-            json_path,
-            sample,
-            index_hints,
-        } = factor
-        else {
+        let ast::TableFactor::Table { name, alias, .. } = factor else {
             return Err(SqlError::not_supported("this form of table reference"));
         };
-        refuse([
-            (args.is_some(), "table functions"),
-            (!with_hints.is_empty() || !index_hints.is_empty(), "index hints"),
-            (version.is_some(), "table versions"),
-            (*with_ordinality, "WITH ORDINALITY"),
-            (!partitions.is_empty(), "PARTITION"),
-            (json_path.is_some() || sample.is_some(), "this form of table reference"),
-        ])?;
+        check_table_options(factor)?;
         if name.to_string().eq_ignore_ascii_case("dual") {
             return Ok(None);
         }
-        let alias = match alias {
-            None => None,
-            Some(alias) if alias.columns.is_empty() => Some(alias.name.value.clone()),
-            Some(_) => return Err(SqlError::not_supported("column aliases for a table")),
-        };
+        let alias = alias.as_ref().map(|alias| alias.name.value.clone());
         let named = self.table_name(name).or_else(|error| self.shown_to_all(name).ok_or(error));
         Ok(Some((named?, alias)))
     }
@@ -517,7 +540,7 @@ impl Binder<'_> {
             ast::JoinConstraint::On(condition) => {
                 let names =
                     Names { sources: &sources[all.clone()], star: &star, clause: "on clause", ..*names };
-                on.extend_from_slice(self.condition(condition, &names)?.conjuncts());
+                on.extend_from_slice(self.filter(condition, &names)?.conjuncts());
             }
             ast::JoinConstraint::None if kind == Kind::Inner => {}
             ast::JoinConstraint::None => {
@@ -536,6 +559,7 @@ impl Binder<'_> {
                     on.push(self.comparison(Binary::Equal, left_side, right_side, &names)?);
                     // The one that is never a NULL of the join's.
                     kept.push(left);
+                    names.frame.inspect(|frame| frame.merged.borrow_mut().push(right));
                     star.retain(|column| *column != left && *column != right);
                 }
                 star.splice(..0, kept);
@@ -554,6 +578,46 @@ impl Binder<'_> {
         items.push(Item::Left { items: inner.items, on: [inner.conditions, on].concat() });
         Ok(Joined { items, conditions: outer.conditions, star, sources: all })
     }
+}
+
+/// Refuses the unsupported clauses after the name of a table.
+pub(super) fn check_table_options(factor: &ast::TableFactor) -> Result<(), SqlError> {
+    let ast::TableFactor::Table {
+        name: _,
+        alias,
+        args,
+        with_hints,
+        version,
+        with_ordinality,
+        partitions,
+        json_path,
+        sample,
+        index_hints: _,
+    } = factor
+    else {
+        return Ok(());
+    };
+    refuse([
+        (args.is_some(), "table functions"),
+        (version.is_some(), "table versions"),
+        (*with_ordinality, "WITH ORDINALITY"),
+        (!partitions.is_empty(), "PARTITION"),
+        (json_path.is_some() || sample.is_some() || !with_hints.is_empty(), "this form of table reference"),
+        (alias.as_ref().is_some_and(|alias| !alias.columns.is_empty()), "column aliases for a table"),
+    ])
+}
+
+/// The right side of a RIGHT JOIN is read first, so its LATERAL tables cannot see the left side.
+fn refuse_lateral(left: &[Source], right: &[Source]) -> Result<(), SqlError> {
+    let mut read = None;
+    for value in right.iter().filter_map(Source::derived).flat_map(Select::outer_values) {
+        value.each_column(&mut |column| {
+            let source = left.iter().find(|source| source.range().contains(&column));
+            read = read.or(source.map(|source| (&source.alias, source.name(column - source.offset))));
+        });
+    }
+    let Some((table, column)) = read else { return Ok(()) };
+    Err(SqlError::new(codes::UNKNOWN_COLUMN, format!("Unknown column '{table}.{column}' in 'field list'")))
 }
 
 type Common = ((usize, SqlType), (usize, SqlType));

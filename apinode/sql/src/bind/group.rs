@@ -1,62 +1,160 @@
 //! Which expressions a grouped or DISTINCT query may use: MySQL's `ONLY_FULL_GROUP_BY` rules.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use twofold_proto::collation::Collation;
 
 use super::{
-    Aggregate, AggregateKind, Apply, Group, Output, Select,
-    from::{From, Item, Made, Rows, Source, What},
-    names::{AGGREGATES, uses_aggregate},
+    Aggregate, AggregateKind, Apply, From, GROUP_ANSWERS, Group, Output, ROLLUP_LEVEL, Select, WINDOWS,
+    constant,
+    dependence::{column, determined_by},
+    names::{AGGREGATES, GROUPINGS, uses_aggregate, uses_window},
+    subquery::Frame,
 };
 use crate::{
     error::{SqlError, codes},
     expression::{Binary, Expr},
+    types::SqlType,
+    value::Datum,
 };
 
-/// Turns a query over joined rows into one over these groups.
-pub(super) fn apply_grouping(select: &mut Select, mut group: Group) -> Result<(), SqlError> {
+/// Turns a query over joined rows into one over these groups. The first `filter_answers` applied subqueries belong to FROM and
+/// WHERE.
+pub(super) fn apply_grouping(
+    select: &mut Select,
+    mut group: Group,
+    frame: &Frame<'_>,
+    filter_answers: usize,
+) -> Result<(), SqlError> {
     if group.keys.is_empty() {
         // There is one row at most.
         select.order.clear();
     }
-    let mut determined = Determined(group.keys.iter().filter_map(column).collect());
-    determined.close(select);
-    let Group { keys, aggregates, having, .. } = &mut group;
-    let mut grouper = Grouper { from: &select.from, applied: &select.applied, keys, aggregates, determined };
+    // Nothing depends on a key that ROLLUP has replaced by NULL.
+    let determined = if group.rollup { BTreeSet::new() } else { determined_by(&group.keys, select) };
+    let mut having = group.having.take();
+    let mut grouper = Grouper {
+        from: &select.from,
+        applied: &select.applied,
+        groupings: frame.groupings.take(),
+        any_values: frame.any_values.take(),
+        determined,
+        answers: BTreeMap::new(),
+        group: &mut group,
+    };
+    let mut result = Ok(());
+    let mut rewrite = |expr: &mut Expr| {
+        if result.is_ok() {
+            result = grouper.rewrite(std::mem::replace(expr, Expr::NULL)).map(|grouped| *expr = grouped);
+        }
+    };
     let output = select.output.iter_mut().map(|output| &mut output.expr);
-    for expr in output.chain(select.order.iter_mut().map(|order| &mut order.expr)).chain(having) {
-        *expr = grouper.rewrite(std::mem::replace(expr, Expr::NULL))?;
-    }
+    output
+        .chain(select.order.iter_mut().map(|order| &mut order.expr))
+        .chain(&mut having)
+        .for_each(&mut rewrite);
+    select.windows.iter_mut().for_each(|window| window.each_expr_mut(&mut rewrite));
+    result?;
+    group.having = having;
+    drop_unread_answers(select, &mut group, filter_answers);
     select.group = Some(group);
     Ok(())
+}
+
+/// Removes the subqueries that are now evaluated only for groups. The first `fixed` ones keep their columns.
+fn drop_unread_answers(select: &mut Select, group: &mut Group, fixed: usize) {
+    if select.applied.len() == fixed {
+        return;
+    }
+    let mut each_input = |visit: &mut dyn FnMut(&mut Expr)| {
+        group.keys.iter_mut().for_each(&mut *visit);
+        group.aggregates.iter_mut().for_each(|aggregate| aggregate.each_expr_mut(visit));
+    };
+    let (first, mut read) = (select.from.width() + fixed, BTreeSet::new());
+    each_input(&mut |expr| expr.each_column(&mut |column| _ = read.insert(column)));
+    let mut rest = select.applied.split_off(fixed);
+    for (index, apply) in rest.iter().enumerate().rev() {
+        if read.contains(&(first + index)) {
+            apply.inputs().for_each(|input| input.each_column(&mut |column| _ = read.insert(column)));
+        }
+    }
+    let mut columns = first..;
+    rest.retain(|_| columns.next().is_some_and(|column| read.contains(&column)));
+    let place =
+        |column: usize| if column < first { column } else { first + read.range(first..column).count() };
+    let mut renumber =
+        |expr: &mut Expr| *expr = expr.with_columns(&|column, of| Expr::Column(place(column), of));
+    each_input(&mut renumber);
+    rest.iter_mut().flat_map(Apply::inputs_mut).for_each(renumber);
+    select.applied.append(&mut rest);
 }
 
 struct Grouper<'a> {
     from: &'a From,
     applied: &'a [Apply],
-    keys: &'a [Expr],
-    aggregates: &'a mut Vec<Aggregate>,
-    determined: Determined,
+    /// See [`Frame::groupings`].
+    groupings: Vec<Vec<Expr>>,
+    /// See [`Frame::any_values`].
+    any_values: Vec<Expr>,
+    determined: BTreeSet<usize>,
+    /// For the answer of a subquery in joined rows, its column in a group's row.
+    answers: BTreeMap<usize, usize>,
+    group: &'a mut Group,
 }
 
 impl Grouper<'_> {
     /// Rewrites an expression to read a group's row: its keys, then its aggregates.
     fn rewrite(&mut self, expr: Expr) -> Result<Expr, SqlError> {
-        if expr.is_constant() {
+        if expr.is_constant() && !self.group.rollup {
             return Ok(expr);
         }
-        if let Some(index) = self.keys.iter().position(|key| *key == expr) {
+        if let Some(index) = self.group.keys.iter().position(|key| *key == expr) {
             return Ok(Expr::Column(index, expr.sql_type(&[])));
+        }
+        if self.any_values.contains(&expr) {
+            return expr.map_children(&mut |child| self.rewrite_any(child));
         }
         let Expr::Column(index, sql_type) = expr else {
             return expr.map_children(&mut |child| self.rewrite(child));
         };
-        if let Some(aggregate) = index.checked_sub(AGGREGATES) {
-            return Ok(Expr::Column(self.keys.len() + aggregate, sql_type));
+        match index {
+            WINDOWS.. => Ok(expr),
+            GROUPINGS.. => self.grouping(index - GROUPINGS),
+            AGGREGATES.. => Ok(Expr::Column(self.group.keys.len() + index - AGGREGATES, sql_type)),
+            _ if self.determined.contains(&index) => Ok(self.any(expr)),
+            _ => match self.from.source_of(index) {
+                None => Ok(Expr::Column(self.answer(index)?, sql_type)),
+                Some((source, at)) => {
+                    let code =
+                        if self.group.keys.is_empty() { codes::NOT_AGGREGATED } else { codes::NOT_GROUPED };
+                    Err(SqlError::new(code, format!("'{}' isn't in GROUP BY", source.name(at))))
+                }
+            },
         }
-        self.check_determined(index)?;
-        // Every row of the group has the same value, so the least one stands for all.
+    }
+
+    /// Rewrites the argument of ANY_VALUE().
+    fn rewrite_any(&mut self, expr: Expr) -> Result<Expr, SqlError> {
+        self.rewrite(expr.clone()).or_else(|error| {
+            let mut reads_groups = uses_aggregate(&expr) || uses_window(&expr);
+            expr.each_column(&mut |column| reads_groups |= self.reads_aggregate(column));
+            match expr {
+                _ if !reads_groups => Ok(self.any(expr)),
+                Expr::Column(..) => Err(error),
+                _ => expr.map_children(&mut |child| self.rewrite_any(child)),
+            }
+        })
+    }
+
+    /// Whether a column is the answer of a subquery that may depend on an aggregate.
+    fn reads_aggregate(&self, column: usize) -> bool {
+        let earlier = column.checked_sub(self.from.width()).and_then(|last| self.applied.get(..=last));
+        earlier.is_some_and(|applied| applied.iter().flat_map(Apply::inputs).any(uses_aggregate))
+    }
+
+    /// The value of an expression for some row of the group. The least one serves.
+    fn any(&mut self, expr: Expr) -> Expr {
+        let (sql_type, aggregates) = (expr.bound_type(), &mut self.group.aggregates);
         let any = Aggregate {
             kind: AggregateKind::Min,
             argument: Some(expr),
@@ -64,140 +162,48 @@ impl Grouper<'_> {
             collation: Collation::Binary,
             concat: None,
         };
-        let place = self.aggregates.iter().position(|known| *known == any).unwrap_or_else(|| {
-            self.aggregates.push(any);
-            self.aggregates.len() - 1
+        let place = aggregates.iter().position(|known| *known == any).unwrap_or_else(|| {
+            aggregates.push(any);
+            aggregates.len() - 1
         });
-        Ok(Expr::Column(self.keys.len() + place, sql_type))
+        Expr::Column(self.group.keys.len() + place, sql_type)
     }
 
-    fn check_determined(&mut self, column: usize) -> Result<(), SqlError> {
-        if self.determined.0.contains(&column) {
-            return Ok(());
+    /// Evaluates the subquery behind a column of joined rows for each group instead. Returns the new column.
+    fn answer(&mut self, column: usize) -> Result<usize, SqlError> {
+        if let Some(known) = self.answers.get(&column) {
+            return Ok(*known);
         }
-        if let Some((source, at)) = self.from.source_of(column) {
-            let code = if self.keys.is_empty() { codes::NOT_AGGREGATED } else { codes::NOT_GROUPED };
-            return Err(SqlError::new(code, format!("'{}' isn't in GROUP BY", source.name(at))));
-        }
-        for input in self.applied[column - self.from.width()].inputs() {
-            self.rewrite(input.clone())?;
-        }
-        // Subqueries run for each joined row, and the only group may have none.
-        if self.keys.is_empty() {
-            return Err(SqlError::not_supported(
-                "a correlated subquery alongside aggregates without GROUP BY",
+        let original = &self.applied[column - self.from.width()];
+        let inputs =
+            original.inputs().map(|input| self.rewrite(input.clone())).collect::<Result<Vec<_>, _>>()?;
+        let mut apply = original.clone();
+        apply.inputs_mut().zip(inputs).for_each(|(input, grouped)| *input = grouped);
+        let answer = GROUP_ANSWERS + self.group.applied.len();
+        self.group.applied.push(apply);
+        self.answers.insert(column, answer);
+        Ok(answer)
+    }
+
+    /// The value of a call of GROUPING(): one bit for each argument, which is set if ROLLUP has replaced that key.
+    fn grouping(&self, call: usize) -> Result<Expr, SqlError> {
+        let (arguments, number) = (&self.groupings[call], |value: usize| constant(&Datum::Int(value as i64)));
+        let mut bits = Vec::with_capacity(arguments.len());
+        for (index, argument) in arguments.iter().enumerate() {
+            let Some(key) = self.group.keys.iter().position(|key| key == argument) else {
+                let text = format!("Argument #{} of GROUPING function is not in GROUP BY", index + 1);
+                return Err(SqlError::new(codes::GROUPING_ARGUMENT, text));
+            };
+            bits.push(Expr::binary(
+                Binary::LessOrEqual,
+                Expr::Column(ROLLUP_LEVEL, SqlType::BIGINT),
+                number(key),
             ));
         }
-        self.determined.0.insert(column);
-        Ok(())
+        let append =
+            |high, bit| Expr::binary(Binary::Add, Expr::binary(Binary::Multiply, high, number(2)), bit);
+        Ok(bits.into_iter().reduce(append).unwrap_or(Expr::NULL))
     }
-}
-
-/// The columns of joined rows that have one value in each group.
-struct Determined(BTreeSet<usize>);
-
-impl Determined {
-    /// Adds the columns that are functionally dependent on those it has.
-    fn close(&mut self, select: &Select) {
-        loop {
-            let before = self.0.len();
-            select.from.sources.iter().for_each(|source| self.add_by_key(source));
-            self.add_inner_derived(&select.from, &select.from.items);
-            self.add_equal(select.filter.as_ref().map(Expr::conjuncts).unwrap_or_default());
-            self.add_outer_joined(&select.from, &select.from.items);
-            if self.0.len() == before {
-                return;
-            }
-        }
-    }
-
-    fn covers(&self, expr: &Expr) -> bool {
-        all_columns(expr, |column| self.0.contains(&column))
-    }
-
-    fn add_by_key(&mut self, source: &Source) {
-        let has = |at: usize| self.0.contains(&(source.offset + at));
-        let has_key = match &source.rows {
-            Rows::Table(table) => {
-                let schema = &table.schema;
-                let is_key = |key: &[u16]| {
-                    key.iter().all(|&at| has(at.into()) && !schema.columns[usize::from(at)].nullable)
-                };
-                let mut unique = schema.indexes.iter().filter(|index| index.is_unique() && index.is_public());
-                is_key(&schema.primary_key) || unique.any(|index| is_key(&index.columns))
-            }
-            // `mariadb-dump` selects ungrouped columns of a view that never has rows.
-            Rows::Made(Made { what: What::View(view), .. }) => view.is_empty(),
-            Rows::Made(_) => false,
-        };
-        if has_key {
-            self.0.extend(source.range());
-        }
-    }
-
-    /// Uses the derived tables among these items. Those in an outer join can be NULL in some rows of a group.
-    fn add_inner_derived(&mut self, from: &From, items: &[Item]) {
-        for item in items {
-            if let Item::Source(source) = item
-                && let Some(select) = from.sources[*source].derived()
-            {
-                self.add_derived(&from.sources[*source], select);
-            }
-        }
-    }
-
-    fn add_derived(&mut self, source: &Source, select: &Select) {
-        let outputs = || source.range().zip(&select.output);
-        let known = outputs().filter(|(place, _)| self.0.contains(place));
-        let mut inner = Determined(known.filter_map(|(_, output)| column(&output.expr)).collect());
-        match &select.group {
-            Some(group) if (0..group.keys.len()).all(|key| inner.0.contains(&key)) => {
-                self.0.extend(source.range())
-            }
-            Some(_) => {}
-            // Keys only: a fixed point for each level of nesting would take exponential time.
-            None => select.from.sources.iter().for_each(|source| inner.add_by_key(source)),
-        }
-        self.0.extend(outputs().filter(|(_, output)| inner.covers(&output.expr)).map(|(place, _)| place));
-    }
-
-    fn add_equal(&mut self, conditions: &[Expr]) {
-        for condition in conditions {
-            let condition = if let Expr::Collated(inner, _) = condition { inner } else { condition };
-            let Expr::Binary(Binary::Equal, left, right) = condition else { continue };
-            for (a, b) in [(left, right), (right, left)] {
-                if self.covers(b) {
-                    self.0.extend(column(a));
-                }
-            }
-        }
-    }
-
-    /// The equalities of an outer join count only if all rows of a group find the same partners.
-    fn add_outer_joined(&mut self, from: &From, items: &[Item]) {
-        for item in items {
-            let Item::Left { items, on } = item else { continue };
-            let mut inner = Vec::new();
-            item.each_source(&mut |source| inner.push(from.sources[source].range()));
-            let is_fixed =
-                |column| self.0.contains(&column) || inner.iter().any(|range| range.contains(&column));
-            if on.iter().all(|condition| all_columns(condition, is_fixed)) {
-                self.add_equal(on);
-                self.add_inner_derived(from, items);
-                self.add_outer_joined(from, items);
-            }
-        }
-    }
-}
-
-fn column(expr: &Expr) -> Option<usize> {
-    if let Expr::Column(index, _) = expr { Some(*index) } else { None }
-}
-
-fn all_columns(expr: &Expr, holds: impl Fn(usize) -> bool) -> bool {
-    let mut all = true;
-    expr.each_column(&mut |column| all &= holds(column));
-    all
 }
 
 /// Checks that rows which DISTINCT merges have the same sort keys. The query is not grouped yet.

@@ -36,7 +36,7 @@ impl Binder<'_> {
 }
 
 /// Whether an expression is made of literals and placeholders alone.
-fn is_from_client(expr: &Expr) -> bool {
+pub(super) fn is_from_client(expr: &Expr) -> bool {
     let mut all = !matches!(expr, Expr::Column(..) | Expr::Given(..) | Expr::Among(..));
     expr.each_child(&mut |child| all = all && is_from_client(child));
     all

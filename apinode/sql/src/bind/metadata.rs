@@ -1,6 +1,8 @@
 //! The column definitions of a query's result: type, origin, keys and nullability.
 
-use super::{AggregateKind, BoundTable, Item, Made, Output, Rows, Select, Source, What};
+use super::{
+    AggregateKind, BoundTable, Item, Made, Output, Rows, Select, Source, WINDOWS, What, WindowFunction,
+};
 use crate::{
     collation::Coercibility,
     expression::{Binary, Conversion, Expr, Function, Unary},
@@ -17,8 +19,8 @@ impl Select {
     pub(super) fn describe(&self, output: &Output, sql_type: SqlType) -> ResultColumn {
         let mut column = ResultColumn::computed(&output.name, sql_type);
         // A query that aggregates without GROUP BY has a row even if its table has none.
-        let has_empty_group = self.group.as_ref().is_some_and(|group| group.keys.is_empty());
-        column.nullable = match output.column.filter(|_| !has_empty_group) {
+        let adds_nulls = self.group.as_ref().is_some_and(|group| group.keys.is_empty() || group.rollup);
+        column.nullable = match output.column.filter(|_| !adds_nulls) {
             Some(index) => self.is_nullable(&Expr::Column(index, sql_type), false),
             None => self.is_nullable(&output.expr, true),
         };
@@ -62,8 +64,18 @@ impl Select {
         let nullable = |expr: &Expr| self.is_nullable(expr, is_output);
         match expr {
             Expr::Constant(datum, _) => *datum == Datum::Null,
+            Expr::Column(index, _)
+                if let Some(window) = index.checked_sub(WINDOWS).and_then(|at| self.windows.get(at)) =>
+            {
+                match &window.function {
+                    WindowFunction::Aggregate(aggregate) => aggregate.kind != AggregateKind::Count,
+                    function => function.argument().is_some(),
+                }
+            }
             Expr::Column(index, _) => match self.group.as_ref().filter(|_| is_output) {
-                Some(group) if *index < group.keys.len() => self.is_nullable(&group.keys[*index], false),
+                Some(group) if *index < group.keys.len() => {
+                    group.rollup || self.is_nullable(&group.keys[*index], false)
+                }
                 Some(group) => {
                     let aggregate = group.aggregates.get(index - group.keys.len());
                     aggregate.is_none_or(|aggregate| aggregate.kind != AggregateKind::Count)
@@ -103,6 +115,7 @@ impl Select {
     /// Whether MySQL would merge this query into the enclosing one, if it were a derived table.
     pub fn is_mergeable(&self) -> bool {
         self.group.is_none()
+            && self.windows.is_empty()
             && self.distinct.is_none()
             && self.limit.is_none()
             && !self.from.sources.is_empty()

@@ -1,6 +1,7 @@
 //! Syntax tree → statement: names are resolved against the catalog, expressions against columns, and what is not supported
 //! is refused by name.
 
+mod aggregate;
 mod assign;
 mod call;
 mod charset;
@@ -10,22 +11,31 @@ mod column;
 mod command;
 mod comparison;
 mod define;
+mod dependence;
 mod describe;
+mod expansion;
 mod expr;
 mod from;
 mod group;
+mod hints;
 pub mod index;
 mod latin1;
 mod literal;
 mod metadata;
+mod modify;
 mod names;
 mod placeholder;
+#[cfg(test)]
+mod query_tests;
+mod row;
 mod select;
 mod subquery;
 #[cfg(test)]
 pub(crate) mod tests;
 mod union;
 mod window;
+mod window_frame;
+mod with;
 mod write;
 
 use std::{
@@ -56,12 +66,13 @@ pub use self::{
     select::{GROUP_ANSWERS, Group, Lock, Order, Output, ROLLUP_LEVEL, Select, WINDOWS},
     subquery::{Answer, Apply, Given, Subquery},
     window::{Window, WindowFunction},
+    window_frame::{FrameBound, WindowFrame},
     write::{Conflict, Delete, Insert, Modify, NewRows, Target, Update, value_count},
 };
 use super::{
     account::AccountStatement,
     error::{SqlError, codes},
-    parse::{Parsed, Syntax},
+    parse::{Parsed, Syntax, syntax_error},
     session::{OWN_DATABASE, Session},
     system::System,
     types::{Declared, SqlType},
@@ -192,6 +203,7 @@ pub struct Binder<'a> {
     /// Whether what was bound holds for this moment of this session alone, and not for all that use the same database.
     pub volatile: Cell<bool>,
     copied: Cell<usize>,
+    expansion: expansion::Expansion,
     /// The values of the placeholders; empty while a statement is only prepared.
     values: &'a [Datum],
     placeholder_types: RefCell<PlaceholderTypes>,
@@ -212,6 +224,7 @@ impl<'a> Binder<'a> {
             parsed,
             volatile: Cell::new(false),
             copied: Cell::new(0),
+            expansion: expansion::Expansion::default(),
             values: &[],
             placeholder_types: RefCell::default(),
         }
@@ -224,6 +237,14 @@ impl<'a> Binder<'a> {
     pub fn bind(&self) -> Result<Statement, SqlError> {
         match &self.parsed.statement {
             Syntax::Tree(statement) => self.statement(statement),
+            Syntax::Analyze(names) => {
+                let table = |name| {
+                    let name = self.table_name(name)?;
+                    let schema = (self.tables)(&name.catalog());
+                    Ok((name, schema))
+                };
+                names.iter().map(table).collect::<Result<_, _>>().map(Statement::Analyze)
+            }
             Syntax::Account(statement) => {
                 // It has passwords, which are not to be kept with its text.
                 self.volatile.set(true);
@@ -235,30 +256,62 @@ impl<'a> Binder<'a> {
     fn statement(&self, statement: &ast::Statement) -> Result<Statement, SqlError> {
         use ast::Statement as Ast;
         match statement {
-            Ast::Query(query) => Ok(Statement::Select(Box::new(self.query(query, None)?))),
+            Ast::Query(query) => match &*query.body {
+                ast::SetExpr::Update(Ast::Update(update)) => {
+                    self.with(query.with.as_ref(), None, |parent| self.update(update, parent))
+                }
+                ast::SetExpr::Delete(Ast::Delete(delete)) => {
+                    self.with(query.with.as_ref(), None, |parent| self.delete(delete, parent))
+                }
+                ast::SetExpr::Insert(_) => Err(syntax_error("in an INSERT, WITH belongs before SELECT")),
+                _ => Ok(Statement::Select(Box::new(self.query(query, None)?))),
+            },
             Ast::Insert(insert) => Ok(self.with_stored_values(self.insert(insert)?)),
-            Ast::Update(update) => Ok(self.with_stored_values(self.update(update)?)),
-            Ast::Delete(delete) => self.delete(delete),
+            Ast::Update(update) => self.update(update, None),
+            Ast::Delete(delete) => self.delete(delete, None),
             Ast::Explain {
                 statement,
-                analyze: false,
+                analyze,
                 verbose: false,
                 query_plan: false,
                 estimate: false,
-                format: None,
+                format,
                 options: None,
                 ..
-            } => match self.statement(statement)? {
-                bound @ (Statement::Select(_)
-                | Statement::Insert(_)
-                | Statement::Update(_)
-                | Statement::Delete(_)) => Ok(Statement::Explain(Box::new(bound))),
-                _ => Err(SqlError::not_supported("EXPLAIN for this type of statement")),
-            },
+            } => self.explain(statement, *analyze, *format),
             other => match self.command(other)? {
                 Some(command) => Ok(command),
                 None => self.define(other).map(|define| Statement::Define(Box::new(define))),
             },
+        }
+    }
+
+    fn explain(
+        &self,
+        statement: &ast::Statement,
+        analyze: bool,
+        format: Option<ast::AnalyzeFormatKind>,
+    ) -> Result<Statement, SqlError> {
+        use ast::{
+            AnalyzeFormat::{TEXT, TREE},
+            AnalyzeFormatKind::Assignment,
+        };
+        let statement = Box::new(self.statement(statement)?);
+        if !matches!(
+            *statement,
+            Statement::Select(_)
+                | Statement::Insert(_)
+                | Statement::Update(_)
+                | Statement::Delete(_)
+                | Statement::Modify(_)
+        ) {
+            return Err(SqlError::not_supported("EXPLAIN for this type of statement"));
+        }
+        match (format, analyze) {
+            (None | Some(Assignment(TEXT)), false) => Ok(Statement::Explain(statement)),
+            (None | Some(Assignment(TREE)), _) => Ok(Statement::ExplainTree { statement, analyze }),
+            (Some(Assignment(_)), _) => Err(SqlError::not_supported("EXPLAIN ANALYZE FORMAT=TRADITIONAL")),
+            _ => Err(syntax_error("Expected: = after FORMAT")),
         }
     }
 

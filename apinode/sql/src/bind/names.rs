@@ -10,14 +10,16 @@
 //! The enclosing queries come next, from the inside out: their columns, then their select lists unless the subquery is in
 //! WHERE or ON.
 
-use std::{cell::RefCell, fmt::Display};
+use std::{cell::RefCell, collections::BTreeSet, fmt::Display};
 
 use sqlparser::ast;
 
 use super::{
-    Aggregate, Binder, BoundTable, Output,
+    Aggregate, Binder, BoundTable, GROUP_ANSWERS, Output, WINDOWS,
+    aggregate::misplaced_aggregate,
     from::{From, Source},
     subquery::{Frame, Given},
+    with::With,
 };
 use crate::{
     error::{SqlError, codes},
@@ -27,6 +29,8 @@ use crate::{
 
 /// Where aggregates are numbered from among the columns of an input, until it is known how rows are grouped.
 pub(super) const AGGREGATES: usize = 1 << 20;
+/// The same for the calls of GROUPING(), which count as aggregates.
+pub(super) const GROUPINGS: usize = AGGREGATES + (1 << 19);
 
 /// Parts of expressions for which names stand in a statement.
 const COPIED_MAX: usize = 1 << 20;
@@ -55,6 +59,12 @@ pub(super) struct Names<'n> {
     pub new_row: bool,
     /// What the query has of subqueries; `None` where there can be none.
     pub frame: Option<&'n Frame<'n>>,
+    /// The query's WINDOW clause; `None` where there can be no window function.
+    pub windows: Option<&'n [ast::NamedWindowDefinition]>,
+    /// The common table expressions; `None` if they are those around the query.
+    pub with: Option<&'n With<'n>>,
+    /// Queries of a greater [`Names::depth`] are hidden from subqueries that are bound with these names.
+    pub depth_max: usize,
 }
 
 impl<'n> Names<'n> {
@@ -69,12 +79,39 @@ impl<'n> Names<'n> {
             keys: &[],
             new_row: false,
             frame: None,
+            windows: None,
+            with: None,
+            depth_max: usize::MAX,
         }
     }
 
     /// The columns of these sources.
     pub fn of(from: &'n From, clause: &'static str) -> Names<'n> {
         Names { sources: &from.sources, star: &from.star, ..Names::none(clause) }
+    }
+
+    /// The number of queries from the statement down to this one.
+    pub fn depth(&self) -> usize {
+        self.frame.map_or(0, |frame| 1 + frame.parent.map_or(0, Names::depth))
+    }
+
+    /// Whether an expression reads an aggregate of this query, itself or through a subquery.
+    pub fn reads_groups(&self, expr: &Expr) -> bool {
+        let Some(frame) = self.frame else { return uses_aggregate(expr) };
+        let (applied, mut seen) = (frame.applied.borrow(), BTreeSet::new());
+        let mut pending = vec![expr];
+        while let Some(expr) = pending.pop() {
+            if uses_aggregate(expr) {
+                return true;
+            }
+            expr.each_column(&mut |column| {
+                let apply = column.checked_sub(frame.first_answer()).and_then(|index| applied.get(index));
+                pending.extend(
+                    apply.filter(|_| seen.insert(column)).into_iter().flat_map(|apply| apply.inputs()),
+                );
+            });
+        }
+        false
     }
 
     pub fn own(&self, qualifier: &[&str], name: &str) -> Result<Option<(usize, SqlType)>, SqlError> {
@@ -170,11 +207,24 @@ impl<'n> Names<'n> {
 
     /// Finds a name in the enclosing queries, and makes its value an input of this one.
     fn in_outer(&self, qualifier: &[&str], name: &str) -> Found {
+        self.in_outer_within(usize::MAX, qualifier, name)
+    }
+
+    fn in_outer_within(&self, depth_max: usize, qualifier: &[&str], name: &str) -> Found {
         let Some(frame @ Frame { parent: Some(parent), .. }) = self.frame else { return Ok(None) };
-        let found =
-            parent.first_of(&[Names::in_sources, Names::by_label, Names::in_outer], qualifier, name)?;
+        let depth_max = depth_max.min(parent.depth_max);
+        let mut found = None;
+        if parent.depth() <= depth_max {
+            found = parent.first_of(&[Names::in_sources, Names::by_label], qualifier, name)?;
+        }
+        if found.is_none() {
+            found = parent.in_outer_within(depth_max, qualifier, name)?;
+        }
         let Some(expr) = found else { return Ok(None) };
-        if uses_aggregate(&expr) {
+        if uses_window(&expr) {
+            return Err(window_alias(&name));
+        }
+        if parent.reads_groups(&expr) {
             let text = format!("Reference '{name}' not supported (reference to group function)");
             return Err(SqlError::new(codes::ILLEGAL_REFERENCE, text));
         }
@@ -259,10 +309,12 @@ impl Binder<'_> {
     }
 
     fn check_reference(&self, expr: &Expr, name: &dyn Display, names: &Names<'_>) -> Result<(), SqlError> {
-        if names.aggregates.is_none() && uses_aggregate(expr) {
+        let is_aggregate = names.aggregates.is_none() && names.reads_groups(expr);
+        if is_aggregate || names.windows.is_none() && uses_window(expr) {
             return Err(match names.clause {
                 GROUP_BY => SqlError::new(codes::GROUPED_AGGREGATE, format!("Can't group on '{name}'")),
-                _ => SqlError::new(codes::MISPLACED_AGGREGATE, "Invalid use of group function"),
+                _ if is_aggregate => misplaced_aggregate(),
+                _ => window_alias(name),
             });
         }
         self.copied(expr)
@@ -327,8 +379,21 @@ pub(super) fn unwrapped(mut expr: &ast::Expr) -> &ast::Expr {
 
 pub(super) fn uses_aggregate(expr: &Expr) -> bool {
     let mut uses = false;
-    expr.each_column(&mut |column| uses |= column >= AGGREGATES);
+    expr.each_column(&mut |column| uses |= (AGGREGATES..WINDOWS).contains(&column));
     uses
+}
+
+pub(super) fn uses_window(expr: &Expr) -> bool {
+    let mut uses = false;
+    expr.each_column(&mut |column| uses |= (WINDOWS..GROUP_ANSWERS).contains(&column));
+    uses
+}
+
+fn window_alias(name: &dyn Display) -> SqlError {
+    let text = format!(
+        "You cannot use the alias '{name}' of an expression containing a window function in this context."
+    );
+    SqlError::new(codes::MISPLACED_WINDOW_ALIAS, text)
 }
 
 fn full_name(qualifier: &[&str], name: &str) -> String {

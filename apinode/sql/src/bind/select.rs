@@ -7,11 +7,14 @@ use twofold_proto::{collation::Collation, operation::LockMode};
 
 use super::{
     Aggregate, Binder, Window,
-    from::{From, Made, Rows, Source, What},
+    aggregate::misplaced_aggregate,
+    expansion::{QUERY_DEPTH, QUERY_SIZE},
+    from::{From, Source},
     group::{apply_grouping, check_distinct_order},
-    names::{GROUP_BY, HAVING, Names, ORDER_BY, uses_aggregate},
+    names::{GROUP_BY, HAVING, Names, ORDER_BY, uses_aggregate, uses_window},
     refuse,
     subquery::{Apply, Frame, Given},
+    window::check_named_count,
 };
 use crate::{
     collation::Coercibility,
@@ -23,6 +26,8 @@ use crate::{
 
 /// Columns that a query gives, as in MySQL.
 const OUTPUT_MAX: usize = 4096;
+/// The most keys of ROLLUP. Each adds a level of groups.
+const ROLLUP_KEYS_MAX: usize = 64;
 
 /// The lock that the rows of a SELECT are read with.
 pub type Lock = LockMode;
@@ -103,6 +108,32 @@ pub struct Select {
 }
 
 impl Select {
+    /// A query of all rows of `from` that selects nothing.
+    pub(super) fn of(from: From) -> Select {
+        Select {
+            from,
+            given: Vec::new(),
+            applied: Vec::new(),
+            filter: None,
+            group: None,
+            windows: Vec::new(),
+            output: Vec::new(),
+            distinct: None,
+            order: Vec::new(),
+            limit: None,
+            offset: None,
+            lock: LockMode::None,
+        }
+    }
+
+    /// Adds a condition to the filter.
+    pub(super) fn require(&mut self, condition: Expr) {
+        let conjuncts = |expr| if let Expr::All(list) = expr { list } else { vec![expr] };
+        let mut all = self.filter.take().map(conjuncts).unwrap_or_default();
+        all.extend(conjuncts(condition));
+        self.filter = if all.len() > 1 { Some(Expr::All(all)) } else { all.pop() };
+    }
+
     /// The columns of its result.
     pub fn columns(&self, parameters: &[Datum]) -> Vec<ResultColumn> {
         self.output.iter().map(|output| self.column(output, parameters)).collect()
@@ -140,26 +171,24 @@ impl Binder<'_> {
             pipe_operators,
         } = query;
         refuse([
-            (with.is_some(), "WITH"),
             (fetch.is_some(), "FETCH"),
             (for_clause.is_some(), "FOR in queries"),
             (settings.is_some(), "SETTINGS"),
             (format_clause.is_some(), "FORMAT"),
             (!pipe_operators.is_empty(), "pipes"),
         ])?;
-        let mut bound = match &**body {
-            ast::SetExpr::Select(select) => self.select(select, order_by.as_ref(), parent)?,
-            ast::SetExpr::SetOperation { op: ast::SetOperator::Union, .. } => {
-                self.union(body, order_by.as_ref(), parent)?
+        let bind = |parent: Option<&Names<'_>>| match &**body {
+            ast::SetExpr::Select(select) => self.select(select, order_by.as_ref(), parent),
+            ast::SetExpr::Query(inner) if order_by.is_none() && limit_clause.is_none() => {
+                self.query(inner, parent)
             }
-            ast::SetExpr::Query(inner) => match (order_by, limit_clause) {
-                (None, None) => self.query(inner, parent)?,
-                _ => self.union(body, order_by.as_ref(), parent)?,
-            },
-            ast::SetExpr::SetOperation { op, .. } => return Err(SqlError::not_supported(op)),
-            ast::SetExpr::Values(_) => return Err(SqlError::not_supported("VALUES as a query")),
-            _ => return Err(SqlError::not_supported("this form of query")),
+            ast::SetExpr::SetOperation { .. } | ast::SetExpr::Query(_) => {
+                self.union(body, order_by.as_ref(), parent)
+            }
+            ast::SetExpr::Values(_) => Err(SqlError::not_supported("VALUES as a query")),
+            _ => Err(SqlError::not_supported("this form of query")),
         };
+        let mut bound = self.deeper(QUERY_DEPTH, || self.with(with.as_ref(), parent, bind))?;
         (bound.limit, bound.offset) = match limit_clause {
             None => (bound.limit, bound.offset),
             Some(ast::LimitClause::LimitOffset { limit, offset, limit_by }) => {
@@ -171,18 +200,16 @@ impl Binder<'_> {
                 (self.count(Some(limit))?, self.count(Some(offset))?)
             }
         };
-        let is_made = |source: &Source| matches!(&source.rows, Rows::Made(Made { what: What::Parts(_), .. }));
         for lock in locks {
             refuse([
-                (bound.from.sources.iter().any(is_made), "locking reads of a UNION or a derived table"),
                 (lock.of.is_some(), "OF in locking reads"),
                 (lock.nonblock == Some(ast::NonBlock::Nowait), "NOWAIT"),
                 (lock.nonblock == Some(ast::NonBlock::SkipLocked), "SKIP LOCKED"),
             ])?;
-            bound.lock = match lock.lock_type {
-                ast::LockType::Share => LockMode::Shared.max(bound.lock),
+            bound.add_lock(match lock.lock_type {
+                ast::LockType::Share => LockMode::Shared,
                 ast::LockType::Update => LockMode::Exclusive,
-            };
+            });
         }
         Ok(bound)
     }
@@ -214,83 +241,63 @@ impl Binder<'_> {
             Some(ast::Distinct::On(_)) => return Err(SqlError::not_supported("DISTINCT ON")),
         };
         let frame = Frame { parent, ..Frame::default() };
-        let within = |clause| Names { frame: Some(&frame), ..Names::none(clause) };
-        let (from, mut conditions) = self.from(&select.from, &within("from clause"))?;
-        frame.width.set(Some(from.width()));
+        let (mut from, conditions) = self.from(&select.from, &frame)?;
+        from.straight |= select.select_modifiers.as_ref().is_some_and(|modifiers| modifiers.straight_join);
         let of = |clause| Names { frame: Some(&frame), ..Names::of(&from, clause) };
         // WHERE is bound first so that its subqueries run first. MySQL reports errors of the select list first.
-        let filter = select.selection.as_ref().map(|filter| self.condition(filter, &of("where clause")));
-        let aggregates = RefCell::new(Vec::new());
-        let output = self.output(select, &from, &frame, &aggregates)?;
-        conditions.extend(filter.transpose()?.iter().flat_map(Expr::conjuncts).cloned());
-        let keys = self.group_keys(&select.group_by, &Names { selected: &output, ..of(GROUP_BY) })?;
-        let names =
-            |clause| Names { aggregates: Some(&aggregates), selected: &output, keys: &keys, ..of(clause) };
-        let having =
-            select.having.as_ref().map(|having| self.condition(having, &names(HAVING))).transpose()?;
+        let filter = select.selection.as_ref().map(|filter| self.filter(filter, &of("where clause")));
+        let filter_answers = frame.applied.borrow().len();
+        let (aggregates, windows) = (RefCell::new(Vec::new()), Some(&select.named_window[..]));
+        let fields = Names { aggregates: Some(&aggregates), windows, ..of("field list") };
+        let output = self.output(select, &from, &fields)?;
+        self.count_nodes(QUERY_SIZE + output.len() + from.width())?;
+        let filter = filter.transpose()?;
+        let (keys, rollup) =
+            self.group_keys(&select.group_by, &Names { selected: &output, ..of(GROUP_BY) })?;
+        let names = |clause| Names { clause, selected: &output, keys: &keys, ..fields };
+        let having = select
+            .having
+            .as_ref()
+            .map(|having| self.filter(having, &Names { windows: None, ..names(HAVING) }));
+        let having = having.transpose()?;
         let is_grouped = !keys.is_empty() || !aggregates.borrow().is_empty();
         let order = self.order(order_by, &names(ORDER_BY))?;
-        if !is_grouped {
-            refuse_aggregates(
-                &order,
-                codes::AGGREGATE_ONLY_IN_ORDER,
-                "the result of a non-aggregated query",
-            )?;
-            conditions.extend(having.iter().flat_map(Expr::conjuncts).cloned());
+        if !rollup && !frame.groupings.borrow().is_empty() {
+            return Err(misplaced_aggregate());
         }
+        if !is_grouped && !aggregates.borrow().is_empty() {
+            let target = "the result of a non-aggregated query";
+            return Err(aggregate_in_order(&order, codes::AGGREGATE_ONLY_IN_ORDER, target));
+        }
+        self.check_windows(&select.named_window, &fields)?;
         let collation = |key: &Expr| Ok(self.collation(of(GROUP_BY).coercibility(key)?));
         let collations = keys.iter().map(collation).collect::<Result<Vec<Collation>, SqlError>>()?;
-        let filter = match conditions.len() {
-            0 | 1 => conditions.pop(),
-            _ => Some(Expr::All(conditions)),
-        };
-        let all = || output.iter().map(|output| self.collation(output.coercibility)).collect();
         // Groups are distinct already if all their keys are selected.
         let is_selected = |key: &Expr| output.iter().any(|output| output.expr == *key);
-        let merges_rows = distinct && !(is_grouped && keys.iter().all(is_selected));
-        let distinct = distinct.then(all);
-        let (given, applied) = (frame.given.take(), frame.applied.take());
-        let (group, limit, offset, lock) = (None, None, None, LockMode::None);
-        let mut bound = Select {
-            from,
-            given,
-            applied,
-            filter,
-            group,
-            windows: Vec::new(),
-            output,
-            distinct,
-            order,
-            limit,
-            offset,
-            lock,
-        };
+        let merges_rows = distinct && !(is_grouped && !rollup && keys.iter().all(is_selected));
+        let distinct =
+            distinct.then(|| output.iter().map(|output| self.collation(output.coercibility)).collect());
+        let (given, applied, windows) = (frame.given.take(), frame.applied.take(), frame.windows.take());
+        let mut bound = Select { given, applied, windows, output, distinct, order, ..Select::of(from) };
+        conditions.into_iter().chain(filter).for_each(|condition| bound.require(condition));
         let ordered = if merges_rows { check_distinct_order(&bound) } else { Ok(()) };
         if is_grouped {
-            apply_grouping(
-                &mut bound,
-                Group {
-                    keys,
-                    collations,
-                    aggregates: aggregates.take(),
-                    having,
-                    rollup: false,
-                    applied: Vec::new(),
-                },
-            )?;
+            let group = Group {
+                keys,
+                collations,
+                aggregates: aggregates.take(),
+                having,
+                rollup,
+                applied: Vec::new(),
+            };
+            apply_grouping(&mut bound, group, &frame, filter_answers)?;
+        } else if let Some(having) = having {
+            bound.require(having);
         }
         ordered.map(|()| bound)
     }
 
-    fn output(
-        &self,
-        select: &ast::Select,
-        from: &From,
-        frame: &Frame<'_>,
-        aggregates: &RefCell<Vec<Aggregate>>,
-    ) -> Result<Vec<Output>, SqlError> {
-        let names =
-            Names { aggregates: Some(aggregates), frame: Some(frame), ..Names::of(from, "field list") };
+    fn output(&self, select: &ast::Select, from: &From, names: &Names<'_>) -> Result<Vec<Output>, SqlError> {
         let mut output = Vec::new();
         for (index, item) in select.projection.iter().enumerate() {
             check_width(output.len() + 1)?;
@@ -310,7 +317,7 @@ impl Binder<'_> {
                 }
                 _ => return Err(SqlError::not_supported(item)),
             };
-            let bound = self.expr(expr, &Names { selected: &output, ..names })?;
+            let bound = self.expr(expr, &Names { selected: &output, ..*names })?;
             let column = match &bound {
                 Expr::Column(index, _) if *index < from.width() => Some(*index),
                 _ => None,
@@ -324,12 +331,25 @@ impl Binder<'_> {
         Ok(output)
     }
 
-    fn group_keys(&self, group_by: &ast::GroupByExpr, names: &Names<'_>) -> Result<Vec<Expr>, SqlError> {
+    /// The keys of GROUP BY, and whether it has ROLLUP.
+    fn group_keys(
+        &self,
+        group_by: &ast::GroupByExpr,
+        names: &Names<'_>,
+    ) -> Result<(Vec<Expr>, bool), SqlError> {
         let ast::GroupByExpr::Expressions(list, modifiers) = group_by else {
             return Err(SqlError::not_supported("GROUP BY ALL"));
         };
-        refuse([(!modifiers.is_empty(), "WITH ROLLUP")])?;
-        list.iter().map(|key| self.sort_or_group_key(key, names)).collect()
+        let (keys, rollup): (Vec<&ast::Expr>, bool) = match (&list[..], &modifiers[..]) {
+            ([call], []) if let Some(keys) = rollup_arguments(call) => (keys, true),
+            (_, [] | [ast::GroupByWithModifier::Rollup]) => (list.iter().collect(), !modifiers.is_empty()),
+            _ => return Err(SqlError::not_supported("CUBE and GROUPING SETS")),
+        };
+        if rollup && keys.len() > ROLLUP_KEYS_MAX {
+            return Err(SqlError::not_supported(format_args!("ROLLUP of more than {ROLLUP_KEYS_MAX} keys")));
+        }
+        let keys = keys.into_iter().map(|key| self.sort_or_group_key(key, names));
+        Ok((keys.collect::<Result<_, _>>()?, rollup))
     }
 
     /// The keys of ORDER BY.
@@ -371,15 +391,30 @@ impl Binder<'_> {
     }
 }
 
-/// Fails if ORDER BY has an aggregate; `target` describes the rows that it sorts.
-pub(super) fn refuse_aggregates(order: &[Order], code: Code, target: &str) -> Result<(), SqlError> {
-    let Some(index) = order.iter().position(|order| uses_aggregate(&order.expr)) else { return Ok(()) };
-    let text =
-        format!("Expression #{} of ORDER BY contains aggregate function and applies to {target}", index + 1);
-    Err(SqlError::new(code, text))
+/// The keys of `GROUP BY ROLLUP (a, b)`.
+fn rollup_arguments(call: &ast::Expr) -> Option<Vec<&ast::Expr>> {
+    let ast::Expr::Function(ast::Function { name, args: ast::FunctionArguments::List(list), .. }) = call
+    else {
+        return None;
+    };
+    let keys = list.args.iter().map(|argument| match argument {
+        ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(key)) => Some(key),
+        _ => None,
+    });
+    (name.to_string().eq_ignore_ascii_case("rollup") && !list.args.is_empty()).then(|| keys.collect())?
 }
 
-fn check_width(columns: usize) -> Result<(), SqlError> {
+/// The error for an aggregate that ORDER BY must not have; `target` describes the rows that it sorts.
+pub(super) fn aggregate_in_order(order: &[Order], code: Code, target: &str) -> SqlError {
+    let index = order.iter().position(|order| uses_aggregate(&order.expr) || uses_window(&order.expr));
+    let position = index.unwrap_or(0) + 1;
+    SqlError::new(
+        code,
+        format!("Expression #{position} of ORDER BY contains aggregate function and applies to {target}"),
+    )
+}
+
+pub(super) fn check_width(columns: usize) -> Result<(), SqlError> {
     if columns <= OUTPUT_MAX {
         return Ok(());
     }
@@ -437,13 +472,12 @@ fn check_clauses(select: &ast::Select) -> Result<(), SqlError> {
         value_table_mode,
         flavor,
     } = select;
+    check_named_count(named_window)?;
     let modified = |is: fn(&ast::SelectModifiers) -> bool| select_modifiers.as_ref().is_some_and(is);
     // The others tell what is cached, and how: nothing is.
     refuse([
         (modified(|modifiers| modifiers.sql_calc_found_rows), "SQL_CALC_FOUND_ROWS"),
-        (modified(|modifiers| modifiers.straight_join), "STRAIGHT_JOIN"),
         (into.is_some(), "SELECT INTO"),
-        (!named_window.is_empty(), "window functions"),
         (
             top.is_some() || exclude.is_some() || prewhere.is_some() || qualify.is_some(),
             "this form of SELECT",

@@ -10,16 +10,20 @@ use sqlparser::ast;
 use twofold_proto::collation::Collation;
 
 use super::{
-    Binder,
-    names::{Names, uses_aggregate},
+    Binder, From, Item, Window,
+    expr::operand_columns,
+    names::{Names, uses_window},
     select::Select,
 };
 use crate::{
-    error::{SqlError, codes},
+    error::SqlError,
     expression::{Binary, Expr, Quantified},
     types::SqlType,
     value::Datum,
 };
+
+/// Where the answers of subqueries in ON are numbered from, until the width of FROM is known.
+const PENDING_ANSWERS: usize = 1 << 19;
 
 /// What a subquery answers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -64,11 +68,29 @@ pub struct Apply {
 impl Apply {
     /// The expressions of the row that it needs.
     pub fn inputs(&self) -> impl Iterator<Item = &Expr> {
-        let outer = self.subquery.select.given.iter().filter_map(|given| match given {
+        self.subquery.select.outer_values().chain(self.quantified.as_ref().map(|quantified| &quantified.of))
+    }
+
+    pub(super) fn inputs_mut(&mut self) -> impl Iterator<Item = &mut Expr> {
+        let of = self.quantified.as_mut().map(|quantified| &mut quantified.of);
+        self.subquery.select.outer_values_mut().chain(of)
+    }
+}
+
+impl Select {
+    /// The values that it reads from the query around it.
+    pub(super) fn outer_values(&self) -> impl Iterator<Item = &Expr> {
+        self.given.iter().filter_map(|given| match given {
             Given::Outer(expr) => Some(expr),
             Given::Subquery(_) => None,
-        });
-        outer.chain(self.quantified.as_ref().map(|quantified| &quantified.of))
+        })
+    }
+
+    pub(super) fn outer_values_mut(&mut self) -> impl Iterator<Item = &mut Expr> {
+        self.given.iter_mut().filter_map(|given| match given {
+            Given::Outer(expr) => Some(expr),
+            Given::Subquery(_) => None,
+        })
     }
 }
 
@@ -81,9 +103,46 @@ pub(super) struct Frame<'n> {
     pub applied: RefCell<Vec<Apply>>,
     /// How many columns its sources have, when that is known.
     pub width: Cell<Option<usize>>,
+    /// The calls of window functions.
+    pub windows: RefCell<Vec<Window>>,
+    /// The arguments of each call of GROUPING().
+    pub groupings: RefCell<Vec<Vec<Expr>>>,
+    /// The calls of ANY_VALUE().
+    pub any_values: RefCell<Vec<Expr>>,
+    /// The columns that USING and NATURAL have hidden so far.
+    pub merged: RefCell<Vec<usize>>,
+    /// Whether FROM has a STRAIGHT_JOIN.
+    pub straight: Cell<bool>,
 }
 
 impl Frame<'_> {
+    /// The column that holds the answer of the first applied subquery.
+    pub fn first_answer(&self) -> usize {
+        self.width.get().unwrap_or(PENDING_ANSWERS)
+    }
+
+    /// Records the width of a complete FROM, and gives the answers that its conditions read their final columns.
+    pub fn set_width(&self, from: &mut From, conditions: &mut [Expr]) {
+        fn visit_conditions(items: &mut [Item], visit: &dyn Fn(&mut Expr)) {
+            for item in items {
+                if let Item::Left { items, on } = item {
+                    on.iter_mut().for_each(visit);
+                    visit_conditions(items, visit);
+                }
+            }
+        }
+        let (width, mut applied) = (from.width(), self.applied.borrow_mut());
+        self.width.set(Some(width));
+        if applied.is_empty() {
+            return;
+        }
+        let place = |column: usize| column.checked_sub(PENDING_ANSWERS).map_or(column, |index| width + index);
+        let renumber =
+            |expr: &mut Expr| *expr = expr.with_columns(&|column, of| Expr::Column(place(column), of));
+        conditions.iter_mut().chain(applied.iter_mut().flat_map(Apply::inputs_mut)).for_each(renumber);
+        visit_conditions(&mut from.items, &renumber);
+    }
+
     /// The place of what is given.
     pub fn give(&self, given: Given) -> usize {
         let mut all = self.given.borrow_mut();
@@ -102,14 +161,24 @@ impl Binder<'_> {
         query: &ast::Query,
         names: &Names<'_>,
         answer: Answer,
+        quantified: Option<Quantified>,
+    ) -> Result<Expr, SqlError> {
+        self.answer(self.query(query, Some(names))?, names, answer, quantified)
+    }
+
+    /// The expression that stands for the answer of a subquery, which was bound with `names` around it.
+    pub(super) fn answer(
+        &self,
+        mut select: Select,
+        names: &Names<'_>,
+        answer: Answer,
         mut quantified: Option<Quantified>,
     ) -> Result<Expr, SqlError> {
         let Some(frame) = names.frame else {
             return Err(SqlError::not_supported("a subquery in this position"));
         };
-        let mut select = self.query(query, Some(names))?;
         if answer != Answer::Exists && select.output.len() != 1 {
-            return Err(SqlError::new(codes::OPERAND_COLUMNS, "Operand should contain 1 column(s)"));
+            return Err(operand_columns(1));
         }
         let enough = match answer {
             Answer::Set if select.limit.is_some() => {
@@ -144,17 +213,16 @@ impl Binder<'_> {
                 None => Expr::Given(place, sql_type),
             });
         }
-        let Some(width) = frame.width.get() else {
-            return Err(SqlError::not_supported("a correlated subquery in ON"));
-        };
-        if quantified.as_ref().is_some_and(|quantified| uses_aggregate(&quantified.of)) {
+        if quantified.as_ref().is_some_and(|quantified| uses_window(&quantified.of))
+            || subquery.select.outer_values().any(uses_window)
+        {
             return Err(SqlError::not_supported(
-                "an aggregate before IN, ANY or ALL with a correlated subquery",
+                "comparing a window function with a correlated or row subquery",
             ));
         }
         let mut applied = frame.applied.borrow_mut();
         applied.push(Apply { subquery, quantified });
-        Ok(Expr::Column(width + applied.len() - 1, sql_type))
+        Ok(Expr::Column(frame.first_answer() + applied.len() - 1, sql_type))
     }
 
     /// IN, ANY and ALL of a subquery.
@@ -166,8 +234,13 @@ impl Binder<'_> {
         query: &ast::Query,
         names: &Names<'_>,
     ) -> Result<Expr, SqlError> {
-        if matches!(of, ast::Expr::Tuple(_)) {
-            return Err(SqlError::not_supported("row values"));
+        if let ast::Expr::Tuple(row) = of {
+            return match (operator, all) {
+                (Binary::Equal, false) | (Binary::NotEqual, true) => {
+                    Ok(self.row_in(row, query, names)?.negated(all))
+                }
+                _ => Err(operand_columns(1)),
+            };
         }
         let of = self.expr(of, names)?;
         let quantified = Quantified { of, operator, all, collation: Collation::Binary };

@@ -67,11 +67,11 @@ pub(crate) fn bind(query: &str) -> Result<Statement, SqlError> {
     })
 }
 
-fn number(query: &str) -> u16 {
+pub(super) fn number(query: &str) -> u16 {
     bind(query).map(|bound| panic!("{query}: {bound:?}")).unwrap_err().number()
 }
 
-fn refused(query: &str) -> String {
+pub(super) fn refused(query: &str) -> String {
     let error = bind(query).map(|bound| panic!("{query}: {bound:?}")).unwrap_err();
     if error.number() != 1235 {
         return error.to_string();
@@ -82,36 +82,20 @@ fn refused(query: &str) -> String {
 #[test]
 fn what_is_not_supported_is_named() {
     let cases = [
-        ("SELECT * FROM t STRAIGHT_JOIN t AS u", "STRAIGHT_JOIN"),
         ("SELECT * FROM t FULL JOIN t AS u ON t.a = u.a", "this form of join"),
-        ("SELECT * FROM t, LATERAL (SELECT 1) x", "LATERAL"),
-        ("SELECT 1 INTERSECT SELECT 2", "INTERSECT"),
         ("SELECT a FROM t WHERE a IN (SELECT 1 LIMIT 1)", "LIMIT & IN/ALL/ANY/SOME subquery"),
-        ("SELECT a FROM t WHERE (a, c) IN (SELECT 1, 2)", "row values"),
-        (
-            "SELECT * FROM t JOIN t x ON EXISTS (SELECT 1 FROM u WHERE u.id = x.a)",
-            "a correlated subquery in ON",
-        ),
-        ("SELECT a FROM t WHERE a = (SELECT SUM(t.a) FROM u)", "aggregates of an outer query"),
-        ("SELECT RANK() OVER (ORDER BY a) FROM t", "window functions"),
         ("SELECT 1 INTO x", "SELECT INTO"),
-        ("SELECT a FROM t GROUP BY a WITH ROLLUP", "WITH ROLLUP"),
-        ("SELECT a FROM (SELECT a FROM t) AS d FOR UPDATE", "locking reads of a UNION or a derived table"),
-        ("SELECT a FROM t UNION SELECT a FROM t FOR SHARE", "locking reads of a UNION or a derived table"),
         ("SELECT a FROM t FOR UPDATE SKIP LOCKED", "SKIP LOCKED"),
         ("SELECT SQL_CALC_FOUND_ROWS a FROM t", "SQL_CALC_FOUND_ROWS"),
-        ("SELECT a FROM t USE INDEX (x)", "index hints"),
         ("SELECT at + INTERVAL 1 MILLISECOND FROM t", "INTERVAL … MILLISECOND"),
         ("SELECT EXTRACT(WEEK FROM at) FROM t", "EXTRACT(WEEK FROM …)"),
         ("SELECT @x := 1", "assigning to a variable in an expression, @a := 1"),
         ("SELECT (1, 2) + 1", "row values"),
         ("SELECT b -> '$' FROM t", "operator ->"),
         ("SELECT b COLLATE utf8mb4_unicode_ci FROM t", "collation utf8mb4_unicode_ci"),
-        ("SELECT GROUP_CONCAT(a) FROM t", "function GROUP_CONCAT"),
         ("INSERT INTO t VALUES (1) RETURNING a", "RETURNING"),
         ("INSERT LOW_PRIORITY INTO t VALUES (1)", "LOW_PRIORITY, DELAYED and HIGH_PRIORITY"),
         ("UPDATE t SET a = 2", "changing a column of the primary key"),
-        ("DELETE t FROM t", "multi-table DELETE"),
         ("CREATE TABLE x (a INT)", "tables without a primary key"),
         ("CREATE TABLE x (a INT PRIMARY KEY, b INT, KEY (b) USING HASH)", "index options"),
         ("CREATE TABLE x (a INT PRIMARY KEY, b TEXT, KEY (b(10)))", "keys on column prefixes or expressions"),

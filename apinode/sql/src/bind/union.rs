@@ -1,4 +1,4 @@
-//! UNION, and derived tables: rows that are made before they are selected from.
+//! UNION, INTERSECT, EXCEPT and derived tables: rows that are made before they are selected from.
 
 use std::{cell::RefCell, collections::BTreeSet};
 
@@ -8,8 +8,10 @@ use super::{
     Binder, BoundTable, Given, Output,
     from::{From, Made, Part, Rows, SetOperation, Source, What},
     names::{Names, ORDER_BY},
-    select::{Select, refuse_aggregates},
+    refuse,
+    select::{Lock, Select, aggregate_in_order},
     subquery::Frame,
+    syntax_error,
 };
 use crate::{
     collation::Coercibility,
@@ -18,7 +20,50 @@ use crate::{
     types::SqlType,
 };
 
+/// An operand of a chain of set operations.
+pub(super) struct Operand<'q> {
+    pub query: &'q ast::SetExpr,
+    /// How it is combined with the operands before it.
+    pub operation: SetOperation,
+    all: bool,
+}
+
 impl Select {
+    /// `SELECT * FROM made`.
+    fn of_made(made: Made) -> Select {
+        let source = Source::new(String::new(), 0, Rows::Made(made));
+        let output = |column| Output {
+            name: source.name(column).to_owned(),
+            expr: Expr::Column(column, source.sql_type(column)),
+            column: Some(column),
+            coercibility: source.coercibility(column),
+        };
+        Select { output: source.range().map(output).collect(), ..Select::of(From::of_source(source)) }
+    }
+
+    /// Turns it into `SELECT * FROM (itself)`.
+    pub(super) fn make_derived(&mut self) {
+        let mut select = std::mem::replace(self, Select::of(From::default()));
+        let pass_through = |(index, value): (usize, &mut Expr)| {
+            Given::Outer(std::mem::replace(value, Expr::Given(index, value.bound_type())))
+        };
+        let given = select.outer_values_mut().enumerate().map(pass_through).collect();
+        let made = made_of(vec![Part { select, all: true, operation: SetOperation::Union }]);
+        *self = Select { given, ..Select::of_made(made) };
+    }
+
+    /// Applies a locking clause. After a set operation it belongs to the last query; it never extends into a derived table.
+    pub(super) fn add_lock(&mut self, lock: Lock) {
+        self.lock = self.lock.max(lock);
+        if let [Source { alias, rows: Rows::Made(Made { what: What::Parts(parts), .. }), .. }] =
+            &mut self.from.sources[..]
+            && alias.is_empty()
+            && let Some(last) = parts.last_mut()
+        {
+            last.select.add_lock(lock);
+        }
+    }
+
     /// Whether it, or what it selects from, reads this table itself. What a derived table has read is a copy, unless it is
     /// made `anew` for each row around it.
     pub(super) fn reads(&self, table: &BoundTable, anew: bool) -> bool {
@@ -26,11 +71,16 @@ impl Select {
             Given::Subquery(subquery) => Some(&**subquery),
             Given::Outer(_) => None,
         });
-        let mut within = given.chain(self.applied.iter().map(|apply| &apply.subquery));
+        let applied = self.applied.iter().chain(self.group.iter().flat_map(|group| &group.applied));
+        let mut within = given.chain(applied.map(|apply| &apply.subquery));
         let reads = |source: &Source| match &source.rows {
             Rows::Table(read) => read.name == table.name,
             Rows::Made(Made { what: What::Parts(parts), .. }) => {
                 anew && parts.iter().any(|part| part.select.reads(table, anew))
+            }
+            Rows::Made(Made { what: What::Recursive(recursive), .. }) => {
+                let mut selects = recursive.anchor.iter().map(|part| &part.select).chain(&recursive.steps);
+                anew && selects.any(|select| select.reads(table, anew))
             }
             Rows::Made(_) => false,
         };
@@ -39,49 +89,36 @@ impl Select {
 }
 
 impl Binder<'_> {
-    /// The rows of a derived table. `names` has no columns: the query sees the enclosing queries, but not its neighbours.
+    /// The rows of a derived table. It sees the enclosing queries, and the columns of `names` if it is LATERAL.
     pub(super) fn made(&self, query: &ast::Query, names: &Names<'_>) -> Result<Made, SqlError> {
         let select = self.query(query, Some(names))?;
         Ok(made_of(vec![Part { select, all: true, operation: SetOperation::Union }]))
     }
 
-    /// A UNION, or a query in parentheses: selects from what its parts give.
+    /// A set operation, or a query in parentheses: selects from what its operands give.
     pub(super) fn union(
         &self,
         body: &ast::SetExpr,
         order_by: Option<&ast::OrderBy>,
         parent: Option<&Names<'_>>,
     ) -> Result<Select, SqlError> {
-        let mut parts = Vec::new();
         let frame = Frame { parent, ..Frame::default() };
         let around = Names { frame: Some(&frame), ..Names::none("field list") };
-        self.parts(body, true, Some(&around), &mut parts)?;
-        if parts.iter().any(|part| part.select.output.len() != parts[0].select.output.len()) {
-            let text = "The used SELECT statements have a different number of columns";
-            return Err(SqlError::new(codes::UNION_COLUMNS, text));
-        }
-        let merges_rows = parts.iter().any(|part| !part.all);
-        let lock = parts[0].select.lock;
-        let made = self.with_common_types(made_of(parts));
-        let is_mixed = |column| matches!(made.coercibility(column), Coercibility::Mixed(..));
-        if merges_rows && (0..made.columns.len()).any(is_mixed) {
-            return Err(SqlError::new(
-                codes::UNION_COLLATIONS,
-                "Illegal mix of collations for operation 'UNION'",
-            ));
-        }
-        let from = From::of_source(Source::new(String::new(), 0, Rows::Made(made)));
-        let output: Vec<Output> = from.sources[0]
-            .range()
-            .map(|column| Output {
-                name: from.sources[0].name(column).to_owned(),
-                expr: Expr::Column(column, from.sources[0].sql_type(column)),
-                column: Some(column),
-                coercibility: from.sources[0].coercibility(column),
-            })
-            .collect();
-        frame.width.set(Some(from.width()));
-        let aggregates = RefCell::new(Vec::new());
+        let operands = operands(body)?;
+        let made = match around.recursion_of(body) {
+            Some(recursion) => self.recursive(recursion, &operands, &around)?,
+            None => {
+                let parts = operands.iter().map(|operand| self.operand(operand, &around));
+                self.combined(parts.collect::<Result<_, _>>()?)?
+            }
+        };
+        refuse([(
+            matches!(made.what, What::Recursive(_)) && order_by.is_some(),
+            "ORDER BY over UNION in recursive Common Table Expression",
+        )])?;
+        let select = Select::of_made(made);
+        frame.width.set(Some(select.from.width()));
+        let (aggregates, output) = (RefCell::new(Vec::new()), &select.output);
         // Inside an expression, a repeated label means its first column.
         let mut labels = BTreeSet::new();
         let star: Vec<usize> =
@@ -89,61 +126,89 @@ impl Binder<'_> {
         let names = Names {
             star: &star,
             aggregates: Some(&aggregates),
-            selected: &output,
+            selected: output,
             frame: Some(&frame),
-            ..Names::of(&from, ORDER_BY)
+            windows: Some(&[]),
+            ..Names::of(&select.from, ORDER_BY)
         };
         let order = self.order(order_by, &names)?;
-        refuse_aggregates(&order, codes::AGGREGATE_IN_UNION_ORDER, "a UNION")?;
-        Ok(Select {
-            from,
-            given: frame.given.take(),
-            applied: frame.applied.take(),
-            filter: None,
-            group: None,
-            windows: Vec::new(),
-            output,
-            distinct: None,
-            order,
-            limit: None,
-            offset: None,
-            lock,
-        })
+        if !aggregates.borrow().is_empty()
+            || !frame.windows.borrow().is_empty()
+            || !frame.groupings.borrow().is_empty()
+        {
+            return Err(aggregate_in_order(
+                &order,
+                codes::AGGREGATE_IN_UNION_ORDER,
+                "a UNION, EXCEPT or INTERSECT",
+            ));
+        }
+        Ok(Select { given: frame.given.take(), applied: frame.applied.take(), order, ..select })
     }
 
-    fn parts(
-        &self,
-        body: &ast::SetExpr,
-        all: bool,
-        parent: Option<&Names<'_>>,
-        parts: &mut Vec<Part>,
-    ) -> Result<(), SqlError> {
-        let select = match body {
-            ast::SetExpr::SetOperation { op: ast::SetOperator::Union, set_quantifier, left, right } => {
-                use ast::SetQuantifier as Quantifier;
-                self.parts(left, all, parent, parts)?;
-                let all = match set_quantifier {
-                    Quantifier::All => true,
-                    Quantifier::None | Quantifier::Distinct => false,
-                    _ => return Err(SqlError::not_supported("UNION BY NAME")),
-                };
-                if matches!(**right, ast::SetExpr::SetOperation { .. }) {
-                    return Err(SqlError::not_supported("nested UNIONs"));
-                }
-                return self.parts(right, all, parent, parts);
-            }
-            ast::SetExpr::Select(select) => self.select(select, None, parent)?,
-            ast::SetExpr::Query(query) => self.query(query, parent)?,
-            ast::SetExpr::SetOperation { op, .. } => return Err(SqlError::not_supported(op)),
+    pub(super) fn operand(&self, operand: &Operand<'_>, around: &Names<'_>) -> Result<Part, SqlError> {
+        let select = match operand.query {
+            ast::SetExpr::Select(select) => self.select(select, None, Some(around))?,
+            ast::SetExpr::Query(query) => self.query(query, Some(around))?,
+            ast::SetExpr::SetOperation { .. } => self.union(operand.query, None, Some(around))?,
             _ => return Err(SqlError::not_supported("this form of query")),
         };
-        parts.push(Part { select, all, operation: SetOperation::Union });
-        Ok(())
+        Ok(Part { select, all: operand.all, operation: operand.operation })
+    }
+
+    /// The result of a chain of set operations.
+    pub(super) fn combined(&self, parts: Vec<Part>) -> Result<Made, SqlError> {
+        check_widths(&parts)?;
+        let compares_rows = parts.iter().any(|part| !part.all || part.operation != SetOperation::Union);
+        let made = self.with_common_types(made_of(parts));
+        let is_mixed = |column| matches!(made.coercibility(column), Coercibility::Mixed(..));
+        if compares_rows && (0..made.columns.len()).any(is_mixed) {
+            return Err(SqlError::new(
+                codes::UNION_COLLATIONS,
+                "Illegal mix of collations for operation 'UNION'",
+            ));
+        }
+        Ok(made)
     }
 }
 
+/// Flattens the left side of a tree of set operations. The parser has applied the precedence of INTERSECT.
+fn operands(mut body: &ast::SetExpr) -> Result<Vec<Operand<'_>>, SqlError> {
+    let mut operands = Vec::new();
+    while let ast::SetExpr::SetOperation { op, set_quantifier, left, right } = body {
+        let operation = match op {
+            ast::SetOperator::Union => SetOperation::Union,
+            ast::SetOperator::Intersect => SetOperation::Intersect,
+            ast::SetOperator::Except => SetOperation::Except,
+            ast::SetOperator::Minus => return Err(syntax_error("Expected: EXCEPT, found: MINUS")),
+        };
+        let all = match set_quantifier {
+            ast::SetQuantifier::All => true,
+            ast::SetQuantifier::None | ast::SetQuantifier::Distinct => false,
+            _ => return Err(SqlError::not_supported("UNION BY NAME")),
+        };
+        operands.push(Operand { query: right, operation, all });
+        body = left;
+    }
+    operands.push(Operand { query: body, operation: SetOperation::Union, all: true });
+    operands.reverse();
+    Ok(operands)
+}
+
+pub(super) fn check_widths<'p>(parts: impl IntoIterator<Item = &'p Part>) -> Result<(), SqlError> {
+    let mut widths = parts.into_iter().map(|part| part.select.output.len());
+    let first = widths.next();
+    if widths.all(|width| Some(width) == first) {
+        return Ok(());
+    }
+    Err(SqlError::new(codes::UNION_COLUMNS, "The used SELECT statements have a different number of columns"))
+}
+
+pub(super) fn made_of(parts: Vec<Part>) -> Made {
+    Made { columns: columns_of(&parts), what: What::Parts(parts) }
+}
+
 /// Names are the first part's; types are those that the values of all can have.
-fn made_of(parts: Vec<Part>) -> Made {
+pub(super) fn columns_of(parts: &[Part]) -> Vec<(String, SqlType)> {
     let types = |part: &Part| -> Vec<SqlType> {
         part.select.columns(&[]).iter().map(|column| column.sql_type).collect()
     };
@@ -151,6 +216,5 @@ fn made_of(parts: Vec<Part>) -> Made {
         |a: Vec<SqlType>, b: Vec<SqlType>| a.into_iter().zip(b).map(|(a, b)| common_type(a, b)).collect();
     let types = parts.iter().map(types).reduce(both).unwrap_or_default();
     let names = parts.first().map(|part| &part.select.output[..]).unwrap_or_default();
-    let columns = names.iter().zip(types).map(|(output, sql_type)| (output.name.clone(), sql_type)).collect();
-    Made { columns, what: What::Parts(parts) }
+    names.iter().zip(types).map(|(output, sql_type)| (output.name.clone(), sql_type)).collect()
 }

@@ -3,8 +3,8 @@
 use sqlparser::ast;
 
 use super::{
-    Apply, Binder, BoundTable, From, Given, Order, Select, Statement, TableName, names::Names, refuse,
-    subquery::Frame,
+    Apply, Binder, BoundTable, From, Given, Order, Select, Statement, TableName, modify::not_updatable,
+    names::Names, refuse, subquery::Frame, syntax_error,
 };
 use crate::{
     error::{SqlError, codes},
@@ -204,9 +204,8 @@ impl Binder<'_> {
             None if *ignore => Conflict::Ignore,
             None => Conflict::Fail,
             Some(_) if *ignore => return Err(SqlError::not_supported("IGNORE with ON DUPLICATE KEY UPDATE")),
-            Some(ast::OnInsert::DuplicateKeyUpdate(list)) => {
-                let names = Names { new_row: true, frame: None, ..names };
-                Conflict::Update(self.assignments(list, &names).map_err(|error| match &source {
+            Some(ast::OnInsert::DuplicateKeyUpdate(list)) => Conflict::Update(
+                self.upsert(&table, list, &names, &frame).map_err(|error| match &source {
                     NewRows::Select(select)
                         if error.code == codes::UNKNOWN_COLUMN && !select.from.sources.is_empty() =>
                     {
@@ -216,12 +215,27 @@ impl Binder<'_> {
                         ))
                     }
                     _ => error,
-                })?)
-            }
+                })?,
+            ),
             Some(_) => return Err(SqlError::not_supported("ON CONFLICT")),
         };
         let (given, more) = (frame.given.take(), self.parsed.rows.clone());
         Ok(Statement::Insert(Box::new(Insert { columns, source, more, conflict, given, table })))
+    }
+
+    /// The assignments of ON DUPLICATE KEY UPDATE.
+    fn upsert(
+        &self,
+        table: &BoundTable,
+        list: &[ast::Assignment],
+        names: &Names<'_>,
+        frame: &Frame<'_>,
+    ) -> Result<Vec<(usize, Option<Expr>)>, SqlError> {
+        let before = frame.given.borrow().len();
+        let assignments = self.assignments(list, &Names { new_row: true, ..*names })?;
+        refuse([(!frame.applied.borrow().is_empty(), "a correlated subquery in ON DUPLICATE KEY UPDATE")])?;
+        refuse_reading(table, &frame.given.borrow()[before..], &[])?;
+        Ok(assignments)
     }
 
     fn source(&self, query: &ast::Query, names: &Names<'_>) -> Result<NewRows, SqlError> {
@@ -248,7 +262,7 @@ impl Binder<'_> {
         }
     }
 
-    fn assignments(
+    pub(super) fn assignments(
         &self,
         assignments: &[ast::Assignment],
         names: &Names<'_>,
@@ -262,7 +276,11 @@ impl Binder<'_> {
         assignments.iter().map(assignment).collect()
     }
 
-    pub(super) fn update(&self, update: &ast::Update) -> Result<Statement, SqlError> {
+    pub(super) fn update(
+        &self,
+        update: &ast::Update,
+        parent: Option<&Names<'_>>,
+    ) -> Result<Statement, SqlError> {
         let ast::Update {
             update_token: _,
             optimizer_hints: _,
@@ -280,8 +298,11 @@ impl Binder<'_> {
             (returning.is_some(), "RETURNING"),
             (from.is_some() || output.is_some() || or.is_some(), "this form of UPDATE"),
         ])?;
-        let table = self.written(std::slice::from_ref(table))?;
-        let (from, frame) = (From::of_table(table.clone()), Frame::default());
+        if !is_plain_table(table) {
+            return self.joined_update(update, parent);
+        }
+        let table = self.written(&table.relation, "UPDATE", parent)?;
+        let (from, frame) = (From::of_table(table.clone()), Frame { parent, ..Frame::default() });
         frame.width.set(Some(from.width()));
         let names = Names { frame: Some(&frame), ..Names::of(&from, "field list") };
         let assignments = self.assignments(assignments, &names)?;
@@ -290,10 +311,15 @@ impl Binder<'_> {
         let (given, applied) = (frame.given.take(), frame.applied.take());
         refuse_reading(&table, &given, &applied)?;
         refuse_stale_subqueries(&table, &assignments, &applied)?;
-        Ok(Statement::Update(Box::new(Update { assignments, given, applied, filter, order, limit, table })))
+        let update = Update { assignments, given, applied, filter, order, limit, table };
+        Ok(self.with_stored_values(Statement::Update(Box::new(update))))
     }
 
-    pub(super) fn delete(&self, delete: &ast::Delete) -> Result<Statement, SqlError> {
+    pub(super) fn delete(
+        &self,
+        delete: &ast::Delete,
+        parent: Option<&Names<'_>>,
+    ) -> Result<Statement, SqlError> {
         let ast::Delete {
             delete_token: _,
             optimizer_hints: _,
@@ -306,14 +332,29 @@ impl Binder<'_> {
             order_by,
             limit,
         } = delete;
-        refuse([
-            (!tables.is_empty() || using.is_some(), "multi-table DELETE"),
-            (returning.is_some(), "RETURNING"),
-            (output.is_some(), "this form of DELETE"),
-        ])?;
+        refuse([(returning.is_some(), "RETURNING"), (output.is_some(), "this form of DELETE")])?;
         let (ast::FromTable::WithFromKeyword(from) | ast::FromTable::WithoutKeyword(from)) = from;
-        let table = self.written(from)?;
-        let (from, frame) = (From::of_table(table.clone()), Frame::default());
+        let is_limited = !order_by.is_empty() || limit.is_some();
+        let table = match (&tables[..], &from[..], using) {
+            ([], [table], None) if is_plain_table(table) => {
+                self.written(&table.relation, "DELETE", parent)?
+            }
+            ([_, ..], _, None) if !is_limited => {
+                return self.joined_delete(&Vec::from_iter(tables), from, selection.as_ref(), parent);
+            }
+            ([], _, Some(using))
+                if !is_limited
+                    && let Some(named) = from.iter().map(bare_name).collect::<Option<Vec<_>>>() =>
+            {
+                return self.joined_delete(&named, using, selection.as_ref(), parent);
+            }
+            _ => {
+                return Err(syntax_error(
+                    "a DELETE with joins or index hints must name its targets, and cannot have ORDER BY or LIMIT",
+                ));
+            }
+        };
+        let (from, frame) = (From::of_table(table.clone()), Frame { parent, ..Frame::default() });
         frame.width.set(Some(from.width()));
         let names = Names { frame: Some(&frame), ..Names::of(&from, "field list") };
         let (filter, order, limit) = self.which(&names, selection.as_ref(), order_by, limit.as_ref())?;
@@ -322,23 +363,30 @@ impl Binder<'_> {
         Ok(Statement::Delete(Box::new(Delete { given, applied, filter, order, limit, table })))
     }
 
-    fn written(&self, from: &[ast::TableWithJoins]) -> Result<BoundTable, SqlError> {
-        let [ast::TableWithJoins { relation, joins }] = from else {
-            return Err(SqlError::not_supported("multi-table UPDATE or DELETE"));
-        };
-        refuse([(!joins.is_empty(), "multi-table UPDATE or DELETE")])?;
+    fn written(
+        &self,
+        relation: &ast::TableFactor,
+        verb: &str,
+        parent: Option<&Names<'_>>,
+    ) -> Result<BoundTable, SqlError> {
+        if let Some(source) = parent.map(|names| self.common_table(relation, names)).transpose()?.flatten() {
+            return Err(not_updatable(&source.alias, verb));
+        }
         match self.named(relation)? {
             Some((name, alias)) => self.written_table(name, alias),
             None => Err(SqlError::new(codes::NO_TABLES_USED, "No tables used")),
         }
     }
 
-    /// A table whose rows change. Those of the system change by statements of our own alone, which are no connection's.
+    /// A table whose rows change.
     fn written_table(&self, name: TableName, alias: Option<String>) -> Result<BoundTable, SqlError> {
-        if self.session.connection != 0 {
-            self.check_changeable(&name.database)?;
-        }
+        self.check_writable(&name)?;
         self.table_of(name, alias)
+    }
+
+    /// The tables of the system change by statements of our own alone, which are no connection's.
+    pub(super) fn check_writable(&self, name: &TableName) -> Result<(), SqlError> {
+        if self.session.connection == 0 { Ok(()) } else { self.check_changeable(&name.database) }
     }
 
     /// Which rows are meant.
@@ -350,7 +398,7 @@ impl Binder<'_> {
         limit: Option<&ast::Expr>,
     ) -> Result<Meant, SqlError> {
         let names = |clause| Names { clause, ..*names };
-        let filter = selection.map(|filter| self.condition(filter, &names("where clause"))).transpose()?;
+        let filter = selection.map(|filter| self.filter(filter, &names("where clause"))).transpose()?;
         let order = self.order_list(order_by, &names("order clause"))?;
         Ok((filter, order, self.count(limit)?))
     }
@@ -359,6 +407,20 @@ impl Binder<'_> {
 /// The row with this number of an INSERT has more or fewer values than there are columns.
 pub fn value_count(row: usize) -> SqlError {
     SqlError::new(codes::VALUE_COUNT, format!("Column count doesn't match value count at row {row}"))
+}
+
+/// Whether it is one table without index hints.
+fn is_plain_table(table: &ast::TableWithJoins) -> bool {
+    table.joins.is_empty()
+        && matches!(&table.relation, ast::TableFactor::Table { index_hints, .. } if index_hints.is_empty())
+}
+
+/// The name of a target before USING.
+fn bare_name(table: &ast::TableWithJoins) -> Option<&ast::ObjectName> {
+    match &table.relation {
+        ast::TableFactor::Table { name, alias: None, .. } if is_plain_table(table) => Some(name),
+        _ => None,
+    }
 }
 
 /// A filter, an order, a number.
@@ -372,7 +434,7 @@ fn column(names: &Names<'_>, name: &ast::ObjectName) -> Result<usize, SqlError> 
 }
 
 /// What a statement changes its subqueries must not read: which of it they would see is not said.
-fn refuse_reading(table: &BoundTable, given: &[Given], applied: &[Apply]) -> Result<(), SqlError> {
+pub(super) fn refuse_reading(table: &BoundTable, given: &[Given], applied: &[Apply]) -> Result<(), SqlError> {
     let given = given.iter().filter_map(|given| match given {
         Given::Subquery(subquery) => Some(&**subquery),
         Given::Outer(_) => None,
@@ -414,7 +476,10 @@ fn refuse_stale_subqueries(
 }
 
 /// A row with another key is another row, in another place.
-fn refuse_key_changes(table: &BoundTable, assignments: &[(usize, Option<Expr>)]) -> Result<(), SqlError> {
+pub(super) fn refuse_key_changes(
+    table: &BoundTable,
+    assignments: &[(usize, Option<Expr>)],
+) -> Result<(), SqlError> {
     let in_key = |column: usize| table.schema.primary_key.contains(&(column as u16));
     match assignments.iter().find(|(column, _)| in_key(*column)) {
         Some(_) => Err(SqlError::not_supported("changing a column of the primary key")),

@@ -49,6 +49,10 @@ impl Dialect for MySql {
         true
     }
 
+    fn supports_parens_around_table_factor(&self) -> bool {
+        true
+    }
+
     fn is_identifier_start(&self, character: char) -> bool {
         MySqlDialect {}.is_identifier_start(character)
     }

@@ -30,7 +30,9 @@ pub(super) fn mark_cross_joins(tokens: &mut Vec<TokenWithSpan>) {
             _ if tokens[before].token == Token::Period || keyword(&tokens[before].token) == FOR => {}
             (_, NATURAL) => natural = true,
             (_, JOIN) if natural => natural = false,
-            (_, JOIN) => open.push((depth, before, index)),
+            (_, JOIN | STRAIGHT_JOIN) if !is_modifier(&tokens[before].token) => {
+                open.push((depth, before, index))
+            }
             (_, ON | USING) if visible.peek().is_some_and(|(_, next)| keyword(next) != DUPLICATE) => {
                 open.pop_if(|join| join.0 == depth);
             }
@@ -47,6 +49,7 @@ pub(super) fn mark_cross_joins(tokens: &mut Vec<TokenWithSpan>) {
         match keyword(&tokens[before].token) {
             INNER => tokens[before].token = Token::make_keyword("CROSS"),
             CROSS | LEFT | RIGHT | OUTER => {}
+            _ if keyword(&tokens[join].token) == STRAIGHT_JOIN => {}
             _ => is_bare[join] = true,
         }
     }
@@ -54,4 +57,10 @@ pub(super) fn mark_cross_joins(tokens: &mut Vec<TokenWithSpan>) {
         tokens.extend(is_bare.then(|| TokenWithSpan::new(Token::make_keyword("CROSS"), token.span)));
         tokens.push(token);
     }
+}
+
+/// Whether a STRAIGHT_JOIN after this token is a modifier of SELECT.
+fn is_modifier(before: &Token) -> bool {
+    use Keyword::*;
+    matches!(keyword(before), SELECT | ALL | DISTINCT | DISTINCTROW | HIGH_PRIORITY)
 }

@@ -39,8 +39,8 @@ fn items(text: &str, tokens: &[TokenWithSpan], mut offset: impl FnMut(Location) 
         SQL_NO_CACHE,
         SQL_CALC_FOUND_ROWS,
     ];
-    const ENDS: [Keyword; 12] =
-        [FROM, WHERE, LIMIT, ORDER, FOR, UNION, EXCEPT, INTERSECT, GROUP, HAVING, INTO, ON];
+    const ENDS: [Keyword; 13] =
+        [FROM, WHERE, LIMIT, ORDER, FOR, UNION, EXCEPT, INTERSECT, GROUP, HAVING, WINDOW, INTO, ON];
     let (mut ranges, mut current, mut depth) = (Vec::new(), None, 0);
     for token in tokens.iter().skip_while(|token| MODIFIERS.contains(&keyword(&token.token))) {
         match &token.token {

@@ -11,6 +11,7 @@ mod operand;
 pub(super) mod rewrite;
 pub mod rows;
 mod show;
+mod tables;
 pub mod text;
 
 use sqlparser::{
@@ -43,7 +44,7 @@ const JOINS_MAX: usize = 256;
 const PLACEHOLDERS_MAX: usize = u16::MAX as usize;
 
 /// Statements of MySQL's that this version does not have and the parser might not know, by their first words.
-const REFUSED: [&str; 26] = [
+const REFUSED: [&str; 24] = [
     "load",
     "call",
     "handler",
@@ -53,7 +54,6 @@ const REFUSED: [&str; 26] = [
     "reset",
     "install",
     "uninstall",
-    "analyze",
     "check",
     "checksum",
     "optimize",
@@ -69,7 +69,6 @@ const REFUSED: [&str; 26] = [
     "get",
     "help",
     "shutdown",
-    "with",
 ];
 
 /// What a statement says.
@@ -79,6 +78,8 @@ pub enum Syntax {
     Tree(Box<ast::Statement>),
     /// Something about users.
     Account(AccountStatement),
+    /// ANALYZE TABLE, with its tables.
+    Analyze(Vec<ast::ObjectName>),
 }
 
 /// A statement as it was written.
@@ -172,10 +173,18 @@ pub fn parse(text: &str) -> Result<Parsed, SqlError> {
             known_scope(&mut tokens)?;
             rewrite::character_sets(&mut tokens);
         }
-        "update" | "delete" => rewrite::check_modifiers(&tokens)?,
+        "update" | "delete" | "with" => rewrite::check_modifiers(&tokens)?,
+        "explain" | "describe" | "desc" => {
+            rewrite::check_modifiers(&tokens)?;
+            rewrite::explain_format(&mut tokens)?;
+        }
+        "analyze" if tokens.iter().skip(3).any(|token| lexer::is_word(&token.token, "histogram")) => {
+            return Err(SqlError::not_supported("histograms"));
+        }
         _ => {}
     }
     rewrite::share_mode(&mut tokens);
+    rewrite::nth_value(&mut tokens)?;
     known_assignments(&mut tokens, first == "set")?;
     let partition_by = if first == "create" { take_partitioning(&mut tokens)? } else { None };
     check_queries(&tokens)?;
@@ -195,24 +204,22 @@ pub fn parse(text: &str) -> Result<Parsed, SqlError> {
         .map(|(_, items)| items.clone())
         .unwrap_or_default();
     joins::mark_cross_joins(&mut tokens);
+    tables::mark_lists(&mut tokens)?;
     let mut parser = Parser::new(&dialect).with_recursion_limit(DEPTH_MAX).with_tokens_with_locations(tokens);
-    let statement = parser.parse_statement().map_err(syntax)?;
+    let statement = match &*first {
+        "analyze" => tables::analyzed(&mut parser).map(Syntax::Analyze),
+        _ => parser.parse_statement().map(|statement| Syntax::Tree(Box::new(statement))),
+    };
+    let statement = statement.map_err(syntax)?;
     let next = parser.peek_token();
     if next.token != Token::EOF {
         let text = format!("Expected: end of statement, found: {}{}", next.token, next.span.start);
         return Err(syntax(ParserError::ParserError(text)));
     }
-    Ok(Parsed {
-        statement: Syntax::Tree(Box::new(statement)),
-        placeholders,
-        items,
-        select_lists,
-        partition_by,
-        rows,
-    })
+    Ok(Parsed { statement, placeholders, items, select_lists, partition_by, rows })
 }
 
-fn syntax_error(detail: impl std::fmt::Display) -> SqlError {
+pub(crate) fn syntax_error(detail: impl std::fmt::Display) -> SqlError {
     SqlError::new(codes::SYNTAX, format!("You have an error in your SQL syntax: {detail}"))
 }
 

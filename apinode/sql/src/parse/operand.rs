@@ -182,7 +182,7 @@ fn trim(parser: &mut Parser<'_>) -> Result<Expr, ParserError> {
 /// A subquery, a row, or one expression.
 fn parenthesized(parser: &mut Parser<'_>) -> Result<Expr, ParserError> {
     parser.expect_token(&Token::LParen)?;
-    let expr = if matches!(keyword(&parser.peek_token_ref().token), Keyword::SELECT | Keyword::WITH) {
+    let expr = if at_query(parser) {
         Expr::Subquery(parser.parse_query()?)
     } else {
         let mut list = parser.parse_comma_separated(Parser::parse_expr)?;
@@ -190,6 +190,24 @@ fn parenthesized(parser: &mut Parser<'_>) -> Result<Expr, ParserError> {
     };
     parser.expect_token(&Token::RParen)?;
     Ok(expr)
+}
+
+/// Whether a query comes next. One that starts with a parenthesis is recognized by the word after the matching one.
+fn at_query(parser: &Parser<'_>) -> bool {
+    use Keyword::{EXCEPT, INTERSECT, LIMIT, ORDER, SELECT, UNION, WITH};
+    let mut tokens = (parser.index()..).map(|index| &parser.token_at(index).token);
+    let mut open = 0;
+    for token in tokens.by_ref() {
+        match token {
+            Token::LParen => open += 1,
+            _ if open == 0 => return matches!(keyword(token), SELECT | WITH),
+            Token::RParen if open == 1 => break,
+            Token::RParen => open -= 1,
+            Token::EOF => return false,
+            _ => {}
+        }
+    }
+    tokens.next().is_some_and(|next| matches!(keyword(next), UNION | EXCEPT | INTERSECT | ORDER | LIMIT))
 }
 
 /// `{d '2024-01-01'}` is a date literal; `{fn f(x)}` is the expression inside.

@@ -94,6 +94,36 @@ pub(super) fn share_mode(tokens: &mut Vec<TokenWithSpan>) {
     }
 }
 
+/// Renames the EXPLAIN format TRADITIONAL to TEXT, which `sqlparser` knows and MySQL does not have.
+pub(super) fn explain_format(tokens: &mut [TokenWithSpan]) -> Result<(), SqlError> {
+    let at = if tokens.get(1).is_some_and(|token| is_word(&token.token, "analyze")) { 2 } else { 1 };
+    let Some([format, equals, name]) = tokens.get_mut(at..at + 3) else { return Ok(()) };
+    if is_word(&format.token, "format") && equals.token == Token::Eq {
+        if is_word(&name.token, "traditional") {
+            name.token = Token::make_keyword("TEXT");
+        } else if !is_word(&name.token, "tree") {
+            return Err(SqlError::not_supported(format_args!("EXPLAIN FORMAT={}", name.token)));
+        }
+    }
+    Ok(())
+}
+
+/// Drops the `FROM FIRST` after a call of NTH_VALUE, which is the default. Like MySQL, refuses `FROM LAST`.
+pub(super) fn nth_value(tokens: &mut Vec<TokenWithSpan>) -> Result<(), SqlError> {
+    if !tokens.iter().any(|token| is_word(&token.token, "nth_value")) {
+        return Ok(());
+    }
+    let counts_from = |rest: &[TokenWithSpan], side| {
+        rest[0].token == Token::RParen
+            && ["over", "respect", "ignore"].iter().any(|next| starts_with(&rest[1..], &["from", side, next]))
+    };
+    if tokens.windows(4).any(|rest| counts_from(rest, "last")) {
+        return Err(SqlError::not_supported("FROM LAST"));
+    }
+    replace(tokens, |_, rest| counts_from(rest, "first").then(|| (3, vec![Token::RParen])));
+    Ok(())
+}
+
 /// Refuses the modifiers of UPDATE and DELETE, which `sqlparser` would read as the name of the table.
 pub(super) fn check_modifiers(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
     let forms = [
@@ -103,7 +133,7 @@ pub(super) fn check_modifiers(tokens: &[TokenWithSpan]) -> Result<(), SqlError> 
         ["DELETE", "LOW_PRIORITY"],
         ["DELETE", "QUICK"],
     ];
-    match forms.iter().find(|words| starts_with(tokens, *words)) {
+    match forms.iter().find(|words| tokens.windows(2).any(|pair| starts_with(pair, *words))) {
         Some(words) => Err(SqlError::not_supported(words.join(" "))),
         None => Ok(()),
     }

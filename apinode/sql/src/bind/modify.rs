@@ -1,0 +1,114 @@
+//! UPDATE and DELETE of joined tables.
+
+use sqlparser::ast;
+
+use super::{
+    Binder, BoundTable, From, Modify, Select, Source, Statement, Target, identifiers,
+    names::Names,
+    subquery::Frame,
+    write::{refuse_key_changes, refuse_reading},
+};
+use crate::error::{SqlError, codes};
+
+/// Error 1288 for a derived table or the like. `verb` is UPDATE or DELETE.
+pub(super) fn not_updatable(alias: &str, verb: &str) -> SqlError {
+    SqlError::new(codes::NOT_UPDATABLE, format!("The target table {alias} of the {verb} is not updatable"))
+}
+
+impl Binder<'_> {
+    pub(super) fn joined_update(
+        &self,
+        update: &ast::Update,
+        parent: Option<&Names<'_>>,
+    ) -> Result<Statement, SqlError> {
+        let tables = std::slice::from_ref(&update.table);
+        self.modify(tables, update.selection.as_ref(), parent, |from, names| {
+            let mut targets: Vec<Target> = Vec::new();
+            for (column, value) in self.assignments(&update.assignments, names)? {
+                let source = from.sources.partition_point(|source| source.range().end <= column);
+                let table = self.target_table(&from.sources[source], "UPDATE")?;
+                let column = column - from.sources[source].offset;
+                let assignment =
+                    (column, value.map(|value| self.assigned(value, table.sql_type(column), names)));
+                refuse_key_changes(table, std::slice::from_ref(&assignment))?;
+                match targets.iter_mut().find(|target| target.source == source) {
+                    Some(target) => target.assignments.get_or_insert_default().push(assignment),
+                    None => targets.push(Target { source, assignments: Some(vec![assignment]) }),
+                }
+            }
+            let clause = match (update.order_by.is_empty(), &update.limit) {
+                (true, None) => return Ok(targets),
+                _ if from.sources.len() == 1 => {
+                    return Err(SqlError::not_supported("index hints in an UPDATE with ORDER BY or LIMIT"));
+                }
+                (false, _) => "ORDER BY",
+                (true, Some(_)) => "LIMIT",
+            };
+            Err(SqlError::new(codes::WRONG_USAGE, format!("Incorrect usage of UPDATE and {clause}")))
+        })
+    }
+
+    /// Deletes from the `named` ones of `tables`.
+    pub(super) fn joined_delete(
+        &self,
+        named: &[&ast::ObjectName],
+        tables: &[ast::TableWithJoins],
+        selection: Option<&ast::Expr>,
+        parent: Option<&Names<'_>>,
+    ) -> Result<Statement, SqlError> {
+        self.modify(tables, selection, parent, |from, _| {
+            let mut targets: Vec<Target> = Vec::new();
+            for name in named {
+                let name = identifiers(name)?;
+                let shown = name.last().copied().unwrap_or_default();
+                let meant = || (0..from.sources.len()).filter(|&source| from.sources[source].is_meant(&name));
+                // Tables of several databases can have the name.
+                let is_in_default = |&source: &usize| {
+                    from.sources[source].table().map(|table| &table.name.database)
+                        == self.session.database.as_ref()
+                };
+                let only = || meant().next().filter(|_| meant().count() == 1);
+                let Some(source) = meant().find(is_in_default).or_else(only) else {
+                    let text = format!("Unknown table '{shown}' in MULTI DELETE");
+                    return Err(SqlError::new(codes::UNKNOWN_TABLE, text));
+                };
+                if targets.iter().any(|target| target.source == source) {
+                    return Err(SqlError::new(
+                        codes::SAME_ALIAS,
+                        format!("Not unique table/alias: '{shown}'"),
+                    ));
+                }
+                self.target_table(&from.sources[source], "DELETE")?;
+                targets.push(Target { source, assignments: None });
+            }
+            Ok(targets)
+        })
+    }
+
+    fn modify(
+        &self,
+        tables: &[ast::TableWithJoins],
+        selection: Option<&ast::Expr>,
+        parent: Option<&Names<'_>>,
+        targets: impl FnOnce(&From, &Names<'_>) -> Result<Vec<Target>, SqlError>,
+    ) -> Result<Statement, SqlError> {
+        let frame = Frame { parent, ..Frame::default() };
+        let (from, conditions) = self.from(tables, &frame)?;
+        let names = |clause| Names { frame: Some(&frame), ..Names::of(&from, clause) };
+        let filter = selection.map(|filter| self.filter(filter, &names("where clause"))).transpose()?;
+        let targets = targets(&from, &names("field list"))?;
+        let (given, applied) = (frame.given.take(), frame.applied.take());
+        for table in targets.iter().filter_map(|target| from.sources[target.source].table()) {
+            refuse_reading(table, &given, &applied)?;
+        }
+        let mut select = Select { given, applied, ..Select::of(from) };
+        conditions.into_iter().chain(filter).for_each(|condition| select.require(condition));
+        Ok(Statement::Modify(Box::new(Modify { select, targets })))
+    }
+
+    fn target_table<'s>(&self, source: &'s Source, verb: &str) -> Result<&'s BoundTable, SqlError> {
+        let table = source.table().ok_or_else(|| not_updatable(&source.alias, verb))?;
+        self.check_writable(&table.name)?;
+        Ok(table)
+    }
+}
