@@ -1,7 +1,7 @@
 //! Aggregates, GROUPING() and ANY_VALUE().
 
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArgumentClause};
-use twofold_expr::aggregate::Concat;
+use twofold_expr::{aggregate::Concat, key::rounded};
 use twofold_proto::collation::Collation;
 
 use super::{
@@ -101,7 +101,7 @@ impl Binder<'_> {
     /// An expression whose values are identical where those of `operand` are equal.
     pub(super) fn key(&self, operand: Expr, names: &Names<'_>) -> Result<Expr, SqlError> {
         let collation = self.collation(names.coercibility(&operand)?);
-        Ok(names.sort_key(operand, collation))
+        Ok(names.sort_key(rounded(operand, &[]), collation))
     }
 
     /// One value that is equal for equal rows of `operands`, and NULL if any of them is.
@@ -149,7 +149,8 @@ impl Binder<'_> {
                     let selected = operands.iter().map(item).collect::<Result<Vec<Output>, SqlError>>()?;
                     let order =
                         self.order_list(list, &Names { selected: &selected, clause: ORDER_BY, ..*names })?;
-                    concat.order = order.into_iter().map(|key| (key.expr, key.descending)).collect();
+                    concat.order =
+                        order.into_iter().map(|key| (rounded(key.expr, &[]), key.descending)).collect();
                 }
                 FunctionArgumentClause::Separator(value) => {
                     let separator = self.value(value)?.literal_value().filter(Datum::is_string);
