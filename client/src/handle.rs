@@ -28,6 +28,7 @@ use twofold_proto::{
     format::ClusterVersion,
     message::{Catalog, FailedBuild},
     schema::Schema,
+    sql_view::SqlView,
     time::ClusterTime,
     value::Value,
 };
@@ -112,6 +113,7 @@ pub struct Tables {
     /// Which of memcached's keys live in which of them, by the config.
     pub prefixes: Vec<MemcachedPrefix>,
     by_name: BTreeMap<String, Arc<Schema>>,
+    views: BTreeMap<String, Arc<SqlView>>,
     failed_builds: Vec<FailedBuild>,
     token_key: Option<Arc<Schema>>,
 }
@@ -131,7 +133,8 @@ impl Tables {
         let version = CatalogVersion { begun, number: catalog.version };
         let failed_builds = catalog.failed_builds.clone();
         let token_key = by_name.remove(TOKEN_KEY_TABLE);
-        Ok(Tables { version, partitions, prefixes: Vec::new(), by_name, failed_builds, token_key })
+        let views = catalog.views.iter().map(|view| (view.name.clone(), Arc::new(view.clone()))).collect();
+        Ok(Tables { version, partitions, prefixes: Vec::new(), by_name, views, failed_builds, token_key })
     }
 
     /// The key with which API nodes sign transaction tokens, once one of them has created it.
@@ -163,6 +166,16 @@ impl Tables {
             };
             Error::new(ErrorCode::NoSuchTable, text)
         })
+    }
+
+    /// The SQL view of this name.
+    pub fn view(&self, name: &str) -> Option<&Arc<SqlView>> {
+        self.views.get(name)
+    }
+
+    /// All SQL views, by ascending name.
+    pub fn views(&self) -> impl Iterator<Item = &Arc<SqlView>> {
+        self.views.values()
     }
 
     /// All names, ascending.

@@ -32,6 +32,16 @@ codes! {
     DATABASE_EXISTS = 1007, "HY000";
     /// The database to be dropped is not there.
     NO_DATABASE_TO_DROP = 1008, "HY000";
+    /// A view where a table is needed, or the reverse.
+    WRONG_OBJECT = 1347, "HY000";
+    /// A view's query uses a variable or a placeholder.
+    VIEW_VARIABLE = 1351, "HY000";
+    /// A view's query can no longer be bound.
+    VIEW_INVALID = 1356, "HY000";
+    /// A view uses itself.
+    VIEW_RECURSIVE = 1462, "HY000";
+    /// The target of an INSERT is a view that cannot be changed.
+    NOT_INSERTABLE = 1471, "HY000";
     /// A spill file cannot be created.
     CANNOT_CREATE_FILE = 1004, "HY000";
     /// The spill directory is full, or `spill_limit` is reached.

@@ -1,5 +1,7 @@
 //! The replicated state: config, views, catalog, the cluster's log. Commands are applied in the log's order and give the same everywhere.
 
+mod sql_views;
+
 use std::{collections::BTreeMap, fmt};
 
 use minicbor::{Decode, Encode};
@@ -336,6 +338,8 @@ impl Register {
                     CatalogChange::EndBuild { index, view, failure } => self.end_build(index, view, failure),
                     CatalogChange::AddColumns { table, columns } => self.add_columns(&table, columns),
                     CatalogChange::Advance { view, catalog } => self.advance(view, catalog),
+                    CatalogChange::CreateView { view, replace } => self.create_view(view, replace),
+                    CatalogChange::DropView(name) => self.drop_view(&name),
                 };
                 Applied::Catalog(origin, result)
             }
@@ -433,6 +437,9 @@ impl Register {
         check(&table)?;
         if self.catalog.table(&table.name).is_some() {
             return Err(Error::new(ErrorCode::TableExists, format!("table `{}` already exists", table.name)));
+        }
+        if self.catalog.view(&table.name).is_some() {
+            return Err(Error::new(ErrorCode::TableExists, format!("view `{}` already exists", table.name)));
         }
         if self.catalog.tables.len() >= TABLES_MAX {
             return Err(Error::new(

@@ -69,6 +69,9 @@ impl ClusterVersion {
         let columns = match change {
             CatalogChange::CreateTable(table) => &table.columns,
             CatalogChange::AddColumns { columns, .. } => columns,
+            CatalogChange::CreateView { .. } | CatalogChange::DropView(_) => {
+                return (self < ClusterVersion::V5).then(|| ("a view".into(), ClusterVersion::V5));
+            }
             CatalogChange::DropTable(_)
             | CatalogChange::CreateIndex { .. }
             | CatalogChange::DropIndex { .. }

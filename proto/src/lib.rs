@@ -28,6 +28,7 @@ pub mod reply;
 pub mod result;
 pub mod row;
 pub mod schema;
+pub mod sql_view;
 pub mod time;
 pub mod unique;
 pub mod value;

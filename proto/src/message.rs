@@ -20,6 +20,7 @@ use crate::{
     limits::MESSAGE_BYTES_MAX,
     link::Link,
     schema::{Column, Index, Table},
+    sql_view::SqlView,
     time::ClusterTime,
     unique::entries_table,
     view::View,
@@ -1080,6 +1081,10 @@ pub struct Catalog {
     /// The last indexes that could not be built, for those who wait for them.
     #[n(3)]
     pub failed_builds: Vec<FailedBuild>,
+    /// The SQL views. No view has the name of a table.
+    #[cbor(n(4), default)]
+    #[serde(skip)]
+    pub views: Vec<SqlView>,
 }
 
 /// An index that could not be built, and was dropped.
@@ -1108,6 +1113,11 @@ impl Catalog {
     /// The table of this name.
     pub fn table(&self, name: &str) -> Option<&Table> {
         self.tables.iter().find(|table| table.name == name)
+    }
+
+    /// The SQL view of this name.
+    pub fn view(&self, name: &str) -> Option<&SqlView> {
+        self.views.iter().find(|view| view.name == name)
     }
 }
 
@@ -1203,6 +1213,19 @@ pub enum CatalogChange {
         #[n(1)]
         catalog: u64,
     },
+    /// Create an SQL view.
+    #[n(7)]
+    CreateView {
+        /// The view.
+        #[n(0)]
+        view: SqlView,
+        /// Whether it replaces a view of the same name.
+        #[n(1)]
+        replace: bool,
+    },
+    /// Drop the SQL view of this name.
+    #[n(8)]
+    DropView(#[n(0)] String),
 }
 
 /// Whether it was done. By then every `up` data node knows the new catalog.

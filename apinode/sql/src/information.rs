@@ -1,8 +1,14 @@
 //! `information_schema`: what the catalog has, as rows.
 
+pub mod views;
+
 use std::{collections::BTreeMap, iter, sync::Arc};
 
-use twofold_proto::{collation::Collation, ids::TableId, schema::Schema};
+use twofold_proto::{
+    collation::Collation,
+    ids::TableId,
+    schema::{Schema, Table},
+};
 
 use super::{
     bind::{PRIMARY, TableName, describe, shown_indexes, table_collation, table_comment},
@@ -54,7 +60,7 @@ pub enum View {
     ReferentialConstraints,
     /// CHECKs: there are none.
     CheckConstraints,
-    /// Views: there are none.
+    /// Stored views. Their rows come from [`views`].
     Views,
     /// Triggers: there are none.
     Triggers,
@@ -104,10 +110,7 @@ impl View {
     /// Whether it never has a row.
     pub fn is_empty(self) -> bool {
         use View::*;
-        matches!(
-            self,
-            ReferentialConstraints | CheckConstraints | Views | Triggers | Routines | Events | Files
-        )
+        matches!(self, ReferentialConstraints | CheckConstraints | Triggers | Routines | Events | Files)
     }
 
     /// Names and types of its columns.
@@ -327,6 +330,11 @@ fn table_row(name: &TableName, schema: &Schema, counter: Option<u64>) -> Vec<Dat
 
 /// The columns of a table, as the view `COLUMNS` has them.
 pub fn column_rows(name: &TableName, schema: &Schema) -> Vec<Vec<Datum>> {
+    table_column_rows(name, schema)
+}
+
+/// Like [`column_rows`], for a definition that need not be that of a valid table.
+pub fn table_column_rows(name: &TableName, schema: &Table) -> Vec<Vec<Datum>> {
     let described = describe(schema).into_iter().zip(&schema.columns).enumerate();
     let row = |(place, (described, column)): (usize, (Vec<Datum>, &twofold_proto::schema::Column))| {
         let sql_type = Declared::of_column(column).sql_type;

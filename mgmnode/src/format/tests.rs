@@ -140,7 +140,8 @@ fn rebuild() -> Command {
         numbers.into_iter().flatten().map(|number| Error::new(ErrorCode::from_number(number).unwrap(), "e"));
     let failed_builds =
         errors.map(|error| FailedBuild { table: TableId(30), index: "i".into(), error }).collect();
-    let catalog = Catalog { version: 7, tables: vec![table()], next_table: 60, failed_builds };
+    let catalog =
+        Catalog { version: 7, tables: vec![table()], next_table: 60, failed_builds, views: Vec::new() };
     Command::Rebuild { predecessor: ViewNumber(0), view: view(), catalog }
 }
 

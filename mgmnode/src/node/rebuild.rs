@@ -47,7 +47,7 @@ fn rebuilt(newest: &Catalog, view: ViewNumber) -> Option<Catalog> {
     let first = if newest.next_table == 0 { first_table(view) } else { newest.next_table };
     let next_table = first.checked_add(IDS_LEFT_OUT)?;
     let (version, tables) = (u64::from(generation) << 48 | 1, newest.tables.clone());
-    Some(Catalog { version, tables, next_table, failed_builds: Vec::new() })
+    Some(Catalog { version, tables, next_table, failed_builds: Vec::new(), views: newest.views.clone() })
 }
 
 /// The command that gives these up, too.

@@ -114,6 +114,8 @@ fn catalog_event(change: &CatalogChange) -> Option<Event> {
             format!("index `{index}` of table `{table}` was dropped")
         }
         CatalogChange::AddColumns { table, .. } => format!("adding columns to table `{table}`"),
+        CatalogChange::CreateView { view, .. } => format!("view `{}` was defined", view.name),
+        CatalogChange::DropView(view) => format!("view `{view}` was dropped"),
         CatalogChange::EndBuild { .. } | CatalogChange::Advance { .. } => return None,
     };
     Some(Event::news(text))

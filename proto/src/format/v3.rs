@@ -16,6 +16,7 @@ use crate::{
     ids::{Epoch, GroupId, Incarnation, IndexId, NodeId, TableId, ViewNumber, WorkerId},
     message::{Catalog, CatalogChange, CatalogReq, FailedBuild, RegisterConf},
     schema::{Column, ColumnType, Index, IndexState, Table},
+    sql_view::SqlView,
     value::Value,
     view::{Cut, Leases, Member, MemberState, PastView, View},
     wire::{Malformed, Reader, Writer},
@@ -115,7 +116,9 @@ v3_structs! {
     Index { id, name, columns, state, entries };
     Table { id, name, version, columns, primary_key, distribution_key, copies, indexes, comment };
     FailedBuild { table, index, error };
-    Catalog { version, tables, next_table, failed_builds };
+    Catalog { version, tables, next_table, failed_builds } later { views };
+    // Never stored at version 3. A client that has not learned the cluster version yet may send it so.
+    SqlView { name, query, columns, lists_columns, collation, algorithm, definer_user, definer_host, invoker };
     CatalogReq { request, change };
     RegisterConf { view, catalog, took_part, config };
 }
@@ -132,7 +135,8 @@ v3_enums! {
     IndexState { 0 Announced, 1 DeleteOnly, 2 Building { since }, 3 Public, 4 Withdrawn, 5 Leaving };
     CatalogChange {
         0 CreateTable(table), 1 DropTable(name), 2 CreateIndex { table, index }, 3 DropIndex { table, index },
-        4 EndBuild { index, view, failure }, 5 AddColumns { table, columns }, 6 Advance { view, catalog }
+        4 EndBuild { index, view, failure }, 5 AddColumns { table, columns }, 6 Advance { view, catalog },
+        7 CreateView { view, replace }, 8 DropView(name)
     };
     ErrorCode {
         0 Malformed, 1 NoSuchTable, 2 StaleSchema, 3 TooLarge, 4 RowTooLarge, 5 KeyTooLarge, 6 BadColumn,

@@ -221,6 +221,10 @@ fn was_done(catalog: &twofold_proto::message::Catalog, change: &CatalogChange, c
                 |table: &Table| columns.iter().all(|new| table.columns.iter().any(|had| same(new, had)));
             code == ErrorCode::ColumnExists && catalog.table(table).is_some_and(is_there)
         }
+        CatalogChange::CreateView { view, .. } => {
+            code == ErrorCode::TableExists && catalog.view(&view.name) == Some(view)
+        }
+        CatalogChange::DropView(name) => code == ErrorCode::NoSuchTable && catalog.view(name).is_none(),
         CatalogChange::EndBuild { .. } | CatalogChange::Advance { .. } => false,
     }
 }

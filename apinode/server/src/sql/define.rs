@@ -101,7 +101,7 @@ async fn drop_table(handle: &Handle, name: String) -> Result<(), Error> {
 }
 
 /// Changes the catalog, and waits until all know of it here.
-async fn changed(handle: &Handle, change: CatalogChange) -> Result<(), Error> {
+pub(super) async fn changed(handle: &Handle, change: CatalogChange) -> Result<(), Error> {
     match handle.submit(Request::Change(change)).await {
         Answer::Catalog(version) => {
             handle.tables().wait_for(version).await;
@@ -165,10 +165,11 @@ pub(super) async fn database_collation(handle: &Handle, name: &str) -> Result<Co
     Ok(on_database(handle, name, OperationKind::Read, collation::DEFAULT).await?.1)
 }
 
-/// The databases that tables are in.
+/// The databases that tables or views are in.
 pub(super) fn databases_of_tables(handle: &Handle) -> BTreeSet<String> {
     let tables = handle.tables().newest();
-    tables.names().map(|name| TableName::from_catalog(name).database).collect()
+    let names = tables.names().chain(tables.views().map(|view| &*view.name));
+    names.map(|name| TableName::from_catalog(name).database).collect()
 }
 
 /// Whether there is such a database: it was created, or there are tables in it.
@@ -215,12 +216,11 @@ impl Runner {
     /// The rows of a view of `information_schema`.
     pub(super) async fn view_rows(&mut self, view: View) -> Result<Vec<Vec<Datum>>, SqlError> {
         let catalog = Catalog { databases: self.databases().await?, tables: self.permitted_tables() };
-        if view != View::Tables {
-            return Ok(view.rows(&catalog));
-        }
-        let tables = catalog.tables.iter().map(|(_, schema)| &**schema);
+        let tables = catalog.tables.iter().map(|(_, schema)| &**schema).filter(|_| view == View::Tables);
         let counters = self.thread.server.counters.next_ids(self.handle(), tables).await?;
-        Ok(view.rows_with_counters(&catalog, &counters))
+        let mut rows = view.rows_with_counters(&catalog, &counters);
+        rows.extend(self.rows_about_views(view).await?);
+        Ok(rows)
     }
 
     /// The tables of databases that may be used.
@@ -269,7 +269,7 @@ impl Runner {
                     .filter(|table| TableName::from_catalog(table).database == *name)
                     .map(str::to_owned)
                     .collect();
-                let count = tables.len() as u64;
+                let count = tables.len() as u64 + self.drop_views_in(name).await?;
                 for table in tables {
                     drop_table(&handle, table).await?;
                 }
@@ -371,6 +371,10 @@ impl Runner {
                 Ok(0)
             }
             Define::Truncate(name) => self.truncate(name).await,
+            Define::CreateView { view, replace } => Ok(self.create_view(view, *replace).await.map(|()| 0)?),
+            Define::DropViews { names, if_exists } => {
+                Ok(self.drop_views(names, *if_exists, context).await.map(|()| 0)?)
+            }
         }
     }
 

@@ -19,6 +19,7 @@ mod time_limit;
 mod tls;
 mod transaction;
 mod users;
+mod views;
 
 use std::{
     cell::RefCell,

@@ -6,7 +6,7 @@ use twofold_apinode::{
     request::{self, CatalogVersion, Durability, End, Options},
     sql::{
         account::AccountStatement,
-        bind::{Binder, Define, PlaceholderTypes, Setting, Statement, Transaction},
+        bind::{Define, PlaceholderTypes, Setting, Statement, Transaction},
         budget::Kept,
         error::{SqlError, codes},
         exec::{Compiled, Entered},
@@ -18,10 +18,7 @@ use twofold_apinode::{
     },
 };
 use twofold_client::handle::Handle;
-use twofold_proto::{
-    error::{Error, ErrorCode},
-    schema::Schema,
-};
+use twofold_proto::error::{Error, ErrorCode};
 
 use crate::auth::{
     limits::Share,
@@ -172,8 +169,9 @@ impl Runner {
         match self.bind_now(parsed, values) {
             // It may have been granted since the client came.
             Err(error) if error.code == codes::DATABASE_DENIED && self.learn_grants().await? => {
-                self.bind_now(parsed, values)
+                self.bind_as_definers(parsed, values).await
             }
+            Err(error) if error.code == codes::VIEW_INVALID => self.bind_as_definers(parsed, values).await,
             other => other,
         }
     }
@@ -184,11 +182,7 @@ impl Runner {
         parsed: &Parsed,
         values: &[Datum],
     ) -> Result<(Rc<Compiled>, Option<PlaceholderTypes>), SqlError> {
-        let tables = self.handle().tables().newest();
-        let find = |name: &str| -> Option<Arc<Schema>> { tables.table(name).ok().cloned() };
-        let binder = Binder::new(&find, &self.session, Runner::now(), parsed).with_values(values);
-        let statement = Rc::new(binder.bind()?.into());
-        Ok((statement, (!binder.volatile.get()).then(|| binder.placeholder_types())))
+        self.bind_with(parsed, values, &Default::default()).0
     }
 
     /// Runs a bound statement with these values of placeholders.

@@ -13,7 +13,7 @@ use twofold_apinode::sql::{
     value::Datum,
     wire::result::ResultColumn,
 };
-use twofold_proto::schema::Schema;
+use twofold_proto::schema::{Schema, Table};
 
 use super::{
     Stop,
@@ -38,9 +38,9 @@ fn is_named(name: &str, pattern: &Option<String>) -> bool {
 }
 
 /// What SHOW FULL COLUMNS tells, from the view `COLUMNS`: name, type, collation, NULL, key, default, extra, privileges, comment.
-fn full_column_rows(name: &TableName, schema: &Schema) -> Vec<Vec<Datum>> {
+fn full_column_rows(table: &Table) -> Vec<Vec<Datum>> {
     const PLACES: [usize; 9] = [3, 15, 14, 6, 16, 5, 17, 18, 19];
-    let rows = information::column_rows(name, schema).into_iter();
+    let rows = information::table_column_rows(&TableName::from_catalog(&table.name), table).into_iter();
     rows.map(|row| PLACES.map(|place| row[place].clone()).into()).collect()
 }
 
@@ -73,6 +73,17 @@ fn column_titles(full: bool) -> Vec<ResultColumn> {
     }
 }
 
+async fn show_columns(
+    table: &Table,
+    pattern: &Option<String>,
+    full: bool,
+    output: &mut Output<'_>,
+) -> Result<(), Stop> {
+    let rows = if full { full_column_rows(table) } else { describe(table) };
+    let rows = rows.into_iter().filter(|row| is_named(&row[0].text(), pattern));
+    output.rows(&column_titles(full), rows).await
+}
+
 impl Runner {
     fn schema(&self, name: &TableName) -> Result<Arc<Schema>, SqlError> {
         let tables = self.handle().tables().newest();
@@ -96,28 +107,36 @@ impl Runner {
                     return Err(SqlError::new(codes::UNKNOWN_DATABASE, text).into());
                 }
                 let tables = self.handle().tables().newest();
-                let names = tables.names().map(TableName::from_catalog);
-                let names = names.filter(|name| name.database == *database && is_named(&name.table, pattern));
-                let mut rows: Vec<Vec<Datum>> = names.map(|name| one(&name.table)).collect();
-                let of_views = database == information::DATABASE;
-                if of_views {
-                    let names = View::names().into_iter().filter(|name| is_like(name, pattern));
-                    rows.extend(names.map(one));
+                let views = tables.views().map(|view| (&*view.name, "VIEW"));
+                let all = tables.names().map(|name| (name, "BASE TABLE")).chain(views);
+                let mut names: Vec<(String, &str)> = all
+                    .map(|(name, kind)| (TableName::from_catalog(name), kind))
+                    .filter(|(name, _)| name.database == *database && is_named(&name.table, pattern))
+                    .map(|(name, kind)| (name.table, kind))
+                    .collect();
+                names.sort_unstable();
+                if database == information::DATABASE {
+                    let own = View::names().into_iter().filter(|name| is_like(name, pattern));
+                    names.extend(own.map(|name| (name.to_owned(), "SYSTEM VIEW")));
                 }
-                let title = format!("Tables_in_{database}");
-                let mut columns = text_columns([&title]);
-                if *full {
-                    columns.extend(text_columns(["Table_type"]));
-                    let kind = if of_views { "SYSTEM VIEW" } else { "BASE TABLE" };
-                    rows.iter_mut().for_each(|row| row.push(kind.into()));
-                }
+                let mut columns = text_columns([&format!("Tables_in_{database}"), "Table_type"]);
+                let width = 1 + usize::from(*full);
+                columns.truncate(width);
+                let rows = names.iter().map(|(name, kind)| {
+                    [name.as_str(), kind][..width].iter().map(|text| Datum::from(*text)).collect()
+                });
                 output.rows(&columns, rows).await
             }
             Show::Columns(name, pattern, full) => {
-                let schema = self.schema(name)?;
-                let rows = if *full { full_column_rows(name, &schema) } else { describe(&schema) };
-                let rows = rows.into_iter().filter(|row| is_named(&row[0].text(), pattern));
-                output.rows(&column_titles(*full), rows).await
+                show_columns(&*self.schema(name)?, pattern, *full, output).await
+            }
+            Show::DescribeView(columns, pattern, full) => show_columns(columns, pattern, *full, output).await,
+            Show::CreateView { name, statement, collation } => {
+                let columns =
+                    text_columns(["View", "Create View", "character_set_client", "collation_connection"]);
+                let row = [name.as_str(), statement, information::views::CLIENT_CHARSET, collation]
+                    .map(Datum::from);
+                output.rows(&columns, [row.into()]).await
             }
             Show::ViewColumns(columns, pattern, full) => {
                 let row = |(name, sql_type): &(String, SqlType)| {
@@ -157,7 +176,10 @@ impl Runner {
                 output.rows(&text_columns(["Database", "Create Database"]), [row]).await
             }
             Show::Index(name) => {
-                let schema = self.schema(name)?;
+                let rows = match self.handle().tables().newest().view(&name.catalog()) {
+                    Some(_) => Vec::new(),
+                    None => index_rows(name, &*self.schema(name)?),
+                };
                 let mut columns = text_columns(["Table"]);
                 columns.push(ResultColumn::computed("Non_unique", SqlType::BIGINT));
                 columns.extend(text_columns(["Key_name"]));
@@ -166,7 +188,7 @@ impl Runner {
                 columns.push(ResultColumn::computed("Cardinality", SqlType::BIGINT));
                 columns.push(ResultColumn::computed("Sub_part", SqlType::BIGINT));
                 columns.extend(text_columns(["Packed", "Null", "Index_type", "Comment", "Index_comment"]));
-                output.rows(&columns, index_rows(name, &schema)).await
+                output.rows(&columns, rows).await
             }
             Show::Variables(pattern) => {
                 let flag = |name: &str, datum: Datum| match name {

@@ -2,8 +2,14 @@
 
 mod dump;
 mod protocol;
+mod resources;
+mod views;
 
-use std::{net::SocketAddr, sync::atomic::Ordering, time::Duration};
+use std::{
+    net::SocketAddr,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use crate::common::{
     Fake, Faults, Sent,
@@ -20,11 +26,15 @@ use twofold_storage::store::ScanLimit;
 
 /// Serves from a thread of its own, which ends with the test's process.
 fn serve(fake: Fake, connections_max: usize) -> SocketAddr {
+    serve_with(Server::new(1, connections_max, Settings::default()), fake)
+}
+
+fn serve_with(server: Arc<Server>, fake: Fake) -> SocketAddr {
     let (sender, receiver) = std::sync::mpsc::channel();
     twofold_runtime::thread::spawn("sql", move || async move {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         sender.send(listener.local_addr().unwrap()).unwrap();
-        Server::new(1, connections_max, Settings::default()).serve(0, listener, fake.start()).await;
+        server.serve(0, listener, fake.start()).await;
     })
     .unwrap();
     receiver.recv_timeout(Duration::from_secs(60)).unwrap()

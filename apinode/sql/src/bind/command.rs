@@ -1,6 +1,7 @@
 //! Transactions, variables, and what is told about the server.
 
 use sqlparser::ast::{self, ShowStatementFilter};
+use twofold_proto::schema::Table;
 
 use super::{Binder, Statement, TableName, identifier, names::Names, refuse};
 use crate::{
@@ -75,6 +76,17 @@ pub enum Show {
     Columns(TableName, Option<String>, bool),
     /// The same of one whose rows are made here: names and types.
     ViewColumns(Vec<(String, SqlType)>, Option<String>, bool),
+    /// The same of a stored view, whose columns are given as those of a table without keys.
+    DescribeView(Box<Table>, Option<String>, bool),
+    /// SHOW CREATE VIEW.
+    CreateView {
+        /// The view's name.
+        name: String,
+        /// The statement that creates it.
+        statement: String,
+        /// The collation of its literals.
+        collation: String,
+    },
     /// How a table would be made.
     CreateTable(TableName),
     /// How a database would be made.
@@ -126,7 +138,10 @@ impl Binder<'_> {
             Ast::ReleaseSavepoint { name } => transaction(Transaction::Release(name.value.clone())),
             Ast::LockTables { tables } => {
                 for lock in tables {
-                    self.table_of(self.table_name(&lock.table.clone().into())?, None)?;
+                    let name = self.table_name(&lock.table.clone().into())?;
+                    if self.stored_view(&name).is_none() {
+                        self.table_of(name, None)?;
+                    }
                 }
                 transaction(Transaction::LockTables)
             }
@@ -257,6 +272,10 @@ impl Binder<'_> {
     ) -> Result<Show, SqlError> {
         let name = self.table_name(name)?;
         Ok(match self.view(&name)? {
+            Some(view) if self.stored_view(&name).is_some() => {
+                let columns = Table::new(name.catalog(), self.view_columns(&view), Vec::new());
+                Show::DescribeView(Box::new(columns), like, full)
+            }
             Some(view) => Show::ViewColumns(view.columns, like, full),
             None => Show::Columns(name, like, full),
         })

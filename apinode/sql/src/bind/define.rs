@@ -6,6 +6,7 @@ use sqlparser::ast::{self, ColumnOption, DataType, ExactNumberInfo};
 use twofold_proto::{
     collation::Collation,
     schema::{Column, Index, Table},
+    sql_view::SqlView,
     value::Value,
 };
 
@@ -72,6 +73,20 @@ pub enum Define {
     },
     /// Removes all rows of a table.
     Truncate(TableName),
+    /// Creates or replaces a view.
+    CreateView {
+        /// The view, as the catalog has it.
+        view: SqlView,
+        /// Whether it may exist.
+        replace: bool,
+    },
+    /// Removes views.
+    DropViews {
+        /// Their names.
+        names: Vec<TableName>,
+        /// Whether they may be missing.
+        if_exists: bool,
+    },
 }
 
 /// The name of the primary key's index.

@@ -17,7 +17,7 @@ const DEPTH_MAX: usize = 512;
 pub(super) const QUERY_DEPTH: usize = 15;
 
 /// How far a statement has been expanded.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Expansion {
     size: Cell<usize>,
     depth: Cell<usize>,
@@ -26,11 +26,19 @@ pub(super) struct Expansion {
     pub references: Cell<usize>,
 }
 
+impl Expansion {
+    /// Takes over the counts of a clone that was used for a view.
+    pub fn adopt(&self, clone: &Expansion) {
+        self.size.set(clone.size.get());
+        self.references.set(clone.references.get());
+    }
+}
+
 impl Binder<'_> {
     /// Binds a part of the statement that may have been bound before.
     pub(super) fn copy<T>(&self, bind: impl FnOnce() -> Result<T, SqlError>) -> Result<T, SqlError> {
         if self.expansion.depth.get() > DEPTH_MAX {
-            let text = "Thread stack overrun: common table expressions are nested too deeply";
+            let text = "Thread stack overrun: views or common table expressions are nested too deeply";
             return Err(SqlError::new(codes::STACK_OVERRUN, text));
         }
         let was_copying = self.expansion.is_copying.replace(true);

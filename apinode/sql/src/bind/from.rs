@@ -169,12 +169,14 @@ pub struct Source {
     pub hints: IndexHints,
     /// For [`What::Previous`], the coercibility of each column; otherwise empty.
     pub coercibilities: Vec<Coercibility>,
+    /// The view whose query produces its rows.
+    pub view: Option<TableName>,
 }
 
 impl Source {
     /// A source without index hints.
     pub fn new(alias: String, offset: usize, rows: Rows) -> Source {
-        Source { alias, offset, rows, hints: IndexHints::default(), coercibilities: Vec::new() }
+        Source { alias, offset, rows, hints: IndexHints::default(), coercibilities: Vec::new(), view: None }
     }
 
     /// How many columns it has.
@@ -240,8 +242,9 @@ impl Source {
         source.origin(at)
     }
 
-    fn database(&self) -> &str {
+    pub(super) fn database(&self) -> &str {
         match &self.rows {
+            _ if let Some(view) = &self.view => &view.database,
             Rows::Table(table) => &table.name.database,
             Rows::Made(Made { what: What::View(_), .. }) => DATABASE,
             Rows::Made(Made { what: What::System(_), .. }) => OWN_DATABASE,
@@ -446,12 +449,13 @@ impl Binder<'_> {
             other => match self.named(other)? {
                 Some((name, alias)) => {
                     let shown = alias.clone().unwrap_or_else(|| name.table.clone());
+                    let view = self.stored_view(&name).map(|_| name.clone());
                     let rows = match self.view(&name)? {
                         Some(made) => Rows::Made(made),
                         None => Rows::Table(self.table_of(name, alias)?),
                     };
                     let source = Source::new(shown, offset, rows);
-                    Source { hints: index_hints(other, &source)?, ..source }
+                    Source { hints: index_hints(other, &source)?, view, ..source }
                 }
                 None => {
                     return Ok(Joined { sources: sources.len()..sources.len(), ..Joined::default() });
@@ -508,6 +512,9 @@ impl Binder<'_> {
     /// The table of `information_schema`, or the system table, that this is. Those that other frontends have made go before system
     /// tables: they are in the same database, and may have any name.
     pub(super) fn view(&self, name: &TableName) -> Result<Option<Made>, SqlError> {
+        if let Some(made) = self.expand_view(name)? {
+            return Ok(Some(made));
+        }
         if name.database == OWN_DATABASE && (self.tables)(&name.catalog()).is_none() {
             let system = System::from_name(&name.table);
             return Ok(system.map(|system| Made { columns: system.columns(), what: What::System(system) }));

@@ -50,6 +50,9 @@ impl Select {
                     column: source.name(index).to_owned(),
                     ..inner.origin.unwrap_or_default()
                 });
+                if let (Some(origin), Some(view)) = (&mut column.origin, &source.view) {
+                    (origin.database, origin.table) = (view.database.clone(), view.table.clone());
+                }
             }
             Rows::Made(_) => {
                 column.details.flags = Some(0);

@@ -33,6 +33,9 @@ mod subquery;
 #[cfg(test)]
 pub(crate) mod tests;
 mod union;
+mod view;
+mod view_statement;
+mod view_write;
 mod window;
 mod window_frame;
 mod with;
@@ -65,6 +68,8 @@ pub use self::{
     placeholder::PlaceholderTypes,
     select::{GROUP_ANSWERS, Group, Lock, Order, Output, ROLLUP_LEVEL, Select, WINDOWS},
     subquery::{Answer, Apply, Given, Subquery},
+    view::Views,
+    view_statement::wrong_object,
     window::{Window, WindowFunction},
     window_frame::{FrameBound, WindowFrame},
     write::{Conflict, Delete, Insert, Modify, NewRows, Target, Update, value_count},
@@ -204,6 +209,9 @@ pub struct Binder<'a> {
     pub volatile: Cell<bool>,
     copied: Cell<usize>,
     expansion: expansion::Expansion,
+    views: Option<&'a Views<'a>>,
+    within: Option<&'a view::Within<'a>>,
+    written_view: RefCell<Option<view_write::WrittenView>>,
     /// The values of the placeholders; empty while a statement is only prepared.
     values: &'a [Datum],
     placeholder_types: RefCell<PlaceholderTypes>,
@@ -225,6 +233,9 @@ impl<'a> Binder<'a> {
             volatile: Cell::new(false),
             copied: Cell::new(0),
             expansion: expansion::Expansion::default(),
+            views: None,
+            within: None,
+            written_view: RefCell::new(None),
             values: &[],
             placeholder_types: RefCell::default(),
         }
@@ -236,7 +247,11 @@ impl<'a> Binder<'a> {
     /// What the statement does not have right, or 1235 for what is not supported.
     pub fn bind(&self) -> Result<Statement, SqlError> {
         match &self.parsed.statement {
-            Syntax::Tree(statement) => self.statement(statement),
+            Syntax::Tree(statement) => {
+                let mut bound = self.statement(statement)?;
+                self.written_view.take().map_or(Ok(()), |view| view.retarget(&mut bound))?;
+                Ok(bound)
+            }
             Syntax::Analyze(names) => {
                 let table = |name| {
                     let name = self.table_name(name)?;
@@ -245,6 +260,7 @@ impl<'a> Binder<'a> {
                 };
                 names.iter().map(table).collect::<Result<_, _>>().map(Statement::Analyze)
             }
+            Syntax::View(definition) => self.define_view(definition),
             Syntax::Account(statement) => {
                 // It has passwords, which are not to be kept with its text.
                 self.volatile.set(true);
@@ -255,6 +271,9 @@ impl<'a> Binder<'a> {
 
     fn statement(&self, statement: &ast::Statement) -> Result<Statement, SqlError> {
         use ast::Statement as Ast;
+        if let Some(bound) = self.view_statement(statement)? {
+            return Ok(bound);
+        }
         match statement {
             Ast::Query(query) => match &*query.body {
                 ast::SetExpr::Update(Ast::Update(update)) => {
@@ -317,6 +336,7 @@ impl<'a> Binder<'a> {
 
     /// The name of a table, with the database that is used where it has none.
     fn table_name(&self, name: &ast::ObjectName) -> Result<TableName, SqlError> {
+        self.note_table_name(name);
         let (database, table) = match &identifiers(name)?[..] {
             [table] => (self.database()?, (*table).to_owned()),
             [database, table] => ((*database).to_owned(), (*table).to_owned()),
@@ -342,7 +362,8 @@ impl<'a> Binder<'a> {
 
     fn database(&self) -> Result<String, SqlError> {
         let none = || SqlError::new(codes::NO_DATABASE, "No database selected");
-        let database = self.session.database.clone().ok_or_else(none)?;
+        let database = self.within.map_or(self.session.database.as_deref(), |view| view.database);
+        let database = database.ok_or_else(none)?.to_owned();
         self.session.permit(&database)?;
         Ok(database)
     }
@@ -353,6 +374,7 @@ impl<'a> Binder<'a> {
         }
         match (self.tables)(&name.catalog()) {
             Some(schema) => Ok(BoundTable::new(name, alias, schema)),
+            None if self.stored_view(&name).is_some() => Err(wrong_object(&name, "BASE TABLE")),
             None if name.database == OWN_DATABASE && System::from_name(&name.table).is_some() => {
                 let text = format!("Table '{name}' is read only: it is a system table");
                 Err(SqlError::new(codes::READ_ONLY_TABLE, text))

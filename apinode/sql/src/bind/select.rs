@@ -305,14 +305,18 @@ impl Binder<'_> {
                 ast::SelectItem::UnnamedExpr(expr) => (expr, None),
                 ast::SelectItem::ExprWithAlias { expr, alias } => (expr, Some(alias.value.clone())),
                 ast::SelectItem::Wildcard(_) => {
-                    output.extend(all_columns(from, None)?);
+                    output.extend(self.note_wildcard(item, from, all_columns(from, None)?));
                     continue;
                 }
                 ast::SelectItem::QualifiedWildcard(
                     ast::SelectItemQualifiedWildcardKind::ObjectName(name),
                     _,
                 ) => {
-                    output.extend(all_columns(from, Some(&super::identifiers(name)?))?);
+                    output.extend(self.note_wildcard(
+                        item,
+                        from,
+                        all_columns(from, Some(&super::identifiers(name)?))?,
+                    ));
                     continue;
                 }
                 _ => return Err(SqlError::not_supported(item)),

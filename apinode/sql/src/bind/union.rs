@@ -52,7 +52,8 @@ impl Select {
         *self = Select { given, ..Select::of_made(made) };
     }
 
-    /// Applies a locking clause. After a set operation it belongs to the last query; it never extends into a derived table.
+    /// Applies a locking clause. After a set operation it belongs to the last query; it extends into views that
+    /// MySQL would merge, and never into a derived table.
     pub(super) fn add_lock(&mut self, lock: Lock) {
         self.lock = self.lock.max(lock);
         if let [Source { alias, rows: Rows::Made(Made { what: What::Parts(parts), .. }), .. }] =
@@ -61,6 +62,13 @@ impl Select {
             && let Some(last) = parts.last_mut()
         {
             last.select.add_lock(lock);
+        }
+        for source in self.from.sources.iter_mut().filter(|source| source.view.is_some()) {
+            if let Rows::Made(Made { what: What::Parts(parts), .. }) = &mut source.rows
+                && parts[0].select.is_mergeable()
+            {
+                parts[0].select.add_lock(lock);
+            }
         }
     }
 

@@ -158,14 +158,14 @@ impl Binder<'_> {
         let ast::TableObject::TableName(name) = table else {
             return Err(SqlError::not_supported("this form of INSERT"));
         };
-        let table = self.written_table(self.table_name(name)?, None)?;
+        let table = self.written_table(self.table_name(name)?, None, "INSERT")?;
         let frame = Frame::default();
         let from = From::of_table(table.clone());
         let names = Names { frame: Some(&frame), ..Names::of(&from, "field list") };
         let (columns, source) = if assignments.is_empty() {
             let named: Result<Vec<usize>, SqlError> =
                 columns.iter().map(|name| column(&names, name)).collect();
-            let all = || (0..table.columns.len()).collect();
+            let all = || self.written_view_columns().unwrap_or_else(|| (0..table.columns.len()).collect());
             let named = if columns.is_empty() { all() } else { named? };
             let source = source.as_ref().ok_or_else(|| SqlError::not_supported("INSERT without VALUES"))?;
             (named, self.source(source, &names)?)
@@ -373,15 +373,23 @@ impl Binder<'_> {
             return Err(not_updatable(&source.alias, verb));
         }
         match self.named(relation)? {
-            Some((name, alias)) => self.written_table(name, alias),
+            Some((name, alias)) => self.written_table(name, alias, verb),
             None => Err(SqlError::new(codes::NO_TABLES_USED, "No tables used")),
         }
     }
 
     /// A table whose rows change.
-    fn written_table(&self, name: TableName, alias: Option<String>) -> Result<BoundTable, SqlError> {
+    fn written_table(
+        &self,
+        name: TableName,
+        alias: Option<String>,
+        verb: &str,
+    ) -> Result<BoundTable, SqlError> {
         self.check_writable(&name)?;
-        self.table_of(name, alias)
+        match self.expand_view(&name)? {
+            Some(made) => self.view_as_table(name, alias, made, verb),
+            None => self.table_of(name, alias),
+        }
     }
 
     /// The tables of the system change by statements of our own alone, which are no connection's.

@@ -44,24 +44,24 @@ pub(super) fn parse(tokens: &[TokenWithSpan]) -> Result<AccountStatement, SqlErr
     }
 }
 
-struct Words<'t> {
-    tokens: Vec<&'t Token>,
-    at: usize,
+pub(super) struct Words<'t> {
+    pub tokens: Vec<&'t Token>,
+    pub at: usize,
 }
 
 impl<'t> Words<'t> {
-    fn peek(&self) -> Option<&'t Token> {
+    pub fn peek(&self) -> Option<&'t Token> {
         self.tokens.get(self.at).copied()
     }
 
-    fn wanted(&self, what: &str) -> SqlError {
+    pub fn wanted(&self, what: &str) -> SqlError {
         let found = self.peek().map_or("end of statement".to_owned(), Token::to_string);
         let text = format!("You have an error in your SQL syntax: Expected: {what}, found: {found}");
         SqlError::new(codes::SYNTAX, text)
     }
 
     /// Passes these words, if they come next.
-    fn take(&mut self, words: &str) -> bool {
+    pub fn take(&mut self, words: &str) -> bool {
         let is = |token: Option<&&Token>, word: &str| match token {
             Some(Token::Word(Word { value, quote_style: None, .. })) => value.eq_ignore_ascii_case(word),
             _ => false,
@@ -73,13 +73,13 @@ impl<'t> Words<'t> {
         comes
     }
 
-    fn take_sign(&mut self, sign: &Token) -> bool {
+    pub fn take_sign(&mut self, sign: &Token) -> bool {
         let comes = self.peek() == Some(sign);
         self.at += usize::from(comes);
         comes
     }
 
-    fn expect(&mut self, words: &str) -> Result<(), SqlError> {
+    pub fn expect(&mut self, words: &str) -> Result<(), SqlError> {
         if self.take(words) { Ok(()) } else { Err(self.wanted(words)) }
     }
 
@@ -94,7 +94,7 @@ impl<'t> Words<'t> {
     }
 
     /// What stands between commas.
-    fn list<T>(&mut self, one: impl Fn(&mut Self) -> Result<T, SqlError>) -> Result<Vec<T>, SqlError> {
+    pub fn list<T>(&mut self, one: impl Fn(&mut Self) -> Result<T, SqlError>) -> Result<Vec<T>, SqlError> {
         let mut all = vec![one(self)?];
         while self.take_sign(&Token::Comma) {
             all.push(one(self)?);
@@ -221,7 +221,7 @@ impl<'t> Words<'t> {
         }
     }
 
-    fn who(&mut self) -> Result<Who, SqlError> {
+    pub fn who(&mut self) -> Result<Who, SqlError> {
         let called = self.tokens.get(self.at + 1) == Some(&&Token::LParen);
         if self.take("current_user") || called && self.take("user") {
             if self.take_sign(&Token::LParen) && !self.take_sign(&Token::RParen) {

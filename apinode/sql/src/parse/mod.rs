@@ -13,6 +13,7 @@ pub mod rows;
 mod show;
 mod tables;
 pub mod text;
+pub mod view;
 
 use sqlparser::{
     ast,
@@ -80,6 +81,8 @@ pub enum Syntax {
     Account(AccountStatement),
     /// ANALYZE TABLE, with its tables.
     Analyze(Vec<ast::ObjectName>),
+    /// CREATE VIEW or ALTER VIEW.
+    View(Box<view::ViewDefinition>),
 }
 
 /// A statement as it was written.
@@ -148,8 +151,12 @@ pub fn parse(text: &str) -> Result<Parsed, SqlError> {
         ),
     };
     let mut tokens = lexer::tokenize(text)?;
-    if about_users {
-        let statement = Syntax::Account(account::parse(&tokens)?);
+    let own_syntax = match &*first {
+        _ if about_users => Some(Syntax::Account(account::parse(&tokens)?)),
+        "create" | "alter" => view::parse(text, &tokens)?.map(|view| Syntax::View(Box::new(view))),
+        _ => None,
+    };
+    if let Some(statement) = own_syntax {
         let (placeholders, items, select_lists) = (Vec::new(), Vec::new(), Vec::new());
         return Ok(Parsed { statement, placeholders, items, select_lists, partition_by: None, rows });
     }

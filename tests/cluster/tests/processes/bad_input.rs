@@ -112,6 +112,12 @@ fn directories_that_cannot_be_written() {
     assert!(!output.status.success() && text(&output).contains(&named), "{}", text(&output));
     let output = node("twofold-datanode", &below, &["--mgm", "127.0.0.1:1", "--id", "11"]);
     assert!(!output.status.success() && text(&output).contains(&named), "{}", text(&output));
+    let mut api = Command::new(binary("twofold-apinode"));
+    refused(
+        &run(api.args(["--mgm", "127.0.0.1:1", "--id", "21", "--spill-dir", &named])),
+        78,
+        &["--spill-dir", &named],
+    );
     let output = run(Command::new(binary("twofold")).args(["cluster", "--dir", &named, "start"]));
     refused(&output, 1, &[&named]);
 }

@@ -74,6 +74,8 @@ fn all_directories_of_management_nodes_are_lost_under_load() {
 fn a_stopped_cluster_goes_on_without_the_directories_of_its_management_nodes() {
     let cluster = Cluster::start(&["--mgm-nodes", "3"]);
     let journaled = Journal::start(&cluster, "stopped").finish(&cluster);
+    let sql = |statement| text(&cluster.twofold(&["sql", "twofold", "-e", statement]));
+    assert_eq!(sql("CREATE VIEW v AS SELECT 7 AS a"), "");
     cluster.done(&["stop"]);
     for node in ["mgm1", "mgm2", "mgm3"] {
         fs::remove_dir_all(cluster.file(node)).expect("it has a directory");
@@ -82,6 +84,7 @@ fn a_stopped_cluster_goes_on_without_the_directories_of_its_management_nodes() {
     rebuilt(&cluster, &[], ", 3 tables");
     cluster.wait();
     journaled.verify(&cluster);
+    assert_eq!(sql("SELECT * FROM v"), "a\n7\n");
     told(&cluster, 0, &["cluster is healthy", "restart 2: the cluster went back to epoch 1."]);
 }
 

@@ -62,3 +62,21 @@ fn a_table_is_copied_in_one_transaction() {
         assert!(!log.contains("is not responding"), "{log}");
     }
 }
+
+#[test]
+fn views_reach_all_api_nodes_and_survive_a_restart() {
+    let cluster = Cluster::start(&["--api-nodes", "2"]);
+    let at = |node: &str, statement: &str| {
+        let address = format!("127.0.0.1:{}", cluster.port(node, "grpc_port"));
+        text(&cluster.twofold(&["sql", "twofold", "--api", &address, "-e", statement]))
+    };
+    assert_eq!(at("api1", "CREATE VIEW v AS SELECT 1 AS a"), "");
+    assert!(at("api2", "CREATE TABLE v (id INT PRIMARY KEY)").contains("1050"));
+    // A schema change returns only when its API node has the newest catalog.
+    assert_eq!(at("api2", "CREATE VIEW w AS SELECT 0; SELECT a FROM v"), "a\n1\n");
+    assert_eq!(at("api1", "ALTER VIEW v AS SELECT 2 AS a"), "");
+    assert_eq!(at("api2", "DROP VIEW w; SELECT a FROM v"), "a\n2\n");
+    cluster.done(&["stop"]);
+    cluster.done(&["start"]);
+    assert_eq!(at("api2", "SHOW TABLES; SELECT a FROM v"), "Tables_in_twofold\nmemcached\nv\na\n2\n");
+}

@@ -259,7 +259,7 @@ impl Fake {
                 false => Status::Decided(Outcome::Aborted),
             }),
             Request::Change(CatalogChange::CreateTable(mut table)) => {
-                if self.catalog.table(&table.name).is_some() {
+                if self.catalog.table(&table.name).is_some() || self.catalog.view(&table.name).is_some() {
                     return failed(ErrorCode::TableExists, format!("there is a table `{}`", table.name));
                 }
                 self.catalog.next_table += 1;
@@ -310,6 +310,20 @@ impl Fake {
                 self.publish()
             }
             Request::Primaries | Request::QueryStep(_) => panic!("the fake cluster is at version 3"),
+            Request::Change(CatalogChange::CreateView { view, replace }) => {
+                if self.catalog.table(&view.name).is_some()
+                    || !replace && self.catalog.view(&view.name).is_some()
+                {
+                    return failed(ErrorCode::TableExists, format!("`{}` exists", view.name));
+                }
+                self.catalog.views.retain(|known| known.name != view.name);
+                self.catalog.views.push(view);
+                self.publish()
+            }
+            Request::Change(CatalogChange::DropView(name)) => {
+                self.catalog.views.retain(|known| known.name != name);
+                self.publish()
+            }
             Request::Inspect(_) => Answer::Inspected(Box::new(self.inspected())),
             Request::Change(other) => panic!("the fake cluster does not do {other:?}"),
         }

@@ -227,6 +227,24 @@ fn a_statement_that_is_cancelled_or_late_frees_its_locks() {
 }
 
 #[test]
+fn max_execution_time_ends_a_wait() {
+    by_hand(async |mut client, mut submissions| {
+        let (requests, receiver) = mpsc::channel(10);
+        let mut responses = client.query_session(ReceiverStream::new(receiver)).await.unwrap().into_inner();
+        let select =
+            "SELECT /*+ MAX_EXECUTION_TIME(500) */ flags FROM twofold.memcached WHERE `key` = 'a' FOR UPDATE";
+        requests.send(request(&format!("BEGIN; {select}"), Vec::new())).await.unwrap();
+        let (waiting, _answer) = next_statement(&mut submissions).await;
+        assert!(next(&mut responses).await.unwrap().is_some(), "BEGIN");
+        let error = next(&mut responses).await.unwrap().unwrap().outcome.error.unwrap();
+        assert!(format!("{error:?}").contains("3024"), "{error:?}");
+        requests.send(request("COMMIT", Vec::new())).await.unwrap();
+        let (commit, _answer) = next_statement(&mut submissions).await;
+        assert_eq!((commit.handle, commit.end), (waiting.handle, End::Commit));
+    });
+}
+
+#[test]
 fn a_large_result_waits_for_its_reader() {
     counted(async |mut client, handed_out| {
         large_reads(&mut client, 0).await;

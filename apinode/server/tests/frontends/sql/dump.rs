@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// Tables of a database that is dumped, with all that is easily lost.
-const TABLES: [&str; 8] = [
+const TABLES: [&str; 10] = [
     "CREATE TABLE kinds (id INT PRIMARY KEY, i BIGINT, u BIGINT UNSIGNED, d DECIMAL(10,2), f DOUBLE, s VARCHAR(20) DEFAULT 'it''s', \
      c CHAR(5), b VARBINARY(300), t TEXT, day DATE, at DATETIME(3), yes BOOL NOT NULL DEFAULT 1, e ENUM('x', 'it''s') DEFAULT 'x', \
      w DECIMAL(38,10), y YEAR, span TIME(2), KEY (i), UNIQUE KEY us (u, s))",
@@ -25,6 +25,8 @@ const TABLES: [&str; 8] = [
     "INSERT INTO counted VALUES (0, 1), (7, 2)",
     "CREATE TABLE `odd ``name` (`a b` INT, c INT, PRIMARY KEY (c, `a b`))",
     "CREATE TABLE many (a INT PRIMARY KEY, b INT)",
+    "CREATE VIEW seen (k, text) AS SELECT id, CONCAT(s, 'ä */') FROM kinds WHERE id < 3",
+    "CREATE SQL SECURITY INVOKER VIEW a_view_of_it AS SELECT * FROM seen JOIN counted ON n = k",
 ];
 
 /// Runs a client's program; what it reads and writes are files.

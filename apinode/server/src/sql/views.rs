@@ -1,0 +1,182 @@
+//! Views: catalog changes, their rows in `information_schema`, and the privileges of their definers.
+
+use std::{collections::BTreeMap, rc::Rc, sync::Arc};
+
+use twofold_apinode::{
+    memcached::item,
+    sql::{
+        account::{Account, Grants, ROOT},
+        bind::{Binder, PlaceholderTypes, Show, Statement, TableName, Views, wrong_object},
+        error::{SqlError, codes},
+        exec::Compiled,
+        expression::{Context, Level},
+        information::{self, View},
+        parse::{Parsed, parse, text::quoted},
+        value::Datum,
+    },
+};
+use twofold_proto::{error::ErrorCode, message::CatalogChange, sql_view::SqlView};
+
+use super::{
+    Runner,
+    define::{changed, database_exists},
+};
+use crate::auth::users::read_users;
+
+type Bound = Result<(Rc<Compiled>, Option<PlaceholderTypes>), SqlError>;
+
+impl Runner {
+    /// Binds a statement, given the privileges of some definers. Also returns the definers whose privileges were missed.
+    pub(super) fn bind_with(
+        &self,
+        parsed: &Parsed,
+        values: &[Datum],
+        definers: &BTreeMap<Account, Arc<Grants>>,
+    ) -> (Bound, Vec<Account>) {
+        let tables = self.handle().tables().newest();
+        let find_table = |name: &str| tables.table(name).ok().cloned();
+        let find_view = |name: &str| tables.view(name).cloned();
+        let views = Views::new(&find_view, definers);
+        let binder = Binder::new(&find_table, &self.session, Runner::now(), parsed)
+            .with_values(values)
+            .with_views(&views);
+        let bound = binder.bind().map(|statement| {
+            (Rc::new(statement.into()), (!binder.volatile.get()).then(|| binder.placeholder_types()))
+        });
+        (bound, views.missing_definers())
+    }
+
+    /// Binds a statement whose views need more than the user's own privileges, reading the definers' accounts as they turn up.
+    pub(super) async fn bind_as_definers(&self, parsed: &Parsed, values: &[Datum]) -> Bound {
+        let mut definers = BTreeMap::new();
+        loop {
+            let missing = match self.bind_with(parsed, values, &definers) {
+                (Err(error), missing) if error.code == codes::VIEW_INVALID && !missing.is_empty() => missing,
+                (bound, _) => return bound,
+            };
+            let users = read_users(self.handle(), &missing).await?;
+            for (account, user) in missing.into_iter().zip(users) {
+                // With --sql-password-file, root logs in as this account, which has no row.
+                let is_root =
+                    account == Account::new(ROOT, "%") && self.thread.server.auth.settings.password.is_some();
+                let grants = if is_root {
+                    Grants::everything()
+                } else {
+                    user?.map(|user| user.grants).unwrap_or_default()
+                };
+                definers.insert(account, grants);
+            }
+        }
+    }
+
+    /// CREATE VIEW and ALTER VIEW.
+    pub(super) async fn create_view(&self, view: &SqlView, replace: bool) -> Result<(), SqlError> {
+        let name = TableName::from_catalog(&view.name);
+        if !database_exists(self.handle(), &name.database).await? {
+            return Err(SqlError::new(
+                codes::UNKNOWN_DATABASE,
+                format!("Unknown database '{}'", name.database),
+            ));
+        }
+        let exists = || match replace {
+            true => wrong_object(&name, "VIEW"),
+            false => SqlError::new(codes::TABLE_EXISTS, format!("Table '{}' already exists", name.table)),
+        };
+        // If that table was dropped, an API node must be able to create it again in order to start.
+        if view.name == item::TABLE {
+            return Err(exists());
+        }
+        let change = CatalogChange::CreateView { view: view.clone(), replace };
+        changed(self.handle(), change).await.map_err(|error| match error.code {
+            ErrorCode::TableExists => exists(),
+            _ => error.into(),
+        })
+    }
+
+    /// DROP VIEW. If it fails for one name, it drops nothing.
+    pub(super) async fn drop_views(
+        &self,
+        names: &[TableName],
+        if_exists: bool,
+        context: &Context<'_>,
+    ) -> Result<(), SqlError> {
+        let tables = self.handle().tables().newest();
+        let (views, others): (Vec<_>, Vec<_>) =
+            names.iter().partition(|name| tables.view(&name.catalog()).is_some());
+        if let Some(table) = others.iter().find(|name| tables.table(&name.catalog()).is_ok()) {
+            return Err(wrong_object(table, "VIEW"));
+        }
+        for name in others {
+            let error = SqlError::new(codes::NO_TABLE_TO_DROP, format!("Unknown table '{name}'"));
+            if !if_exists {
+                return Err(error);
+            }
+            context.warnings.borrow_mut().push(Level::Note, error);
+        }
+        self.drop_existing_views(views.into_iter().map(TableName::catalog).collect()).await
+    }
+
+    /// Drops the views of a database, and returns their number.
+    pub(super) async fn drop_views_in(&self, database: &str) -> Result<u64, SqlError> {
+        let views = self.permitted_views().into_iter().filter(|(name, _)| name.database == database);
+        let names: Vec<String> = views.map(|(_, view)| view.name.clone()).collect();
+        let count = names.len() as u64;
+        self.drop_existing_views(names).await.map(|()| count)
+    }
+
+    async fn drop_existing_views(&self, names: Vec<String>) -> Result<(), SqlError> {
+        for name in names {
+            match changed(self.handle(), CatalogChange::DropView(name)).await {
+                // Another session dropped it first.
+                Err(error) if error.code == ErrorCode::NoSuchTable => {}
+                other => other?,
+            }
+        }
+        Ok(())
+    }
+
+    /// The views in databases that the user may use.
+    pub(super) fn permitted_views(&self) -> Vec<(TableName, Arc<SqlView>)> {
+        let tables = self.handle().tables().newest();
+        let views = tables.views().map(|view| (TableName::from_catalog(&view.name), view.clone()));
+        views.filter(|(name, _)| self.session.permit(&name.database).is_ok()).collect()
+    }
+
+    /// The rows that views contribute to a table of `information_schema`.
+    pub(super) async fn rows_about_views(&mut self, table: View) -> Result<Vec<Vec<Datum>>, SqlError> {
+        let mut rows = Vec::new();
+        for (name, view) in self.permitted_views() {
+            match table {
+                View::Tables => rows.push(information::views::table_row(&name)),
+                View::Views => {
+                    let is_updatable = self.probe("DELETE FROM", &name).await?.is_some();
+                    rows.push(information::views::view_row(&name, &view, is_updatable));
+                }
+                View::Columns => rows.extend(self.view_column_rows(&name).await?),
+                _ => break,
+            }
+        }
+        Ok(rows)
+    }
+
+    async fn view_column_rows(&mut self, name: &TableName) -> Result<Vec<Vec<Datum>>, SqlError> {
+        Ok(match self.probe("DESCRIBE", name).await?.as_deref().map(|compiled| &**compiled) {
+            Some(Statement::Show(show)) if let Show::DescribeView(columns, ..) = &**show => {
+                information::table_column_rows(name, columns)
+            }
+            // As in MySQL, an invalid view has no columns.
+            _ => Vec::new(),
+        })
+    }
+
+    /// Binds a statement about a view without running it; `None` if the binder refuses it.
+    async fn probe(&mut self, verb: &str, name: &TableName) -> Result<Option<Rc<Compiled>>, SqlError> {
+        self.breathe().await?;
+        let parsed = parse(&format!("{verb} {}.{}", quoted(&name.database), quoted(&name.table)))?;
+        match self.bind_as_definers(&parsed, &[]).await {
+            Ok((statement, _)) => Ok(Some(statement)),
+            Err(error) if error.failure.is_some() => Err(error),
+            Err(_) => Ok(None),
+        }
+    }
+}

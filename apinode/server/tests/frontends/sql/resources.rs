@@ -1,0 +1,161 @@
+//! The memory, disk space and time that a statement may use.
+
+use std::{
+    net::SocketAddr,
+    time::{Duration, Instant},
+};
+
+use twofold_apinode::sql::budget::STATEMENT_MIN;
+use twofold_apinode_server::{
+    auth::Authenticator,
+    sql::{Resources, Server, Spill},
+};
+
+use super::{client, client_of, rows, serve_with};
+use crate::common::{Fake, mysql::Client};
+
+/// Too many combinations of [`fill`]'s rows to finish within a test.
+const ENDLESS: &str = "COUNT(*) FROM t a, t b, t c, t d, t e WHERE a.n + b.n + c.n + d.n + e.n < 0";
+
+fn fill(client: &mut Client) {
+    let values: Vec<String> = (0..500).map(|id| format!("({id}, 'v{id}', {})", id % 7)).collect();
+    client.done(&format!("INSERT INTO t VALUES {}", values.join(",")));
+}
+
+#[test]
+fn a_select_stops_at_its_time_limit_and_the_transaction_goes_on() {
+    let (mut client, _) = client();
+    fill(&mut client);
+    client.done("BEGIN");
+    client.done("INSERT INTO t VALUES (1000, 'new', 0)");
+    let hinted = format!("SELECT /*+ MAX_EXECUTION_TIME(20) */ {ENDLESS}");
+    // The second execution uses the cached plan.
+    assert_eq!([client.query(&hinted).number(), client.query(&hinted).number()], [3024; 2]);
+    client.done("SET max_execution_time = 1");
+    assert_eq!(client.query(&format!("SELECT {ENDLESS}")).number(), 3024);
+    // The hint overrides the variable, and neither applies to other statements.
+    let pairs = "COUNT(*) FROM t a, t b WHERE a.n + b.n >= 0";
+    assert_eq!(rows(&mut client, &format!("SELECT /*+ MAX_EXECUTION_TIME(600000) */ {pairs}")), "251001");
+    client.done(&format!("INSERT INTO t SELECT 1001, 'count', {pairs}"));
+    client.done("SET max_execution_time = DEFAULT");
+    assert_eq!(rows(&mut client, "SELECT s FROM t WHERE id >= 1000 ORDER BY id"), "new count");
+    client.done("ROLLBACK");
+    assert_eq!(rows(&mut client, "SELECT COUNT(*) FROM t"), "500");
+}
+
+#[test]
+fn a_time_limit_does_not_cut_a_packet() {
+    let (mut client, _) = client();
+    fill(&mut client);
+    let large = "SELECT /*+ MAX_EXECUTION_TIME(50) */ REPEAT(a.s, 2000) FROM t a, t b, t c";
+    client.command(3, large.as_bytes());
+    // The socket fills up, so the limit passes in the middle of a write.
+    std::thread::sleep(Duration::from_millis(300));
+    assert_eq!(client.heard().number(), 3024);
+    assert_eq!(rows(&mut client, "SELECT 1"), "1");
+}
+
+/// A client of a server with the least `query_memory`, and a table `big` of about 4 MiB.
+fn spilling(spill_limit: u64) -> (Client, Spill, SocketAddr) {
+    let spill = Spill::new(std::env::temp_dir(), spill_limit).unwrap();
+    let resources = Resources { query_memory: STATEMENT_MIN, spill: spill.clone() };
+    let server = Server::with_resources(1, 10, Authenticator::new(Default::default()), resources);
+    let address = serve_with(server, Fake::new());
+    let mut client = client_of(address);
+    fill(&mut client);
+    client.done("CREATE TABLE big (id INT PRIMARY KEY, k VARCHAR(600))");
+    for part in 0..16 {
+        let key = format!("CONCAT((id * 16 + {part}) * 7919 % 4000, REPEAT('x', 500))");
+        client.done(&format!("INSERT INTO big SELECT id * 16 + {part}, {key} FROM t"));
+    }
+    (client, spill, address)
+}
+
+fn metric(spill: &Spill, name: &str) -> u64 {
+    let mut value = None;
+    spill.figures(&mut |figure| value = value.or((figure.name == name).then_some(figure.value)));
+    value.unwrap()
+}
+
+/// Files are closed in the background.
+fn wait_until_no_files(spill: &Spill) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while metric(spill, "spill_files") > 0 {
+        assert!(Instant::now() < deadline, "a spill file stays open");
+        std::thread::sleep(Duration::from_millis(5));
+    }
+    assert_eq!(metric(spill, "spill_used_bytes"), 0);
+}
+
+const LARGE: [&str; 4] = [
+    "SELECT id, k FROM big ORDER BY k DESC, id",
+    "SELECT k, COUNT(*), SUM(id) FROM big GROUP BY k",
+    "SELECT DISTINCT k FROM big",
+    "SELECT a.id, b.id FROM big a JOIN big b ON a.k = b.k",
+];
+
+#[test]
+fn spilling_changes_no_result_and_leaves_no_file() {
+    let (mut client, spill, _) = spilling(1 << 30);
+    for query in LARGE {
+        let [in_memory, spilled] = [("268435456", false), ("DEFAULT", true)].map(|(memory, spills)| {
+            let before = metric(&spill, "spill_written_bytes");
+            client.done(&format!("SET query_memory = {memory}"));
+            let mut rows = client.done(query).texts();
+            assert_eq!(metric(&spill, "spill_written_bytes") > before, spills, "{query} with {memory}");
+            if !query.contains("ORDER BY") {
+                rows.sort();
+            }
+            rows
+        });
+        assert!(in_memory.len() >= 4000 && in_memory == spilled, "{query}");
+        wait_until_no_files(&spill);
+    }
+}
+
+#[test]
+fn the_spill_limit_fails_only_the_statement() {
+    for (limit, number) in [(100_000, 1021), (0, 1038)] {
+        let (mut client, spill, _) = spilling(limit);
+        client.done("BEGIN");
+        client.done("DELETE FROM t WHERE id = 1");
+        for query in LARGE {
+            let heard = client.query(query);
+            assert!(
+                heard.number() == number && format!("{heard:?}").contains("spill_limit"),
+                "{query}: {}",
+                heard.number()
+            );
+            wait_until_no_files(&spill);
+        }
+        client.done("COMMIT");
+        assert_eq!(rows(&mut client, "SELECT COUNT(*) FROM t"), "499");
+    }
+}
+
+#[test]
+fn an_interrupted_statement_leaves_no_file() {
+    let (mut client, spill, address) = spilling(1 << 30);
+    let sorted = "SELECT a.id FROM t a, t b, t c, t d ORDER BY a.n + b.n + c.n + d.n";
+    let number = rows(&mut client, "SELECT CONNECTION_ID()");
+    let start = |client: &mut Client| {
+        client.command(3, sorted.as_bytes());
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while metric(&spill, "spill_used_bytes") == 0 {
+            assert!(Instant::now() < deadline, "the sort does not spill");
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    };
+    start(&mut client);
+    Client::connect(address).done(&format!("KILL QUERY {number}"));
+    assert_eq!(client.heard().number(), 1317);
+    wait_until_no_files(&spill);
+    assert_eq!(
+        client.query(&sorted.replace("SELECT", "SELECT /*+ MAX_EXECUTION_TIME(200) */")).number(),
+        3024
+    );
+    wait_until_no_files(&spill);
+    start(&mut client);
+    drop(client);
+    wait_until_no_files(&spill);
+}

@@ -1,0 +1,269 @@
+//! Expands a view into a derived table.
+//!
+//! A binder of its own binds the view's query, so the query sees neither the columns nor the common table expressions of its user.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use sqlparser::ast;
+use twofold_proto::{schema::Column, sql_view::SqlView};
+
+use super::{Binder, From, Made, Output, Source, TableName, What, names::Names};
+use crate::{
+    account::{Account, Grants, LOCALHOST, ROOT},
+    charset::Encoding,
+    error::{SqlError, codes},
+    parse::{
+        Syntax, parse,
+        text::quoted,
+        view::{Edits, rewrite},
+    },
+    session::Session,
+    types::SqlType,
+};
+
+/// Bytes of the view queries that one statement parses. Views that use another twice grow exponentially.
+const EXPANDED_BYTES_MAX: usize = 2 << 20;
+
+/// The views that one statement can use.
+pub struct Views<'a> {
+    find: &'a dyn Fn(&str) -> Option<Arc<SqlView>>,
+    definers: &'a BTreeMap<Account, Arc<Grants>>,
+    missing: RefCell<BTreeSet<Account>>,
+    expanded_bytes: Cell<usize>,
+}
+
+impl<'a> Views<'a> {
+    /// `find` looks up a view by its name in the catalog. `definers` has the current privileges of some accounts; it can start empty.
+    pub fn new(
+        find: &'a dyn Fn(&str) -> Option<Arc<SqlView>>,
+        definers: &'a BTreeMap<Account, Arc<Grants>>,
+    ) -> Views<'a> {
+        Views { find, definers, missing: RefCell::default(), expanded_bytes: Cell::new(0) }
+    }
+
+    /// The definers whose privileges were unknown. After error 1356, binding may succeed with them.
+    pub fn missing_definers(&self) -> Vec<Account> {
+        self.missing.borrow().iter().cloned().collect()
+    }
+
+    fn count(&self, view: &SqlView) -> Result<(), SqlError> {
+        self.expanded_bytes.set(self.expanded_bytes.get() + view.query.len());
+        if self.expanded_bytes.get() > EXPANDED_BYTES_MAX {
+            let text = format!(
+                "Too many tables; the views of a statement can expand to at most {EXPANDED_BYTES_MAX} bytes"
+            );
+            return Err(SqlError::new(codes::TOO_MANY_TABLES, text));
+        }
+        Ok(())
+    }
+}
+
+/// The view whose query a binder binds.
+pub(super) struct Within<'a> {
+    name: &'a TableName,
+    /// The database of unqualified table names.
+    pub database: Option<&'a str>,
+    outer: Option<&'a Within<'a>>,
+    /// The privileges of the statement's user, without those of any definer.
+    user_grants: Arc<Grants>,
+    /// Collects the changes that make the query's text fit for storing.
+    edits: Option<&'a RefCell<Edits>>,
+    /// Whether unqualified table names get `database` as their qualifier.
+    qualifies: bool,
+}
+
+impl Within<'_> {
+    fn chain(&self) -> impl Iterator<Item = &Within<'_>> {
+        std::iter::successors(Some(self), |within| within.outer)
+    }
+}
+
+impl<'a> Binder<'a> {
+    /// Lets the statement use views.
+    #[must_use]
+    pub fn with_views(self, views: &'a Views<'a>) -> Binder<'a> {
+        Binder { views: Some(views), ..self }
+    }
+
+    pub(super) fn stored_view(&self, name: &TableName) -> Option<Arc<SqlView>> {
+        (self.views?.find)(&name.catalog())
+    }
+
+    /// The rows of the view of this name, if there is one.
+    pub(super) fn expand_view(&self, name: &TableName) -> Result<Option<Made>, SqlError> {
+        let (Some(views), Some(view)) = (self.views, self.stored_view(name)) else { return Ok(None) };
+        if self.within.is_some_and(|within| within.chain().any(|within| within.name == name)) {
+            let (database, view) = (quoted(&name.database), quoted(&name.table));
+            return Err(SqlError::new(
+                codes::VIEW_RECURSIVE,
+                format!("{database}.{view} contains view recursion"),
+            ));
+        }
+        self.session.permit(&name.database)?;
+        views.count(&view)?;
+        let within = self.enter(name, Some(&name.database));
+        let bound = self.view_query(&view.query, &self.session_for(&view)?, &within);
+        let mut made = bound.map_err(|error| match error.code {
+            codes::VIEW_RECURSIVE | codes::STACK_OVERRUN | codes::TOO_MANY_TABLES => error,
+            _ => invalid(name),
+        })?;
+        if made.columns.len() != view.columns.len() {
+            return Err(invalid(name));
+        }
+        made.columns.iter_mut().zip(&view.columns).for_each(|(column, name)| column.0.clone_from(name));
+        Ok(Some(made))
+    }
+
+    fn user_grants(&self) -> &Arc<Grants> {
+        self.within.map_or(&self.session.identity.grants, |within| &within.user_grants)
+    }
+
+    fn enter<'w>(&'w self, name: &'w TableName, database: Option<&'w str>) -> Within<'w> {
+        let user_grants = self.user_grants().clone();
+        Within { name, database, outer: self.within, user_grants, edits: None, qualifies: false }
+    }
+
+    /// The session in which a view's query is bound.
+    ///
+    /// With SQL SECURITY DEFINER, the query may use the databases of the definer and those of the statement's user. The latter grants
+    /// nothing new, and usually saves reading the definer's account.
+    pub(super) fn session_for(&self, view: &SqlView) -> Result<Session, SqlError> {
+        let mut session = self.session.clone();
+        session.charsets.connection = Encoding::from_name(&view.collation)?;
+        if view.invoker {
+            return Ok(session);
+        }
+        let definer = definer(view);
+        let mut grants = Grants::clone(self.user_grants());
+        // This account can be neither dropped nor restricted.
+        grants.all |= definer.user == ROOT && definer.host == LOCALHOST;
+        if let Some(views) = self.views.filter(|_| !grants.all) {
+            match views.definers.get(&definer) {
+                Some(known) => {
+                    // The definer may lose these before the next statement.
+                    self.volatile.set(true);
+                    grants.all = known.all;
+                    grants.databases.extend(known.databases.iter().cloned());
+                }
+                None => drop(views.missing.borrow_mut().insert(definer.clone())),
+            }
+        }
+        (session.identity.account, session.identity.grants) = (definer, Arc::new(grants));
+        Ok(session)
+    }
+
+    fn view_query(&self, query: &str, session: &Session, within: &Within<'_>) -> Result<Made, SqlError> {
+        let parsed = parse(query)?;
+        let not_a_query =
+            || SqlError::new(codes::SYNTAX, "You have an error in your SQL syntax: a view must be a query");
+        let Syntax::Tree(statement) = &parsed.statement else { return Err(not_a_query()) };
+        let ast::Statement::Query(query) = &**statement else { return Err(not_a_query()) };
+        let binder = Binder {
+            views: self.views,
+            within: Some(within),
+            expansion: self.expansion.clone(),
+            ..Binder::new(self.tables, session, self.now, &parsed)
+        };
+        binder.copied.set(self.copied.get());
+        let made = binder.copy(|| binder.made(query, &Names::none("from clause")))?;
+        self.expansion.adopt(&binder.expansion);
+        self.copied.set(binder.copied.get());
+        self.volatile.set(self.volatile.get() || binder.volatile.get());
+        Ok(made)
+    }
+
+    /// Binds the query of view `name` with `database` as the default, and returns it with its text for storing or showing. That text has
+    /// no `*`, and with `qualifies` no unqualified table names.
+    pub(super) fn normalize_query(
+        &self,
+        name: &TableName,
+        query: &str,
+        session: &Session,
+        database: Option<&str>,
+        qualifies: bool,
+    ) -> Result<(Made, String), SqlError> {
+        let edits = RefCell::default();
+        let within = Within { edits: Some(&edits), qualifies, ..self.enter(name, database) };
+        let made = self.view_query(query, session, &within)?;
+        Ok((made, rewrite(query, &edits.borrow())?))
+    }
+
+    /// Records a table name of a view's query.
+    pub(super) fn note_table_name(&self, name: &ast::ObjectName) {
+        if let Some(Within { edits: Some(edits), qualifies: true, database: Some(database), .. }) =
+            self.within
+            && let [ast::ObjectNamePart::Identifier(table)] = &name.0[..]
+        {
+            edits.borrow_mut().insert(table.span.start, (table.span.start, format!("{}.", quoted(database))));
+        }
+    }
+
+    /// Records the columns that a `*` in a view's query stands for, and returns them.
+    pub(super) fn note_wildcard(
+        &self,
+        item: &ast::SelectItem,
+        from: &From,
+        columns: Vec<Output>,
+    ) -> Vec<Output> {
+        let Some(edits) = self.within.and_then(|within| within.edits) else { return columns };
+        let (qualifier, star) = match item {
+            ast::SelectItem::Wildcard(star) => (None, star),
+            ast::SelectItem::QualifiedWildcard(
+                ast::SelectItemQualifiedWildcardKind::ObjectName(name),
+                star,
+            ) => (name.0.first().and_then(ast::ObjectNamePart::as_ident), star),
+            _ => return columns,
+        };
+        let reference = |(source, column): (&Source, usize)| {
+            let is_ambiguous = from.sources.iter().filter(|other| other.alias == source.alias).count() > 1;
+            let database = Some(source.database()).filter(|database| is_ambiguous && !database.is_empty());
+            let parts: Vec<String> =
+                database.into_iter().chain([&*source.alias, source.name(column)]).map(quoted).collect();
+            parts.join(".")
+        };
+        let list: Vec<String> =
+            columns.iter().filter_map(|output| from.source_of(output.column?)).map(reference).collect();
+        let star = star.wildcard_token.0.span;
+        let start = qualifier.map_or(star.start, |qualifier| qualifier.span.start);
+        edits.borrow_mut().insert(start, (star.end, list.join(", ")));
+        columns
+    }
+
+    /// The columns of an expanded view, as a table would declare them.
+    pub(super) fn view_columns(&self, made: &Made) -> Vec<Column> {
+        let What::Parts(parts) = &made.what else { return Vec::new() };
+        let select = &parts[0].select;
+        let column = |(place, (name, sql_type)): (usize, &(String, SqlType))| {
+            let output = &select.output[place];
+            let source = output.column.and_then(|column| select.from.source_of(column));
+            let mut column = match source.and_then(|(source, at)| source.origin(at)) {
+                Some((table, at)) => table.schema.columns[at].clone(),
+                None => Column::new("", sql_type.column_type())
+                    .with_collation(self.collation(output.coercibility)),
+            };
+            // Keeps the members of an ENUM, and drops AUTO_INCREMENT and ON UPDATE.
+            if !column.declared.starts_with("enum(") {
+                column.declared = sql_type.to_string();
+            }
+            Column { name: name.clone(), nullable: select.describe(output, *sql_type).nullable, ..column }
+        };
+        made.columns.iter().enumerate().map(column).collect()
+    }
+}
+
+/// The account of a view's definer.
+pub(crate) fn definer(view: &SqlView) -> Account {
+    Account::new(&*view.definer_user, &*view.definer_host)
+}
+
+/// The cause is not reported, because it may name objects that the user cannot see.
+fn invalid(name: &TableName) -> SqlError {
+    let text = format!(
+        "View '{name}' references invalid table(s) or column(s) or function(s) or definer/invoker of view lack rights to use them"
+    );
+    SqlError::new(codes::VIEW_INVALID, text)
+}

@@ -1,0 +1,119 @@
+//! INSERT, UPDATE and DELETE through a view that selects plain columns from one table.
+//!
+//! The statement is bound against a copy of that table whose columns have the view's names. Column positions are the same in both, so
+//! afterwards the real table takes the copy's place and the view's conditions join the statement's.
+
+use std::sync::Arc;
+
+use twofold_proto::schema::Schema;
+
+use super::{Binder, BoundTable, Made, Rows, Statement, TableName, What, modify::not_updatable};
+use crate::{
+    error::{SqlError, codes},
+    expression::Expr,
+};
+
+/// The table behind the view that a statement changes.
+pub(super) struct WrittenView {
+    table: BoundTable,
+    /// The table column of each view column.
+    columns: Vec<usize>,
+    /// The conditions of the view and of those below it, on the table's rows.
+    conditions: Vec<Expr>,
+}
+
+impl WrittenView {
+    /// Makes a statement that was bound against the renamed copy change the real table.
+    pub fn retarget(self, statement: &mut Statement) -> Result<(), SqlError> {
+        let (table, filter) = match statement {
+            Statement::Explain(statement) | Statement::ExplainTree { statement, .. } => {
+                return self.retarget(statement);
+            }
+            Statement::Insert(insert) => (&mut insert.table, None),
+            Statement::Update(update) => (&mut update.table, Some(&mut update.filter)),
+            Statement::Delete(delete) => (&mut delete.table, Some(&mut delete.filter)),
+            _ => return Err(SqlError::not_supported("this form of change through a view")),
+        };
+        *table = self.table;
+        if let Some(filter) = filter {
+            let mut all = self.conditions;
+            all.extend(filter.iter().flat_map(Expr::conjuncts).cloned());
+            *filter = if all.len() > 1 { Some(Expr::All(all)) } else { all.pop() };
+        }
+        Ok(())
+    }
+}
+
+impl Binder<'_> {
+    /// The table against which a change of the view `name` is bound. `verb` names the statement.
+    pub(super) fn view_as_table(
+        &self,
+        name: TableName,
+        alias: Option<String>,
+        made: Made,
+        verb: &str,
+    ) -> Result<BoundTable, SqlError> {
+        let Some(view) = self.written_through(&name, &made)? else {
+            if verb != "INSERT" {
+                return Err(not_updatable(alias.as_ref().unwrap_or(&name.table), verb));
+            }
+            let text = format!("The target table {} of the INSERT is not insertable-into", name.table);
+            return Err(SqlError::new(codes::NOT_INSERTABLE, text));
+        };
+        // A grant covers both reading and writing. If a definer's grant counted here, no view could be shared for reading only.
+        self.check_writable(&view.table.name)?;
+        let mut renamed = view.table.schema.table().clone();
+        for (place, column) in renamed.columns.iter_mut().enumerate() {
+            let shown = view.columns.iter().position(|shown| *shown == place);
+            column.name = shown.map_or_else(|| format!("\0{place}"), |shown| made.columns[shown].0.clone());
+        }
+        let schema =
+            Schema::new(renamed).map_err(|invalid| SqlError::new(codes::UNKNOWN_ERROR, invalid.0))?;
+        let table = BoundTable::new(view.table.name.clone(), alias.or(Some(name.table)), Arc::new(schema));
+        self.written_view.replace(Some(view));
+        Ok(table)
+    }
+
+    /// The columns of an INSERT without a column list, if its target is a view.
+    pub(super) fn written_view_columns(&self) -> Option<Vec<usize>> {
+        self.written_view.borrow().as_ref().map(|view| view.columns.clone())
+    }
+
+    /// Follows a view down to its table; `None` if its rows are not those of a table.
+    fn written_through(&self, name: &TableName, made: &Made) -> Result<Option<WrittenView>, SqlError> {
+        let What::Parts(parts) = &made.what else { return Ok(None) };
+        let select = &parts[0].select;
+        if !select.is_mergeable() || self.stored_view(name).is_some_and(|view| view.algorithm == "TEMPTABLE")
+        {
+            return Ok(None);
+        }
+        let unsupported =
+            |what| SqlError::not_supported(format_args!("changing rows through a view with {what}"));
+        let [source] = &select.from.sources[..] else { return Err(unsupported("a join")) };
+        let below = match (&source.rows, &source.view) {
+            (Rows::Table(table), _) => Some(WrittenView {
+                table: table.clone(),
+                columns: (0..table.columns.len()).collect(),
+                conditions: Vec::new(),
+            }),
+            (Rows::Made(made), Some(name)) => self.written_through(name, made)?,
+            (Rows::Made(_), None) => None,
+        };
+        let Some(WrittenView { table, columns: below, mut conditions }) = below else { return Ok(None) };
+        if !select.given.is_empty() || !select.applied.is_empty() {
+            return Err(unsupported("a subquery"));
+        }
+        let mut columns = Vec::new();
+        for output in &select.output {
+            match output.column.map(|column| below[column]) {
+                Some(column) if !columns.contains(&column) => columns.push(column),
+                _ => return Err(unsupported("computed or repeated columns")),
+            }
+        }
+        let on_table = |condition: &Expr| {
+            condition.with_columns(&|column, sql_type| Expr::Column(below[column], sql_type))
+        };
+        conditions.extend(select.filter.iter().flat_map(Expr::conjuncts).map(on_table));
+        Ok(Some(WrittenView { table, columns, conditions }))
+    }
+}

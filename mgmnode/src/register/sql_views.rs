@@ -1,0 +1,104 @@
+//! Creating and dropping SQL views.
+
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    sql_view::{SqlView, VIEW_BYTES_MAX, VIEWS_MAX},
+};
+
+use super::Register;
+
+impl Register {
+    pub(super) fn create_view(&mut self, view: SqlView, replace: bool) -> Result<u64, Error> {
+        let (name, bytes) = (view.name.clone(), view.bytes());
+        if bytes > VIEW_BYTES_MAX {
+            let text = format!("view `{name}` is {bytes} bytes; the limit is {VIEW_BYTES_MAX}");
+            return Err(Error::new(ErrorCode::BadTable, text));
+        }
+        if self.catalog.table(&name).is_some() {
+            return Err(Error::new(ErrorCode::TableExists, format!("table `{name}` already exists")));
+        }
+        let what = format!("view `{name}`");
+        let views = &mut self.catalog.views;
+        match views.iter().position(|known| known.name == name) {
+            Some(_) if !replace => {
+                return Err(Error::new(ErrorCode::TableExists, format!("{what} already exists")));
+            }
+            Some(place) => {
+                let before = std::mem::replace(&mut views[place], view);
+                self.check_size(&what).inspect_err(|_| self.catalog.views[place] = before)?;
+            }
+            None if views.len() >= VIEWS_MAX => {
+                return Err(Error::new(
+                    ErrorCode::TooMany,
+                    format!("too many views (the limit is {VIEWS_MAX})"),
+                ));
+            }
+            None => {
+                views.push(view);
+                self.check_size(&what).inspect_err(|_| drop(self.catalog.views.pop()))?;
+            }
+        }
+        Ok(self.changed())
+    }
+
+    pub(super) fn drop_view(&mut self, name: &str) -> Result<u64, Error> {
+        let place = self.catalog.views.iter().position(|view| view.name == name);
+        let missing = || Error::new(ErrorCode::NoSuchTable, format!("there is no view `{name}`"));
+        self.catalog.views.remove(place.ok_or_else(missing)?);
+        Ok(self.changed())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use twofold_proto::{format::ClusterVersion, message::CatalogChange};
+
+    use super::*;
+    use crate::{register::CATALOG_BYTES_MAX, testing::table};
+
+    fn view(name: &str, bytes: usize) -> SqlView {
+        SqlView { name: name.into(), query: "x".repeat(bytes), ..SqlView::default() }
+    }
+
+    fn code(result: Result<u64, Error>) -> ErrorCode {
+        result.unwrap_err().code
+    }
+
+    #[test]
+    fn tables_and_views_share_their_names() {
+        let mut register = Register { version: ClusterVersion::V5, ..Register::default() };
+        assert_eq!(register.create(table("t")), Ok(1));
+        assert_eq!(register.create_view(view("v", 1), false), Ok(2));
+        assert_eq!(code(register.create(table("v"))), ErrorCode::TableExists);
+        assert_eq!(code(register.create_view(view("t", 1), true)), ErrorCode::TableExists);
+        assert_eq!(code(register.create_view(view("v", 2), false)), ErrorCode::TableExists);
+        assert_eq!(code(register.drop_view("t")), ErrorCode::NoSuchTable);
+        assert_eq!(register.create_view(view("v", 2), true), Ok(3));
+        assert_eq!(Register::decode(&register.encode()).unwrap().catalog.views, [view("v", 2)]);
+        assert_eq!(register.drop_view("v"), Ok(4));
+        assert_eq!(register.create(table("v")), Ok(5));
+    }
+
+    #[test]
+    fn views_are_bounded_in_size() {
+        let mut register = Register { version: ClusterVersion::V5, ..Register::default() };
+        assert_eq!(code(register.create_view(view("v", VIEW_BYTES_MAX), false)), ErrorCode::BadTable);
+        register.catalog.views = vec![view("large", CATALOG_BYTES_MAX - 1000), view("v", 1)];
+        let before = register.clone();
+        for name in ["v", "w"] {
+            assert_eq!(code(register.create_view(view(name, 1000), true)), ErrorCode::TooMany);
+        }
+        assert!(register == before);
+    }
+
+    #[test]
+    fn views_need_cluster_version_5() {
+        let create = CatalogChange::CreateView { view: view("v", 1), replace: false };
+        for change in [create, CatalogChange::DropView("v".into())] {
+            assert!(
+                ClusterVersion::V4.objection(&change).unwrap().text.contains("requires cluster version 5")
+            );
+            assert_eq!(ClusterVersion::V5.objection(&change), None);
+        }
+    }
+}
