@@ -47,6 +47,7 @@ use super::{
 
 /// The table of the databases that were created.
 const DATABASES: &str = "mysql.databases";
+const SELECT_DATABASES: &str = "SELECT name, `collation` FROM mysql.databases";
 /// How often a statement that waits for others looks whether it is still wanted.
 const BREATH: Duration = Duration::from_millis(100);
 /// How long it is waited for a management leader to say that a table is there which is known here.
@@ -195,19 +196,15 @@ impl Runner {
         names.extend([twofold_apinode::sql::session::OWN_DATABASE.into(), INFORMATION.into()]);
         let by_default = |name| (name, collation::DEFAULT);
         let mut databases: BTreeMap<String, Collation> = names.into_iter().map(by_default).collect();
-        let schema = self.handle().tables().newest().table(DATABASES).ok().cloned();
-        if let Some(schema) = schema {
-            let program = scan::program(&[0, 1], &Default::default(), None);
-            let mut steps = scan::Steps::new(self.handle(), &schema, program, 0, 0);
-            let table = BoundTable::new(TableName::from_catalog(DATABASES), None, schema);
-            while let Some(step) = steps.next().await? {
-                for result in step.rows.iter() {
-                    let result = result?;
-                    let row = twofold_apinode::sql::plan::rows::row(&table, &[0, 1], result)?;
-                    if let Some([name, said]) = row.as_deref() {
-                        databases.insert(name.text(), collation::by_name(&said.text())?);
-                    }
-                }
+        if self.handle().tables().newest().table(DATABASES).is_ok() {
+            // The executor scans with one request per worker. A plain scan of this table takes one per partition.
+            let mut ours = Runner::of_ours(self.thread.clone());
+            let rows = Box::pin(ours.on_ours(SELECT_DATABASES, &[])).await.map_err(|stop| match stop {
+                Stop::Failed(error) => error,
+                Stop::Gone(error) => SqlError::new(codes::INTERNAL, error.to_string()),
+            })?;
+            for row in rows {
+                databases.insert(row[0].text(), collation::by_name(&row[1].text())?);
             }
         }
         Ok(databases.into_iter().filter(|(name, _)| self.session.permit(name).is_ok()).collect())

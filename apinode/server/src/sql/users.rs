@@ -92,7 +92,7 @@ impl Runner {
     }
 
     /// Runs a statement on our own tables, with these values.
-    async fn on_ours(&mut self, text: &str, values: &[Datum]) -> Result<Vec<Vec<Datum>>, Stop> {
+    pub(super) async fn on_ours(&mut self, text: &str, values: &[Datum]) -> Result<Vec<Vec<Datum>>, Stop> {
         let (statement, _) = self.bind_now(&parse(text)?, values)?;
         let context = Context::new(values, Kept::default());
         let mut rows = Collected::default();
