@@ -100,7 +100,7 @@ impl WindowFunction {
             Self::RowNumber | Self::Rank | Self::DenseRank | Self::Ntile(_) => SqlType::UNSIGNED,
             Self::PercentRank | Self::CumeDist => SqlType::Double,
             Self::Shifted { value, default, .. } => typing::merged_type([value, default]),
-            Self::Nth(value, _) | Self::Last(value) => typing::merged_type([value]),
+            Self::Nth(value, _) | Self::Last(value) => value.bound_type(),
             Self::Aggregate(aggregate) => aggregate.sql_type(&[]),
         };
         // MySQL passes these values through a temporary table, whose integers are INT or BIGINT.
@@ -108,6 +108,7 @@ impl WindowFunction {
             SqlType::Integer { bytes, unsigned } => {
                 SqlType::Integer { bytes: if bytes < 4 { 4 } else { 8 }, unsigned }
             }
+            SqlType::Enum(length) => SqlType::Varchar(length),
             other => other,
         }
     }

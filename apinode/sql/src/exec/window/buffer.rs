@@ -10,7 +10,7 @@ use crate::{
     error::SqlError,
     exec::{
         Env,
-        spill::{Block, SpillFile, block_bytes},
+        spill::{Block, SpillFile, block_bytes, reserve},
     },
     expression::Expr,
     value::Datum,
@@ -53,9 +53,12 @@ pub(super) struct Buffer<'e> {
     pages: VecDeque<Page>,
     memory: Kept,
     file: SpillFile,
-    /// Copies of pages in the file, by their first row. The last one was used most recently.
-    cache: Vec<(u64, Batch, Kept)>,
+    /// Copies of pages in the file, with their first row and their bytes. The last one was used most recently.
+    cache: Vec<(u64, Batch, usize)>,
     cache_pages: usize,
+    /// Reserved before the input runs, because the operators below take what memory they find.
+    cache_memory: Kept,
+    page_bytes: usize,
     reads: u32,
     /// The keys of PARTITION BY, then those of ORDER BY.
     keys: Vec<&'e Expr>,
@@ -68,6 +71,10 @@ impl<'e> Buffer<'e> {
     pub fn new(env: &Env<'_>, windows: &'e [Window]) -> Buffer<'e> {
         let (partition, order) =
             windows.first().map_or((&[][..], &[][..]), |window| (&window.partition, &window.order));
+        let cache_pages = 1 + READERS_PER_FUNCTION * windows.len();
+        let (page_bytes, mut cache_memory) = (block_bytes(env, 4 * cache_pages), env.context.keep());
+        // A page ends with the row that fills it, so it can be somewhat larger.
+        reserve(&mut cache_memory, (cache_pages + 1) * page_bytes);
         Buffer {
             len: 0,
             width: 0,
@@ -76,7 +83,9 @@ impl<'e> Buffer<'e> {
             memory: env.context.keep(),
             file: SpillFile::default(),
             cache: Vec::new(),
-            cache_pages: 1 + READERS_PER_FUNCTION * windows.len(),
+            cache_pages,
+            cache_memory,
+            page_bytes,
             reads: 0,
             keys: partition.iter().chain(order.iter().map(|order| &order.expr)).collect(),
             partition_keys: partition.len(),
@@ -86,7 +95,6 @@ impl<'e> Buffer<'e> {
 
     pub async fn append(&mut self, env: &mut Env<'_>, mut batch: Batch) -> Result<(), SqlError> {
         self.width = batch.width();
-        let bytes_max = block_bytes(env, self.cache_pages);
         let (mut rows, mut bytes, mut keys) = (Batch::new(self.width + 1), 0, Vec::new());
         for index in 0..batch.len() {
             let row = batch.row_mut(index);
@@ -98,7 +106,7 @@ impl<'e> Buffer<'e> {
             keys = self.latest.replace(keys).unwrap_or_default();
             bytes += boundary.bytes() + row.iter().map(Datum::bytes).sum::<usize>();
             rows.push(row.iter_mut().map(take).chain([boundary]));
-            if bytes >= bytes_max || index + 1 == batch.len() {
+            if bytes >= self.page_bytes || index + 1 == batch.len() {
                 let rows = std::mem::replace(&mut rows, Batch::new(self.width + 1));
                 self.push_page(env, rows, take(&mut bytes)).await?;
             }
@@ -151,9 +159,11 @@ impl<'e> Buffer<'e> {
                 if self.cache.len() == self.cache_pages {
                     self.cache.remove(0);
                 }
-                let (rows, mut memory) = (page.rows.read().await?, env.context.keep());
-                memory.more(rows.bytes())?;
-                self.cache.push((page.first, rows, memory));
+                let rows = page.rows.read().await?;
+                let bytes = rows.bytes();
+                let total = bytes + self.cache.iter().map(|(.., bytes)| bytes).sum::<usize>();
+                self.cache_memory.more(total.saturating_sub(self.cache_memory.bytes()))?;
+                self.cache.push((page.first, rows, bytes));
             }
         }
         Ok(self.cache[self.cache.len() - 1].1.row(index))
