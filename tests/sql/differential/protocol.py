@@ -9,7 +9,8 @@ from mysql.connector.constants import FieldFlag, FieldType
 from mysql.connector.errors import get_exception
 from mysql.connector.protocol import MySQLProtocol
 
-TYPE_NAMES = {number: name for name, (number, _) in FieldType.desc.items()}
+# MySQL reports type 243 for a parameter in a CTE that the statement does not use.
+TYPE_NAMES = {number: name for name, (number, _) in FieldType.desc.items()} | {243: "INVALID"}
 INTEGER_BYTES = {"TINY": 1, "SHORT": 2, "YEAR": 2, "INT24": 4, "LONG": 4, "LONGLONG": 8}
 
 

@@ -3,12 +3,12 @@
 from collections.abc import Callable
 from typing import NamedTuple
 
-from . import collations, columns, expressions, functions, names, plans, precedence, queries, writes
+from . import collations, columns, expressions, functions, names, plans, precedence, queries, relational, writes
 
 
 class Family(NamedTuple):
     generate: Callable
-    # Its share of a run, in percent.
+    # Its share of a run, relative to the other families.
     weight: int
 
 
@@ -27,4 +27,14 @@ FAMILIES = {
     "queries": Family(queries.generate, 7),
     "plans": Family(plans.generate, 5),
     "writes": Family(writes.generate, 6),
+    "joins": Family(relational.JOINS.generate, 4),
+    "nested": Family(relational.NESTING.generate, 3),
+    "subqueries": Family(relational.SUBQUERIES.generate, 4),
+    "groups": Family(relational.GROUPS.generate, 2),
+    "windows": Family(relational.WINDOWS.generate, 2),
+    "sets": Family(relational.SETS.generate, 1),
+    "ctes": Family(relational.CTES.generate, 2),
+    "views": Family(relational.VIEWS.generate, 1),
+    "updates": Family(relational.UPDATES.generate, 2),
+    "large": Family(relational.LARGE.generate, 1),
 }
