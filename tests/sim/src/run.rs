@@ -400,6 +400,7 @@ impl Run<'_> {
             random: &mut self.random,
             session: process.incarnation,
             catalog,
+            version: process.client_machine().map(|client| client.cluster_version()).unwrap_or_default(),
             number: &mut self.number,
         };
         act(&mut *self.workloads[user.workload], user.number, context)

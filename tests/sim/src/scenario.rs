@@ -12,7 +12,8 @@ use crate::{
     history::Isolation,
     workload::{
         Workload, bank::Banking, duties::Duties, expiry::Expiry, ids::Ids, lists::Lists, queries::Queries,
-        registers::Registers, remade::Remade, replies::Replies, scans::Scans, uniques::Uniques, users::Users,
+        registers::Registers, remade::Remade, replies::Replies, scans::Scans, sql::Sql, uniques::Uniques,
+        users::Users,
     },
 };
 
@@ -24,7 +25,7 @@ pub const FAULTS_MIN: u64 = 5;
 /// Seeds up to this one keep their scenarios when workloads are added, because tests rely on the rare paths that they take.
 pub const STABLE_SEEDS: u64 = 500;
 
-/// Whether the scenario of a seed runs query scans.
+/// Whether the scenario of a seed runs query scans and SQL.
 pub fn has_queries(seed: u64) -> bool {
     seed > STABLE_SEEDS && matches!(seed % 10, 6 | 7)
 }
@@ -77,6 +78,8 @@ pub enum Mix {
     Replies,
     /// [`Queries`].
     Queries,
+    /// [`Sql`].
+    Sql,
 }
 
 /// A scenario.
@@ -138,8 +141,8 @@ impl Scenario {
         Scenario::with(seed, profile, &mut random).with_extras()
     }
 
-    /// Adds workloads by seed, whatever the profile: one drops and recreates a table, one checks replies, and one runs
-    /// query scans.
+    /// Adds workloads by seed, whatever the profile: one drops and recreates a table, one checks replies, and two run
+    /// query scans and SQL.
     fn with_extras(mut self) -> Scenario {
         if self.seed % 4 == 2 {
             self.mix.push((Mix::Remade, 3));
@@ -148,7 +151,7 @@ impl Scenario {
             self.mix.push((Mix::Replies, 6));
         }
         if has_queries(self.seed) {
-            self.mix.push((Mix::Queries, 6));
+            self.mix.extend([(Mix::Queries, 5), (Mix::Sql, 4)]);
         }
         self
     }
@@ -363,6 +366,7 @@ impl Scenario {
             Mix::Queries => {
                 Box::new(Users::new(users, None, Queries::new(self.config.partitions, self.is_upgrade())))
             }
+            Mix::Sql => Box::new(Users::new(users, None, Sql::new(self.config.partitions))),
             Mix::Expiry => Box::new(Users::new(users, None, Expiry::new(CLOCKS_AHEAD))),
         }
     }

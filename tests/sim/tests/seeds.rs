@@ -104,6 +104,13 @@ const RARE_IN_QUERIES: &[&str] = &[
     "a query scan was split after it had returned rows",
     "a query scan was refused before an upgrade was finalized",
     "a step of a query scan waited for its turn",
+    "an SQL query was checked",
+    "an SQL transfer was checked",
+    "an SQL audit was checked",
+    "an SQL statement ran a query scan",
+    "an SQL statement ran a plain scan",
+    "an SQL statement spilled to a file",
+    "an SQL statement failed for a temporary reason",
 ];
 
 fn threads() -> usize {

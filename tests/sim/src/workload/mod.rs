@@ -9,6 +9,7 @@
 //! | [`ids`] | draw ids from a counter and store them | uniqueness |
 //! | [`scans`] | insert and delete rows that others scan | each row once |
 //! | [`queries`] | run query scans in tiny steps, while rows change | each row once; acknowledged writes are seen |
+//! | [`sql`] | run SQL queries and transfers | known results; the total |
 //! | [`remade`] | drop a table, and make it anew | no row of the dropped one |
 //! | [`duties`] | look at ranges under locks, change them, and look again | how many there are |
 //! | [`uniques`] | give rows values of which a unique index has each once | what was acknowledged; who had what others were refused |
@@ -26,6 +27,7 @@ pub mod remade;
 pub mod replies;
 pub mod rows;
 pub mod scans;
+pub mod sql;
 pub mod uniques;
 pub mod users;
 
@@ -33,6 +35,7 @@ use std::collections::BTreeMap;
 
 use twofold_apinode::request::{Answer, Request};
 use twofold_proto::{
+    format::ClusterVersion,
     ids::Incarnation,
     message::Catalog,
     random::Random,
@@ -70,6 +73,8 @@ pub struct Context<'a> {
     pub session: Incarnation,
     /// What the client knows of the tables.
     pub catalog: &'a Catalog,
+    /// The cluster version that the client knows.
+    pub version: ClusterVersion,
     /// Grows; no number is used twice in a run.
     pub number: &'a mut u64,
 }

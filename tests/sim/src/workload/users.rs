@@ -11,6 +11,7 @@ use twofold_apinode::request::{
 };
 use twofold_proto::{
     error::{ErrorClass, ErrorCode},
+    format::ClusterVersion,
     ids::{Incarnation, TransactionId},
     message::{self, Catalog, Status, TransactionState},
     operation::Operation,
@@ -183,9 +184,9 @@ impl<W: Work> Users<W> {
     }
 
     fn user<'a>(&'a mut self, number: usize, context: Context<'a>) -> (&'a mut W, User<'a, W::Waits>) {
-        let Context { now, ending, random, session, catalog, number: last } = context;
+        let Context { now, ending, random, session, catalog, version, number: last } = context;
         let (record, seat, patience) = (&mut self.record, &mut self.seats[number], self.patience);
-        let user = User { now, ending, random, session, catalog, last, record, patience, seat };
+        let user = User { now, ending, random, session, catalog, version, last, record, patience, seat };
         (&mut self.work, user)
     }
 }
@@ -336,6 +337,8 @@ pub struct User<'a, W> {
     pub random: &'a mut Random,
     session: Incarnation,
     catalog: &'a Catalog,
+    /// The cluster version that its client knows.
+    pub version: ClusterVersion,
     last: &'a mut u64,
     /// What all users saw.
     pub record: &'a mut Record,

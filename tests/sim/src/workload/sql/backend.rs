@@ -1,0 +1,313 @@
+//! The SQL executor's backend, on the simulator's requests. Its futures have one request in flight, and are polled again
+//! when the answer has arrived.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::{BTreeMap, VecDeque},
+    future::{poll_fn, ready},
+    rc::Rc,
+    sync::Arc,
+    task::Poll,
+    time::Duration,
+};
+
+use twofold_apinode::{
+    query::{Query, StepLimits, Streams},
+    request::{Answer, Begin, End, Failure, Isolation, Options, Request, Results, Statement},
+    sql::{
+        budget::KeptRows,
+        error::SqlError,
+        exec::{
+            Backend, ClusterState, Entered, IndexScan, Pending, Replies, Route, TempFile, Transaction,
+            Written,
+        },
+        expression::{Context, Expr},
+        plan::{statistics::TableStatistics, tree::SystemSource},
+    },
+};
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    ids::TableId,
+    message::TransactionState,
+    operation::Operation,
+    schema::Schema,
+};
+
+use crate::workload::{cursor::Cursor, rows};
+
+/// The statistics that all sessions share.
+pub type Statistics = Rc<RefCell<BTreeMap<TableId, Arc<TableStatistics>>>>;
+
+/// What a session's future and the workload exchange.
+#[derive(Default)]
+pub struct Port {
+    /// The request to submit.
+    pub request: Cell<Option<Request>>,
+    /// Its answer.
+    pub answer: Cell<Option<Answer>>,
+    /// The simulated time.
+    pub now: Cell<Duration>,
+    /// The rare paths that the session has taken.
+    pub marks: RefCell<Vec<&'static str>>,
+}
+
+impl Port {
+    async fn ask(&self, request: Request) -> Result<Answer, Failure> {
+        assert!(self.request.replace(Some(request)).is_none(), "two requests are in flight");
+        match poll_fn(|_| self.answer.take().map_or(Poll::Pending, Poll::Ready)).await {
+            Answer::Failed(failure) => Err(failure),
+            answer => Ok(answer),
+        }
+    }
+
+    /// Counts a rare path.
+    pub fn mark(&self, name: &'static str) {
+        self.marks.borrow_mut().push(name);
+    }
+}
+
+struct Open {
+    isolation: Isolation,
+    /// Whether the cluster has been told of the transaction.
+    has_begun: bool,
+    next_statement: u32,
+    written: Written,
+}
+
+/// One session's view of the cluster.
+pub struct SimulatedBackend {
+    pub port: Rc<Port>,
+    cluster: ClusterState,
+    limits: StepLimits,
+    statistics: Statistics,
+    /// Names the session's transactions, and is unique in the run.
+    id: u64,
+    scans: u64,
+    open: Option<Open>,
+}
+
+impl SimulatedBackend {
+    pub fn new(id: u64, cluster: ClusterState, limits: StepLimits, statistics: Statistics) -> Self {
+        SimulatedBackend { port: Rc::default(), cluster, limits, statistics, id, scans: 0, open: None }
+    }
+
+    pub fn begin(&mut self, isolation: Isolation) {
+        self.open =
+            Some(Open { isolation, has_begun: false, next_statement: 1, written: Written::default() });
+    }
+
+    /// Ends the open transaction. To commit one that has already failed is an error.
+    pub async fn end(&mut self, end: End) -> Result<(), Failure> {
+        let result = match &self.open {
+            Some(open) if !open.has_begun => Ok(()),
+            None if end == End::Rollback => Ok(()),
+            _ => self.send(&[], end, None).await.map(drop),
+        };
+        self.open = None;
+        result
+    }
+
+    async fn send(
+        &mut self,
+        operations: &[Operation],
+        end: End,
+        undo: Option<u32>,
+    ) -> Result<Results, Failure> {
+        let ended = || Error::new(ErrorCode::NoSuchTransaction, "the transaction has ended");
+        let open = self.open.as_mut().ok_or_else(ended)?;
+        let number = undo.unwrap_or(open.next_statement);
+        let begin = (!open.has_begun).then_some(Begin { isolation: open.isolation, timestamp: None });
+        (open.has_begun, open.next_statement) = (true, number + 1);
+        open.written.record(operations);
+        let (operations, options, undo) = (rows::operations(operations), Options::default(), undo.is_some());
+        let statement = Statement { handle: self.id, begin, number, undo, operations, end, options };
+        let (state, result) = match self.port.ask(Request::Statement(statement)).await {
+            Ok(Answer::Statement { state, results, .. }) => (state, Ok(results)),
+            Ok(other) => panic!("{other:?} answers no statement"),
+            Err(failure) => (failure.state, Err(failure)),
+        };
+        self.open.take_if(|_| state != TransactionState::Open);
+        result
+    }
+}
+
+impl Backend for SimulatedBackend {
+    fn cluster(&self) -> ClusterState {
+        self.cluster
+    }
+
+    fn transaction(&self) -> Option<Transaction<'_>> {
+        self.open.as_ref().map(|open| Transaction { isolation: open.isolation, written: &open.written })
+    }
+
+    fn enter(&mut self) -> Entered {
+        match &self.open {
+            Some(open) => Entered { own: false, from: open.next_statement },
+            None => {
+                self.begin(Isolation::ReadCommitted);
+                Entered { own: true, from: 1 }
+            }
+        }
+    }
+
+    fn leave(&mut self, entered: Entered, succeeded: bool) -> Pending<'_, Result<(), SqlError>> {
+        Box::pin(async move {
+            match &self.open {
+                Some(_) if entered.own => {
+                    self.end(if succeeded { End::Commit } else { End::Rollback }).await?
+                }
+                Some(open) if !succeeded && entered.from < open.next_statement => {
+                    self.send(&[], End::Stay, Some(entered.from)).await?;
+                }
+                _ => {}
+            }
+            Ok(())
+        })
+    }
+
+    fn execute<'a>(
+        &'a mut self,
+        operations: &'a [Operation],
+        route: Route,
+    ) -> Pending<'a, Result<Results, Failure>> {
+        Box::pin(async move {
+            if let Route::Transaction(end) = route {
+                return self.send(operations, end, None).await;
+            }
+            let request = Request::Independent {
+                operations: rows::operations(operations),
+                options: Options::default(),
+            };
+            match self.port.ask(request).await {
+                Ok(Answer::Operations(results)) => Ok(results),
+                Ok(other) => panic!("{other:?} answers no operations"),
+                Err(failure) => Ok(Results::failed(operations.len(), &failure)),
+            }
+        })
+    }
+
+    fn scan(&mut self, scan: IndexScan) -> Box<dyn Replies<Results>> {
+        self.port.mark("an SQL statement ran a plain scan");
+        let cursors = match &scan.ranges {
+            None => [Cursor::rows(0..self.cluster.partitions)].into(),
+            Some(of) => {
+                let (index, partition, descending) = (of.index, of.partition, of.descending);
+                let cursors = of.ranges.iter().map(|range| Cursor::Entries {
+                    index,
+                    partition,
+                    range: Some(range.clone()),
+                    descending,
+                });
+                if descending { cursors.rev().collect() } else { cursors.collect() }
+            }
+        };
+        Box::new(PlainScan { port: self.port.clone(), scan, cursors })
+    }
+
+    fn query(&mut self, query: Query) -> Box<dyn Replies<Vec<u8>>> {
+        assert!(self.cluster.has_query_scans, "the cluster version has no query scans");
+        self.port.mark("an SQL statement ran a query scan");
+        self.scans += 1;
+        let streams = Streams::new(self.id << 32 | self.scans, query, self.cluster.partitions, self.limits);
+        Box::new(QueryScan {
+            port: self.port.clone(),
+            streams: streams.expect("the executor's queries are valid"),
+        })
+    }
+
+    fn temp_file(&mut self) -> Result<Box<dyn TempFile>, SqlError> {
+        self.port.mark("an SQL statement spilled to a file");
+        Ok(Box::new(MemoryFile(Vec::new())))
+    }
+
+    fn pause(&mut self) -> Pending<'_, Result<(), SqlError>> {
+        Box::pin(ready(Ok(())))
+    }
+
+    fn clock(&self) -> Duration {
+        self.port.now.get()
+    }
+
+    fn statistics(&self, table: TableId) -> Option<Arc<TableStatistics>> {
+        self.statistics.borrow().get(&table).cloned()
+    }
+
+    fn store_statistics(&mut self, statistics: Arc<TableStatistics>) {
+        self.statistics.borrow_mut().insert(statistics.schema.id, statistics);
+    }
+
+    fn reserve_ids<'a>(&'a mut self, table: &'a Schema, _: u64) -> Pending<'a, Result<u64, SqlError>> {
+        unreachable!("table {} has no AUTO_INCREMENT column", table.name)
+    }
+
+    fn pass_id<'a>(&'a mut self, table: &'a Schema, _: u64) -> Pending<'a, Result<(), SqlError>> {
+        unreachable!("table {} has no AUTO_INCREMENT column", table.name)
+    }
+
+    fn largest_id<'a>(&'a mut self, table: &'a Arc<Schema>) -> Pending<'a, Result<u64, SqlError>> {
+        unreachable!("table {} has no AUTO_INCREMENT column", table.name)
+    }
+
+    fn system_rows<'a>(
+        &'a mut self,
+        _: SystemSource,
+        _: Option<&'a Expr>,
+        _: &'a Context<'_>,
+    ) -> Pending<'a, Result<KeptRows, SqlError>> {
+        unreachable!("the workload reads no system tables")
+    }
+}
+
+struct PlainScan {
+    port: Rc<Port>,
+    scan: IndexScan,
+    cursors: VecDeque<Cursor>,
+}
+
+impl Replies<Results> for PlainScan {
+    fn next(&mut self, rows: u32) -> Pending<'_, Result<Option<Results>, Failure>> {
+        Box::pin(async move {
+            let Some(cursor) = self.cursors.front_mut() else { return Ok(None) };
+            let answer =
+                self.port.ask(cursor.run(&self.scan.schema, rows, self.scan.program.clone())).await?;
+            let results = cursor.take(&answer).cloned();
+            if cursor.is_through() {
+                self.cursors.pop_front();
+            }
+            Ok(results)
+        })
+    }
+}
+
+struct QueryScan {
+    port: Rc<Port>,
+    streams: Streams,
+}
+
+impl Replies<Vec<u8>> for QueryScan {
+    fn next(&mut self, _: u32) -> Pending<'_, Result<Option<Vec<u8>>, Failure>> {
+        Box::pin(async move {
+            while let Some((id, request)) = self.streams.next_request() {
+                let answer = self.port.ask(request).await?;
+                if let Some(reply) = self.streams.on_answer(id, answer)? {
+                    return Ok(Some(reply));
+                }
+            }
+            Ok(None)
+        })
+    }
+}
+
+struct MemoryFile(Vec<u8>);
+
+impl TempFile for MemoryFile {
+    fn append(&mut self, bytes: Vec<u8>) -> Pending<'_, Result<u64, SqlError>> {
+        let offset = self.0.len() as u64;
+        self.0.extend(bytes);
+        Box::pin(ready(Ok(offset)))
+    }
+
+    fn read(&mut self, offset: u64, length: usize) -> Pending<'_, Result<Vec<u8>, SqlError>> {
+        Box::pin(ready(Ok(self.0[offset as usize..][..length].to_vec())))
+    }
+}
