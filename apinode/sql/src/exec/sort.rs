@@ -103,6 +103,8 @@ pub(super) struct Sorter {
     threshold: Option<Vec<Datum>>,
     unsorted: Batch,
     unsorted_bytes: usize,
+    /// The size at which `unsorted` becomes a run. Only runs are charged to the statement.
+    run_bytes: usize,
     /// The runs on disk hold earlier rows than those in memory.
     on_disk: Vec<Run>,
     in_memory: Vec<Run>,
@@ -118,6 +120,7 @@ impl Sorter {
             threshold: None,
             unsorted: Batch::new(width),
             unsorted_bytes: 0,
+            run_bytes: (4 * BATCH_BYTES).min(env.context.keep().limit() / 4),
             on_disk: Vec::new(),
             in_memory: Vec::new(),
             memory: env.context.keep(),
@@ -136,7 +139,7 @@ impl Sorter {
             return false;
         }
         self.unsorted_bytes += row.iter().map(Datum::bytes).sum::<usize>();
-        self.unsorted.len() >= RUN_ROWS || self.unsorted_bytes >= 4 * BATCH_BYTES
+        self.unsorted.len() >= RUN_ROWS || self.unsorted_bytes >= self.run_bytes
     }
 
     /// The buffered rows in order, up to the limit, with their first `width` columns.
@@ -156,7 +159,7 @@ impl Sorter {
         if is_complete {
             self.threshold = Some(run.row(run.len() - 1).to_vec());
         }
-        if is_complete && run.len() <= RUN_ROWS / 2 && bytes <= BATCH_BYTES {
+        if is_complete && run.len() <= RUN_ROWS / 2 && bytes <= self.run_bytes / 4 {
             // The first rows so far compete with the next ones.
             (self.unsorted, self.unsorted_bytes) = (run, bytes);
         } else if !run.is_empty() {
