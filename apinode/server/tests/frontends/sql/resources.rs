@@ -55,7 +55,7 @@ fn a_time_limit_does_not_cut_a_packet() {
     assert_eq!(rows(&mut client, "SELECT 1"), "1");
 }
 
-/// A client of a server with the least `query_memory`.
+/// A client of a server with the least `query_memory`, and a table `big` of about 800 KiB.
 fn spilling(spill_limit: u64) -> (Client, Spill, SocketAddr) {
     let spill = Spill::new(std::env::temp_dir(), spill_limit).unwrap();
     let resources = Resources { query_memory: STATEMENT_MIN, spill: spill.clone() };
@@ -63,6 +63,13 @@ fn spilling(spill_limit: u64) -> (Client, Spill, SocketAddr) {
     let address = serve_with(server, Fake::new());
     let mut client = client_of(address);
     fill(&mut client);
+    client.done("CREATE TABLE big (id INT PRIMARY KEY, k VARCHAR(600) COLLATE utf8mb4_0900_bin)");
+    client.done("SET query_memory = 16000000");
+    for part in 0..4 {
+        let key = format!("CONCAT((id * 4 + {part}) * 7919 % 1500, REPEAT('x', 400))");
+        client.done(&format!("INSERT INTO big SELECT id * 4 + {part}, {key} FROM t"));
+    }
+    client.done("SET query_memory = DEFAULT");
     (client, spill, address)
 }
 
@@ -80,6 +87,52 @@ fn wait_until_no_files(spill: &Spill) {
         std::thread::sleep(Duration::from_millis(5));
     }
     assert_eq!(metric(spill, "spill_used_bytes"), 0);
+}
+
+const LARGE: [&str; 4] = [
+    "SELECT id, k FROM big ORDER BY k DESC, id",
+    "SELECT k, COUNT(*), SUM(id) FROM big GROUP BY k",
+    "SELECT DISTINCT k FROM big",
+    "SELECT a.id, b.id FROM big a JOIN big b ON a.k = b.k",
+];
+
+#[test]
+fn spilling_changes_no_result_and_leaves_no_file() {
+    let (mut client, spill, _) = spilling(1 << 30);
+    for query in LARGE {
+        let [in_memory, spilled] = [("268435456", false), ("DEFAULT", true)].map(|(memory, spills)| {
+            let before = metric(&spill, "spill_written_bytes");
+            client.done(&format!("SET query_memory = {memory}"));
+            let mut rows = client.done(query).texts();
+            assert_eq!(metric(&spill, "spill_written_bytes") > before, spills, "{query} with {memory}");
+            if !query.contains("ORDER BY") {
+                rows.sort();
+            }
+            rows
+        });
+        assert!(in_memory.len() >= 1500 && in_memory == spilled, "{query}");
+        wait_until_no_files(&spill);
+    }
+}
+
+#[test]
+fn the_spill_limit_fails_only_the_statement() {
+    for (limit, number) in [(100_000, 1021), (0, 1038)] {
+        let (mut client, spill, _) = spilling(limit);
+        client.done("BEGIN");
+        client.done("DELETE FROM t WHERE id = 1");
+        for query in LARGE {
+            let heard = client.query(query);
+            assert!(
+                heard.number() == number && format!("{heard:?}").contains("spill_limit"),
+                "{query}: {}",
+                heard.number()
+            );
+            wait_until_no_files(&spill);
+        }
+        client.done("COMMIT");
+        assert_eq!(rows(&mut client, "SELECT COUNT(*) FROM t"), "499");
+    }
 }
 
 #[test]
