@@ -1,13 +1,8 @@
-//! SQL over the cluster, and the MySQL protocol. No IO: sockets, and the requests that a statement makes of the cluster, are
-//! the server's.
+//! SQL and the MySQL protocol, without I/O.
 //!
-//! `gather` groups and sorts what the cluster answers, `join` finds the rows that go together, `budget` bounds what they keep.
-//! `information` has the catalog as rows, `system` the cluster.
-//!
-//! `wire` turns bytes into commands, and results into bytes. `parse` turns text into statements, `bind` resolves their names
-//! against the catalog, `plan` says by what operations a bound statement is carried out. `session` is what a connection
-//! remembers. `account` is about users. `expression`, `value`, `types`, `decimal`, `temporal`, `interval`, `collation` are what all of
-//! them compute with.
+//! A statement passes through [`parse`], [`bind`] (names and types), [`plan`] (an optimized tree of operators) and [`exec`], which
+//! reaches the cluster through a [`exec::Backend`]. [`wire`] encodes packets, and [`session`] holds a connection's state.
+//! [`information`] and [`system`] present the catalog and the cluster as tables. Values and expressions come from [`twofold_expr`].
 
 pub mod account;
 pub mod auto_increment;
@@ -15,9 +10,7 @@ pub mod bind;
 #[cfg(test)]
 mod evaluate_tests;
 pub mod exec;
-pub mod gather;
 pub mod information;
-pub mod join;
 pub mod parse;
 pub mod plan;
 pub mod session;

@@ -12,7 +12,7 @@ use super::{
     distinct::Deduplicator,
     finished,
     lookup::through_groups,
-    spill::{Partitions, must_spill},
+    spill::{Partitions, check_growth, must_spill},
 };
 use crate::{
     bind::Aggregate,
@@ -112,7 +112,10 @@ impl<'g> Aggregator<'g> {
         let mut seen: Vec<_> = keys.iter().map(|(at, keys)| (*at, Deduplicator::new(env, keys, 0))).collect();
         input
             .each(env, async |env, batch| {
-                batch.rows().try_for_each(|row| self.groups.add(row, &env.context).map(drop))?;
+                for row in batch.rows() {
+                    self.groups.add(row, &env.context)?;
+                    check_growth(&mut self.memory, self.groups.bytes())?;
+                }
                 for (aggregate, seen) in &mut seen {
                     let fresh = seen.filter(batch.clone(), env).await?;
                     fresh.rows().try_for_each(|row| self.groups.add_to(*aggregate, row, &env.context))?;

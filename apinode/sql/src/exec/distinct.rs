@@ -11,7 +11,7 @@ use super::{
     Demand, Env, Flow, Halt, Opened, Pending, Sink,
     lookup::through_groups,
     rows::evaluate_into,
-    spill::{Partitions, must_spill},
+    spill::{Partitions, check_growth, must_spill},
 };
 use crate::{budget::Kept, error::SqlError, expression::Expr, plan::tree::Plan, value::Datum};
 
@@ -93,8 +93,10 @@ impl<'k> Deduplicator<'k> {
     pub async fn filter(&mut self, mut batch: Batch, env: &mut Env<'_>) -> Result<Batch, SqlError> {
         let mut key = Vec::with_capacity(self.keys.len());
         let Some(deferred) = &mut self.deferred else {
-            batch
-                .retain(|row| folded_key(self.keys, row, env, &mut key).map(|()| self.seen.insert(&key).1))?;
+            batch.retain(|row| {
+                folded_key(self.keys, row, env, &mut key)?;
+                check_growth(&mut self.memory, self.seen.bytes()).map(|()| self.seen.insert(&key).1)
+            })?;
             if must_spill(&mut self.memory, self.seen.bytes(), self.seen.len(), self.level)? {
                 self.deferred = Some(Partitions::new(env, batch.width(), self.level));
             }

@@ -8,7 +8,7 @@ use super::{
     Env,
     lookup::{KeyPart, KeySet},
     rows::evaluate_into,
-    spill::reserve,
+    spill::{check_growth, reserve},
 };
 use crate::{
     budget::Kept,
@@ -68,6 +68,7 @@ impl HashTable {
             self.next.push(END);
             let Some(key) = key_of(exprs, row, context, &mut buffer)? else { continue };
             self.matchable += 1;
+            check_growth(&mut self.memory, self.keys.bytes())?;
             match self.keys.insert(key) {
                 (_, true) => self.chains.push((index, index)),
                 (number, false) => {

@@ -265,6 +265,9 @@ impl Output {
         if self.batch.is_empty() {
             return Ok(());
         }
+        // A batch with a huge row counts for as long as the consumer holds it, for example for a slow client.
+        let mut memory = env.context.keep();
+        memory.more(if self.bytes > 2 * BATCH_BYTES { self.bytes } else { 0 })?;
         sink.push(env, self.take()).await?;
         Ok(env.pause().await?)
     }

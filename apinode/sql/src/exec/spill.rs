@@ -20,6 +20,8 @@ pub(super) const PARTITIONS: usize = 32;
 /// The memory of the rows that are written together, if the budget allows it.
 const BLOCK_BYTES_MAX: usize = 128 << 10;
 const BLOCK_BYTES_MIN: usize = 8 << 10;
+/// See [`check_growth`]. It allows for a hash table that doubles.
+const UNRESERVED_BYTES_MAX: usize = 32 << 20;
 
 /// The size of a block such that `count` buffered blocks take about a quarter of the statement's memory.
 pub(super) fn block_bytes(env: &Env<'_>, count: usize) -> usize {
@@ -186,4 +188,10 @@ pub(super) async fn replay<'e>(
         env.pause().await?;
     }
     Ok(())
+}
+
+/// Fails if the rows of a single batch have grown a hash table far beyond its reservation, as huge computed keys can.
+#[inline]
+pub(super) fn check_growth(memory: &mut Kept, bytes: usize) -> Result<(), SqlError> {
+    if bytes > memory.bytes() + UNRESERVED_BYTES_MAX { memory.more(bytes - memory.bytes()) } else { Ok(()) }
 }

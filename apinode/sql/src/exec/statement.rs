@@ -123,9 +123,13 @@ async fn run<'e>(
     env: &mut Env<'e>,
     writer: &mut dyn ResultWriter,
 ) -> Result<Option<Done>, Halt> {
+    let mut memory = env.context.keep();
     for subquery in &query.subqueries {
         let answer =
             Box::pin(apply::answer(&subquery.plan, subquery.answer, subquery.collation, env)).await?;
+        if let GivenValue::Value(value) = &answer {
+            memory.more(value.bytes())?;
+        }
         env.context.given[subquery.slot] = answer;
     }
     match statement {

@@ -117,7 +117,7 @@ pub fn choose(
 }
 
 /// A comparison as the cluster's own are, if it is by the collations of the columns that it reads; else as it is.
-pub(super) fn as_own<'e>(table: &BoundTable, expr: &'e Expr) -> &'e Expr {
+pub fn as_own<'e>(table: &BoundTable, expr: &'e Expr) -> &'e Expr {
     let Expr::Collated(inner, collation) = expr else { return expr };
     let mut is_own = true;
     // Behind the table's columns are answers of subqueries.
@@ -219,7 +219,7 @@ fn values_of_each(
 }
 
 /// Whether a column compares so; what is no text does so in any case.
-pub(crate) fn is_by_own(table: &BoundTable, column: usize, collation: Collation) -> bool {
+pub fn is_by_own(table: &BoundTable, column: usize, collation: Collation) -> bool {
     let column = &table.schema.columns[column];
     column.collation == collation || !matches!(column.column_type, ColumnType::Text { .. })
 }

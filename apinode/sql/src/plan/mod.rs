@@ -1,5 +1,8 @@
-//! Bound statement → operations of the cluster: which rows by key, by index and by scan, which conditions and changes the data nodes
-//! carry out themselves, and which are left to the API node.
+//! Turns a bound statement into a [`tree::Plan`].
+//!
+//! [`query::Query`] drives three steps. Lowering (`lower`, `derived`, `subquery`) merges derived tables and turns subqueries into
+//! joins. [`optimize`] pushes conditions down and orders the joins (`join_graph`, `join_order`) by estimates from [`statistics`].
+//! `resolve` drops unused columns. A scan's access path ([`mod@access`], [`range`], [`lookup`]) is chosen when it runs.
 
 pub mod access;
 pub mod change;
@@ -7,8 +10,6 @@ pub mod conditions;
 mod derived;
 pub(crate) mod estimate;
 pub mod filter;
-pub mod groups;
-pub mod join;
 mod join_graph;
 mod join_order;
 pub mod lookup;
@@ -29,6 +30,4 @@ mod tests;
 pub use access::{Access, Unique, access};
 pub use change::interpreted;
 pub use filter::{Pushed, push};
-pub use groups::Groups;
-pub use join::{By, JoinPlan, SourceStep, Step};
 pub use range::{Ranges, Wish};

@@ -1,25 +1,32 @@
-//! Stands in for the SQL executor, which needs a cluster. It calls the same planner and evaluator, but makes no
-//! attempt to return correct results: joins pair rows by position, and UPDATE and DELETE change nothing.
+//! Runs statements through the real planner and executor, on [`Tables`] in memory.
 
-use std::{collections::BTreeMap, rc::Rc, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    io,
+    pin::pin,
+    sync::Arc,
+    task::{self, Poll, Waker},
+};
 
 use twofold_apinode::sql::{
     bind::*,
-    budget::{Kept, KeptRows},
+    budget::Kept,
     error::SqlError,
-    expression::{Context, Expr, GivenValue, Set, store::store},
-    gather::Gather,
+    exec::{self, Execution, Halt, Pending, ResultWriter},
+    expression::{Context, Expr},
     parse::{parse, rows::take_literals, text},
-    plan::{self, JoinPlan, Step, Wish, rows},
     session::{Identity, PACKET_MAX, Session},
     value::Datum,
-    wire::{packet::Packets, result},
+    wire::{
+        packet::Packets,
+        result::{self, ResultColumn},
+    },
 };
-use twofold_proto::{filter::FilterBuilder, schema::Schema, value::Value};
+use twofold_proto::{ids::TableId, schema::Schema};
+
+use crate::tables::Tables;
 
 const NOW_MICROS: i64 = 1_700_000_000_000_000;
-/// Rows per table and per join. Correlated subqueries multiply it at each level.
-const ROWS_MAX: usize = 3;
 
 type Row = Vec<Datum>;
 type Result<T = ()> = std::result::Result<T, SqlError>;
@@ -27,7 +34,28 @@ type Result<T = ()> = std::result::Result<T, SqlError>;
 #[derive(Clone, Default)]
 pub struct Database {
     schemas: BTreeMap<String, Arc<Schema>>,
-    rows: BTreeMap<String, Rc<Vec<Row>>>,
+    tables: Tables,
+}
+
+/// Encodes each row in both protocols, and discards it.
+struct Encoder(Packets);
+
+impl ResultWriter for Encoder {
+    fn begin(&mut self, columns: &[ResultColumn]) {
+        result::put_header(&mut self.0, columns);
+    }
+
+    fn row(&mut self, columns: &[ResultColumn], row: &[Datum]) -> bool {
+        for put_row in [result::put_text_row, result::put_binary_row] {
+            put_row(&mut self.0, columns, row);
+            self.0.sent();
+        }
+        false
+    }
+
+    fn send(&mut self) -> Pending<'_, io::Result<()>> {
+        Box::pin(async { Ok(()) })
+    }
 }
 
 impl Database {
@@ -60,190 +88,42 @@ impl Database {
         let statement = Binder::new(&tables, session, NOW_MICROS, &parsed).with_values(&values).bind()?;
         let context = &Context::new(&values, Kept::default());
         match statement {
-            Statement::Select(select) => {
-                let (columns, mut packets) = (select.columns(&values), Packets::new(PACKET_MAX));
-                packets.encoding = session.charsets.results;
-                result::put_header(&mut packets, &columns);
-                for row in self.select(&select, &[], context)?.rows {
-                    for put_row in [result::put_text_row, result::put_binary_row] {
-                        put_row(&mut packets, &columns, &row);
-                        packets.sent();
-                    }
-                }
-            }
-            Statement::Insert(insert) => self.insert(&insert, &self.scope(&insert.given, &[], context)?)?,
-            Statement::Update(update) => self.update(&update, &self.scope(&update.given, &[], context)?)?,
-            Statement::Delete(delete) => {
-                let context = self.scope(&delete.given, &[], context)?;
-                access(&delete.table, delete.filter.as_ref(), &Wish::default(), &context)?;
-            }
             Statement::Define(define) => self.define(*define, session),
             Statement::Set(settings) => {
                 settings.iter().try_for_each(|setting| set(setting, session, context))?
             }
-            _ => {}
+            statement => self.execute(statement, session, context)?,
         }
         Ok(())
+    }
+
+    fn execute(&mut self, statement: Statement, session: &Session, context: &Context<'_>) -> Result {
+        let (compiled, mut encoder) = (statement.into(), Encoder(Packets::new(PACKET_MAX)));
+        encoder.0.encoding = session.charsets.results;
+        self.tables.pauses = 0;
+        let execution = Execution { now: NOW_MICROS, literals: session.collation(), ..Execution::default() };
+        let running = pin!(exec::execute(&compiled, execution, context, &mut self.tables, &mut encoder));
+        match running.poll(&mut task::Context::from_waker(Waker::noop())) {
+            Poll::Ready(Ok(_)) => Ok(()),
+            Poll::Ready(Err(Halt::Failed(error))) => {
+                assert!(!error.text.starts_with("the plan"), "{error}");
+                Err(error)
+            }
+            other => panic!("the backend never waits or disconnects: {other:?}"),
+        }
     }
 
     fn define(&mut self, define: Define, session: &Session) {
         let Define::CreateTable { mut table, .. } = define else { return };
         settle_default_collation(&mut table, session.database_collation);
-        let Ok(schema) = Schema::new(table) else { return };
+        table.id = TableId(self.tables.schemas.len() as u32);
+        // The backend has no tables of unique entries, so every index is an ordinary one.
+        table.indexes.iter_mut().for_each(|index| index.entries = None);
+        let Ok(schema) = Schema::new(table).map(Arc::new) else { return };
         _ = (show_create(&schema.name, &schema), describe(&schema));
-        self.rows.insert(schema.name.clone(), Rc::default());
-        self.schemas.insert(schema.name.clone(), Arc::new(schema));
+        self.tables.schemas.push(schema.clone());
+        self.schemas.insert(schema.name.clone(), schema);
     }
-
-    fn insert(&mut self, insert: &Insert, context: &Context<'_>) -> Result {
-        let table = &insert.table;
-        context.strict.set(true);
-        context.ignore.set(insert.conflict == Conflict::Ignore);
-        let given: Vec<Vec<Option<Datum>>> = match &insert.source {
-            NewRows::Rows(rows) => rows
-                .iter()
-                .map(|row| row.iter().map(|expr| optional(expr, &[], context)).collect())
-                .collect::<Result<_>>()?,
-            NewRows::Select(select) => self
-                .select(select, &[], context)?
-                .rows
-                .into_iter()
-                .map(|row| row.into_iter().map(Some).collect())
-                .collect(),
-        };
-        for given in given.into_iter().chain(insert.more.iter()) {
-            if given.len() != insert.columns.len() {
-                return Err(value_count(1));
-            }
-            let values = rows::stored(table, &insert.columns, &given, 1, NOW_MICROS, context)?;
-            let values: Vec<_> = values.into_iter().map(|value| value.unwrap_or(Value::Int(1))).collect();
-            let (key, body) = rows::encode(table, &values)?;
-            rows::key_text(table, &key, Some(&body));
-            let row = rows::datums(table, &values);
-            if let Conflict::Update(assignments) = &insert.conflict {
-                plan::interpreted(table, assignments, Some(&row), context)?;
-            }
-            let stored = self.rows.get_mut(&table.schema.name).unwrap();
-            if stored.len() < ROWS_MAX && !stored.contains(&row) {
-                Rc::make_mut(stored).push(row);
-            }
-        }
-        Ok(())
-    }
-
-    fn update(&self, update: &Update, context: &Context<'_>) -> Result {
-        let table = &update.table;
-        context.strict.set(true);
-        if update.applied.is_empty() {
-            access(table, update.filter.as_ref(), &Wish::default(), context)?;
-            plan::interpreted(table, &update.assignments, None, context)?;
-        }
-        for row in self.rows[&table.schema.name].iter() {
-            for (column, expr) in &update.assignments {
-                if let Some(value) = optional(expr, row, context)? {
-                    store(&value, &table.schema.columns[*column], table.sql_type(*column), 1, context)?;
-                }
-            }
-        }
-        Ok(())
-    }
-
-    fn select(&self, select: &Select, outer: &[Datum], context: &Context<'_>) -> Result<KeptRows> {
-        let context = &self.scope(&select.given, outer, context)?;
-        let mut gather = Gather::new(select, context)?;
-        let mut joined = vec![Row::new(); if select.from.sources.is_empty() { 1 } else { ROWS_MAX }];
-        for source in &select.from.sources {
-            let mut rows = self.source(source, context)?.into_iter();
-            for row in &mut joined {
-                row.extend(rows.next().unwrap_or_default());
-                row.resize(source.range().end, Datum::Null);
-            }
-        }
-        for row in &mut joined {
-            for apply in &select.applied {
-                row.push(match (self.subquery(&apply.subquery, row, context)?, &apply.quantified) {
-                    (GivenValue::Set(set), Some(test)) => {
-                        set.compare(&test.of.evaluate(row, context)?, test, context)?
-                    }
-                    (GivenValue::Value(value), _) => value,
-                    (GivenValue::Set(_), None) => Datum::Null,
-                });
-            }
-        }
-        plan_select(select, &joined, context)?;
-        let mut output = KeptRows::new(context.keep());
-        for row in joined {
-            optional(&select.filter, &row, context)?;
-            if !gather.is_full()
-                && let Some(row) = gather.push(row, Vec::new())?
-            {
-                output.push(row)?;
-            }
-        }
-        output.append(gather.finish()?);
-        Ok(output)
-    }
-
-    fn source(&self, source: &Source, context: &Context<'_>) -> Result<Vec<Row>> {
-        match &source.rows {
-            Rows::Table(table) => Ok(self.rows[&table.schema.name].to_vec()),
-            Rows::Made(Made { what: What::Parts(parts), .. }) => {
-                let mut rows = KeptRows::new(context.keep());
-                for part in parts {
-                    rows.append(self.select(&part.select, &[], context)?);
-                }
-                Ok(rows.rows)
-            }
-            Rows::Made(_) => Ok(Vec::new()),
-        }
-    }
-
-    /// The context of a query, with its outer references and uncorrelated subqueries evaluated.
-    fn scope<'a>(&self, given: &[Given], outer: &[Datum], context: &Context<'a>) -> Result<Context<'a>> {
-        let mut inner = context.within(Vec::new())?;
-        for given in given {
-            let value = match given {
-                Given::Outer(expr) => GivenValue::Value(expr.evaluate(outer, context)?),
-                Given::Subquery(subquery) => self.subquery(subquery, &[], &inner)?,
-            };
-            inner.given.push(value);
-        }
-        Ok(inner)
-    }
-
-    fn subquery(&self, subquery: &Subquery, outer: &[Datum], context: &Context<'_>) -> Result<GivenValue> {
-        let found = self.select(&subquery.select, outer, context)?;
-        Ok(match subquery.answer {
-            Answer::Value => GivenValue::Value(found.rows.first().map_or(Datum::Null, |row| row[0].clone())),
-            Answer::Exists => GivenValue::Value((!found.rows.is_empty()).into()),
-            Answer::Set => GivenValue::Set(Rc::new(Set::new(found, subquery.collation)?)),
-        })
-    }
-}
-
-fn plan_select(select: &Select, joined: &[Row], context: &Context<'_>) -> Result {
-    let join = JoinPlan::new(select, context)?;
-    for step in &join.steps {
-        let Step::Source(step) = step else { continue };
-        let source = &select.from.sources[step.source];
-        let Some(table) = source.table() else { continue };
-        let mut wish = Wish::default();
-        if join.only().is_some() {
-            wish = Wish::of(select);
-            plan::Groups::of(select, table, context)?;
-        }
-        access(table, step.own.as_ref(), &wish, context)?;
-        if step.by.is_some() {
-            plan::join::lookup(source, table, step, joined, context)?;
-        }
-    }
-    Ok(())
-}
-
-fn access(table: &BoundTable, filter: Option<&Expr>, wish: &Wish, context: &Context<'_>) -> Result {
-    let filter = filter.and_then(|filter| filter.without_columns_from(table.columns.len()));
-    plan::access(table, filter.as_ref(), wish, context)?;
-    plan::push(table, filter.as_ref(), context, &mut FilterBuilder::new()).map(drop)
 }
 
 fn set(setting: &Setting, session: &mut Session, context: &Context<'_>) -> Result {

@@ -3,6 +3,7 @@
 
 mod database;
 mod generate;
+mod tables;
 
 use database::Database;
 

@@ -7,11 +7,12 @@ use std::{
 
 use twofold_proto::collation::Collation;
 
+pub use super::exec::row_count as rows;
 use super::{
     bind::{Aggregate, AggregateKind, BoundTable, Group, Output, Select},
     budget::{Kept, KeptRows, size},
     decimal::Decimal,
-    error::{SqlError, codes},
+    error::SqlError,
     expression::{Binary, Context, Conversion, Expr, arithmetic::calculate, convert::as_type, json},
     plan::{Access, Groups, Wish, groups::Partial},
     types::SqlType,
@@ -376,23 +377,6 @@ fn key_value(expr: &Expr, row: &[Datum], context: &Context<'_>) -> Result<Datum,
 
 fn accumulators(group: &Group) -> Vec<Accumulator> {
     vec![Accumulator::default(); group.aggregates.len()]
-}
-
-/// The number of LIMIT or OFFSET.
-///
-/// # Errors
-/// 1210 if it is none.
-pub fn rows(count: Option<&Expr>, context: &Context<'_>) -> Result<Option<u64>, SqlError> {
-    let Some(count) = count else { return Ok(None) };
-    let count = match count.evaluate(&[], context)? {
-        // Some drivers send every parameter as a string.
-        Datum::Text(text) => text.parse().ok(),
-        number => number.to_i128().and_then(|count| u64::try_from(count).ok()),
-    };
-    match count {
-        Some(count) => Ok(Some(count)),
-        None => Err(SqlError::new(codes::WRONG_ARGUMENTS, "Incorrect arguments to LIMIT")),
-    }
 }
 
 /// What is known of a group's values.

@@ -12,7 +12,7 @@ use super::{
     access::is_by_own,
     rows::{needed, needed_by, row},
 };
-use crate::{
+use crate::sql::{
     bind::{self, AggregateKind, BoundTable, Select},
     decimal::DIGITS_MAX,
     error::{SqlError, codes},

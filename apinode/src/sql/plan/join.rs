@@ -11,7 +11,7 @@ use super::{
     range::Wish,
     rows::{needed, needed_by},
 };
-use crate::{
+use crate::sql::{
     bind::{BoundTable, Item, Select, Source},
     error::SqlError,
     expression::{Binary, Context, Expr, set::Class},
@@ -366,7 +366,8 @@ pub fn lookup(
     let mut known = std::collections::BTreeSet::new();
     let mut all: Option<Access> = None;
     for row in rows {
-        let Some(key) = crate::join::key(step.equal.iter().map(|(_, outer)| outer), row, context)? else {
+        let Some(key) = crate::sql::join::key(step.equal.iter().map(|(_, outer)| outer), row, context)?
+        else {
             continue;
         };
         if !known.insert(key) {
