@@ -134,9 +134,21 @@ def test_an_ordered_delete_locks_only_its_rows():
 
 def test_a_plan_that_is_too_deep_is_refused():
     c = loaded()
-    subqueries = [f"(SELECT name FROM regions WHERE id = c.region + {n})" for n in range(500)]
-    assert run(c, f"SELECT {', '.join(subqueries[:300])} FROM customers c WHERE id = 1")[0][:3] == ("r1", "r2", "r3")
-    assert number(lambda: run(c, f"SELECT {', '.join(subqueries)} FROM customers c")) == 1436
+    joins = " ".join(f"JOIN regions r{n} ON r{n}.id = d.id" for n in range(60))
+
+    def nested(levels):
+        if levels == 0:
+            return "SELECT 1 AS id"
+        return f"SELECT STRAIGHT_JOIN d.id FROM ({nested(levels - 1)}) d {joins} LIMIT 5"
+
+    assert run(c, nested(4)) == ((1,),)
+
+    def windows(count):
+        """Each window needs a sort and an operator of its own."""
+        return f"SELECT {', '.join(f'RANK() OVER (ORDER BY id + {n})' for n in range(count))} FROM regions WHERE id = 1"
+
+    assert run(c, windows(500)) == ((1,) * 500,)
+    assert number(lambda: run(c, windows(520))) == 1436
 
 
 if __name__ == "__main__":

@@ -2,14 +2,13 @@
 
 use twofold_expr::{
     batch::Batch,
-    group::Grouping,
     key::{self, Folding, KeyTable},
-    program,
 };
 
 use super::{
     Demand, Env, Flow, Halt, Opened, Pending, Sink,
     lookup::through_groups,
+    pipeline::Pipeline,
     rows::evaluate_into,
     spill::{Partitions, check_growth, must_spill},
 };
@@ -33,11 +32,8 @@ pub(super) async fn open<'e>(
     };
     let mut input = super::open(input, env, demand).await?;
     env.note(plan, || "Using temporary".into());
-    if let Some(pipeline) = input.pipeline().filter(|pipeline| pushes && !pipeline.values.is_empty()) {
-        let keys = pipeline.values.iter().map(|value| (value.clone(), Folding::None)).collect();
-        if pipeline.close(program::Output::Groups(Grouping { keys, aggregates: Vec::new() })) {
-            env.note(plan, || "Using groups at data nodes".into());
-        }
+    if pushes && input.pipeline().is_some_and(Pipeline::close_distinct) {
+        env.note(plan, || "Using groups at data nodes".into());
     }
     Ok(Opened::new(async move |env, sink| {
         let mut seen = Deduplicator::new(env, keys, 0);

@@ -3,6 +3,7 @@
 //! If the hashed input outgrows memory, both inputs are partitioned on disk. Each partition's left rows are then hashed chunk by
 //! chunk, so a key with any number of rows, or a join without keys, needs no further case.
 
+use twofold_cluster_client::query::QuerySource;
 use twofold_expr::{batch::Batch, bloom::BloomFilter, key, sort::SortKey};
 
 use super::{
@@ -157,7 +158,17 @@ impl<'e> Joiner<'e> {
         if self.restricts_other(build) && table.distinct_keys() <= BloomFilter::KEYS_MAX {
             demand.keys.push(table.key_set(&self.join.keys, build, &env.context)?);
         }
-        super::open(&self.join.inputs[1 - build], env, demand).await
+        let mut probe = super::open(&self.join.inputs[1 - build], env, demand).await?;
+        // Only the existence of a key matters, and an index returns the rows of each key together.
+        if build == LEFT
+            && !self.extends()
+            && self.join.on.is_empty()
+            && let Some(pipeline) =
+                probe.pipeline().filter(|pipeline| matches!(pipeline.source, QuerySource::Ranges { .. }))
+        {
+            pipeline.close_distinct();
+        }
+        Ok(probe)
     }
 
     fn new_table(&self, side: usize, env: &Env<'_>) -> HashTable {

@@ -3,6 +3,8 @@
 use twofold_cluster_client::query::{Query, QuerySource};
 use twofold_expr::{
     batch::Batch,
+    group::Grouping,
+    key::Folding,
     program::{KeyFilter, Output, PROGRAM_BYTES_MAX, Program, Reply},
     sort::{SortKey, compare_rows},
 };
@@ -79,6 +81,12 @@ impl<'e> Pipeline<'e> {
     pub fn close(&mut self, output: Output) -> bool {
         self.is_closed = self.extend(|program| program.output = output);
         self.is_closed
+    }
+
+    /// Makes each step remove its duplicate rows.
+    pub fn close_distinct(&mut self) -> bool {
+        let keys: Vec<_> = self.values.iter().map(|value| (value.clone(), Folding::None)).collect();
+        !keys.is_empty() && self.close(Output::Groups(Grouping { keys, aggregates: Vec::new() }))
     }
 
     pub async fn run(self: Box<Self>, env: &mut Env<'e>, sink: &mut dyn Sink<'e>) -> Flow {

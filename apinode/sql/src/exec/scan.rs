@@ -32,6 +32,8 @@ use crate::{
 
 /// Up to this many keys are read by ordinary operations, which cost less than setting up a program.
 const FEW_KEYS: usize = 32;
+/// Likewise, the rows of a range that an ordered scan reads.
+const SHORT_RANGE_ROWS: f64 = 1000.0;
 /// The values of a subquery that are sent to the data nodes as an IN list.
 const SET_VALUES_MAX: usize = 4096;
 
@@ -82,11 +84,14 @@ pub(super) fn open<'e>(
             {
                 false
             }
+            // An ordered scan of one short range costs less than setting up a program.
             Path::Ranges { ranges, .. } => {
+                let is_long = !demand.visible && !way.is_lookup && scan.examined > SHORT_RANGE_ROWS;
                 ranges.len() > 1
+                    || is_long
                     || pushed != Pushed::All
                     || demand.pushes
-                    || !demand.visible && scan.examined > 4096.0
+                    || !way.key_filters.is_empty()
             }
             Path::Table => true,
         };

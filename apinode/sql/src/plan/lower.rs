@@ -213,6 +213,7 @@ impl Lowering<'_> {
         }
         let mut order = self.order(if is_ordered { &select.order } else { &[] }, &mut scope, &mut block)?;
         if is_visible && (select.distinct.is_none() || order.is_empty()) {
+            group_order.retain(|key| order.iter().all(|given| given.expr != key.expr));
             order.extend(group_order);
         }
         // Subqueries of the select list need to run only for the rows that LIMIT returns.

@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// The depth of a plan. Planning and execution recurse once for each level.
-const DEPTH_MAX: usize = 400;
+const DEPTH_MAX: usize = 1024;
 
 /// The assignments of an UPDATE; a value of `None` is the column's default.
 pub type Assignments = Vec<(usize, Option<Expr>)>;
@@ -109,7 +109,7 @@ impl Query {
         };
         if query.plans().any(|plan| depth(plan) > DEPTH_MAX) {
             let text = format!(
-                "Thread stack overrun: a query can chain at most {DEPTH_MAX} joins, subqueries and set operations"
+                "Thread stack overrun: a query can chain at most {DEPTH_MAX} joins, sorts and other operators"
             );
             return Err(SqlError::new(codes::STACK_OVERRUN, text));
         }
