@@ -132,6 +132,14 @@ def test_an_ordered_delete_locks_only_its_rows():
     run(c, "ROLLBACK")
 
 
+def test_a_subquery_alone_begins_a_transaction():
+    c = loaded()
+    c.autocommit(False)
+    assert run(c, "SELECT (SELECT name FROM regions WHERE id = 1 FOR UPDATE)") == (("r1",),)
+    assert number(lambda: run(c, "SET TRANSACTION READ ONLY")) == 1568
+    run(c, "ROLLBACK")
+
+
 def test_a_plan_that_is_too_deep_is_refused():
     c = loaded()
     joins = " ".join(f"JOIN regions r{n} ON r{n}.id = d.id" for n in range(60))

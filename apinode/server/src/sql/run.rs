@@ -6,7 +6,7 @@ use twofold_apinode::{
     request::{self, CatalogVersion, Durability, End, Options},
     sql::{
         account::AccountStatement,
-        bind::{Define, PlaceholderTypes, Setting, Statement, Transaction},
+        bind::{Define, Given, PlaceholderTypes, Select, Setting, Statement, Transaction},
         budget::Kept,
         error::{SqlError, codes},
         exec::{Compiled, Entered},
@@ -528,9 +528,15 @@ impl Runner {
     }
 }
 
+/// Whether a query or one of its subqueries has a FROM clause.
+pub(super) fn has_sources(select: &Select) -> bool {
+    let reads = |given: &Given| matches!(given, Given::Subquery(subquery) if has_sources(&subquery.select));
+    !select.from.sources.is_empty() || select.given.iter().any(reads)
+}
+
 pub(super) fn uses_tables(statement: &Statement) -> bool {
     match statement {
-        Statement::Select(select) => !select.from.sources.is_empty(),
+        Statement::Select(select) => has_sources(select),
         Statement::Insert(_) | Statement::Update(_) | Statement::Delete(_) | Statement::Modify(_) => true,
         _ => false,
     }

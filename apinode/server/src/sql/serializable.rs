@@ -7,7 +7,7 @@ use twofold_apinode::sql::{
     session::Isolation,
 };
 
-use super::run::Runner;
+use super::run::{Runner, has_sources};
 
 impl Runner {
     /// Whether a statement has to be a transaction of its own to see one moment alone: it reads several rows, one after the other.
@@ -17,7 +17,7 @@ impl Runner {
             return false;
         }
         match statement {
-            Statement::Select(select) => !select.from.sources.is_empty() && !reads_one(select, context),
+            Statement::Select(select) => has_sources(select) && !reads_one(select, context),
             Statement::Insert(insert) => {
                 matches!(insert.source, NewRows::Select(_)) || !insert.given.is_empty()
             }
