@@ -4,7 +4,7 @@ use twofold_proto::wire::Malformed;
 
 use super::{
     Inner, JOINS_MAX, Join, JoinKind, Output, Program,
-    cost::{KEY_GROWTH, Linear, Meter, UNIT, is_valid},
+    cost::{KEY_GROWTH, Linear, Meter, UNIT, is_valid, longest_string},
     sink::ROW_BYTES_MAX,
 };
 use crate::{aggregate::AggregateKind, expression::Expr, group::Grouping, key::Folding, types::SqlType};
@@ -14,7 +14,7 @@ const WIDTH_MAX: usize = 8192;
 /// Operators and function calls in a program.
 const OPERATORS_MAX: u64 = 16_384;
 /// The cost of a program for one row, and of building the hash tables of its joins.
-pub(super) const COST_MAX: u64 = 1 << 28;
+pub(super) const COST_MAX: u64 = 1 << 26;
 
 /// The most that a program costs for one row with one partner in each join.
 #[derive(Debug)]
@@ -30,6 +30,31 @@ impl Program {
     /// If an expression cannot be pushed down or reads a column that does not exist, or the program exceeds a limit.
     pub fn check(&self) -> Result<(), Malformed> {
         self.costs().map(drop)
+    }
+
+    /// Like [`Program::check`], and also whether no row that its tables can hold would be too expensive for it.
+    /// Half of the allowed cost is left for key filters and sort keys.
+    pub fn suits_any_row(&self) -> bool {
+        let mut longest = longest_string(self.columns.iter().map(|(_, sql_type)| *sql_type));
+        for join in &self.joins {
+            longest = longest.max(match &join.inner {
+                Inner::Table { columns, .. } => longest_string(columns.iter().map(|(_, sql_type)| *sql_type)),
+                Inner::Rows { rows, .. } => rows
+                    .values()
+                    .iter()
+                    .filter_map(|value| value.as_bytes())
+                    .map(<[u8]>::len)
+                    .max()
+                    .unwrap_or(0),
+            });
+        }
+        self.costs().is_ok_and(|costs| costs.total.at(longest) <= COST_MAX / 2)
+    }
+
+    /// Whether a program that only returns columns of these types would [suit any row](Program::suits_any_row).
+    pub fn can_return(types: impl Iterator<Item = SqlType> + Clone) -> bool {
+        let strings = types.clone().filter(|sql_type| sql_type.is_string()).count();
+        (strings * longest_string(types)) as u64 <= COST_MAX / 4
     }
 
     pub(super) fn costs(&self) -> Result<Costs, Malformed> {

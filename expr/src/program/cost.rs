@@ -101,15 +101,19 @@ impl Usage {
 pub fn is_pushable(expr: &Expr) -> bool {
     let longest = std::cell::Cell::new(0);
     let column = |_, sql_type: SqlType| {
-        if sql_type.is_string() {
-            longest.set(ROW_BYTES_MAX.min(typing::bytes(sql_type) as usize).max(longest.get()));
-        }
+        longest.set(longest_string([sql_type]).max(longest.get()));
         Some(sql_type.is_string())
     };
     let mut meter = Meter::default();
     meter.measure(expr, &column).is_some()
         && meter.operators <= OPERATORS_MAX
         && meter.cost.at(longest.get()) <= EXPRESSION_COST_MAX
+}
+
+/// The bytes of the longest string that a column of one of these types can hold.
+pub(super) fn longest_string(types: impl IntoIterator<Item = SqlType>) -> usize {
+    let strings = types.into_iter().filter(|sql_type| sql_type.is_string());
+    strings.map(|sql_type| ROW_BYTES_MAX.min(typing::bytes(sql_type) as usize)).max().unwrap_or(0)
 }
 
 /// Whether a type's sizes are within the ranges that evaluation relies on.

@@ -14,6 +14,9 @@ use super::{
 };
 use crate::{budget::Kept, error::SqlError, expression::Expr, plan::tree::Plan, value::Datum};
 
+/// With more distinct rows than this, one step of a scan finds too few duplicates to be worth hashing.
+const PUSHED_ROWS_MAX: f64 = 4096.0;
+
 pub(super) async fn open<'e>(
     plan: &'e Plan,
     input: &'e Plan,
@@ -22,7 +25,7 @@ pub(super) async fn open<'e>(
     demand: Demand,
 ) -> Result<Opened<'e>, Halt> {
     // If the rows are all that matters, each worker can remove its own duplicates first.
-    let pushes = demand.rows.is_none();
+    let pushes = demand.rows.is_none() && plan.rows.is_none_or(|rows| rows <= PUSHED_ROWS_MAX);
     let visible = demand.visible && !(pushes && matches!(input.node, crate::plan::tree::Node::Scan(_)));
     let demand = Demand {
         keys: through_groups(demand.keys, keys, &input.columns),

@@ -107,7 +107,8 @@ pub(super) fn choose(
         let Some(lookup) = Lookup::new(scan, &columns, &env.context)? else { continue };
         let cost = estimate::lookups(scan, &lookup, set.count, batched);
         // A few lookups are always worthwhile: the statistics may be stale, and a scan would lock more.
-        let is_cheaper = scan.hints.force || cost < estimate::own_access(scan).max(estimate::REQUEST);
+        let is_cheaper =
+            scan.hints.force || cost < estimate::own_access_with_keys(scan).max(estimate::REQUEST);
         if is_cheaper && best.as_ref().is_none_or(|(least, ..)| cost < *least) {
             best = Some((cost, position, lookup));
         }

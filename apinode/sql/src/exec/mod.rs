@@ -226,7 +226,7 @@ fn open<'a, 'e>(
             Node::Aggregate(aggregate) => Box::pin(aggregate::open(plan, aggregate, env, demand)).await?,
             Node::Window { input, windows, .. } => {
                 let demand = Demand { visible: demand.visible, ..Demand::default() };
- window::open(open(input, env, demand).await?, windows)
+                window::open(open(input, env, demand).await?, windows)
             }
             Node::Join(join) => Box::pin(join::open(plan, join, env, demand)).await?,
             Node::Apply(apply) => apply::open(open(&apply.input, env, demand).await?, apply),

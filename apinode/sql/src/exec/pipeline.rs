@@ -54,7 +54,7 @@ pub(super) struct Pipeline<'e> {
 /// Whether the data nodes accept a program.
 pub(super) fn is_acceptable(program: &Program) -> bool {
     let mut bytes = Vec::new();
-    program.check().is_ok() && {
+    program.suits_any_row() && {
         program.encode(&mut bytes);
         bytes.len() <= STAGES_BYTES_MAX
     }

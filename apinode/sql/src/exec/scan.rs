@@ -22,7 +22,7 @@ use crate::{
     plan::{
         Access, Pushed, Wish,
         access::{Choice, choose},
-        conditions::fold,
+        conditions::{contains, fold},
         lookup::Places,
         push,
         range::columns_of,
@@ -62,8 +62,10 @@ pub(super) fn open<'e>(
     }
     // A query scan neither locks rows nor sees the transaction's writes.
     let locks = scan.lock != LockMode::None && (env.in_transaction() || scan.returns_key());
-    let can_query =
-        env.backend.cluster().has_query_scans && !locks && !env.may_have_written(scan.table.schema.id);
+    let can_query = !locks
+        && env.backend.cluster().has_query_scans
+        && !env.may_have_written(scan.table.schema.id)
+        && Program::can_return(scan.read.iter().map(|column| scan.table.sql_type((*column).into())));
     let way = find_way(scan, env, &demand, can_query, locks)?;
     let mut conditions = FilterBuilder::new();
     let pushed = match way.path {
@@ -241,6 +243,9 @@ fn query<'e>(plan: &'e Plan, scan: &'e Scan, way: Way, demand: &Demand, env: &mu
             _ => residual.push(condition.clone()),
         }
     }
+    // Comparisons of numbers and dates read the stored bytes directly, so they should discard rows first.
+    let is_slow = |part: &Expr| matches!(part, Expr::Call(..) | Expr::Like(..) | Expr::Collated(..));
+    program.filter.sort_by_key(|condition| contains(condition, &is_slow));
     if !program.filter.is_empty() && !is_acceptable(&program) {
         (program.filter, residual) = (Vec::new(), scan.conditions.clone());
     }

@@ -23,6 +23,8 @@ pub const REQUEST: f64 = 60_000.0;
 const SCAN_ROW: f64 = 35.0;
 /// Examining a row that an index or a key has found, which misses the CPU cache.
 pub const FETCH_ROW: f64 = 120.0;
+/// Testing a row against a Bloom filter.
+const TEST_KEY: f64 = 15.0;
 /// Encoding, sending and seeking one key.
 const SEEK: f64 = 600.0;
 /// Sending a row to the API node.
@@ -182,6 +184,11 @@ fn estimate_scan(scan: &mut Scan, context: &Context<'_>) -> ScanEstimate {
 /// The cost of locking so many of a scan's rows.
 pub fn locking(scan: &Scan, rows: f64) -> f64 {
     if scan.lock == LockMode::None { 0.0 } else { rows * LOCK_ROW }
+}
+
+/// The cost of a scan's own access path if it also tests each row against a join's keys.
+pub fn own_access_with_keys(scan: &Scan) -> f64 {
+    own_access(scan) + scan.examined * TEST_KEY
 }
 
 /// The cost of a scan's own access path, without its request.

@@ -378,11 +378,11 @@ impl<'o> Optimizer<'o> {
         let lookup = Lookup::new(scan, &own, self.context).ok().flatten();
         let batched = self.facts.remote.contains(&scan.table.schema.id);
         let looked_up = lookup.map(|lookup| estimate::lookups(scan, &lookup, keys, batched));
-        let own_access = estimate::own_access(scan);
+        let own_access = estimate::own_access_with_keys(scan);
         let access =
             looked_up.map_or(own_access, |cost| if scan.hints.force { cost } else { cost.min(own_access) });
         // All other work is roughly proportional to the rows that the scan returns.
-        let rest = (unchanged.cost - own_access - estimate::REQUEST).max(0.0);
+        let rest = (unchanged.cost - estimate::own_access(scan) - estimate::REQUEST).max(0.0);
         let cost = estimate::REQUEST + access + rest * fraction;
         Restricted { rows: (planned.rows * fraction).max(1.0), cost, indexed: looked_up.is_some() }
     }
