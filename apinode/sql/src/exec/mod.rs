@@ -206,9 +206,13 @@ fn open<'a, 'e>(
     env: &'a mut Env<'e>,
     demand: Demand,
 ) -> Pending<'a, Result<Opened<'e>, Halt>> {
+    // A scan opens without waiting. Most statements are only a scan, and this spares them a much larger future.
+    if let Node::Scan(scan) = &plan.node {
+        let opened = scan::open(plan, scan, env, demand).map(|opened| trace::measured(plan, opened, env));
+        return Box::pin(std::future::ready(opened));
+    }
     Box::pin(async move {
         let opened = match &plan.node {
-            Node::Scan(scan) => scan::open(plan, scan, env, demand)?,
             Node::Single => rows::single(),
             Node::System { source, filter } => rows::system(plan, source, filter),
             Node::Previous { id } => recursive::previous(*id),
@@ -231,7 +235,7 @@ fn open<'a, 'e>(
             Node::Join(join) => Box::pin(join::open(plan, join, env, demand)).await?,
             Node::Apply(apply) => apply::open(open(&apply.input, env, demand).await?, apply),
             Node::Recursive(recursive) => recursive::open(recursive),
-            Node::Block(_) => unreachable!("the optimizer replaces every block"),
+            Node::Scan(_) | Node::Block(_) => unreachable!("a scan is open by now, and blocks are replaced"),
         };
         Ok(trace::measured(plan, opened, env))
     })

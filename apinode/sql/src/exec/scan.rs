@@ -86,6 +86,10 @@ pub(super) fn open<'e>(
             {
                 false
             }
+            // Hashing the text of a few rows on the workers costs more than sending it.
+            Path::Ranges { .. } if pushed == Pushed::All && returns_text(scan) && is_narrow(scan, &way) => {
+                false
+            }
             // An ordered scan of one short range costs less than setting up a program.
             Path::Ranges { ranges, .. } => {
                 let is_long = !demand.visible && !way.is_lookup && scan.examined > SHORT_RANGE_ROWS;
@@ -180,6 +184,28 @@ fn find_way(
     let sets = demand.keys.iter().enumerate().filter(|(position, _)| Some(*position) != exhausted);
     way.key_filters = sets.filter_map(|(_, set)| set.filter(scan)).take(KEY_FILTERS_MAX).collect();
     Ok(way)
+}
+
+fn returns_text(scan: &Scan) -> bool {
+    scan.output
+        .iter()
+        .filter_map(|at| scan.read.get(*at))
+        .any(|column| scan.table.sql_type((*column).into()).is_text())
+}
+
+/// Whether a way is one range of an integer primary key that has room for only a few rows.
+fn is_narrow(scan: &Scan, way: &Way) -> bool {
+    let (Path::Ranges { index, ranges, .. }, [key]) = (&way.path, &scan.table.schema.primary_key[..]) else {
+        return false;
+    };
+    let [(EntryRange { from, to: Some(to) }, _)] = &ranges[..] else { return false };
+    let is_integer = scan.table.schema.indexes[*index].columns.is_empty()
+        && scan.table.sql_type((*key).into()).is_integer();
+    // Such an entry is a big-endian number, which a bound may extend or shorten.
+    let width = from.len().min(to.len()).min(size_of::<u64>());
+    let number =
+        |entry: &[u8]| entry[..width].iter().fold(0u64, |number, byte| number << 8 | u64::from(*byte));
+    is_integer && width >= 3 && (number(to).saturating_sub(number(from)) as f64) < SHORT_RANGE_ROWS
 }
 
 impl Way {
