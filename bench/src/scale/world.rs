@@ -46,6 +46,7 @@ enum Mail {
 }
 
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "most events are arrivals")]
 enum Event {
     Arrive(usize, Mail),
     Turn(usize),

@@ -46,6 +46,13 @@ fn client() -> (Client, Faults) {
     (client_of(serve(fake, 10)), faults)
 }
 
+/// For tables of thousands of rows: the fake sorts the whole table for each step of a scan.
+fn with_long_steps() -> Fake {
+    let mut fake = Fake::new();
+    fake.step_limit = ScanLimit { rows: 300, bytes: 128 << 10, visited: 700 };
+    fake
+}
+
 /// Of a cluster in which nothing was made yet.
 fn client_of(address: SocketAddr) -> Client {
     let mut client = Client::connect(address);
@@ -181,13 +188,13 @@ fn indexes_are_declared_told_and_used() {
         explained(&mut client, "SELECT id FROM u WHERE s IN ('s1', 's2') ORDER BY s"),
         "1,SIMPLE,u,4 of 4,range,sa,sa,NULL,NULL,NULL,NULL,Using where at data nodes; at least 2 requests to each worker"
     );
-    let small = "1 request to each worker if the table is small, else at least 4";
+    let scan = "at least 1 request to each worker";
     for (text, told) in [
         ("SELECT s FROM u WHERE id = 3", "1 of 4,const,PRIMARY,PRIMARY,NULL,const,1,NULL,1 request".to_owned()),
-        ("SELECT COUNT(*) FROM u", format!("4 of 4,ALL,NULL,NULL,NULL,NULL,NULL,NULL,{small}; Using groups at data nodes")),
+        ("SELECT COUNT(*) FROM u", format!("4 of 4,ALL,NULL,NULL,NULL,NULL,NULL,NULL,{scan}")),
         (
             "SELECT s, SUM(a + 1) FROM u WHERE s LIKE '%1' GROUP BY s",
-            format!("4 of 4,ALL,NULL,NULL,NULL,NULL,NULL,NULL,Using where; {small}; Using temporary"),
+            format!("4 of 4,ALL,NULL,NULL,NULL,NULL,NULL,NULL,Using where; {scan}; Using temporary; Using filesort"),
         ),
         (
             "SELECT id FROM u WHERE a > 3 ORDER BY a LIMIT 5",
@@ -214,7 +221,10 @@ fn data_nodes_send_no_more_than_is_needed() {
     let values: Vec<String> = (0..400).map(|id| format!("({id}, {id}, {}, 's{}')", id % 5, id % 2)).collect();
     client.done(&format!("INSERT INTO u VALUES {}", values.join(", ")));
     client.done("INSERT INTO t VALUES (1, 'x', 7), (2, 'y', 8), (3, 'z', NULL)");
-    // There is one worker.
+    // The first join samples its tables for statistics.
+    client.done("SELECT 1 FROM t JOIN u ON u.id = t.n");
+    // There is one worker. The fake predates query scans, so it sends the rows of an aggregate;
+    // tests/clients/lib/sql_queries.py checks that real data nodes aggregate.
     for (text, result, requests, sent_rows) in [
         ("SELECT b FROM u WHERE id = 7", "2", 1, 1),
         ("SELECT b FROM u WHERE id = -7", "", 1, 0),
@@ -222,12 +232,17 @@ fn data_nodes_send_no_more_than_is_needed() {
         ("SELECT id FROM u WHERE a >= 100 LIMIT 3", "100 101 102", 1, 3),
         ("SELECT id FROM u WHERE a BETWEEN 5 AND 300 AND b = 0 ORDER BY a DESC LIMIT 1", "300", 1, 1),
         ("SELECT id FROM u WHERE s = 's1' AND b = 1 AND a + 0 = 1", "1", 1, 40),
-        ("SELECT COUNT(*) FROM u WHERE s = 's1' AND b = 1", "40", 1, 1),
-        ("SELECT COUNT(*), SUM(a), AVG(b), COUNT(DISTINCT s) FROM u", "400,79800,2.0000,2", 1, 2),
-        ("SELECT COUNT(1) FROM u WHERE a < 10", "10", 1, 1),
-        ("SELECT b, MAX(a) FROM u WHERE id > 0 GROUP BY b ORDER BY b", "0,395 1,396 2,397 3,398 4,399", 1, 5),
-        ("SELECT b % 2, COUNT(*) FROM u GROUP BY b % 2 ORDER BY 1", "0,240 1,160", 1, 5),
-        ("SELECT DISTINCT s FROM u ORDER BY s", "s0 s1", 1, 2),
+        ("SELECT COUNT(*) FROM u WHERE s = 's1' AND b = 1", "40", 1, 40),
+        ("SELECT COUNT(*), SUM(a), AVG(b), COUNT(DISTINCT s) FROM u", "400,79800,2.0000,2", 1, 400),
+        ("SELECT COUNT(1) FROM u WHERE a < 10", "10", 1, 10),
+        (
+            "SELECT b, MAX(a) FROM u WHERE id > 0 GROUP BY b ORDER BY b",
+            "0,395 1,396 2,397 3,398 4,399",
+            1,
+            399,
+        ),
+        ("SELECT b % 2, COUNT(*) FROM u GROUP BY b % 2 ORDER BY 1", "0,240 1,160", 1, 400),
+        ("SELECT DISTINCT s FROM u ORDER BY s", "s0 s1", 1, 400),
         ("SELECT MAX(a) FROM u", "399", 1, 1),
         // Three rows, and one for each of those that has a key.
         ("SELECT t.s, u.b FROM t JOIN u ON u.id = t.n ORDER BY t.s", "x,2 y,3", 1 + 2, 3 + 2),
@@ -256,7 +271,7 @@ fn data_nodes_send_no_more_than_is_needed() {
 }
 
 #[test]
-fn a_table_too_large_for_one_step_is_scanned_by_partition() {
+fn a_table_too_large_for_one_step_is_scanned_in_several() {
     let mut fake = Fake::new();
     fake.step_limit = ScanLimit { rows: u32::MAX, bytes: 128 << 10, visited: 200 };
     let sent = fake.sent();
@@ -265,8 +280,7 @@ fn a_table_too_large_for_one_step_is_scanned_by_partition() {
     client.done(&format!("INSERT INTO t VALUES {}", values.join(", ")));
     *sent.lock().unwrap() = Sent::default();
     assert_eq!(rows(&mut client, "SELECT COUNT(*), SUM(n) FROM t"), "400,800");
-    // What the one step has found is of no use; then there are four partitions.
-    assert_eq!(*sent.lock().unwrap(), Sent { requests: 1 + 4, rows: 1 + 4 });
+    assert_eq!(*sent.lock().unwrap(), Sent { requests: 2, rows: 400 });
 }
 
 #[test]
@@ -319,7 +333,9 @@ fn text_compares_by_its_column() {
 
 #[test]
 fn tables_are_joined() {
-    let (mut client, faults) = client();
+    let fake = with_long_steps();
+    let faults = fake.faults();
+    let mut client = client_of(serve(fake, 10));
     client.done("CREATE TABLE u (id INT PRIMARY KEY, t_id INT, v INT, KEY (t_id))");
     // More than go to the next step at a time.
     let values: Vec<String> = (0..2000).map(|id| format!("({id}, 's{}', {})", id % 7, id % 100)).collect();
@@ -355,10 +371,9 @@ fn tables_are_joined() {
             &mut client,
             "EXPLAIN SELECT 1 FROM t JOIN u ON u.t_id = t.id LEFT JOIN t y ON y.id = u.v WHERE t.n = 3"
         ),
-        "1,SIMPLE,t,4 of 4,ALL,NULL,NULL,NULL,NULL,NULL,NULL,Using where at data nodes; \
-         1 request to each worker if the table is small, else at least 4 \
-         1,SIMPLE,u,NULL,ref,t_id,t_id,NULL,t.id,NULL,NULL,batched lookup for up to 512 outer rows \
-         1,SIMPLE,y,NULL,eq_ref,PRIMARY,PRIMARY,NULL,u.v,NULL,NULL,batched lookup for up to 512 outer rows"
+        "1,SIMPLE,t,4 of 4,ALL,NULL,NULL,NULL,NULL,20,NULL,Using where at data nodes; at least 1 request to each worker \
+         1,SIMPLE,u,4 of 4,ALL,NULL,NULL,NULL,NULL,1500,NULL,at least 1 request to each worker; Using join key filter \
+         1,SIMPLE,y,NULL,eq_ref,PRIMARY,PRIMARY,NULL,u.v,2000,NULL,batched lookups"
     );
     // What the transaction has written is joined, too.
     client.done("BEGIN");
@@ -372,17 +387,16 @@ fn tables_are_joined() {
         "0 1 2"
     );
     client.done("ROLLBACK");
-    faults.lock().unwrap().extend([(); 2].map(|()| Error::new(ErrorCode::Overloaded, "x")));
+    faults.lock().unwrap().push(Error::new(ErrorCode::Overloaded, "x"));
     assert_eq!(client.query("SELECT 1 FROM u JOIN t ON t.id = u.t_id").number(), 1297);
     client.done("CREATE TABLE w (id INT PRIMARY KEY, s TEXT)");
     let values: Vec<String> = (0..40).map(|id| format!("({id}, '{}')", "x".repeat(30_000))).collect();
     client.done(&format!("INSERT INTO w VALUES {}", values.join(", ")));
-    let heard = client.query("SELECT COUNT(*) FROM (SELECT x.s, y.s AS other FROM w x, w y) z");
-    assert_eq!(heard.number(), 1038, "what is made is bounded");
-    // Two tables that are kept and what is sorted are too much together, none of them is alone.
+    // Each of these handles more than 64 MiB of rows.
+    assert_eq!(asked(&mut client, "SELECT COUNT(*) FROM (SELECT x.s, y.s AS other FROM w x, w y) z"), "1600");
     let long = "(SELECT id, REPEAT(s, 20) AS r FROM w)";
     let joined = format!("SELECT a.r FROM {long} a JOIN {long} b ON a.id = b.id");
-    assert_eq!(client.query(&format!("{joined} ORDER BY b.id")).number(), 1038);
+    assert_eq!(client.done(&format!("{joined} ORDER BY b.id")).texts().len(), 40);
     assert_eq!(client.done(&joined).texts().len(), 40);
     assert_eq!(client.done(&format!("SELECT r FROM {long} a ORDER BY id")).texts().len(), 40);
     assert_eq!(
@@ -521,8 +535,7 @@ fn what_the_cluster_says_has_numbers_that_drivers_know() {
         assert_eq!(client.query("INSERT INTO t VALUES (1, 'a', 1)").number(), number);
         faults.lock().unwrap().push(Error::new(code, "x"));
         assert_eq!(client.query("SELECT * FROM t WHERE id = 1").number(), number);
-        // The first one has it asked by partition.
-        faults.lock().unwrap().extend([(); 2].map(|()| Error::new(code, "x")));
+        faults.lock().unwrap().push(Error::new(code, "x"));
         assert_eq!(client.query("SELECT * FROM t").number(), number, "after the columns");
     }
     assert_eq!(rows(&mut client, "SELECT COUNT(*) FROM t"), "0");
@@ -685,12 +698,13 @@ fn what_a_row_takes_is_bounded() {
         format!("SELECT CONCAT({})", many(255)),
         format!("SELECT CONCAT_WS({})", many(255)),
         format!("SELECT id FROM t ORDER BY GREATEST({})", many(255)),
-        "SELECT REPEAT('a', 16777000) FROM t GROUP BY id".to_owned(),
         format!("SELECT {}", ["(SELECT REPEAT('a', 16777000))"; 5].join(", ")),
         format!("INSERT INTO t (id, s) VALUES {}", ["(9, REPEAT('a', 16777000))"; 5].join(", ")),
     ] {
         assert_eq!(client.query(&text).number(), 1038, "{}", &text[..40]);
     }
+    // Rows are sent one at a time, so the bound does not apply to the result as a whole.
+    assert_eq!(client.done("SELECT REPEAT('a', 16777000) FROM t GROUP BY id").texts().len(), 5);
 }
 
 #[test]
@@ -705,28 +719,25 @@ fn statements_of_a_user_have_a_bound_together() {
     let sorted = |bytes: usize| format!("SELECT REPEAT('a', {bytes}) FROM d.t ORDER BY s");
     let refusal = "Out of sort memory: this user's statements can use at most 1048576 bytes (MAX_MEMORY)";
     for _ in 0..3 {
-        let Heard::Failed { number: 1038, text } = ann.query(&sorted(400_000)) else { panic!("not refused") };
+        let Heard::Failed { number: 1038, text } = ann.query(&sorted(1_200_000)) else {
+            panic!("not refused")
+        };
         assert_eq!(text, refusal);
         assert_eq!(ann.done(&sorted(300_000)).texts().len(), 3);
-        assert_eq!(bob.done(&sorted(400_000)).texts().len(), 3);
+        assert_eq!(bob.done(&sorted(1_200_000)).texts().len(), 3);
     }
 
     // What a client has not read yet is kept for it.
-    root.done("ALTER USER ann WITH MAX_MEMORY 40");
+    root.done("ALTER USER ann WITH MAX_MEMORY 20");
     let mut slow = Client::connect_as(address, "ann").unwrap();
-    slow.command(3, sorted(10_000_000).as_bytes());
-    let end = std::time::Instant::now() + Duration::from_secs(60);
-    let refusal = "TF-3003: the user's statements exceed their total memory limit of 40 MiB on this API node; try again at a lower request rate";
-    loop {
-        match ann.query(&sorted(5_000_000)) {
-            Heard::Failed { number: 1297, text } => break assert_eq!(text, refusal),
-            other => assert_eq!(other.number(), 0),
-        }
-        assert!(std::time::Instant::now() < end, "one statement does not count for the other");
-    }
+    slow.command(3, sorted(15_000_000).as_bytes());
+    slow.wait_for_answer();
+    let refusal = "TF-3003: the user's statements exceed their total memory limit of 20 MiB on this API node; try again at a lower request rate";
+    let Heard::Failed { number: 1297, text } = ann.query(&sorted(8_000_000)) else { panic!("not refused") };
+    assert_eq!(text, refusal);
     assert_eq!(rows(&mut ann, "SELECT COUNT(*) FROM d.t"), "3", "what is small goes on");
     assert_eq!(slow.heard().texts().len(), 3);
-    assert_eq!(ann.done(&sorted(5_000_000)).texts().len(), 3);
+    assert_eq!(ann.done(&sorted(8_000_000)).texts().len(), 3);
 }
 
 #[test]

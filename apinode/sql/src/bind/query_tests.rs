@@ -40,7 +40,9 @@ fn the_expansion_of_common_table_expressions_is_bounded() {
         assert_eq!(number(&chain(7, &long)), 1436);
     };
     // A quarter of the stack of a server thread.
-    std::thread::Builder::new().stack_size(8 << 20).spawn(check).unwrap().join().unwrap();
+    #[expect(clippy::disallowed_types, reason = "only a new thread has a stack of a chosen size")]
+    let thread = std::thread::Builder::new().stack_size(8 << 20);
+    thread.spawn(check).unwrap().join().unwrap();
 }
 
 #[test]

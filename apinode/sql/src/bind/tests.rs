@@ -117,7 +117,6 @@ fn what_is_not_supported_is_named() {
         ("DROP INDEX `PRIMARY` ON u", "DROP PRIMARY KEY"),
         ("CREATE INDEX i ON t (c DESC)", "descending keys"),
         ("CREATE INDEX i USING HASH ON t (c)", "index types other than BTREE"),
-        ("CREATE VIEW v AS SELECT 1", "CREATE VIEW"),
         ("SET GLOBAL sql_mode = ''", "SET GLOBAL"),
         ("SHOW PROFILES", "SHOW PROFILES"),
     ];

@@ -324,7 +324,8 @@ impl Graph {
     /// Given `a = b` and `b = c`, adds `a = c`.
     fn add_transitive_equalities(&mut self) {
         // Each class has its collation, and its columns with their inputs.
-        let mut classes: Vec<(Collation, BTreeMap<ColumnId, (Inputs, Expr)>, Vec<usize>)> = Vec::new();
+        type Members = BTreeMap<ColumnId, (Inputs, Expr)>;
+        let mut classes: Vec<(Collation, Members, Vec<usize>)> = Vec::new();
         for (position, condition) in
             self.conditions.iter().enumerate().filter(|(_, condition)| condition.owner.is_none())
         {

@@ -22,6 +22,9 @@ use crate::{
     types::SqlType,
 };
 
+/// An equality between a block and its enclosing query: the outer side, the inner side, and the inner side as a key.
+type CorrelationKey = (Expr, Expr, (Expr, Folding));
+
 /// A subquery as an expression uses it.
 struct Reference<'s> {
     subquery: &'s bind::Subquery,
@@ -340,7 +343,7 @@ impl Lowering<'_> {
     }
 
     /// Removes the correlation from a block if it consists of equalities. Returns their outer sides, and their inner ones as keys.
-    fn correlation_keys(&self, plan: &mut Plan) -> Option<Vec<(Expr, Expr, (Expr, Folding))>> {
+    fn correlation_keys(&self, plan: &mut Plan) -> Option<Vec<CorrelationKey>> {
         let (defined, pulled) = (plan.defined(), decorrelate(plan)?);
         let key = |condition: Expr| {
             let ([outer, inner], collation) = correlation(&condition, &defined, self.parameters)?;

@@ -128,6 +128,16 @@ fn data_of_cluster_version_4_survives_finalizing() {
     check(&cluster, "version-4");
 }
 
+#[test]
+fn data_and_views_of_cluster_version_5_keep_their_meaning() {
+    let cluster = open("version-5");
+    assert_eq!(versions(&cluster), [5, NEWEST]);
+    check(&cluster, "version-5");
+    let read = |path| fs::read_to_string(path).unwrap();
+    let views = sql(&cluster, &read(fixture("sql", "check-views.sql")));
+    assert_eq!(views, read(fixture("version-5", "expected-views.txt")));
+}
+
 fn contents(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     match fs::read_dir(path) {
         Ok(entries) => entries.flat_map(|entry| contents(&entry.unwrap().path())).collect(),

@@ -253,7 +253,10 @@ impl Fake {
                 std::thread::sleep(self.scan_time);
                 self.scan(table, partition, cursor, rows, &program)
             }
-            Request::RangeStep(step) => self.range(&step),
+            Request::RangeStep(step) => {
+                std::thread::sleep(self.scan_time);
+                self.range(&step)
+            }
             Request::Status(token) => Answer::Status(match token.commit_number <= self.commits {
                 true => Status::Decided(Outcome::Committed(EPOCH)),
                 false => Status::Decided(Outcome::Aborted),

@@ -122,6 +122,11 @@ impl Client {
         self.send();
     }
 
+    /// Waits for the first bytes of an answer without reading them.
+    pub fn wait_for_answer(&self) {
+        self.stream.peek(&mut [0]).unwrap();
+    }
+
     /// Runs a statement.
     pub fn query(&mut self, text: &str) -> Heard {
         self.command(3, text.as_bytes());
