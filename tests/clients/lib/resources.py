@@ -232,9 +232,10 @@ def test_memory_limits_are_honoured_or_refused():
             sql("CREATE DATABASE d")
             sql("CREATE TABLE d.t (a INT PRIMARY KEY)")
             sql("INSERT INTO d.t VALUES " + ",".join(f"({n})" for n in range(400)))
-            sort = "SELECT REPEAT('x', %s) FROM d.t ORDER BY -a"
-            assert "allows 24 MiB" in str(suite.raises(pymysql.Error, lambda: sql(sort, [100_000])))
-            assert sql(sort, [20_000]) == 400
+            # One row cannot spill to disk, whereas a sort of 40 MB can.
+            wide = "SELECT REPEAT('x', 14000000), REPEAT('y', 14000000) FROM d.t ORDER BY -a LIMIT 1"
+            assert "allows 24 MiB" in str(suite.raises(pymysql.Error, lambda: sql(wide)))
+            assert sql("SELECT a FROM d.t ORDER BY CAST(CONCAT(a, REPEAT('x', 100000)) AS BINARY)") == 400
 
         def in_effect(mib):
             with urllib.request.urlopen(f"http://127.0.0.1:{cluster.ports['data2']['port']}/metrics") as page:

@@ -140,23 +140,19 @@ def test_a_subquery_alone_begins_a_transaction():
     run(c, "ROLLBACK")
 
 
-def test_a_plan_that_is_too_deep_is_refused():
+def test_the_deepest_plans_fit_the_stack():
     c = loaded()
-    joins = " ".join(f"JOIN regions r{n} ON r{n}.id = d.id" for n in range(60))
+    joins = " ".join(f"JOIN regions r{n} ON r{n}.id = d.id" for n in range(34))
 
-    def nested(levels):
+    def nested(levels, windows):
+        """Each join adds a level to the plan, and each window ordering adds two."""
         if levels == 0:
             return "SELECT 1 AS id"
-        return f"SELECT STRAIGHT_JOIN d.id FROM ({nested(levels - 1)}) d {joins} LIMIT 5"
+        ranks = " * ".join(f"RANK() OVER (ORDER BY d.id + {n})" for n in range(windows))
+        return f"SELECT STRAIGHT_JOIN {ranks} AS id FROM ({nested(levels - 1, windows)}) d {joins} LIMIT 5"
 
-    assert run(c, nested(4)) == ((1,),)
-
-    def windows(count):
-        """Each window needs a sort and an operator of its own."""
-        return f"SELECT {', '.join(f'RANK() OVER (ORDER BY id + {n})' for n in range(count))} FROM regions WHERE id = 1"
-
-    assert run(c, windows(500)) == ((1,) * 500,)
-    assert number(lambda: run(c, windows(520))) == 1436
+    assert run(c, nested(7, 32)) == ((1,),)
+    assert number(lambda: run(c, nested(1, 33))) == 1235
 
 
 if __name__ == "__main__":
