@@ -18,7 +18,7 @@ static GRAMMAR: LazyLock<BTreeMap<char, Vec<String>>> = LazyLock::new(|| {
 /// Calls of every function, read from the function table so that new ones are covered.
 fn calls() -> Vec<String> {
     let mut calls = Vec::new();
-    for line in include_str!("../../../../apinode/src/sql/expression/function.rs").lines() {
+    for line in include_str!("../../../../expr/src/expression/function.rs").lines() {
         let mut fields = line.split(", ");
         let name = fields.next().and_then(|names| names.split('"').nth(1));
         let (Some(name), Some(Ok(least))) = (name, fields.next().map(str::parse::<usize>)) else { continue };
