@@ -1,10 +1,10 @@
-//! The executor: runs a [`Plan`] against a [`Backend`].
+//! The executor: runs a `Plan` against a `Backend`.
 //!
-//! [`open`] turns a plan node into an operator. Opening chooses access paths from the current values, and moves as much work
-//! as it can into a program for the data nodes. Running an operator pushes batches of rows into a [`Sink`], which is usually a
+//! `open` turns a plan node into an operator. Opening chooses access paths from the current values, and moves as much work
+//! as it can into a program for the data nodes. Running an operator pushes batches of rows into a `Sink`, which is usually a
 //! closure of its parent. EXPLAIN reports the decisions of the same `open`, so it cannot disagree with execution.
 //!
-//! An operator handles one batch between two calls of [`Env::pause`]. Whatever it holds beyond one batch is charged to the
+//! An operator handles one batch between two calls of `Env::pause`. Whatever it holds beyond one batch is charged to the
 //! statement's memory, and goes to a temporary file when that is exhausted.
 
 mod aggregate;
