@@ -105,4 +105,12 @@ def spellings(family, case):
     if family == "names":
         same_label = r"(\(SELECT [^,]*\) AS (\w), .*\(SELECT [^,]*\) AS )\2\b"
         rewrite("mysql-defect", lambda sql: [re.sub(same_label, r"\1renamed", sql)])
+    if family in ("joins", "nested"):
+        # An index lookup by a string of another collation can miss rows that the comparison accepts.
+        table = r"\b[abcd] t\d+\b(?! (USE|FORCE|IGNORE) )"
+        rewrite("mysql-plan", lambda sql: [re.sub(table, r"\g<0> USE INDEX ()", sql)])
+    if family == "groups":
+        # MySQL's GROUP_CONCAT sorts NULL as 0.
+        first_key = r"(GROUP_CONCAT\([^()]* ORDER BY )(t\d+\.\w+)( DESC|)(?=,)"
+        rewrite("mysql-defect", lambda sql: [re.sub(first_key, r"\1\2 IS NOT NULL\3, \2\3", sql)])
     return [(name, sql) for sql, name in found.items() if name]
