@@ -307,8 +307,7 @@ impl<'e> Joiner<'e> {
     ) -> Flow {
         let (join, rows) = (self.join, table.rows.len());
         let is_tidy = self.demands[LEFT].visible && join.method == JoinMethod::Lookup && rows <= BATCH_ROWS;
-        let extends = matches!(join.kind, JoinKind::Inner | JoinKind::Left | JoinKind::Scalar { .. });
-        if rows <= 1 || !extends || !(join.keeps_order || is_tidy) {
+        if rows <= 1 || !self.extends() || !(join.keeps_order || is_tidy) {
             return self.probe_chunk(table, right, env, sink).await;
         }
         let width = join.output.len();
@@ -336,7 +335,7 @@ impl<'e> Joiner<'e> {
         sink: &mut dyn Sink<'e>,
     ) -> Flow {
         let mut chunk = Chunk { matched: vec![false; table.rows.len()], unmatched: table.matchable, table };
-        let needs_all = matches!(self.join.kind, JoinKind::Inner | JoinKind::Left | JoinKind::Scalar { .. });
+        let needs_all = self.extends();
         let mut is_settled = false;
         let input = match right {
             Right::Input if chunk.unmatched > 0 => Some(self.open_probe(&chunk.table, LEFT, env).await?),
