@@ -72,9 +72,9 @@ impl Select {
         }
     }
 
-    /// Whether it, or what it selects from, reads this table itself. What a derived table has read is a copy, unless it is
-    /// made `anew` for each row around it.
-    pub(super) fn reads(&self, table: &BoundTable, anew: bool) -> bool {
+    /// Whether this query or one of its subqueries reads the table directly. A derived table is materialized first, so its
+    /// reads count only if `per_row` is set, which means that the query runs again for each outer row.
+    pub(super) fn reads(&self, table: &BoundTable, per_row: bool) -> bool {
         let given = self.given.iter().filter_map(|given| match given {
             Given::Subquery(subquery) => Some(&**subquery),
             Given::Outer(_) => None,
@@ -84,15 +84,15 @@ impl Select {
         let reads = |source: &Source| match &source.rows {
             Rows::Table(read) => read.name == table.name,
             Rows::Made(Made { what: What::Parts(parts), .. }) => {
-                anew && parts.iter().any(|part| part.select.reads(table, anew))
+                per_row && parts.iter().any(|part| part.select.reads(table, per_row))
             }
             Rows::Made(Made { what: What::Recursive(recursive), .. }) => {
                 let mut selects = recursive.anchor.iter().map(|part| &part.select).chain(&recursive.steps);
-                anew && selects.any(|select| select.reads(table, anew))
+                per_row && selects.any(|select| select.reads(table, per_row))
             }
             Rows::Made(_) => false,
         };
-        self.from.sources.iter().any(reads) || within.any(|subquery| subquery.select.reads(table, anew))
+        self.from.sources.iter().any(reads) || within.any(|subquery| subquery.select.reads(table, per_row))
     }
 }
 
