@@ -14,6 +14,7 @@ use twofold_proto::{
     placement::{Groups, PartitionMap},
     row::{RowRef, encode_row},
     schema::{Index, Schema, Table},
+    time::Duration,
     unique::{encode_entry_key, entries_table},
     wire::Reader,
 };
@@ -29,8 +30,8 @@ use crate::{
     },
 };
 
-/// How often workers are asked again that have not answered.
-const REPEATED: u32 = 3;
+/// How long a client may take to reconnect to a worker. An attempt made before the network healed first has to time out.
+const RECONNECT_TIME: Duration = Duration::from_secs(5);
 
 /// The rows of a table in a partition, at a worker.
 type Fragment = (Endpoint, PartitionId, TableId);
@@ -169,11 +170,9 @@ impl Run<'_> {
         let client = self.world.places(Kind::Client)[0];
         let mut before = self.fragments();
         let mut inspected = self.inspect(client);
-        // A client may still be on its way to a worker.
-        for _ in 0..REPEATED {
-            if inspected.reports.values().all(Option::is_some) {
-                break;
-            }
+        let deadline = self.world.now() + RECONNECT_TIME;
+        while inspected.reports.values().any(Option::is_none) && self.world.now() < deadline {
+            self.pass(Duration::from_millis(100));
             (before, inspected) = (self.fragments(), self.inspect(client));
         }
         let after = self.fragments();
