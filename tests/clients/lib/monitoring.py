@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shutil
 import socket
 import ssl
 import subprocess
@@ -68,7 +69,14 @@ def test_all_metrics_of_the_rules_are_there():
 def test_no_alert_fires_where_all_is_well():
     # Each is looked at once a second.
     eventually(lambda: [rule for rule in ask("rules")["groups"][0]["rules"] if rule["health"] != "ok"])
-    eventually(lambda: [rule["name"] for rule in ask("rules")["groups"][0]["rules"] if rule["state"] != "inactive"])
+
+    def unexpected():
+        # The nodes share this machine's disk, which may really be nearly full.
+        disk = shutil.disk_usage(tempfile.gettempdir())
+        expected = {"TwofoldDiskNearlyFull"} if disk.free / disk.total < 0.1 else set()
+        return expected ^ {rule["name"] for rule in ask("rules")["groups"][0]["rules"] if rule["state"] != "inactive"}
+
+    eventually(unexpected)
 
 
 def test_each_alert_is_tested():
