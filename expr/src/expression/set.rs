@@ -1,16 +1,14 @@
 //! The values of a subquery, and how a value compares with them.
 
-use std::{
-    cmp::Ordering,
-    collections::{BTreeMap, BTreeSet},
-};
+use std::cmp::Ordering;
 
 use twofold_proto::collation::Collation;
 
 use super::{Binary, Context, Quantified, evaluate::binary};
 use crate::{
-    budget::{Kept, KeptRows, size},
-    error::SqlError,
+    budget::{Kept, KeptRows},
+    error::{SqlError, codes},
+    key::KeyTable,
     types::SqlType,
     value::Datum,
 };
@@ -64,16 +62,60 @@ impl PartialOrd for Sorted {
     }
 }
 
+/// Values that have one order and one hash function among themselves.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Domain {
+    Exact,
+    Double,
+    /// Text under a collation that is not binary.
+    Text,
+    Bytes,
+    Date,
+    Time,
+}
+
+impl Domain {
+    /// `None` for NULL.
+    fn of(value: &Datum, collation: Collation) -> Option<Domain> {
+        Some(match value {
+            Datum::Null => return None,
+            Datum::Int(_) | Datum::UInt(_) | Datum::Decimal(_) | Datum::Wide(_) => Domain::Exact,
+            Datum::Double(_) => Domain::Double,
+            Datum::Text(_) if !collation.is_binary() => Domain::Text,
+            Datum::Text(_) | Datum::Binary(_) => Domain::Bytes,
+            Datum::Date(_) | Datum::DateTime(_) => Domain::Date,
+            Datum::Time(_) => Domain::Time,
+        })
+    }
+
+    /// Whether its values keep their order when they are compared with a value of another domain.
+    fn is_ordered_for(self, other: Domain) -> bool {
+        match (self, other) {
+            (Domain::Exact | Domain::Double, _) | (Domain::Date, Domain::Text | Domain::Bytes) => true,
+            _ => self == other,
+        }
+    }
+}
+
 /// Values, each once.
 #[derive(Debug)]
 pub struct Set {
     values: Vec<Datum>,
-    /// Of values of one class, what compares by its bytes as they do.
-    sorted: Option<(Class, BTreeSet<Sorted>)>,
+    value_bytes: usize,
+    /// The folded values, unless they are mixed.
+    keys: KeyTable,
+    /// The domain of the first value.
+    domain: Option<Domain>,
+    /// Whether a value has another domain. A comparison then has to try all values.
+    is_mixed: bool,
+    /// The least and the greatest value, each with its key. They decide every comparison except IN and NOT IN.
+    extremes: Option<[(Datum, Datum); 2]>,
+    /// Whether only the extremes are kept.
+    is_reduced: bool,
     has_null: bool,
     /// By what texts compare.
     collation: Collation,
-    _kept: Kept,
+    kept: Kept,
 }
 
 impl Set {
@@ -82,32 +124,77 @@ impl Set {
     /// # Errors
     /// As [`Kept::more`].
     pub fn new(all: KeptRows, collation: Collation) -> Result<Set, SqlError> {
-        let KeptRows { rows, mut kept } = all;
-        let mut has_null = false;
-        let mut values: Vec<Datum> = Vec::new();
-        kept.less(rows.len() * size(&[]));
-        for datum in rows.into_iter().flatten() {
-            match datum {
-                Datum::Null => has_null = true,
-                other => values.push(other),
+        let mut set = Set::empty(all.kept.another(), collation);
+        drop(all.kept);
+        all.rows.into_iter().flatten().for_each(|value| set.insert(value));
+        set.charge().map(|()| set)
+    }
+
+    /// A set without values, whose memory is charged to `kept`.
+    pub fn empty(kept: Kept, collation: Collation) -> Set {
+        Set {
+            values: Vec::new(),
+            value_bytes: 0,
+            keys: KeyTable::new(1),
+            domain: None,
+            is_mixed: false,
+            extremes: None,
+            is_reduced: false,
+            has_null: false,
+            collation,
+            kept,
+        }
+    }
+
+    /// Adds a value. [`Set::charge`] or [`Set::charge_if_spare`] must follow after at most a batch of values.
+    pub fn insert(&mut self, value: Datum) {
+        let Some(domain) = Domain::of(&value, self.collation) else {
+            self.has_null = true;
+            return;
+        };
+        self.is_mixed |= *self.domain.get_or_insert(domain) != domain;
+        if !self.is_mixed {
+            let key = value.folded(self.collation);
+            let extremes =
+                self.extremes.get_or_insert_with(|| [(); 2].map(|()| (key.clone(), value.clone())));
+            for (extreme, beyond) in extremes.iter_mut().zip([Ordering::Less, Ordering::Greater]) {
+                if key.sort_order(&extreme.0) == beyond {
+                    *extreme = (key.clone(), value.clone());
+                }
+            }
+            if self.is_reduced || !self.keys.insert(&[key]).1 {
+                return;
             }
         }
-        let class = values.first().and_then(Class::of);
-        let class = class.filter(|class| values.iter().all(|value| Class::of(value) == Some(*class)));
-        // Bytes among texts compare by bytes.
-        let mixed = !collation.is_binary() && values.iter().any(|value| matches!(value, Datum::Binary(_)));
-        let Some(class) = class.filter(|_| !mixed) else {
-            return Ok(Set { values, sorted: None, has_null, collation, _kept: kept });
-        };
-        let by_key = |value: Datum| {
-            let key = value.folded(collation);
-            kept.more(key.bytes())?;
-            Ok((Sorted(key), value))
-        };
-        let sorted: BTreeMap<Sorted, Datum> =
-            values.into_iter().map(by_key).collect::<Result<_, SqlError>>()?;
-        let (sorted, values) = sorted.into_iter().unzip();
-        Ok(Set { values, sorted: Some((class, sorted)), has_null, collation, _kept: kept })
+        self.value_bytes += value.bytes();
+        self.values.push(value);
+    }
+
+    fn uncharged_bytes(&self) -> usize {
+        let extremes = self.extremes.iter().flatten().map(|(key, value)| key.bytes() + value.bytes());
+        (self.value_bytes + self.keys.bytes() + extremes.sum::<usize>()).saturating_sub(self.kept.bytes())
+    }
+
+    /// Charges the values to the statement.
+    ///
+    /// # Errors
+    /// As [`Kept::more`].
+    pub fn charge(&mut self) -> Result<(), SqlError> {
+        self.kept.more(self.uncharged_bytes())
+    }
+
+    /// Charges the values if the statement has memory to spare. Returns whether it has.
+    pub fn charge_if_spare(&mut self) -> bool {
+        self.kept.more_to_spare(self.uncharged_bytes())
+    }
+
+    /// Keeps only the least and the greatest value from now on, if the values have an order. The set then no longer supports
+    /// comparisons that [test membership](Quantified::tests_membership).
+    pub fn reduce(&mut self) {
+        if !self.is_mixed && !self.is_reduced {
+            (self.values, self.value_bytes, self.keys) = (Vec::new(), 0, KeyTable::new(1));
+            (self.kept, self.is_reduced) = (self.kept.another(), true);
+        }
     }
 
     /// The values but for NULL.
@@ -125,36 +212,51 @@ impl Set {
         quantified: &Quantified,
         context: &Context<'_>,
     ) -> Result<Datum, SqlError> {
-        let Quantified { operator, all, .. } = quantified;
-        if self.values.is_empty() && !self.has_null {
-            return Ok((*all).into());
-        }
-        if value.is_null() {
-            return Ok(Datum::Null);
-        }
-        let unless_null = |found: bool| if self.has_null { Datum::Null } else { found.into() };
-        let mixed = !self.collation.is_binary() && matches!(value, Datum::Binary(_));
-        match &self.sorted {
-            Some((class, sorted)) if Class::of(value) == Some(*class) && !mixed => match (operator, all) {
-                (Binary::Equal, false) | (Binary::NotEqual, true) => {
-                    let found = sorted.contains(&Sorted(value.folded(self.collation)));
-                    return Ok(if found { (!all).into() } else { unless_null(*all) });
-                }
-                _ => {}
-            },
-            _ => {}
-        }
-        let around = context.collation.replace(self.collation);
-        let mut found = Ok(unless_null(*all));
-        for other in &self.values {
-            match binary(*operator, value, other, context) {
-                Ok(holds) if (holds == Datum::from(true)) == *all => continue,
-                Ok(_) => found = Ok((!all).into()),
-                Err(error) => found = Err(error),
+        let all = quantified.all;
+        let undecided = if self.has_null { Datum::Null } else { all.into() };
+        let Some(own) = self.domain else { return Ok(undecided) };
+        let Some(other) = Domain::of(value, self.collation) else { return Ok(Datum::Null) };
+        let is_decided = match (quantified.tests_membership(), self.is_mixed) {
+            (true, false) if own == other && !self.is_reduced => {
+                self.keys.find(&[value.folded(self.collation)]).is_some()
             }
-            break;
-        }
-        context.collation.set(around);
-        found
+            (false, false) if own.is_ordered_for(other) => {
+                let extremes = self.extremes.iter().flatten().map(|(_, extreme)| extreme);
+                decides(value, quantified, extremes, self.collation, context)?
+            }
+            _ if self.is_reduced => {
+                let text = "Out of sort memory: the values of a subquery must fit in query_memory if they are \
+                            compared with another type";
+                return Err(SqlError::new(codes::OUT_OF_SORT_MEMORY, text));
+            }
+            _ => decides(value, quantified, &self.values, self.collation, context)?,
+        };
+        Ok(if is_decided { (!all).into() } else { undecided })
     }
+}
+
+impl Quantified {
+    /// Whether it is IN or NOT IN, which are `= ANY` and `<> ALL`.
+    pub fn tests_membership(&self) -> bool {
+        matches!((self.operator, self.all), (Binary::Equal, false) | (Binary::NotEqual, true))
+    }
+}
+
+/// Whether one of `others` makes ANY true or ALL false. None of the values may be NULL.
+///
+/// # Errors
+/// Those of comparisons.
+pub fn decides<'v>(
+    value: &Datum,
+    quantified: &Quantified,
+    others: impl IntoIterator<Item = &'v Datum>,
+    collation: Collation,
+    context: &Context<'_>,
+) -> Result<bool, SqlError> {
+    let around = context.collation.replace(collation);
+    let results = others.into_iter().map(|other| binary(quantified.operator, value, other, context));
+    let mut decisions = results.map(|holds| Ok((holds? == Datum::from(true)) != quantified.all));
+    let decision = decisions.find(|decision| !matches!(decision, Ok(false)));
+    context.collation.set(around);
+    decision.unwrap_or(Ok(false))
 }

@@ -730,13 +730,18 @@ fn statements_of_a_user_have_a_bound_together() {
     // What a client has not read yet is kept for it.
     root.done("ALTER USER ann WITH MAX_MEMORY 20");
     let mut slow = Client::connect_as(address, "ann").unwrap();
-    slow.command(3, sorted(15_000_000).as_bytes());
-    slow.wait_for_answer();
     let refusal = "TF-3003: the user's statements exceed their total memory limit of 20 MiB on this API node; try again at a lower request rate";
-    let Heard::Failed { number: 1297, text } = ann.query(&sorted(8_000_000)) else { panic!("not refused") };
-    assert_eq!(text, refusal);
-    assert_eq!(rows(&mut ann, "SELECT COUNT(*) FROM d.t"), "3", "what is small goes on");
-    assert_eq!(slow.heard().texts().len(), 3);
+    let joined = "SELECT x.v FROM d.t a STRAIGHT_JOIN d.t b ON b.id = a.id, (SELECT REPEAT('a', 15000000) v LIMIT 1) x";
+    for held in [&sorted(15_000_000), joined] {
+        slow.command(3, held.as_bytes());
+        slow.wait_for_answer();
+        let Heard::Failed { number: 1297, text } = ann.query(&sorted(8_000_000)) else {
+            panic!("not refused beside {held}")
+        };
+        assert_eq!(text, refusal);
+        assert_eq!(rows(&mut ann, "SELECT COUNT(*) FROM d.t"), "3", "what is small goes on");
+        assert_eq!(slow.heard().texts().len(), 3);
+    }
     assert_eq!(ann.done(&sorted(8_000_000)).texts().len(), 3);
 }
 

@@ -9,12 +9,11 @@ use super::{
 };
 use crate::{
     bind::Answer,
-    budget::{KeptRows, size},
-    expression::{GivenValue, Set},
-    plan::tree::{Apply, JoinKind, Plan},
+    budget::size,
+    expression::{GivenValue, Quantified, Set, set::decides},
+    plan::tree::{Apply, JoinKind, Plan, Subquery},
     value::Datum,
 };
-use twofold_proto::collation::Collation;
 
 /// What a subquery of this kind asks of its plan.
 pub(super) fn demand_of(answer: Answer) -> Demand {
@@ -26,35 +25,80 @@ pub(super) fn demand_of(answer: Answer) -> Demand {
     Demand { rows, ..Demand::default() }
 }
 
-/// Runs a subquery. `collation` is that of a set.
+/// Runs an uncorrelated subquery. If `may_give_up`, returns `None` for a set that has to be joined because it is too large.
 pub(super) async fn answer<'e>(
-    plan: &'e Plan,
-    kind: Answer,
-    collation: Collation,
+    subquery: &'e Subquery,
+    may_give_up: bool,
     env: &mut Env<'e>,
-) -> Result<GivenValue, Halt> {
-    let (mut found, mut has_row) = (KeptRows::new(env.context.keep()), false);
+) -> Result<Option<GivenValue>, Halt> {
+    if subquery.answer != Answer::Set {
+        return Ok(Some(GivenValue::Value(value(&subquery.plan, subquery.answer, env).await?)));
+    }
+    let (mut set, mut gave_up) = (Set::empty(env.context.keep(), subquery.collation), false);
+    let flow = super::open(&subquery.plan, env, Demand::default())
+        .await?
+        .each(env, async |_, mut batch| {
+            (0..batch.len()).for_each(|index| set.insert(std::mem::take(&mut batch.row_mut(index)[0])));
+            if set.charge_if_spare() {
+                return Ok(());
+            }
+            if !subquery.tests_membership {
+                set.reduce();
+            }
+            gave_up = subquery.tests_membership && may_give_up;
+            if gave_up { Err(Halt::Enough) } else { Ok(set.charge()?) }
+        })
+        .await;
+    finished(flow, gave_up)?;
+    Ok((!gave_up).then(|| GivenValue::Set(Rc::new(set))))
+}
+
+/// Runs a scalar or an EXISTS subquery.
+async fn value<'e>(plan: &'e Plan, kind: Answer, env: &mut Env<'e>) -> Result<Datum, Halt> {
+    let mut found = None;
     let flow = super::open(plan, env, demand_of(kind))
         .await?
         .each(env, async |_, mut batch| {
-            for index in 0..batch.len() {
-                match (kind, std::mem::replace(&mut has_row, true)) {
-                    (Answer::Exists, _) => return Err(Halt::Enough),
-                    (Answer::Value, true) => return Err(several_rows().into()),
-                    _ => found.push(vec![std::mem::take(&mut batch.row_mut(index)[0])])?,
-                }
+            if kind == Answer::Exists {
+                found = Some(true.into());
+                return Err(Halt::Enough);
+            }
+            match found.replace(std::mem::take(&mut batch.row_mut(0)[0])) {
+                None if batch.len() == 1 => Ok(()),
+                _ => Err(several_rows().into()),
+            }
+        })
+        .await;
+    finished(flow, true)?;
+    Ok(found.unwrap_or(if kind == Answer::Exists { false.into() } else { Datum::Null }))
+}
+
+/// Compares a value with the rows of a subquery, up to the first one that decides ANY or ALL.
+async fn quantify<'e>(
+    plan: &'e Plan,
+    value: &Datum,
+    comparison: &Quantified,
+    env: &mut Env<'e>,
+) -> Result<Datum, Halt> {
+    let mut result = Datum::from(comparison.all);
+    let flow = super::open(plan, env, Demand::default())
+        .await?
+        .each(env, async |env, batch| {
+            if value.is_null() || batch.values().iter().any(Datum::is_null) {
+                result = Datum::Null;
+            }
+            if value.is_null() {
+                return Err(Halt::Enough);
+            }
+            let others = batch.values().iter().filter(|other| !other.is_null());
+            if decides(value, comparison, others, comparison.collation, &env.context)? {
+                result = (!comparison.all).into();
+                return Err(Halt::Enough);
             }
             Ok(())
         })
         .await;
-    finished(flow, true)?;
-    Ok(match kind {
-        Answer::Exists => GivenValue::Value(has_row.into()),
-        Answer::Value => {
-            GivenValue::Value(found.rows.pop().and_then(|mut row| row.pop()).unwrap_or_default())
-        }
-        Answer::Set => GivenValue::Set(Rc::new(Set::new(found, collation)?)),
-    })
+    finished(flow, true).map(|()| result)
 }
 
 pub(super) fn open<'e>(input: Opened<'e>, apply: &'e Apply) -> Opened<'e> {
@@ -156,16 +200,11 @@ async fn per_row<'e>(
                     Some(value) => value,
                     None => {
                         set_arguments(apply, &arguments, env);
-                        let collation = comparison.map(|comparison| comparison.collation).unwrap_or_default();
-                        match (
-                            answer(&apply.subquery, answer_kind(&apply.kind), collation, env).await?,
-                            comparison,
-                        ) {
-                            (GivenValue::Set(set), Some(comparison)) => {
-                                set.compare(&arguments[arguments.len() - 1], comparison, &env.context)?
+                        match (comparison, arguments.last()) {
+                            (Some(comparison), Some(operand)) => {
+                                quantify(&apply.subquery, operand, comparison, env).await?
                             }
-                            (GivenValue::Value(value), _) => value,
-                            (GivenValue::Set(_), None) => Datum::Null,
+                            _ => value(&apply.subquery, answer_kind(&apply.kind), env).await?,
                         }
                     }
                 };
@@ -177,7 +216,7 @@ async fn per_row<'e>(
                 let row =
                     batch.row_mut(index).iter_mut().map(std::mem::take).chain((!is_filter).then_some(value));
                 if is_kept && output.push(row) || is_new {
-                    sink.push(env, output.take()).await?;
+                    output.pass(env, sink).await?;
                     env.pause().await?;
                 }
             }

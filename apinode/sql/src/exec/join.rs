@@ -358,7 +358,7 @@ impl<'e> Joiner<'e> {
                 self.output.flush(env, sink).await?;
             }
         }
-        sink.push(env, self.output.take()).await
+        self.output.pass(env, sink).await
     }
 
     /// Probes hashed left rows.
@@ -388,7 +388,7 @@ impl<'e> Joiner<'e> {
                 }
             }
         }
-        sink.push(env, self.output.take()).await
+        self.output.pass(env, sink).await
     }
 
     /// Probes hashed right rows.
@@ -418,7 +418,7 @@ impl<'e> Joiner<'e> {
                 self.flush(env, sink).await?;
             }
         }
-        sink.push(env, self.output.take()).await
+        self.output.pass(env, sink).await
     }
 
     /// Whether the result has the right row's columns.
@@ -432,7 +432,7 @@ impl<'e> Joiner<'e> {
     }
 
     async fn flush(&mut self, env: &mut Env<'e>, sink: &mut dyn Sink<'e>) -> Flow {
-        sink.push(env, self.output.take()).await?;
+        self.output.pass(env, sink).await?;
         Ok(env.pause().await?)
     }
 

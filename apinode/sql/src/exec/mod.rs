@@ -270,10 +270,15 @@ impl Output {
         if self.batch.is_empty() {
             return Ok(());
         }
+        self.pass(env, sink).await?;
+        Ok(env.pause().await?)
+    }
+
+    /// Like [`Output::flush`], for a caller that pauses by itself.
+    async fn pass<'e>(&mut self, env: &mut Env<'e>, sink: &mut dyn Sink<'e>) -> Flow {
         // A batch with a huge row counts for as long as the consumer holds it, for example for a slow client.
         let mut memory = env.context.keep();
         memory.more(if self.bytes > 2 * BATCH_BYTES { self.bytes } else { 0 })?;
-        sink.push(env, self.take()).await?;
-        Ok(env.pause().await?)
+        sink.push(env, self.take()).await
     }
 }

@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{
     bind::{BoundTable, Conflict, NewRows, Statement, TableName},
+    budget::Kept,
     error::SqlError,
     expression::{Context, GivenValue},
     plan::{optimize::Facts, query::Query},
@@ -67,37 +68,70 @@ pub async fn execute(
     backend: &mut dyn Backend,
     writer: &mut dyn ResultWriter,
 ) -> Result<Option<Done>, Halt> {
-    let (statement, trace) = match &compiled.statement {
+    let (statement, is_dry) = match &compiled.statement {
         Statement::Analyze(tables) => return Box::pin(analyze(tables, backend, writer)).await.map(|()| None),
-        Statement::Explain(statement) => (&**statement, Some(Trace::new(true))),
-        Statement::ExplainTree { statement, analyze } => (&**statement, Some(Trace::new(!analyze))),
+        Statement::Explain(statement) => (&**statement, Some(true)),
+        Statement::ExplainTree { statement, analyze } => (&**statement, Some(!analyze)),
         statement => (statement, None),
     };
-    context.strict.set(!matches!(statement, Statement::Select(_)) && trace.is_none());
+    context.strict.set(!matches!(statement, Statement::Select(_)) && is_dry.is_none());
     context.ignore.set(matches!(statement, Statement::Insert(insert) if insert.conflict == Conflict::Ignore));
-    let query = match compiled.query.get() {
-        Some(query) => query.clone(),
-        None => Box::pin(plan(compiled, statement, execution, context, backend)).await?,
-    };
-    let inner = context.within(vec![GivenValue::Value(Datum::Null); query.slots])?;
-    let mut env = Env { backend, context: inner, previous: BTreeMap::new(), trace };
-    let result = run(compiled, statement, &query, execution, &mut env, writer).await;
-    context.warnings.borrow_mut().append(env.context.warnings.take());
-    result
+    // The second attempt joins the IN subqueries, if the values of one do not fit in memory.
+    let mut joins_sets = false;
+    loop {
+        let query = match compiled.query.get().filter(|_| !joins_sets) {
+            Some(query) => query.clone(),
+            None => Box::pin(plan(compiled, statement, execution, joins_sets, context, backend)).await?,
+        };
+        let inner = context.within(vec![GivenValue::Value(Datum::Null); query.slots])?;
+        let mut env =
+            Env { backend, context: inner, previous: BTreeMap::new(), trace: is_dry.map(Trace::new) };
+        let mut memory = env.context.keep();
+        let result = match run_subqueries(&query, !joins_sets, &mut memory, &mut env).await {
+            Ok(true) => run(compiled, statement, &query, execution, &mut env, writer).await,
+            Ok(false) => {
+                joins_sets = true;
+                continue;
+            }
+            Err(halt) => Err(halt),
+        };
+        context.warnings.borrow_mut().append(env.context.warnings.take());
+        return result;
+    }
+}
+
+/// Runs the subqueries that precede the statement. Returns false if it has given up on a large set.
+async fn run_subqueries<'e>(
+    query: &'e Query,
+    may_give_up: bool,
+    memory: &mut Kept,
+    env: &mut Env<'e>,
+) -> Result<bool, Halt> {
+    for subquery in &query.subqueries {
+        let Some(answer) = Box::pin(apply::answer(subquery, may_give_up, env)).await? else {
+            return Ok(false);
+        };
+        if let GivenValue::Value(value) = &answer {
+            memory.more(value.bytes())?;
+        }
+        env.context.given[subquery.slot] = answer;
+    }
+    Ok(true)
 }
 
 async fn plan(
     compiled: &Compiled,
     statement: &Statement,
     execution: Execution,
+    joins_sets: bool,
     context: &Context<'_>,
     backend: &mut dyn Backend,
 ) -> Result<Rc<Query>, SqlError> {
-    let query = Query::new(statement, context.parameters, execution.literals)?;
+    let query = Query::new(statement, context.parameters, execution.literals, joins_sets)?;
     let tables: Vec<BoundTable> = query.scans().into_iter().map(|scan| scan.table.clone()).collect();
     // Estimates evaluate constants, which must leave no warnings or side effects.
     let scratch = Context::new(context.parameters, context.keep());
-    if tables.len() <= 1 {
+    if tables.len() <= 1 && !joins_sets {
         let (simple, uses_statistics) = query.clone().optimized(&Facts::default(), &scratch)?;
         if !uses_statistics {
             return Ok(compiled.query.get_or_init(|| Rc::new(simple)).clone());
@@ -123,15 +157,6 @@ async fn run<'e>(
     env: &mut Env<'e>,
     writer: &mut dyn ResultWriter,
 ) -> Result<Option<Done>, Halt> {
-    let mut memory = env.context.keep();
-    for subquery in &query.subqueries {
-        let answer =
-            Box::pin(apply::answer(&subquery.plan, subquery.answer, subquery.collation, env)).await?;
-        if let GivenValue::Value(value) = &answer {
-            memory.more(value.bytes())?;
-        }
-        env.context.given[subquery.slot] = answer;
-    }
     match statement {
         _ if env.trace.is_some() => {
             Box::pin(explain::explain(&compiled.statement, statement, query, env, writer))

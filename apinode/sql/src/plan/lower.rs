@@ -35,6 +35,8 @@ pub(super) struct Lowering<'p> {
     pub parameters: &'p [Datum],
     /// The collation of the connection's literals.
     pub literals: Collation,
+    /// Whether every IN subquery becomes a join, because the values of one have not fit in memory.
+    pub joins_sets: bool,
     /// The uncorrelated subqueries, each after those that it needs.
     pub subqueries: Vec<Subquery>,
     /// The slots of `Context::given` in use.

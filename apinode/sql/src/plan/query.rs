@@ -58,12 +58,24 @@ pub struct Target {
 
 impl Query {
     /// Translates a statement, without optimizing it. `literals` is the collation of the connection's literals.
+    /// With `joins_sets`, IN subqueries become joins, which can spill, even where a set of their values would be faster.
     ///
     /// # Errors
     /// 1117 or 1436 if the statement is too large; 1235 if it is of another kind.
-    pub fn new(statement: &Statement, parameters: &[Datum], literals: Collation) -> Result<Query, SqlError> {
-        let mut lowering =
-            Lowering { parameters, literals, subqueries: Vec::new(), slots: 0, columns: Vec::new() };
+    pub fn new(
+        statement: &Statement,
+        parameters: &[Datum],
+        literals: Collation,
+        joins_sets: bool,
+    ) -> Result<Query, SqlError> {
+        let mut lowering = Lowering {
+            parameters,
+            literals,
+            joins_sets,
+            subqueries: Vec::new(),
+            slots: 0,
+            columns: Vec::new(),
+        };
         let mut targets = Vec::new();
         let Lowered { plan, output } = match statement {
             Statement::Select(select) => lowering.select(select, Vec::new(), Purpose::Visible)?,

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | IN, NOT IN, or a correlated [NOT] EXISTS, as a whole condition | a semi-join or an anti-join |
 //! | any other uncorrelated one | a constant that is computed before the statement |
+//! | IN or NOT IN whose values have not fit in memory | a join that yields a mark, and tests for NULL |
 //! | correlated by equalities, with aggregates | a left join with a grouped query |
 //! | correlated by an equality | a join that yields a mark or a value |
 //! | any other | a plan that runs for each row |
@@ -11,7 +12,7 @@
 use twofold_expr::key::Folding;
 
 use super::{
-    conditions::{correlation, integer, reads_only, uncollated},
+    conditions::{conjunction, correlation, integer, reads_only, uncollated},
     lower::{Lowered, Lowering, Purpose, Scope},
     tree::{Block, Bounds, ColumnId, Item, JoinKind, Node, Plan, Subquery},
 };
@@ -210,23 +211,45 @@ impl Lowering<'_> {
         if !on.iter().any(|condition| correlation(condition, &defined, self.parameters).is_some()) {
             return Ok(None);
         }
-        let mut rest = Vec::new();
-        // NOT IN is not true if the subquery has a NULL, or if the operand is NULL and the subquery has a row.
-        if let Some((of, value)) = null_aware {
-            if !self.is_not_null(value) {
-                let nulls = Block {
-                    conditions: vec![is(Unary::IsNull, value.clone())],
-                    ..Block::of(plan.clone(), false)
-                };
-                rest.push(self.exists(nulls.into_plan()).negated(true));
-            }
-            if !self.is_not_null(of) {
-                let is_empty = self.exists(plan.clone()).negated(true);
-                rest.push(Expr::Any(vec![is(Unary::IsNull, of.clone()).negated(true), is_empty]));
-            }
-        }
+        let rest = null_aware.map_or(Vec::new(), |(of, value)| self.no_nulls(&plan, of, value));
         let kind = if is_anti { JoinKind::Anti } else { JoinKind::Semi };
         Ok(Some((Item { kind, on, ..Item::inner(plan) }, rest)))
+    }
+
+    /// The conditions under which `of IN (plan)` is false, and not NULL, if nothing matches.
+    fn no_nulls(&mut self, plan: &Plan, of: &Expr, value: &Expr) -> Vec<Expr> {
+        let mut conditions = Vec::new();
+        if !self.is_not_null(value) {
+            let nulls = Block {
+                conditions: vec![is(Unary::IsNull, value.clone())],
+                ..Block::of(plan.clone(), false)
+            };
+            conditions.push(self.exists(nulls.into_plan()).negated(true));
+        }
+        if !self.is_not_null(of) {
+            let is_empty = self.exists(plan.clone()).negated(true);
+            conditions.push(Expr::Any(vec![is(Unary::IsNull, of.clone()).negated(true), is_empty]));
+        }
+        conditions
+    }
+
+    /// The value of IN or NOT IN with an uncorrelated subquery, from a join that marks the rows with a match.
+    fn marked_membership(
+        &mut self,
+        plan: Plan,
+        value: Expr,
+        Quantified { of, all, collation, .. }: &Quantified,
+        block: &mut Block,
+    ) -> Result<Expr, SqlError> {
+        let (mark, no_nulls) = (self.new_column()?, self.no_nulls(&plan, of, &value));
+        let collation = self.type_of(of).is_string().then_some(*collation);
+        let on = vec![Expr::binary(Binary::Equal, of.clone(), value).collated(collation)];
+        block.items.push(Item { kind: JoinKind::Mark(mark), on, ..Item::inner(plan) });
+        let cases = vec![
+            (Expr::Column(mark, SqlType::BIGINT), integer((!all).into())),
+            (conjunction(no_nulls).unwrap_or_else(|| integer(1)), integer((*all).into())),
+        ];
+        Ok(Expr::Case(None, cases, None))
     }
 
     fn is_not_null(&self, expr: &Expr) -> bool {
@@ -247,6 +270,7 @@ impl Lowering<'_> {
             value: None,
             answer: Answer::Exists,
             collation: Default::default(),
+            tests_membership: false,
         });
         Expr::Given(slot, SqlType::BIGINT)
     }
@@ -260,8 +284,11 @@ impl Lowering<'_> {
     ) -> Result<Expr, SqlError> {
         let comparison = self.comparison(reference, scope, block)?;
         if let Some(Expr::Given(slot, _)) = reference.given.and_then(|position| scope.known.get(&position))
-            && let Some(comparison) = comparison
+            && let Some(comparison) = comparison.clone()
+            && !(self.joins_sets && comparison.tests_membership())
         {
+            let shared = self.subqueries.iter_mut().filter(|subquery| subquery.slot == *slot);
+            shared.for_each(|subquery| subquery.tests_membership |= comparison.tests_membership());
             return Ok(Expr::Among(Box::new(comparison), *slot));
         }
         let lowered = self.subquery_plan(reference.subquery, scope, block)?;
@@ -299,11 +326,19 @@ impl Lowering<'_> {
             block.items.push(item);
             return Ok(value);
         }
+        let value_type = lowered.output.first().map_or(SqlType::Null, |value| self.type_of(value));
         let (mut plan, ids) = self.project(lowered.plan, lowered.output)?;
         let value = ids.first().copied();
         if plan.free_columns().is_empty() {
+            let tests_membership = comparison.as_ref().is_none_or(Quantified::tests_membership);
+            if self.joins_sets
+                && tests_membership
+                && let (Some(value), Some(comparison)) = (value, &comparison)
+            {
+                return self.marked_membership(plan, Expr::Column(value, value_type), comparison, block);
+            }
             let slot = reference.given.filter(|_| scope.keeps_slots).unwrap_or_else(|| self.new_slot());
-            self.subqueries.push(Subquery { slot, plan, value, answer, collation });
+            self.subqueries.push(Subquery { slot, plan, value, answer, collation, tests_membership });
             scope.known.extend(reference.given.map(|position| (position, Expr::Given(slot, sql_type))));
             return Ok(comparison
                 .map_or(Expr::Given(slot, sql_type), |comparison| Expr::Among(Box::new(comparison), slot)));

@@ -371,6 +371,8 @@ pub struct Subquery {
     pub answer: Answer,
     /// How the text of a set compares.
     pub collation: Collation,
+    /// Whether a set is used by IN or NOT IN. Other comparisons need only its least and its greatest value.
+    pub tests_membership: bool,
 }
 
 impl From<Node> for Plan {

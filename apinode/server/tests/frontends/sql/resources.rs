@@ -116,6 +116,43 @@ fn spilling_changes_no_result_and_leaves_no_file() {
 }
 
 #[test]
+fn subqueries_and_recursions_may_outgrow_the_memory() {
+    let (mut client, ..) = spilling(1 << 30);
+    // The keys begin with the numbers up to 1499. The subquery has those of the ids from 500 on, and the others are probed.
+    let (keys, with_null) =
+        ("SELECT k FROM big WHERE id >= 500", "SELECT IF(id = 700, NULL, k) FROM big WHERE id >= 500");
+    let probes = "(SELECT id, IF(id = 0, NULL, IF(id % 2, k, 'absent')) k FROM big WHERE id < 100) p";
+    let tally = |test: String| {
+        format!("SELECT SUM(r = 1), SUM(r = 0), SUM(r IS NULL) FROM (SELECT {test} r FROM {probes}) x")
+    };
+    let cases = [
+        (tally(format!("k IN ({keys})")), "50,49,1"),
+        (tally(format!("k NOT IN ({keys})")), "49,50,1"),
+        (tally(format!("k IN ({with_null})")), "50,0,50"),
+        (tally(format!("k <> ALL ({with_null})")), "0,50,50"),
+        (tally(format!("k > ALL ({keys})")), "49,50,1"),
+        (tally(format!("k <= ANY ({with_null})")), "50,0,50"),
+        (tally(format!("k = ALL ({keys})")), "0,99,1"),
+        (tally("k > ALL (SELECT k FROM big WHERE id > p.id)".into()), "49,50,1"),
+        (format!("SELECT COUNT(*) FROM {probes} WHERE id = 2 OR k IN ({keys})"), "51"),
+        (
+            "WITH RECURSIVE r (n, k) AS (SELECT id, k FROM big UNION SELECT (n + 1000) % 3000, k FROM r) \
+             SELECT COUNT(*), COUNT(DISTINCT n) FROM r"
+                .into(),
+            "6000,3000",
+        ),
+    ];
+    for memory in ["268435456", "DEFAULT"] {
+        client.done(&format!("SET query_memory = {memory}"));
+        for (query, expected) in &cases {
+            assert_eq!(rows(&mut client, query), *expected, "{query} with {memory}");
+        }
+    }
+    client.done(&format!("DELETE FROM t WHERE id = 499 OR CONCAT(id * 100, REPEAT('x', 400)) IN ({keys})"));
+    assert_eq!(rows(&mut client, "SELECT COUNT(*), MIN(id) FROM t"), "484,15");
+}
+
+#[test]
 fn the_spill_limit_fails_only_the_statement() {
     for (limit, number) in [(100_000, 1021), (0, 1038)] {
         let (mut client, spill, _) = spilling(limit);
