@@ -284,6 +284,7 @@ impl Datum {
     pub fn sort_order(&self, other: &Datum) -> Ordering {
         match (self, other) {
             (Datum::Int(a), Datum::Int(b)) => a.cmp(b),
+            (Datum::Decimal(a), Datum::Decimal(b)) if a.scale == b.scale => a.digits.cmp(&b.digits),
             (Datum::Null, Datum::Null) => Ordering::Equal,
             (Datum::Null, _) => Ordering::Less,
             (_, Datum::Null) => Ordering::Greater,

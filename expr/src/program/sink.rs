@@ -1,6 +1,6 @@
 //! The result that a step collects.
 
-use std::mem::take;
+use std::{cmp::Ordering, mem::take};
 
 use super::Output;
 use crate::{
@@ -8,7 +8,7 @@ use crate::{
     codec::{put_batch, put_datum, put_length},
     error::{SqlError, codes},
     expression::{Context, Expr},
-    group::Groups,
+    group::{Accumulator, Grouping, Groups},
     sort::{SortKey, compare_rows, merge_sort},
     value::Datum,
 };
@@ -17,6 +17,9 @@ use crate::{
 pub(super) const ROW_BYTES_MAX: usize = 16 << 20;
 /// Counted for each encoded value and row, because they take much more memory once they are decoded.
 const OVERHEAD: usize = 8;
+/// A step stops grouping if so many rows have made nearly as many groups. Hashing would cost more than it saves.
+const TRIAL_ROWS: usize = 256;
+const TRIAL_GROUPS_MAX: usize = TRIAL_ROWS - TRIAL_ROWS / 32;
 
 #[derive(Debug)]
 pub(super) enum Sink<'p> {
@@ -27,7 +30,12 @@ pub(super) enum Sink<'p> {
         len: usize,
     },
     Top(Top<'p>),
-    Groups(Groups<'p>),
+    Groups {
+        grouping: &'p Grouping,
+        groups: Groups<'p>,
+        added: usize,
+    },
+    Ungrouped(Ungrouped<'p>),
 }
 
 impl<'p> Sink<'p> {
@@ -47,7 +55,7 @@ impl<'p> Sink<'p> {
                     is_key
                 }),
             }),
-            Output::Groups(grouping) => Sink::Groups(Groups::new(grouping)),
+            Output::Groups(grouping) => Sink::Groups { grouping, groups: Groups::new(grouping), added: 0 },
         }
     }
 
@@ -58,21 +66,24 @@ impl<'p> Sink<'p> {
             Sink::Rows { values, encoded, len } => {
                 let start = encoded.len();
                 for value in *values {
-                    match value {
-                        Expr::Column(column, _) => put_datum(&row[*column], encoded),
-                        _ => put_datum(&value.evaluate(row, context)?, encoded),
-                    }
+                    put_value(value, row, context, encoded)?;
                     check_size(encoded.len() - start)?;
                 }
                 *len += 1;
                 Ok(encoded.len() - start)
             }
             Sink::Top(top) => top.push(row, context),
-            Sink::Groups(groups) => {
+            Sink::Groups { grouping, groups, added } => {
                 let before = groups.bytes();
                 groups.add(row, context)?;
-                check_size(groups.bytes().saturating_sub(before))
+                let copied = check_size(groups.bytes().saturating_sub(before))?;
+                *added += 1;
+                if *added == TRIAL_ROWS && groups.len() > TRIAL_GROUPS_MAX {
+                    *self = Sink::Ungrouped(Ungrouped::after(grouping, groups));
+                }
+                Ok(copied)
             }
+            Sink::Ungrouped(ungrouped) => ungrouped.push(row, context),
         }
     }
 
@@ -80,7 +91,8 @@ impl<'p> Sink<'p> {
         match self {
             Sink::Rows { len, .. } => *len,
             Sink::Top(top) => top.rows.len(),
-            Sink::Groups(groups) => groups.len(),
+            Sink::Groups { groups, .. } => groups.len(),
+            Sink::Ungrouped(ungrouped) => ungrouped.len,
         }
     }
 
@@ -89,25 +101,40 @@ impl<'p> Sink<'p> {
         match self {
             Sink::Rows { values, encoded, len } => encoded.len() + len * (values.len() + 1) * OVERHEAD,
             Sink::Top(top) => top.bytes,
-            Sink::Groups(groups) => groups.bytes(),
+            Sink::Groups { groups, .. } => groups.bytes(),
+            Sink::Ungrouped(Ungrouped { width, encoded, len, .. }) => {
+                encoded.len() + len * (width + 1) * OVERHEAD
+            }
         }
     }
 
     /// Appends the result as a batch.
     pub fn encode(self, out: &mut Vec<u8>) {
         match self {
-            Sink::Rows { values, encoded, len } => {
-                put_length(values.len(), out);
-                put_length(len, out);
-                out.extend_from_slice(&encoded);
-            }
+            Sink::Rows { values, encoded, len } => put_encoded(values.len(), len, &encoded, out),
+            Sink::Ungrouped(Ungrouped { width, encoded, len, .. }) => put_encoded(width, len, &encoded, out),
             Sink::Top(mut top) => {
                 top.prune();
                 put_batch(&top.rows, out);
             }
-            Sink::Groups(mut groups) => put_batch(&groups.take_partial(0..groups.len()), out),
+            Sink::Groups { mut groups, .. } => put_batch(&groups.take_partial(0..groups.len()), out),
         }
     }
+}
+
+fn put_encoded(width: usize, len: usize, values: &[u8], out: &mut Vec<u8>) {
+    put_length(width, out);
+    put_length(len, out);
+    out.extend_from_slice(values);
+}
+
+#[inline]
+fn put_value(value: &Expr, row: &[Datum], context: &Context<'_>, out: &mut Vec<u8>) -> Result<(), SqlError> {
+    match value {
+        Expr::Column(column, _) => put_datum(&row[*column], out),
+        _ => put_datum(&value.evaluate(row, context)?, out),
+    }
+    Ok(())
 }
 
 #[inline]
@@ -120,6 +147,53 @@ fn too_large() -> SqlError {
     let text =
         format!("Out of sort memory: a row that a data node returns can have at most {ROW_BYTES_MAX} bytes");
     SqlError::new(codes::OUT_OF_SORT_MEMORY, text)
+}
+
+/// Encoded partial groups, to which each further row is added as a group of its own.
+#[derive(Debug)]
+pub(super) struct Ungrouped<'p> {
+    grouping: &'p Grouping,
+    accumulators: Vec<Accumulator<'p>>,
+    /// A buffer for the state of one aggregate.
+    state: Vec<Datum>,
+    width: usize,
+    encoded: Vec<u8>,
+    len: usize,
+}
+
+impl<'p> Ungrouped<'p> {
+    #[cold]
+    fn after(grouping: &'p Grouping, groups: &mut Groups<'p>) -> Ungrouped<'p> {
+        let (partials, mut encoded) = (groups.take_partial(0..groups.len()), Vec::new());
+        partials.values().iter().for_each(|value| put_datum(value, &mut encoded));
+        let accumulators = grouping.aggregates.iter().map(Accumulator::new).collect();
+        Ungrouped {
+            grouping,
+            accumulators,
+            state: Vec::new(),
+            width: partials.width(),
+            encoded,
+            len: partials.len(),
+        }
+    }
+
+    fn push(&mut self, row: &[Datum], context: &Context<'_>) -> Result<usize, SqlError> {
+        let start = self.encoded.len();
+        for (key, _) in &self.grouping.keys {
+            put_value(key, row, context, &mut self.encoded)?;
+            check_size(self.encoded.len() - start)?;
+        }
+        for (aggregate, accumulator) in self.grouping.aggregates.iter().zip(&mut self.accumulators) {
+            if !aggregate.distinct {
+                accumulator.add(row, context)?;
+            }
+            accumulator.take_partial(&mut self.state);
+            self.state.iter().for_each(|value| put_datum(value, &mut self.encoded));
+            check_size(self.encoded.len() - start)?;
+        }
+        self.len += 1;
+        Ok(self.encoded.len() - start)
+    }
 }
 
 /// The first `count` rows of an order, and some candidates that arrived since the last pruning.
@@ -141,6 +215,14 @@ pub(super) struct Top<'p> {
 impl Top<'_> {
     fn push(&mut self, row: &[Datum], context: &Context<'_>) -> Result<usize, SqlError> {
         let Some(last) = self.count.checked_sub(1) else { return Ok(0) };
+        // Most rows lose by their first key, which then need not be copied.
+        if let (true, Some(key)) = (self.is_pruned, self.order.first())
+            && let Expr::Column(column, _) = self.values[key.column]
+            && row[column].sort_order(&self.rows.row(last)[key.column])
+                == if key.descending { Ordering::Less } else { Ordering::Greater }
+        {
+            return Ok(0);
+        }
         for key in self.order {
             self.values[key.column].evaluate_into(row, context, &mut self.candidate[key.column])?;
         }

@@ -51,18 +51,20 @@ pub(super) async fn open<'e>(
 }
 
 /// Replaces `key` by the folded values of these expressions.
-pub(super) fn folded_key(
+fn folded_key(
     keys: &[(Expr, Folding)],
     row: &[Datum],
     env: &Env<'_>,
     key: &mut Vec<Datum>,
 ) -> Result<(), SqlError> {
-    key.clear();
-    evaluate_into(keys.iter().map(|(expr, _)| expr), row, &env.context, key)?;
-    for (value, (_, folding)) in
-        key.iter_mut().zip(keys).filter(|(_, (_, folding))| *folding != Folding::None)
-    {
-        *value = folding.apply(value);
+    key.resize(keys.len(), Datum::Null);
+    let mut computed = Vec::new();
+    let exprs = keys.iter().map(|(expr, _)| expr).filter(|expr| !matches!(expr, Expr::Column(..)));
+    evaluate_into(exprs, row, &env.context, &mut computed)?;
+    let mut computed = computed.iter();
+    for ((expr, folding), folded) in keys.iter().zip(key) {
+        let value = if let Expr::Column(column, _) = expr { row.get(*column) } else { computed.next() };
+        folding.apply_into(value.unwrap_or(&Datum::Null), folded);
     }
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use twofold_expr::{
     batch::Batch,
     program,
-    sort::{SortKey, compare_rows},
+    sort::{Prefix, SortKey, compare_rows},
 };
 
 use super::{
@@ -147,9 +147,13 @@ impl Sorter {
         let empty = Batch::new(self.unsorted.width());
         let mut rows = std::mem::replace(&mut self.unsorted, empty);
         self.unsorted_bytes = 0;
-        let mut order: Vec<usize> = (0..rows.len()).collect();
-        order.sort_by(|a, b| compare_rows(rows.row(*a), rows.row(*b), &self.order));
-        order.truncate(usize::try_from(self.limit).unwrap_or(usize::MAX));
+        let mut entries: Vec<(Prefix, usize)> =
+            rows.rows().map(|row| Prefix::of(row, &self.order)).zip(0..).collect();
+        entries.sort_by(|(first, a), (second, b)| {
+            first.compare(second).unwrap_or_else(|| compare_rows(rows.row(*a), rows.row(*b), &self.order))
+        });
+        let limit = usize::try_from(self.limit).unwrap_or(usize::MAX);
+        let order: Vec<usize> = entries.into_iter().map(|(_, index)| index).take(limit).collect();
         leading_columns(&mut rows, Some(&order), width)
     }
 
@@ -218,68 +222,91 @@ struct Cursor {
 }
 
 impl Cursor {
-    /// Loads the next block if this one is used up. Returns whether there is a row.
-    async fn fill(&mut self) -> Result<bool, SqlError> {
+    /// Loads the next block if this one is used up. The batch is empty at the end of the run.
+    async fn fill(&mut self) -> Result<(), SqlError> {
         while self.next == self.batch.len() {
             (self.batch, self.next) = (Batch::default(), 0);
-            let Some(block) = self.rest.pop_front() else { return Ok(false) };
+            let Some(block) = self.rest.pop_front() else { break };
             self.batch = block.into_batch().await?;
         }
-        Ok(true)
+        Ok(())
     }
 }
 
-/// A merge of runs. Of equal rows, that of the earlier run comes first.
+/// A run in a merge, with the prefix of its next row; `None` once it is used up.
+#[derive(Clone, Copy)]
+struct Contender {
+    cursor: usize,
+    prefix: Option<Prefix>,
+}
+
+/// A merge of runs, by a tree of losers. Of equal rows, that of the earlier run comes first.
 struct Merge<'o> {
     cursors: Vec<Cursor>,
-    /// A binary heap of the cursors that have rows left.
-    heap: Vec<usize>,
+    /// The winner, and then the loser of each match. The parent of node `i` is `i / 2`, and cursor `c` is node `cursors.len() + c`.
+    tree: Vec<Contender>,
     order: &'o [SortKey],
     left: u64,
 }
 
 impl<'o> Merge<'o> {
     async fn new(runs: Vec<Run>, order: &'o [SortKey], limit: u64) -> Result<Merge<'o>, SqlError> {
-        let mut merge = Merge { cursors: Vec::new(), heap: Vec::new(), order, left: limit };
+        let (count, none) = (runs.len(), Contender { cursor: 0, prefix: None });
+        let mut merge = Merge { cursors: Vec::new(), tree: vec![none; count.max(1)], order, left: limit };
+        let mut winners = vec![none; count];
         for rest in runs {
             let mut cursor = Cursor { rest, batch: Batch::default(), next: 0 };
-            if cursor.fill().await? {
-                merge.heap.push(merge.cursors.len());
-                merge.cursors.push(cursor);
-            }
+            cursor.fill().await?;
+            merge.cursors.push(cursor);
+            winners.push(merge.contender(merge.cursors.len() - 1));
         }
-        (0..merge.heap.len() / 2).rev().for_each(|at| merge.sift_down(at));
+        for node in (1..count).rev() {
+            let (a, b) = (winners[2 * node], winners[2 * node + 1]);
+            (winners[node], merge.tree[node]) = if merge.is_before(&a, &b) { (a, b) } else { (b, a) };
+        }
+        merge.tree[0] = winners.get(1).copied().unwrap_or(none);
         Ok(merge)
     }
 
-    fn sift_down(&mut self, mut at: usize) {
+    #[inline]
+    fn contender(&self, cursor: usize) -> Contender {
+        let Cursor { batch, next, .. } = &self.cursors[cursor];
+        Contender { cursor, prefix: (*next < batch.len()).then(|| Prefix::of(batch.row(*next), self.order)) }
+    }
+
+    #[inline]
+    fn is_before(&self, a: &Contender, b: &Contender) -> bool {
+        let (Some(first), Some(second)) = (&a.prefix, &b.prefix) else { return a.prefix.is_some() };
         let row = |cursor: usize| self.cursors[cursor].batch.row(self.cursors[cursor].next);
-        let is_before = |a: usize, b: usize| compare_rows(row(a), row(b), self.order).then(a.cmp(&b)).is_lt();
-        loop {
-            let mut child = 2 * at + 1;
-            if child + 1 < self.heap.len() && is_before(self.heap[child + 1], self.heap[child]) {
-                child += 1;
+        let by_rows = || compare_rows(row(a.cursor), row(b.cursor), self.order).then(a.cursor.cmp(&b.cursor));
+        first.compare(second).unwrap_or_else(by_rows).is_lt()
+    }
+
+    /// Repeats the matches of the winner after its cursor has advanced.
+    fn replay(&mut self) {
+        let mut winner = self.contender(self.tree[0].cursor);
+        let mut node = (self.cursors.len() + winner.cursor) / 2;
+        while node > 0 {
+            if self.is_before(&self.tree[node], &winner) {
+                std::mem::swap(&mut self.tree[node], &mut winner);
             }
-            if child >= self.heap.len() || is_before(self.heap[at], self.heap[child]) {
-                return;
-            }
-            self.heap.swap(at, child);
-            at = child;
+            node /= 2;
         }
+        self.tree[0] = winner;
     }
 
     /// The next rows, with their first `width` columns, up to about so many bytes.
     async fn next(&mut self, width: usize, bytes: usize) -> Result<Option<Batch>, SqlError> {
         let mut output = Output::new(width);
-        while let Some(&least) = self.heap.first().filter(|_| self.left > 0) {
-            let cursor = &mut self.cursors[least];
+        while self.tree[0].prefix.is_some() && self.left > 0 {
+            let cursor = &mut self.cursors[self.tree[0].cursor];
             let is_full =
                 output.push(cursor.batch.row_mut(cursor.next)[..width].iter_mut().map(std::mem::take));
             (cursor.next, self.left) = (cursor.next + 1, self.left - 1);
-            if cursor.next == cursor.batch.len() && !cursor.fill().await? {
-                self.heap.swap_remove(0);
+            if cursor.next == cursor.batch.len() {
+                cursor.fill().await?;
             }
-            self.sift_down(0);
+            self.replay();
             if is_full || output.bytes >= bytes {
                 break;
             }

@@ -271,6 +271,35 @@ fn a_program_must_fit_the_schema() {
     assert!(program(Output::Rows(vec![column(6)])).check().is_err());
 }
 
+#[test]
+fn a_step_stops_grouping_keys_that_do_not_repeat() {
+    let aggregate = |kind, argument| Aggregate {
+        kind,
+        argument,
+        distinct: false,
+        collation: Collation::Binary,
+        concat: None,
+    };
+    let aggregates =
+        vec![aggregate(AggregateKind::Count, None), aggregate(AggregateKind::Sum, Some(column(0)))];
+    let grouping = Grouping { keys: vec![(column(1), Folding::None)], aggregates };
+    for (keys, partials) in [(100, 100), (400, 1000)] {
+        let row = |id: i64| {
+            [Datum::Int(id), Datum::Int(id % keys)].into_iter().chain(vec![Datum::Null; 4]).collect()
+        };
+        let rows: Vec<Vec<Datum>> = (0..1000).map(row).collect();
+        let (mut merged, mut whole, context) =
+            (Groups::new(&grouping), Groups::new(&grouping), Context::default());
+        let found = Stored::new(&rows).run(&program(Output::Groups(grouping.clone())), UNLIMITED);
+        assert_eq!(found.len(), partials);
+        found.iter().for_each(|partial| merged.merge(partial, &context).unwrap());
+        for row in &rows {
+            whole.add(row, &context).unwrap();
+        }
+        assert_eq!(merged.take_final(0..merged.len(), &context), whole.take_final(0..whole.len(), &context));
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]
 
