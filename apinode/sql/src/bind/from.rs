@@ -408,6 +408,7 @@ impl Binder<'_> {
                     left = self.factor(sources, &join.relation, names)?;
                     continue;
                 }
+                Operator::FullOuter(_) => return Err(SqlError::not_supported("FULL JOIN")),
                 _ => return Err(SqlError::not_supported("this form of join")),
             };
             refuse([(join.global, "GLOBAL joins")])?;

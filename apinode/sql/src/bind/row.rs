@@ -15,6 +15,7 @@ use crate::{
     collation::Coercibility,
     error::SqlError,
     expression::{Binary, Expr, Function, Unary},
+    types::SqlType,
     value::Datum,
 };
 
@@ -23,7 +24,7 @@ use crate::{
 enum Match {
     /// Those that equal the row.
     Certain,
-    /// Also those that differ from it only where either has NULL.
+    /// Those that differ from it only where either has NULL. Equal ones may be missed.
     Possible,
 }
 
@@ -43,8 +44,13 @@ impl Binder<'_> {
                 Ok(Expr::All(all))
             }
             Ast::InSubquery { expr, subquery, negated } if let Ast::Tuple(row) = &**expr => {
-                let wanted = if *negated { Match::Possible } else { Match::Certain };
-                Ok(self.has_match(&self.row(row, names)?, subquery, wanted, names)?.negated(*negated))
+                let row = self.row(row, names)?;
+                let certain = self.has_match(&row, subquery, Match::Certain, names)?;
+                if !negated {
+                    return Ok(certain);
+                }
+                let possible = self.copy(|| self.has_match(&row, subquery, Match::Possible, names))?;
+                Ok(Expr::All(vec![certain.negated(true), possible.negated(true)]))
             }
             _ => self.condition(condition, names),
         }
@@ -98,16 +104,37 @@ impl Binder<'_> {
         wanted: Match,
         names: &Names<'_>,
     ) -> Result<Expr, SqlError> {
+        let mut select = self.rows_of(query, names)?;
+        let equal = self.compare_inside(&mut select, row, Binary::Equal, names)?;
+        if wanted == Match::Certain {
+            select.require(equal);
+            return self.has_row(select, names);
+        }
+        // No hash table can find such rows, so the subquery runs for each row. Without a NULL on either side, it ends at once.
+        let mut nulls = self.rows_of(query, names)?;
+        nulls.require(any_null(nulls.output.iter().map(|output| output.expr.clone())));
+        let has_null = Expr::Any(vec![any_null(row.iter().cloned()), self.has_row(nulls, names)?]);
+        self.copied(&has_null)?;
+        select.given.push(Given::Outer(has_null));
+        select.require(Expr::Given(select.given.len() - 1, SqlType::BIGINT));
+        select.require(Expr::Unary(Unary::IsFalse, Box::new(equal)).negated(true));
+        self.has_row(select, names)
+    }
+
+    /// The subquery of IN, in a form to which conditions on its select list can be added.
+    fn rows_of(&self, query: &ast::Query, names: &Names<'_>) -> Result<Select, SqlError> {
         let mut select = self.query(query, Some(names))?;
         if select.limit.is_some() {
             return Err(SqlError::not_supported("LIMIT & IN/ALL/ANY/SOME subquery"));
         }
         (select.distinct, select.order) = (None, Vec::new());
-        let equal = self.compare_inside(&mut select, row, Binary::Equal, names)?;
-        select.require(match wanted {
-            Match::Certain => equal,
-            Match::Possible => Expr::Unary(Unary::IsFalse, Box::new(equal)).negated(true),
-        });
+        if select.group.is_some() || !select.windows.is_empty() {
+            select.make_derived();
+        }
+        Ok(select)
+    }
+
+    fn has_row(&self, mut select: Select, names: &Names<'_>) -> Result<Expr, SqlError> {
         select.output = only_output(constant(&Datum::Int(1)));
         self.answer(select, names, Answer::Exists, None)
     }
@@ -150,6 +177,10 @@ impl Binder<'_> {
         (select.given, select.applied) = (frame.given.take(), frame.applied.take());
         Ok(comparison)
     }
+}
+
+fn any_null(values: impl Iterator<Item = Expr>) -> Expr {
+    Expr::Any(values.map(|value| Expr::Unary(Unary::IsNull, Box::new(value))).collect())
 }
 
 fn only_output(expr: Expr) -> Vec<Output> {

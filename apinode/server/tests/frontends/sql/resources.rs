@@ -153,6 +153,26 @@ fn subqueries_and_recursions_may_outgrow_the_memory() {
 }
 
 #[test]
+fn not_in_with_a_row_scans_its_subquery_for_each_row_only_because_of_null() {
+    let (mut client, _) = client();
+    fill(&mut client);
+    let query = "SELECT COUNT(*) FROM t WHERE (s, n) NOT IN (SELECT s, n FROM t WHERE id >= 100)";
+    let scanned_rows = |client: &mut Client| -> u64 {
+        let plan = rows(client, &format!("EXPLAIN ANALYZE {query}"));
+        let scans = plan.lines().filter(|line| line.contains(" on t"));
+        let number = |line: &str, name: &str| {
+            line.rsplit_once(name).and_then(|(_, rest)| rest.split([' ', ')']).next()?.parse::<u64>().ok())
+        };
+        scans.filter_map(|line| Some(number(line, " rows=")? * number(line, " loops=")?)).sum()
+    };
+    assert_eq!(rows(&mut client, query), "100");
+    assert!((900..2000).contains(&scanned_rows(&mut client)));
+    client.done("UPDATE t SET s = NULL WHERE id IN (0, 104)");
+    // Row 0, and the 14 rows with the n of row 104, may now have a match.
+    assert_eq!(rows(&mut client, query), "85");
+}
+
+#[test]
 fn the_spill_limit_fails_only_the_statement() {
     for (limit, number) in [(100_000, 1021), (0, 1038)] {
         let (mut client, spill, _) = spilling(limit);
