@@ -1,6 +1,7 @@
 //! Connects the SQL executor to the cluster client, to temporary files and to Tokio.
 
 use std::{
+    rc::Rc,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -17,7 +18,7 @@ use twofold_apinode::{
             Route, TempFile, Transaction,
         },
         expression::{Context, Expr},
-        plan::{statistics::TableStatistics, tree::SystemSource},
+        plan::{query::Query as Plan, statistics::TableStatistics, tree::SystemSource},
     },
 };
 use twofold_client::{query::QueryScan, scan::Steps};
@@ -37,6 +38,8 @@ use super::{
 
 /// How long a statement runs before it lets the other connections of its thread have a turn.
 const TIME_SLICE: Duration = Duration::from_micros(500);
+/// The plans that a thread keeps for statements that are repeated.
+const RETAINED_PLANS_MAX: usize = 256;
 
 impl Runner {
     /// Runs a statement through the executor.
@@ -143,6 +146,16 @@ impl Backend for Runner {
 
     fn store_statistics(&mut self, statistics: Arc<TableStatistics>) {
         self.thread.server.statistics.store(statistics);
+    }
+
+    fn retain_plan(&mut self, plan: &Rc<Plan>) {
+        let (now, mut retained) = (self.clock(), self.thread.retained_plans.borrow_mut());
+        while retained.front().is_some_and(|(expires, _)| *expires <= now) {
+            retained.pop_front();
+        }
+        if retained.len() < RETAINED_PLANS_MAX {
+            retained.push_back((now + exec::PLAN_LIFETIME, plan.clone()));
+        }
     }
 
     fn reserve_ids<'a>(&'a mut self, table: &'a Schema, count: u64) -> Pending<'a, Result<u64, SqlError>> {

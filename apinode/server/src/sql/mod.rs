@@ -23,13 +23,14 @@ mod views;
 
 use std::{
     cell::RefCell,
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
     io,
     rc::Rc,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
+    time::Duration,
 };
 
 use tokio::net::{TcpListener, TcpStream};
@@ -40,6 +41,7 @@ use twofold_apinode::{
         budget::STATEMENT_MAX,
         error::{SqlError, codes},
         exec::Compiled,
+        plan::query::Query,
         session::Scope,
         wire::{packet::Packets, result},
     },
@@ -136,7 +138,12 @@ impl Server {
     /// What sessions of one thread share.
     pub(crate) fn thread(self: Arc<Server>, handle: Handle) -> Rc<Thread> {
         tokio::task::spawn_local(self.auth.clone().poll_accounts(handle.clone()));
-        Rc::new(Thread { server: self, handle, plans: RefCell::default() })
+        Rc::new(Thread {
+            server: self,
+            handle,
+            plans: RefCell::default(),
+            retained_plans: RefCell::default(),
+        })
     }
 
     /// What all connections together have counted.
@@ -174,6 +181,8 @@ pub(crate) struct Thread {
     handle: Handle,
     /// By what they hold for and their text.
     plans: RefCell<BTreeMap<(Scope, String), Plan>>,
+    /// Plans that were made with statistics, in the order in which they expire.
+    retained_plans: RefCell<VecDeque<(Duration, Rc<Query>)>>,
 }
 
 impl Frontend for Thread {

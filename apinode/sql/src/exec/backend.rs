@@ -1,6 +1,6 @@
 //! What the executor needs from its surroundings. The API node and the simulator each implement it.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{io, rc::Rc, sync::Arc, time::Duration};
 
 use twofold_cluster_client::{
     query::Query,
@@ -63,6 +63,9 @@ pub trait Backend {
 
     /// Stores a table's statistics.
     fn store_statistics(&mut self, statistics: Arc<TableStatistics>);
+
+    /// Keeps a plan alive for [`super::PLAN_LIFETIME`], if there is room, so that its statement can use it again.
+    fn retain_plan(&mut self, _plan: &Rc<crate::plan::query::Query>) {}
 
     /// Reserves `count` consecutive AUTO_INCREMENT values and returns the first.
     fn reserve_ids<'a>(&'a mut self, table: &'a Schema, count: u64) -> Pending<'a, Result<u64, SqlError>>;

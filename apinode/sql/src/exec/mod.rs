@@ -41,7 +41,7 @@ pub use self::{
     backend::{Backend, ClusterState, IndexScan, Replies, ResultWriter, Route, TempFile, Transaction},
     read::KEYS_AT_ONCE,
     rows::row_count,
-    statement::{Compiled, Execution, execute},
+    statement::{Compiled, Execution, PLAN_LIFETIME, execute},
     transaction::{Entered, Written},
 };
 use self::{lookup::KeySet, pipeline::Pipeline, spill::Spool, trace::Trace};

@@ -1,6 +1,12 @@
 //! Plans and runs a SELECT, INSERT, UPDATE, DELETE, EXPLAIN or ANALYZE TABLE.
 
-use std::{cell::OnceCell, collections::BTreeMap, ops::Deref, rc::Rc};
+use std::{
+    cell::{OnceCell, RefCell},
+    collections::BTreeMap,
+    ops::Deref,
+    rc::{Rc, Weak},
+    time::Duration,
+};
 
 use twofold_cluster_client::request::Isolation;
 use twofold_proto::collation::Collation;
@@ -20,19 +26,24 @@ use crate::{
     wire::result::{Done, ResultColumn},
 };
 
+/// How long a statement may reuse a plan that was made with statistics. Row counts are trusted for as long.
+pub const PLAN_LIFETIME: Duration = Duration::from_secs(1);
+
 /// A bound statement, with whatever its executions can share.
 #[derive(Debug)]
 pub struct Compiled {
     statement: Statement,
     /// Set if the plan depends on neither values nor statistics.
     query: OnceCell<Rc<Query>>,
+    /// Otherwise its latest plan, and when that expires. The backend owns the plan, because it holds large samples of tables.
+    latest: RefCell<(Weak<Query>, Duration)>,
     /// Set if the result's columns do not depend on values.
     columns: OnceCell<Vec<ResultColumn>>,
 }
 
 impl From<Statement> for Compiled {
     fn from(statement: Statement) -> Compiled {
-        Compiled { statement, query: OnceCell::new(), columns: OnceCell::new() }
+        Compiled { statement, query: OnceCell::new(), latest: RefCell::default(), columns: OnceCell::new() }
     }
 }
 
@@ -127,6 +138,15 @@ async fn plan(
     context: &Context<'_>,
     backend: &mut dyn Backend,
 ) -> Result<Rc<Query>, SqlError> {
+    // Placeholders change the estimates, and a transaction can hide rows from the data nodes. EXPLAIN shows the newest statistics.
+    let is_reusable = context.parameters.is_empty()
+        && backend.transaction().is_none()
+        && !joins_sets
+        && std::ptr::eq(statement, &compiled.statement);
+    let (latest, expires) = compiled.latest.borrow().clone();
+    if let Some(query) = latest.upgrade().filter(|_| is_reusable && backend.clock() < expires) {
+        return Ok(query);
+    }
     let query = Query::new(statement, context.parameters, execution.literals, joins_sets)?;
     let tables: Vec<BoundTable> = query.scans().into_iter().map(|scan| scan.table.clone()).collect();
     // Estimates evaluate constants, which must leave no warnings or side effects.
@@ -146,7 +166,15 @@ async fn plan(
         });
         facts.remote.extend((backend.cluster().has_query_scans && !is_hidden).then_some(id));
     }
-    Ok(Rc::new(query.optimized(&facts, &scratch)?.0))
+    let query = Rc::new(query.optimized(&facts, &scratch)?.0);
+    if is_reusable {
+        // The first execution retains nothing, because most texts never come again.
+        if !expires.is_zero() {
+            backend.retain_plan(&query);
+        }
+        compiled.latest.replace((Rc::downgrade(&query), backend.clock() + PLAN_LIFETIME));
+    }
+    Ok(query)
 }
 
 async fn run<'e>(

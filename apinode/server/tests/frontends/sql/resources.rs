@@ -173,6 +173,23 @@ fn not_in_with_a_row_scans_its_subquery_for_each_row_only_because_of_null() {
 }
 
 #[test]
+fn a_repeated_join_sees_new_rows_and_new_indexes() {
+    let (mut client, _) = client();
+    fill(&mut client);
+    let query = "SELECT COUNT(*) FROM t a JOIN t b ON b.n = a.id";
+    for round in 0..6 {
+        assert_eq!(rows(&mut client, query), (500 + round).to_string());
+        client.done(&format!("INSERT INTO t VALUES ({}, 'new', 1)", 1000 + round));
+        if round == 3 {
+            client.done("CREATE INDEX by_n ON t (n)");
+        }
+    }
+    client.done("BEGIN");
+    client.done("DELETE FROM t WHERE id >= 1000");
+    assert_eq!(rows(&mut client, query), "500");
+}
+
+#[test]
 fn the_spill_limit_fails_only_the_statement() {
     for (limit, number) in [(100_000, 1021), (0, 1038)] {
         let (mut client, spill, _) = spilling(limit);
