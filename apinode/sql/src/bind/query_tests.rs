@@ -68,10 +68,10 @@ fn a_subquery_of_a_grouped_query_runs_for_rows_only_if_rows_need_it() {
 }
 
 #[test]
-fn a_row_subquery_in_a_filter_is_one_exists() {
+fn a_row_subquery_becomes_exists() {
     let answers = |query| select(query).applied.iter().map(|apply| apply.subquery.answer).collect::<Vec<_>>();
     assert_eq!(answers("SELECT 1 FROM t WHERE n > 1 AND (a, c) IN (SELECT a, b FROM u)"), [Answer::Exists]);
-    assert_eq!(answers("SELECT 1 FROM t WHERE (a, c) NOT IN (SELECT a, b FROM u)"), [Answer::Exists]);
+    assert_eq!(answers("SELECT 1 FROM t WHERE (a, c) NOT IN (SELECT a, b FROM u)"), [Answer::Exists; 2]);
     assert_eq!(answers("SELECT (a, c) IN (SELECT a, b FROM u) FROM t"), [Answer::Exists; 2]);
 }
 

@@ -82,7 +82,7 @@ pub(super) fn refused(query: &str) -> String {
 #[test]
 fn what_is_not_supported_is_named() {
     let cases = [
-        ("SELECT * FROM t FULL JOIN t AS u ON t.a = u.a", "this form of join"),
+        ("SELECT * FROM t FULL JOIN t AS u ON t.a = u.a", "FULL JOIN"),
         ("SELECT a FROM t WHERE a IN (SELECT 1 LIMIT 1)", "LIMIT & IN/ALL/ANY/SOME subquery"),
         ("SELECT 1 INTO x", "SELECT INTO"),
         ("SELECT a FROM t FOR UPDATE SKIP LOCKED", "SKIP LOCKED"),
