@@ -54,6 +54,7 @@ def run_layers(runner: Runner, layers: set[str], options: argparse.Namespace) ->
 def soak(runner: Runner, options: argparse.Namespace) -> None:
     """Repeats the randomized layers until one fails or time is up. The last round is completed."""
     runner.run([Stage(soak_jobs())])
+    del os.environ["SIM_ALL_SEEDS"]
     os.environ.update(PROPTEST_CASES="4096", TWOFOLD_KILLS="300")
     deadline = time.monotonic() + options.soak * 60
     while not runner.total.failed and (remaining := deadline - time.monotonic()) > 0:
@@ -65,6 +66,8 @@ def main() -> int:
     options = parse_options()
     start = time.monotonic()
     runner = Runner(TARGET_DIR / "test-logs")
+    if options.soak:
+        os.environ["SIM_ALL_SEEDS"] = "1"
     try:
         run_layers(runner, QUICK_LAYERS if options.quick else set(options.layers or LAYERS), options)
         if options.soak and not runner.total.failed:

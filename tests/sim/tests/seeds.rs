@@ -23,6 +23,10 @@ use twofold_sim::{
 
 /// The fixed set.
 const SEEDS: u64 = STABLE_SEEDS;
+/// The part of it that always runs. Later seeds run until every rare path is reached, or all with `SIM_ALL_SEEDS` set.
+const FIRST_SEEDS: u64 = 100;
+/// Later seeds that reach rare paths. They run first, which usually makes the others unnecessary.
+const RARE_SEEDS: &[u64] = &[];
 /// A second fixed set has the seeds with query scans up to this one.
 const QUERY_SEEDS: u64 = SEEDS + 100;
 /// Fresh ones, besides.
@@ -133,16 +137,23 @@ struct Covered {
 }
 
 impl Covered {
+    fn missed<'r>(&self, rare: &[&'r str]) -> Vec<&'r str> {
+        rare.iter().copied().filter(|&name| self.marks.get(name).copied().unwrap_or(0) == 0).collect()
+    }
+
     fn assert_passed_through(&self, rare: &[&str]) {
         assert!(self.failed.is_empty(), "{}", self.failed.join("\n"));
         self.marks.iter().for_each(|(name, count)| println!("{count:9} {name}"));
-        let missed: Vec<_> =
-            rare.iter().filter(|&&name| self.marks.get(name).copied().unwrap_or(0) == 0).collect();
+        let missed = self.missed(rare);
         assert!(missed.is_empty(), "never happened: {missed:?}");
     }
 }
 
-fn run_all(seeds: impl Iterator<Item = u64> + Send) -> Covered {
+/// Runs seeds until `is_enough` holds for the latest seed and the results so far.
+fn run_until(
+    seeds: impl Iterator<Item = u64> + Send,
+    is_enough: impl Fn(u64, &Covered) -> bool + Sync,
+) -> Covered {
     let mut covered = Covered::default();
     run_many(threads(), seeds.map(Scenario::generate), |scenario, result| {
         covered.replicas.insert(scenario.config.replicas);
@@ -156,18 +167,30 @@ fn run_all(seeds: impl Iterator<Item = u64> + Send) -> Covered {
                 let faultless = scenario.profile == Profile::Calm;
                 assert!(faultless || report.faults >= FAULTS_MIN, "seed {seed}: {report:?}");
                 for (name, count) in report.marks {
+                    if count > 0 && covered.marks.get(&name).is_none_or(|earlier| *earlier == 0) {
+                        println!("first reached by seed {seed}: {name}");
+                    }
                     *covered.marks.entry(name).or_default() += count;
                 }
             }
         }
-        true
+        !is_enough(scenario.seed, &covered)
     });
     covered
 }
 
+fn run_all(seeds: impl Iterator<Item = u64> + Send) -> Covered {
+    run_until(seeds, |_, _| false)
+}
+
 #[test]
 fn the_fixed_set_of_seeds() {
-    let covered = run_all((1..=SEEDS).chain(kept()));
+    let early = [kept(), RARE_SEEDS.to_vec()].concat();
+    let seeds = early.iter().copied().chain((1..=SEEDS).filter(|seed| !early.contains(seed)));
+    let may_stop = env::var_os("SIM_ALL_SEEDS").is_none();
+    let covered = run_until(seeds, |seed, covered| {
+        may_stop && seed >= FIRST_SEEDS && !early.contains(&seed) && covered.missed(RARE).is_empty()
+    });
     covered.assert_passed_through(RARE);
     assert_eq!(covered.replicas, (1..=4).collect());
     assert_eq!(covered.groups, (1..=3).collect());
