@@ -15,6 +15,7 @@ use crate::{
     error::SqlError,
     expression::Expr,
     plan::{
+        band::Band,
         query::Query,
         tree::{ColumnId, JoinKind, JoinMethod, Node, Plan, Scan},
     },
@@ -77,7 +78,12 @@ pub(super) async fn explain<'e>(
         _ => None,
     };
     let trace = env.trace.take().unwrap_or_default();
-    let explainer = Explainer { query, trace: &trace, partitions: env.backend.cluster().partitions };
+    let explainer = Explainer {
+        query,
+        trace: &trace,
+        partitions: env.backend.cluster().partitions,
+        parameters: env.context.parameters,
+    };
     let (columns, rows) = if let Statement::ExplainTree { .. } = request {
         let mut text = action.map(|(kind, how, _)| format!("-> {kind}: {how}\n")).unwrap_or_default();
         explainer.tree(&query.root, usize::from(action.is_some()), &mut text);
@@ -134,6 +140,7 @@ struct Explainer<'x> {
     query: &'x Query,
     trace: &'x Trace,
     partitions: u16,
+    parameters: &'x [Datum],
 }
 
 impl Explainer<'_> {
@@ -221,8 +228,14 @@ impl Explainer<'_> {
             }
             Node::Window { .. } => "Window".into(),
             Node::Join(join) => {
+                let is_held = |column| {
+                    (column < join.inputs[0].columns.len()) == (join.method != JoinMethod::HashRight)
+                };
+                let has_band = || Band::of(&join.on, is_held, self.parameters).is_some();
                 let method = match join.method {
                     _ if report.is_remote => "join",
+                    _ if join.keys.is_empty() && has_band() => "range join",
+                    _ if join.keys.is_empty() => "nested loop join",
                     JoinMethod::Lookup => "lookup join",
                     JoinMethod::HashLeft => "hash join (hashes the first input)",
                     JoinMethod::HashRight => "hash join (hashes the second input)",

@@ -6,6 +6,7 @@ use twofold_expr::{batch::Batch, key::KeyTable};
 
 use super::{
     Env,
+    band::BandIndex,
     lookup::{KeyPart, KeySet},
     rows::evaluate_into,
     spill::{check_growth, reserve},
@@ -31,6 +32,8 @@ pub(super) struct HashTable {
     next: Vec<u32>,
     /// The rows whose key has no NULL.
     pub matchable: usize,
+    /// Replaces the keys in a join that has none. It is set once all rows are added.
+    pub band: Option<BandIndex>,
     row_bytes: usize,
     memory: Kept,
 }
@@ -57,7 +60,16 @@ pub(super) fn key_of<'a>(
 impl HashTable {
     pub fn new(env: &Env<'_>, width: usize, key_width: usize) -> HashTable {
         let (rows, keys, memory) = (Batch::new(width), KeyTable::new(key_width), env.context.keep());
-        HashTable { rows, keys, chains: Vec::new(), next: Vec::new(), matchable: 0, row_bytes: 0, memory }
+        HashTable {
+            rows,
+            keys,
+            chains: Vec::new(),
+            next: Vec::new(),
+            matchable: 0,
+            band: None,
+            row_bytes: 0,
+            memory,
+        }
     }
 
     /// Adds rows. Returns false if the table has outgrown the statement's memory.
@@ -84,12 +96,26 @@ impl HashTable {
         Ok((reserve(&mut self.memory, bytes) || is_small) && self.rows.len() < (END / 2) as usize)
     }
 
-    /// The numbers of the rows with this key, in the order in which they were added.
+    /// The numbers of the rows that may match a row of the other input, which has this key.
     #[inline]
-    pub fn matches(&self, key: Option<&[Datum]>) -> impl Iterator<Item = usize> + use<'_> {
-        let first = key.and_then(|key| self.keys.find(key)).map(|number| self.chains[number].0);
-        std::iter::successors(first, |row| Some(self.next[*row as usize]).filter(|next| *next != END))
-            .map(|row| row as usize)
+    pub fn matches<'a>(
+        &'a self,
+        key: Option<&[Datum]>,
+        other: &[Datum],
+        context: &Context<'_>,
+    ) -> impl Iterator<Item = usize> + use<'a> {
+        let mut in_band =
+            self.band.as_ref().map(|band| Box::new(band.candidates(&self.rows, other, context)));
+        let mut row = key.and_then(|key| self.keys.find(key)).map_or(END, |number| self.chains[number].0);
+        std::iter::from_fn(move || match &mut in_band {
+            Some(rows) => rows.next(),
+            None if row == END => None,
+            None => {
+                let current = row as usize;
+                row = self.next[current];
+                Some(current)
+            }
+        })
     }
 
     pub fn distinct_keys(&self) -> usize {

@@ -7,7 +7,9 @@ use twofold_cluster_client::query::QuerySource;
 use twofold_expr::{batch::Batch, bloom::BloomFilter, key, sort::SortKey};
 
 use super::{
-    BATCH_ROWS, Demand, Env, Flow, Halt, Opened, Output, Sink, finished,
+    BATCH_ROWS, Demand, Env, Flow, Halt, Opened, Output, Sink,
+    band::BandIndex,
+    finished,
     hash_table::{HashTable, estimated_keys, key_of},
     local_join,
     rows::all_hold,
@@ -245,6 +247,7 @@ impl<'e> Joiner<'e> {
             return self.lookup_join(other, env, sink).await;
         }
         let Some(of_build) = spilled else {
+            table.band = BandIndex::new(join, false, &table.rows, env).await?;
             return other
                 .each(env, async |env, batch| self.probe_with_left(&table, &batch, env, sink).await)
                 .await;
@@ -329,11 +332,12 @@ impl<'e> Joiner<'e> {
 
     async fn probe_chunk(
         &mut self,
-        table: HashTable,
+        mut table: HashTable,
         right: Right<'_>,
         env: &mut Env<'e>,
         sink: &mut dyn Sink<'e>,
     ) -> Flow {
+        table.band = BandIndex::new(self.join, true, &table.rows, env).await?;
         let mut chunk = Chunk { matched: vec![false; table.rows.len()], unmatched: table.matchable, table };
         let needs_all = self.extends();
         let mut is_settled = false;
@@ -371,7 +375,11 @@ impl<'e> Joiner<'e> {
     ) -> Flow {
         let (extends, mut buffer) = (self.extends(), Vec::new());
         for right in batch.rows() {
-            for index in chunk.table.matches(key_of(&self.keys[RIGHT], right, &env.context, &mut buffer)?) {
+            if chunk.table.band.is_some() {
+                env.pause().await?;
+            }
+            let key = key_of(&self.keys[RIGHT], right, &env.context, &mut buffer)?;
+            for index in chunk.table.matches(key, right, &env.context) {
                 let (left, had_match) = (chunk.table.rows.row(index), chunk.matched[index]);
                 if had_match && !extends && self.join.on.is_empty() {
                     // The other rows with this key were matched together with this one.
@@ -402,7 +410,11 @@ impl<'e> Joiner<'e> {
         let (extends, mut buffer) = (self.extends(), Vec::new());
         for left in batch.rows() {
             let mut has_match = false;
-            for index in table.matches(key_of(&self.keys[LEFT], left, &env.context, &mut buffer)?) {
+            if table.band.is_some() {
+                env.pause().await?;
+            }
+            let key = key_of(&self.keys[LEFT], left, &env.context, &mut buffer)?;
+            for index in table.matches(key, left, &env.context) {
                 let (right, mut is_full) = (table.rows.row(index), false);
                 if self.is_match(left, right, &env.context)? {
                     is_full = self.matched(left, right, std::mem::replace(&mut has_match, true), 0)?;

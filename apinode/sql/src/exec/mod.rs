@@ -10,6 +10,7 @@
 mod aggregate;
 mod apply;
 mod backend;
+mod band;
 mod distinct;
 mod explain;
 mod hash_table;

@@ -139,10 +139,9 @@ async fn plan(
     backend: &mut dyn Backend,
 ) -> Result<Rc<Query>, SqlError> {
     // Placeholders change the estimates, and a transaction can hide rows from the data nodes. EXPLAIN shows the newest statistics.
-    let is_reusable = context.parameters.is_empty()
-        && backend.transaction().is_none()
-        && !joins_sets
-        && std::ptr::eq(statement, &compiled.statement);
+    let is_explained = matches!(compiled.statement, Statement::Explain(_) | Statement::ExplainTree { .. });
+    let is_reusable =
+        context.parameters.is_empty() && backend.transaction().is_none() && !joins_sets && !is_explained;
     let (latest, expires) = compiled.latest.borrow().clone();
     if let Some(query) = latest.upgrade().filter(|_| is_reusable && backend.clock() < expires) {
         return Ok(query);

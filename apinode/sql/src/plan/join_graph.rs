@@ -34,7 +34,7 @@ pub(super) struct Input {
     pub is_convertible: bool,
     /// Its plan before optimization and the conditions pushed into it, if it contains a join.
     original: Option<(Plan, Vec<Expr>)>,
-    columns: BTreeSet<ColumnId>,
+    pub columns: BTreeSet<ColumnId>,
 }
 
 /// A condition that reads several inputs, or that cannot be pushed into one.

@@ -7,6 +7,7 @@ use twofold_proto::operation::LockMode;
 use super::{
     Access,
     access::{Choice, choose, is_by_own},
+    band::Band,
     conditions::column,
     estimate::{FETCH_ROW, HANDLE_ROW, REQUEST, SHIP_ROW, guess},
     join_graph::{Equality, Graph, Inputs},
@@ -340,7 +341,16 @@ impl Optimizer<'_> {
         let restricted = self.restricted(right, &columns, order.rows);
         let hash_left = restricted.cost + (1.5 * order.rows + restricted.rows) * HANDLE_ROW;
         let hash_right = right.total() + (order.rows + 1.5 * right.rows) * HANDLE_ROW;
+        // Without keys, each row meets all rows of the other input, unless that can be searched for a range.
+        let has_range = |is_right: bool| {
+            let is_own = |id| search.graph.inputs[step.input].columns.contains(&id) == is_right;
+            let conditions = step.on.iter().map(|at| &search.graph.conditions[*at].expr);
+            step.keys.is_empty()
+                && Band::of(conditions, is_own, self.context.parameters).is_some_and(|band| band.is_closed())
+        };
         match search.ordered_by {
+            _ if has_range(true) => (JoinMethod::HashRight, hash_right),
+            None if has_range(false) => (JoinMethod::HashLeft, hash_left),
             Some(_) if right.rows <= order.rows.max(100.0) && hash_right < hash_left => {
                 (JoinMethod::HashRight, hash_right)
             }

@@ -5,6 +5,7 @@
 //! `resolve` drops unused columns. A scan's access path ([`mod@access`], [`range`], [`lookup`]) is chosen when it runs.
 
 pub mod access;
+pub mod band;
 pub mod change;
 pub mod conditions;
 mod derived;

@@ -190,6 +190,37 @@ fn a_repeated_join_sees_new_rows_and_new_indexes() {
 }
 
 #[test]
+fn a_range_join_finds_the_pairs_of_a_nested_loop() {
+    let (mut client, ..) = spilling(1 << 30);
+    client.done("UPDATE t SET n = NULL WHERE id % 50 = 0");
+    let conditions =
+        ["b.id BETWEEN a.id + a.n AND a.id + 4.5", "a.id > b.id - 2 AND a.id <= b.id", "a.n >= b.id"];
+    for (condition, join) in
+        conditions.iter().flat_map(|condition| ["JOIN", "LEFT JOIN"].map(|join| (condition, join)))
+    {
+        let query = |on: &str| {
+            format!(
+                "SELECT COUNT(*), SUM(a.id * b.id), MAX(b.k) FROM t a {join} big b ON {on} WHERE a.id < 120"
+            )
+        };
+        let [searched, looped] = [query(condition), query(&format!("({condition}) IS TRUE"))];
+        assert!(
+            rows(&mut client, &format!("EXPLAIN FORMAT=TREE {searched}")).contains("range join"),
+            "{searched}"
+        );
+        assert!(
+            rows(&mut client, &format!("EXPLAIN FORMAT=TREE {looped}")).contains("nested loop join"),
+            "{looped}"
+        );
+        let expected = rows(&mut client, &looped);
+        for memory in ["268435456", "DEFAULT"] {
+            client.done(&format!("SET query_memory = {memory}"));
+            assert_eq!(rows(&mut client, &searched), expected, "{searched} with {memory}");
+        }
+    }
+}
+
+#[test]
 fn the_spill_limit_fails_only_the_statement() {
     for (limit, number) in [(100_000, 1021), (0, 1038)] {
         let (mut client, spill, _) = spilling(limit);
