@@ -25,8 +25,6 @@ use twofold_sim::{
 const SEEDS: u64 = STABLE_SEEDS;
 /// The part of it that always runs. Later seeds run until every rare path is reached, or all with `SIM_ALL_SEEDS` set.
 const FIRST_SEEDS: u64 = 100;
-/// Later seeds that reach rare paths. They run first, which usually makes the others unnecessary.
-const RARE_SEEDS: &[u64] = &[];
 /// A second fixed set has the seeds with query scans up to this one.
 const QUERY_SEEDS: u64 = SEEDS + 100;
 /// Fresh ones, besides.
@@ -167,9 +165,6 @@ fn run_until(
                 let faultless = scenario.profile == Profile::Calm;
                 assert!(faultless || report.faults >= FAULTS_MIN, "seed {seed}: {report:?}");
                 for (name, count) in report.marks {
-                    if count > 0 && covered.marks.get(&name).is_none_or(|earlier| *earlier == 0) {
-                        println!("first reached by seed {seed}: {name}");
-                    }
                     *covered.marks.entry(name).or_default() += count;
                 }
             }
@@ -185,7 +180,7 @@ fn run_all(seeds: impl Iterator<Item = u64> + Send) -> Covered {
 
 #[test]
 fn the_fixed_set_of_seeds() {
-    let early = [kept(), RARE_SEEDS.to_vec()].concat();
+    let early = kept();
     let seeds = early.iter().copied().chain((1..=SEEDS).filter(|seed| !early.contains(seed)));
     let may_stop = env::var_os("SIM_ALL_SEEDS").is_none();
     let covered = run_until(seeds, |seed, covered| {
