@@ -6,6 +6,7 @@ use std::sync::Arc;
 use twofold_proto::{
     config::ClusterConfig,
     error::Error,
+    format::ClusterVersion,
     ids::{Epoch, IndexId, ViewNumber, WorkerId},
     message::{Catalog, Life},
     time::{ClusterTime, Time},
@@ -28,6 +29,8 @@ pub enum ToWorker {
         /// What the worker may have of its `data_memory`.
         data_memory: u64,
     },
+    /// The cluster version known to the node has risen to this one. Precedes the catalog that announced it.
+    Version(ClusterVersion),
     /// The views up to this one are on this node's disk.
     Remembered(ViewNumber),
     /// The node may serve as primary before this time.

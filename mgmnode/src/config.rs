@@ -8,6 +8,8 @@ use toml::{
 };
 use twofold_proto::{
     config::{Address, ApiNodeConfig, ClusterConfig, DataNodeConfig, ManagementNodeConfig, MemcachedPrefix},
+    error::Error,
+    format::ClusterVersion,
     ids::NodeId,
     limits::{DATA_NODES_MAX, REPLICAS_MAX, WORKERS_MAX},
     schema::NAME_BYTES_MAX,
@@ -19,6 +21,8 @@ pub const NODE_ID_MAX: u16 = 255;
 const DATA_MEMORY_MIN: u64 = 16 << 20;
 /// Least [`ClusterConfig::redo_bytes`]: some segments, and room for checkpoints to keep pace.
 const REDO_MIN: u64 = 256 << 20;
+/// The minimum of `transaction_memory` and `snapshot_memory`, in bytes.
+const BUDGET_MIN: u64 = 1 << 20;
 const LOOPBACK: &str = "127.0.0.1";
 
 /// What `twofold.toml` can say: one key of one section.
@@ -54,6 +58,9 @@ settings! {
     "cluster": "epoch_ms" = "20", "duration of an epoch, 1 to 10000";
     "cluster": "lock_wait_timeout_ms" = "5000", "how long an operation waits for a lock, 1 to 3600000";
     "cluster": "idle_transaction_ms" = "60000", "idle time after which a transaction is rolled back, 1 to 86400000";
+    "cluster": "transaction_memory" = "\"512MiB\"", "memory of each data node for the locks and pending writes of open transactions, 1MiB or more";
+    "cluster": "snapshot_memory" = "\"256MiB\"", "memory of each data node for old row versions that snapshots need, 1MiB or more";
+    "cluster": "repeatable_read" = "\"serializable\"", "default behavior of SQL's REPEATABLE READ: \"serializable\" or \"snapshot\"";
     "mgm": "id" = "1", "management node ID, 1 to 255; without any [[mgm]] section, node 1 is implied";
     "mgm": "host" = "\"127.0.0.1\"", "host name or address at which other nodes reach this node";
     "mgm": "port" = "1186", "port for nodes, the command line and gRPC";
@@ -132,7 +139,8 @@ const NODES: &str = "the set of management and data nodes is fixed at the first 
 const LONGEST_VALUE: usize = 100;
 
 /// The settings of `[cluster]`, and their values as a file has them.
-fn cluster_settings(config: &ClusterConfig) -> [(&'static str, String); 11] {
+fn cluster_settings(config: &ClusterConfig) -> [(&'static str, String); 14] {
+    let repeatable_read = if config.snapshot_repeatable_read { "snapshot" } else { "serializable" };
     [
         ("name", format!("\"{}\"", config.name)),
         ("replicas", config.replicas.to_string()),
@@ -145,7 +153,29 @@ fn cluster_settings(config: &ClusterConfig) -> [(&'static str, String); 11] {
         ("epoch_ms", config.epoch_ms.to_string()),
         ("lock_wait_timeout_ms", config.lock_wait_timeout_ms.to_string()),
         ("idle_transaction_ms", config.idle_transaction_ms.to_string()),
+        ("transaction_memory", format!("\"{}\"", size_text(config.transaction_memory))),
+        ("snapshot_memory", format!("\"{}\"", size_text(config.snapshot_memory))),
+        ("repeatable_read", format!("\"{repeatable_read}\"")),
     ]
+}
+
+/// Checks that every node of a cluster at `version` knows the setting `key`.
+pub(crate) fn check_supported(key: &str, version: ClusterVersion) -> Result<(), Error> {
+    let since = match key {
+        "transaction_memory" | "snapshot_memory" | "repeatable_read" => ClusterVersion::V6,
+        _ => ClusterVersion::OLDEST,
+    };
+    if version < since { Err(version.unsupported(&format!("the setting `{key}`"), since)) } else { Ok(()) }
+}
+
+/// Returns `config` with defaults in place of the settings that `version` lacks.
+pub(crate) fn supported_part(config: &ClusterConfig, version: ClusterVersion) -> ClusterConfig {
+    if version >= ClusterVersion::V6 {
+        return config.clone();
+    }
+    let ClusterConfig { transaction_memory, snapshot_memory, snapshot_repeatable_read, .. } =
+        ClusterConfig::default();
+    ClusterConfig { transaction_memory, snapshot_memory, snapshot_repeatable_read, ..config.clone() }
 }
 
 /// The value of a setting of `[cluster]`, as a file has it.
@@ -218,7 +248,7 @@ pub fn quoted(value: &str) -> Result<String, String> {
     let value = value.trim().trim_matches('"');
     if value.len() > LONGEST_VALUE || !value.chars().all(|c| c.is_ascii_alphanumeric() || " _.+-".contains(c))
     {
-        return Err("the value must be a number, or a size such as 1GiB".into());
+        return Err("the value must be a number, a word, or a size such as 1GiB".into());
     }
     let is_number = value.bytes().all(|c| c.is_ascii_digit()) && !value.is_empty();
     Ok(if is_number { value.into() } else { format!("\"{value}\"") })
@@ -448,7 +478,28 @@ impl<'a> Reader<'a> {
             idle_transaction_ms: number("idle_transaction_ms", 1..=86_400_000, others.idle_transaction_ms),
             data_memory: self.size(cluster, "data_memory", DATA_MEMORY_MIN, others.data_memory),
             redo_bytes: self.size(cluster, "redo_bytes", REDO_MIN, others.redo_bytes),
+            transaction_memory: self.size(
+                cluster,
+                "transaction_memory",
+                BUDGET_MIN,
+                others.transaction_memory,
+            ),
+            snapshot_memory: self.size(cluster, "snapshot_memory", BUDGET_MIN, others.snapshot_memory),
+            snapshot_repeatable_read: self.snapshot_repeatable_read(cluster, others.snapshot_repeatable_read),
             ..others.clone()
+        }
+    }
+
+    fn snapshot_repeatable_read(&mut self, cluster: &Section<'a>, default: bool) -> bool {
+        let Some((value, line)) = self.value(cluster, "repeatable_read", true) else { return default };
+        match value.as_str() {
+            Some("serializable") => false,
+            Some("snapshot") => true,
+            _ => {
+                let wanted = "it must be \"serializable\" or \"snapshot\"";
+                self.fault(line, format!("`repeatable_read` is {}; {wanted}", shown(value)));
+                default
+            }
         }
     }
 

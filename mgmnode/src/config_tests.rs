@@ -36,6 +36,9 @@ fn the_example_is_complete_with_defaults() {
         epoch_ms: 20,
         lock_wait_timeout_ms: 5000,
         idle_transaction_ms: 60_000,
+        transaction_memory: 512 << 20,
+        snapshot_memory: 256 << 20,
+        snapshot_repeatable_read: false,
         version: 0,
         management_nodes: vec![ManagementNodeConfig {
             id: NodeId(1),
@@ -140,7 +143,8 @@ fn unknown_names_are_refused_with_the_nearest_known_one() {
         &[
             "2: unknown key `replicsa` in [cluster]; did you mean `replicas`?",
             "3: unknown key `foo` in [cluster]; [cluster] accepts name, replicas, data_memory, redo_bytes, flush_ms, heartbeat_ms, lease_ms, \
-             failure_ms, epoch_ms, lock_wait_timeout_ms, idle_transaction_ms",
+             failure_ms, epoch_ms, lock_wait_timeout_ms, idle_transaction_ms, transaction_memory, \
+             snapshot_memory, repeatable_read",
             "4: unknown section `cluser`; did you mean `cluster`?",
             "5: unknown section `other`; the sections are [cluster], [[mgm]], [[data]], [[api]], [[memcached]]",
             "12: unknown key `prt` in [[data]]; did you mean `port`?",
@@ -386,7 +390,10 @@ fn settings_are_changed_by_the_rules_of_the_file() {
             "`lease_ms` is 250; it must be at least 3 times heartbeat_ms = 100: 300 or more",
         ),
         ("lease_ms", "501", "`failure_ms` is 500; it must be at least lease_ms = 501"),
-        ("flush_ms", "1\nname = 'x'", "the value must be a number, or a size such as 1GiB"),
+        ("flush_ms", "1\nname = 'x'", "the value must be a number, a word, or a size such as 1GiB"),
+        ("transaction_memory", "512KiB", "`transaction_memory` is \"512KiB\"; the minimum is \"1MiB\""),
+        ("snapshot_memory", "0MiB", "`snapshot_memory` is \"0MiB\"; the minimum is \"1MiB\""),
+        ("repeatable_read", "on", "`repeatable_read` is \"on\"; it must be \"serializable\" or \"snapshot\""),
     ] {
         let refused = set(key, value).unwrap_err();
         assert!(refused.starts_with(refusal), "{key} = {value}: {refused}");

@@ -46,7 +46,7 @@ pub use self::{
     upgrade::Versions,
 };
 use crate::{
-    choice,
+    choice, config,
     events::Event,
     log::{LogWrite, Stored},
     notice::Notice,
@@ -448,6 +448,8 @@ impl ManagementNode {
         let upgraded = self.register.version() > version;
         if upgraded {
             self.version_raised(effects);
+            // Settings of the file that the previous version lacked can now be applied, or must be refused.
+            self.config_settled &= config::supported_part(&self.file, version) == self.file;
         }
         let (config, view, catalog) = before;
         if self.register.config() != config.as_ref() {
@@ -539,11 +541,11 @@ impl ManagementNode {
             return false;
         }
         if !self.config_settled {
-            match self.register.config_of(&self.file) {
-                _ if self.register.goes_by(&self.file) => {}
+            match self.usable_file().and_then(|file| Ok((self.register.config_of(&file)?, file))) {
                 Err(reason) => self.refuse_file(&reason),
-                Ok(next) => {
-                    let file = ClusterConfig { version: self.next_version(), ..self.file.clone() };
+                Ok((_, file)) if self.register.goes_by(&file) => {}
+                Ok((next, file)) => {
+                    let file = ClusterConfig { version: self.next_version(), ..file };
                     let event = self.config_event(&next);
                     self.config_settled = self.propose(Command::Config(Box::new(file)), vec![event]);
                     return self.config_settled;

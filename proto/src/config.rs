@@ -15,6 +15,10 @@ use crate::{
 pub const MANAGEMENT_PORT: u16 = 1186;
 /// The port of an API node's gRPC, where none is said.
 pub const GRPC_PORT: u16 = 50051;
+/// The default of [`ClusterConfig::transaction_memory`].
+pub const DEFAULT_TRANSACTION_MEMORY: u64 = 512 << 20;
+/// The default of [`ClusterConfig::snapshot_memory`].
+pub const DEFAULT_SNAPSHOT_MEMORY: u64 = 256 << 20;
 
 /// Where a process listens.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize, Encode, Decode)]
@@ -203,6 +207,30 @@ pub struct ClusterConfig {
     /// Tables of memcached's items beside `memcached`, in the order of the file.
     #[n(16)]
     pub memcached: Vec<MemcachedPrefix>,
+    /// Bytes per data node for the locks and pending writes of open transactions. Requires cluster version 6.
+    #[cbor(n(17), decode_with = "Decode::decode", nil = "present::<DEFAULT_TRANSACTION_MEMORY>")]
+    #[serde(skip, default = "constant::<DEFAULT_TRANSACTION_MEMORY>")]
+    pub transaction_memory: u64,
+    /// Bytes per data node for the old row versions that snapshots need. Requires cluster version 6.
+    #[cbor(n(18), decode_with = "Decode::decode", nil = "present::<DEFAULT_SNAPSHOT_MEMORY>")]
+    #[serde(skip, default = "constant::<DEFAULT_SNAPSHOT_MEMORY>")]
+    pub snapshot_memory: u64,
+    /// Whether SQL's REPEATABLE READ reads from a snapshot by default, instead of being serializable. The setting is
+    /// named `repeatable_read`. Requires cluster version 6.
+    #[cbor(n(19), default)]
+    #[serde(skip)]
+    pub snapshot_repeatable_read: bool,
+}
+
+/// Supplies serde with the value of a field that its frozen layout lacks.
+fn constant<const VALUE: u64>() -> u64 {
+    VALUE
+}
+
+/// Supplies minicbor with the value of a field that an older encoding lacks.
+#[allow(clippy::unnecessary_wraps, reason = "minicbor requires this signature")]
+fn present<const VALUE: u64>() -> Option<u64> {
+    Some(VALUE)
 }
 
 /// What holds where `twofold.toml` says nothing; without nodes.
@@ -226,6 +254,9 @@ impl Default for ClusterConfig {
             data_nodes: Vec::new(),
             api_nodes: Vec::new(),
             memcached: Vec::new(),
+            transaction_memory: DEFAULT_TRANSACTION_MEMORY,
+            snapshot_memory: DEFAULT_SNAPSHOT_MEMORY,
+            snapshot_repeatable_read: false,
         }
     }
 }
@@ -255,6 +286,9 @@ impl ClusterConfig {
             epoch_ms: other.epoch_ms,
             lock_wait_timeout_ms: other.lock_wait_timeout_ms,
             idle_transaction_ms: other.idle_transaction_ms,
+            transaction_memory: other.transaction_memory,
+            snapshot_memory: other.snapshot_memory,
+            snapshot_repeatable_read: other.snapshot_repeatable_read,
             version: other.version,
             ..self.clone()
         }

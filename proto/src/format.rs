@@ -38,6 +38,8 @@ impl ClusterVersion {
     pub const V4: ClusterVersion = ClusterVersion(4);
     /// Adds query scans and SQL views.
     pub const V5: ClusterVersion = ClusterVersion(5);
+    /// Adds the settings `transaction_memory`, `snapshot_memory` and `repeatable_read`.
+    pub const V6: ClusterVersion = ClusterVersion(6);
     /// The oldest version that this build supports.
     pub const OLDEST: ClusterVersion = ClusterVersion::V3;
     /// The newest version that this build supports. It announces this number in its handshakes.
@@ -57,11 +59,16 @@ impl ClusterVersion {
     /// The reason to refuse a schema change that a rolled-back node could not read.
     pub fn objection(self, change: &CatalogChange) -> Option<Error> {
         let (feature, since) = self.missing_feature(change)?;
+        Some(self.unsupported(&feature, since))
+    }
+
+    /// The error for using `feature`, which was introduced in version `since`, at this version.
+    pub fn unsupported(self, feature: &str, since: ClusterVersion) -> Error {
         let text = format!(
             "{feature} requires cluster version {since}, and the cluster stays at version {self} until you run \
              `twofold upgrade finalize`"
         );
-        Some(Error::new(ErrorCode::NotSupported, text))
+        Error::new(ErrorCode::NotSupported, text)
     }
 
     /// Names a feature of `change` that this version lacks, with the version that introduced it.

@@ -127,7 +127,10 @@ impl Node {
                 }
                 self.refresh_lease(now, effects);
             }
-            Word::Version(version) => self.storage.found_version = version,
+            Word::Version(version) => {
+                self.announce_version(version, effects);
+                self.storage.found_version = version;
+            }
             Word::Unreadable(text) => {
                 let reason = format!("cannot open the data directory: {text}. No file was changed");
                 self.leave(now, Exit { restart: false, refused: true, reason }, effects);
@@ -146,8 +149,16 @@ impl Node {
             _ => version,
         };
         if version > self.storage.published_version {
+            self.announce_version(version, effects);
             self.storage.published_version = version;
             effects.push(Effect::Disk(ToDisk::Upgrade(version)));
+        }
+    }
+
+    /// Sends `version` to the workers if it is higher than any recorded so far.
+    fn announce_version(&self, version: ClusterVersion, effects: &mut Vec<Effect>) {
+        if version > self.storage.version() {
+            self.tell(&ToWorker::Version(version), effects);
         }
     }
 

@@ -63,6 +63,7 @@ use twofold_proto::{
     counters,
     error::{Error, ErrorCode},
     figure::Figure,
+    format::ClusterVersion,
     ids::{
         Endpoint, Epoch, GroupId, Incarnation, NodeId, PartitionId, TableId, TransactionId, ViewNumber,
         WorkerId,
@@ -246,6 +247,8 @@ pub struct Worker {
     store: Store,
     schemas: BTreeMap<TableId, Arc<Schema>>,
     catalog_version: u64,
+    /// The highest cluster version that the node knows.
+    version: ClusterVersion,
     /// What the node was told of indexes: of which version they are built, and whether memory is short.
     indexes_told: (u64, bool),
     next_table: u32,
@@ -346,6 +349,7 @@ impl Worker {
             store: Store::new(config.partitions, data_memory),
             schemas: BTreeMap::new(),
             catalog_version: 0,
+            version: ClusterVersion::default(),
             indexes_told: (0, false),
             next_table: 0,
             unheard: BTreeSet::new(),
@@ -552,6 +556,7 @@ impl Worker {
                 self.config = config;
                 self.store.set_data_memory(data_memory);
             }
+            ToWorker::Version(version) => self.version = version,
             ToWorker::Remembered(view) => self.on_remembered(view),
             ToWorker::Lease(until) => self.lease_until = until,
             ToWorker::Fenced(life) => {

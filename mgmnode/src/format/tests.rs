@@ -61,6 +61,10 @@ fn config() -> ClusterConfig {
             values: vec!["v".into()],
             flags: Some("f".into()),
         }],
+        // The recordings predate these fields, so they must decode to the defaults.
+        transaction_memory: 512 << 20,
+        snapshot_memory: 256 << 20,
+        snapshot_repeatable_read: false,
     }
 }
 

@@ -3,6 +3,7 @@
 use twofold_proto::{
     config::ClusterConfig,
     error::{Error, ErrorCode},
+    ids::ViewNumber,
 };
 
 use super::{AdminReply, Effect, ManagementNode};
@@ -47,6 +48,7 @@ impl ManagementNode {
         if self.setting.is_some() {
             return Err(Error::new(ErrorCode::Overloaded, "another setting is being changed"));
         }
+        config::check_supported(key, self.register.version())?;
         let changed = config::change(present, [(key, &*value)].into_iter()).map_err(wrong)?;
         let text = |config| config::value(config, key).unwrap_or_default();
         let (before, after) = (text(present), text(&changed));
@@ -70,6 +72,24 @@ impl ManagementNode {
         }
         self.setting = Some(PendingSetting { request, done });
         Ok(())
+    }
+
+    /// This node's file, as it can be proposed at the cluster version.
+    ///
+    /// A new cluster gets its version with its first view, which needs a config. Until then, newer settings are left
+    /// out. The leader proposes the file again when the version rises.
+    ///
+    /// # Errors
+    /// If the file changes a setting that the version of an established cluster lacks.
+    pub(super) fn usable_file(&self) -> Result<ClusterConfig, String> {
+        let version = self.register.version();
+        let usable = config::supported_part(&self.file, version);
+        if self.register.view().number != ViewNumber::default() {
+            config::differences(&usable, &self.file)
+                .try_for_each(|(key, ..)| config::check_supported(key, version))
+                .map_err(|error| error.text.to_string())?;
+        }
+        Ok(usable)
     }
 
     /// The version of the next config.
@@ -121,7 +141,9 @@ impl ManagementNode {
         let Some(config) = self.register.config().filter(|_| !self.compared && !self.is_settling()) else {
             return;
         };
-        let differences: Vec<String> = config::differences(config, &self.file)
+        // Settings that the cluster version lacks are either about to be applied, or reported by the leader.
+        let file = config::supported_part(&self.file, self.register.version());
+        let differences: Vec<String> = config::differences(config, &file)
             .map(|(key, present, own)| format!("{key} is {present}, not {own}"))
             .collect();
         self.compared = true;

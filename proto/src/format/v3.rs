@@ -11,7 +11,10 @@ use std::{
 
 use crate::{
     collation::Collation,
-    config::{Address, ApiNodeConfig, ClusterConfig, DataNodeConfig, ManagementNodeConfig, MemcachedPrefix},
+    config::{
+        Address, ApiNodeConfig, ClusterConfig, DEFAULT_SNAPSHOT_MEMORY, DEFAULT_TRANSACTION_MEMORY,
+        DataNodeConfig, ManagementNodeConfig, MemcachedPrefix,
+    },
     error::{Error, ErrorCode},
     ids::{Epoch, GroupId, Incarnation, IndexId, NodeId, TableId, ViewNumber, WorkerId},
     message::{Catalog, CatalogChange, CatalogReq, FailedBuild, RegisterConf},
@@ -35,10 +38,12 @@ pub trait Layout: Sized {
 }
 
 /// Implements [`Layout`] for structs, from their fields in stored order. `later` fields are not written, and are read
-/// as their defaults.
+/// as the value after `=`, or as the default of their type.
 #[macro_export]
 macro_rules! v3_structs {
-    ($($type:ty { $($field:tt),* } $(later { $($later:ident),* })?;)*) => {$(
+    (@default) => { Default::default() };
+    (@default $value:expr) => { $value };
+    ($($type:ty { $($field:tt),* } $(later { $($later:ident $(= $value:expr)?),* })?;)*) => {$(
         impl $crate::format::v3::Layout for $type {
             fn write_v3(&self, out: &mut Vec<u8>) {
                 $($crate::format::v3::Layout::write_v3(&self.$field, out);)*
@@ -47,7 +52,7 @@ macro_rules! v3_structs {
             fn read_v3(reader: &mut $crate::wire::Reader<'_>) -> Result<Self, $crate::wire::Malformed> {
                 Ok(Self {
                     $($field: $crate::format::v3::Layout::read_v3(reader)?,)*
-                    $($($later: Default::default(),)*)?
+                    $($($later: $crate::v3_structs!(@default $($value)?),)*)?
                 })
             }
         }
@@ -104,6 +109,9 @@ v3_structs! {
         name, replicas, partitions, data_memory, redo_bytes, flush_ms, heartbeat_ms, lease_ms, failure_ms,
         epoch_ms, lock_wait_timeout_ms, idle_transaction_ms, version, management_nodes, data_nodes, api_nodes,
         memcached
+    } later {
+        transaction_memory = DEFAULT_TRANSACTION_MEMORY, snapshot_memory = DEFAULT_SNAPSHOT_MEMORY,
+        snapshot_repeatable_read
     };
 
     Member { node, incarnation, state, workers, restored };

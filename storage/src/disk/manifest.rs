@@ -172,7 +172,7 @@ mod tests {
             view: View::default(),
             catalog: Catalog::default(),
         };
-        for version in [ClusterVersion::V3, ClusterVersion::V4, ClusterVersion::V5] {
+        for version in [ClusterVersion::V3, ClusterVersion::V4, ClusterVersion::V5, ClusterVersion::V6] {
             let bytes = manifest.encode_for(version);
             assert_eq!(Manifest::read(&bytes), Ok((manifest.clone(), version)));
             for at in 0..bytes.len() {

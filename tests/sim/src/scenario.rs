@@ -363,9 +363,7 @@ impl Scenario {
             Mix::Uniques => Box::new(Users::new(users, patience(3, 2, 60), Uniques::default())),
             Mix::Remade => Box::new(Users::new(users, None, Remade::new(self.config.partitions))),
             Mix::Replies => Box::new(Users::new(users, patience(6, 2, 60), Replies::default())),
-            Mix::Queries => {
-                Box::new(Users::new(users, None, Queries::new(self.config.partitions, self.is_upgrade())))
-            }
+            Mix::Queries => Box::new(Users::new(users, None, Queries::new(self.config.partitions))),
             Mix::Sql => Box::new(Users::new(users, None, Sql::new(self.config.partitions))),
             Mix::Expiry => Box::new(Users::new(users, None, Expiry::new(CLOCKS_AHEAD))),
         }

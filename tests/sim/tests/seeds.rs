@@ -104,7 +104,6 @@ const RARE: &[&str] = &[
 const RARE_IN_QUERIES: &[&str] = &[
     "a query scan was checked",
     "a query scan was split after it had returned rows",
-    "a query scan was refused before an upgrade was finalized",
     "a step of a query scan waited for its turn",
     "an SQL query was checked",
     "an SQL transfer was checked",

@@ -302,7 +302,7 @@ impl Net {
                 workers.view = Some(view);
             }
             ToWorker::Catalog(catalog) => word(Word::Catalog(catalog.version)),
-            ToWorker::Config { .. } => {}
+            ToWorker::Config { .. } | ToWorker::Version(_) => {}
             ToWorker::Lease(until) => workers.lease = until,
             ToWorker::Fenced(life) => workers.fenced.push((now, life)),
             ToWorker::Disk(_) | ToWorker::Remembered(_) => {}

@@ -180,3 +180,50 @@ fn an_unreadable_stored_entry_prevents_the_start() {
         assert!(error.text.contains(&format!("log entry {index}: {reason}")), "{error}");
     }
 }
+
+fn with_version_6_settings(config: ClusterConfig) -> ClusterConfig {
+    ClusterConfig {
+        transaction_memory: 3 << 20,
+        snapshot_memory: 2 << 20,
+        snapshot_repeatable_read: true,
+        ..config
+    }
+}
+
+#[test]
+fn a_new_cluster_applies_the_newest_settings_of_its_file() {
+    let file = with_version_6_settings(cluster(3));
+    let mut driver = Driver::new(&file);
+    let [node, _] = ["11a", "12a"].map(|name| driver.data_node(life(name), 1..=3));
+    driver.until("a view", |driver| driver.probe_ref(node).view().is_some_and(|view| view.number.0 == 1));
+    driver.run(200);
+    let published = driver.probe_ref(node).config().unwrap();
+    assert_eq!(published, ClusterConfig { version: published.version, ..file });
+}
+
+#[test]
+fn new_settings_wait_for_the_cluster_version() {
+    let (mut driver, config, api) = upgraded_from(ClusterVersion::V5);
+    let set = |driver: &mut Driver| {
+        let command = AdminCommand::Set { key: "snapshot_memory".into(), value: Some("2MiB".into()) };
+        driver.ask(driver.leader().unwrap(), command)
+    };
+    let file = with_version_6_settings(config);
+    (1..=3).for_each(|id| restart(&mut driver, &file, id, NEW));
+    driver.run(4000);
+    let refused = set(&mut driver);
+    let expected = "the setting `snapshot_memory` requires cluster version 6";
+    assert!(
+        matches!(&refused, AdminReply::Refused(error) if error.text.starts_with(expected)),
+        "{refused:?}"
+    );
+    let log = driver.ask(1, AdminCommand::Log { after_ms: 0, most: usize::MAX });
+    let expected = "was rejected: the setting `transaction_memory` requires cluster version 6";
+    assert!(format!("{log:?}").contains(expected), "{log:?}");
+    assert!(!driver.probe_ref(api).config().unwrap().snapshot_repeatable_read);
+
+    assert_eq!(finalize(&mut driver), Ok(NEW));
+    let published = driver.probe_ref(api).config().unwrap();
+    assert_eq!(published, ClusterConfig { version: published.version, ..file });
+    assert!(matches!(set(&mut driver), AdminReply::Text(_)));
+}

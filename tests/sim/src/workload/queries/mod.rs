@@ -98,16 +98,14 @@ pub struct Scan {
 #[derive(Debug)]
 pub struct Queries {
     partitions: u16,
-    /// Whether the cluster version may be too old for query scans.
-    is_upgrade: bool,
     /// The highest acknowledged value of each counter.
     counters: BTreeMap<u64, u64>,
 }
 
 impl Queries {
     /// For a cluster with so many partitions.
-    pub fn new(partitions: u16, is_upgrade: bool) -> Queries {
-        Queries { partitions, is_upgrade, counters: BTreeMap::new() }
+    pub fn new(partitions: u16) -> Queries {
+        Queries { partitions, counters: BTreeMap::new() }
     }
 
     fn change(&self, user: &mut User<'_, Waits>) -> Step {
@@ -154,10 +152,6 @@ impl Queries {
                 let reply = Reply::decode(&reply).expect("the program cannot fail");
                 scan.rows.extend(reply.rows.rows().map(<[Datum]>::to_vec));
                 scan.examined += reply.examined;
-            }
-            Err(failure) if failure.error.code == ErrorCode::NotSupported && self.is_upgrade => {
-                user.record.mark("a query scan was refused before an upgrade was finalized");
-                return Step::Rest;
             }
             Err(failure) => {
                 assert_eq!(failure.error.code.class(), ErrorClass::Temporary, "{failure:?}");
