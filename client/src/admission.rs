@@ -59,7 +59,9 @@ pub fn operations(request: &Request) -> usize {
             operations.count.into()
         }
         Request::ScanStep { .. } | Request::RangeStep(_) | Request::QueryStep(_) => 1,
+        Request::Within(_, request) => operations(request),
         Request::Statement(_)
+        | Request::OpenSnapshot { .. }
         | Request::Status(_)
         | Request::Change(_)
         | Request::Inspect(_)

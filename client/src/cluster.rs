@@ -20,6 +20,7 @@ use twofold_cluster_client::{
 };
 use twofold_proto::{
     error::ErrorCode,
+    ids::TableSet,
     ids::{Endpoint, NodeId, WorkerId},
     message::{self, CatalogChange, Status},
     schema::Column,
@@ -36,6 +37,7 @@ use crate::{
     operation::{NewTable, Operation, Table},
     row::Outcome,
     scan::Scan,
+    snapshot::Snapshot,
     transaction::{Commit, Transaction},
 };
 
@@ -166,7 +168,13 @@ impl Builder {
         let permits = Semaphore::new(self.in_flight);
         let shared = Arc::new(Shared { threads, tables, next: AtomicUsize::new(0), permits });
         let durability = Durability::Memory;
-        let cluster = Cluster { shared, deadline: self.deadline, durability, in_flight: self.in_flight };
+        let cluster = Cluster {
+            snapshot: None,
+            shared,
+            deadline: self.deadline,
+            durability,
+            in_flight: self.in_flight,
+        };
         let serves = async {
             for thread in &cluster.shared.threads {
                 let mut serving = thread.handle.serving().subscribe();
@@ -267,6 +275,8 @@ pub struct Cluster {
     deadline: Option<Duration>,
     durability: Durability,
     in_flight: usize,
+    /// In a [`Snapshot`], the handle that all requests use.
+    snapshot: Option<Handle>,
 }
 
 impl Cluster {
@@ -289,7 +299,7 @@ impl Cluster {
         let threads = vec![Thread { handle, mailbox: Mailbox::new(), ended: Mutex::new(None) }];
         let permits = Semaphore::new(in_flight);
         let shared = Arc::new(Shared { threads, tables, next: AtomicUsize::new(0), permits });
-        Cluster { shared, deadline: None, durability: Durability::Memory, in_flight }
+        Cluster { shared, deadline: None, durability: Durability::Memory, snapshot: None, in_flight }
     }
 
     /// Connects to the cluster of these management nodes, with all else as usual. In a tokio runtime.
@@ -523,6 +533,15 @@ impl Cluster {
         Scan::new(self.clone(), table)
     }
 
+    /// Opens a snapshot of all tables. It contains every commit acknowledged before this call, and none begun after it returns.
+    ///
+    /// # Errors
+    /// If a data node does not respond in time, or the cluster version is below 6.
+    pub async fn snapshot(&self) -> Result<Snapshot, Error> {
+        let (handle, epoch) = self.handle().open_snapshot(TableSet::ALL, true).await?;
+        Ok(Snapshot { cluster: Cluster { snapshot: Some(handle), ..self.clone() }, epoch })
+    }
+
     /// What became of a transaction whose answer was lost. It can always be learned, unless that was asked for long ago.
     ///
     /// # Errors
@@ -554,6 +573,9 @@ impl Cluster {
 
     /// The way to one of the threads, each in turn.
     pub(crate) fn handle(&self) -> &Handle {
+        if let Some(handle) = &self.snapshot {
+            return handle;
+        }
         let threads = &self.shared.threads;
         let next = self.shared.next.fetch_add(1, Ordering::Relaxed);
         &threads[next % threads.len()].handle

@@ -20,12 +20,13 @@ use tokio::{
     },
 };
 use twofold_cluster_client::request::{
-    self, Answer, CatalogVersion, Failure, Operations, Options, Request, Results,
+    self, Answer, CatalogVersion, Failure, Operations, Options, Request, Results, Scope,
 };
 use twofold_proto::{
     config::MemcachedPrefix,
     error::{Error, ErrorCode},
     format::ClusterVersion,
+    ids::{Epoch, TableSet},
     message::{Catalog, FailedBuild},
     schema::Schema,
     sql_view::SqlView,
@@ -308,6 +309,9 @@ pub struct Handle {
     admission: Option<Admission>,
     pub(crate) clock: SharedClock,
     pub(crate) version: Arc<AtomicU16>,
+    scope: Option<Scope>,
+    /// The snapshot of that scope, which stays open while a handle has it.
+    _snapshot: Option<Arc<Transaction>>,
 }
 
 impl Handle {
@@ -320,7 +324,18 @@ impl Handle {
         let version = Arc::new(AtomicU16::new(ClusterVersion::OLDEST.0));
         let admission = None;
         (
-            Handle { submissions, tables, transactions, handed_out, serving, admission, clock, version },
+            Handle {
+                submissions,
+                tables,
+                transactions,
+                handed_out,
+                serving,
+                admission,
+                clock,
+                version,
+                scope: None,
+                _snapshot: None,
+            },
             receiver,
         )
     }
@@ -361,6 +376,37 @@ impl Handle {
         Transaction { handle, submissions: self.submissions.clone(), ended: false }
     }
 
+    /// A handle whose requests run in this scope.
+    #[must_use]
+    pub fn within(&self, scope: Scope) -> Handle {
+        Handle { scope: Some(scope), ..self.clone() }
+    }
+
+    /// Opens a snapshot; see [`Request::OpenSnapshot`]. Returns its epoch and a handle whose reads and scans see it. The snapshot
+    /// is closed when that handle and its clones are dropped.
+    ///
+    /// # Errors
+    /// If a data node does not respond, or the cluster version is below 6.
+    pub async fn open_snapshot(&self, tables: TableSet, is_exact: bool) -> Result<(Handle, Epoch), Failure> {
+        let name = self.new_transaction();
+        match self.submit(Request::OpenSnapshot { handle: name.handle, tables, is_exact }).await {
+            Answer::Snapshot(epoch) => Ok((
+                Handle {
+                    scope: Some(Scope::Snapshot(name.handle)),
+                    _snapshot: Some(Arc::new(name)),
+                    ..self.clone()
+                },
+                epoch,
+            )),
+            Answer::Failed(failure) => Err(failure),
+            other => Err(Error::new(
+                ErrorCode::Internal,
+                format!("unexpected response to a snapshot request: {other:?}"),
+            )
+            .into()),
+        }
+    }
+
     /// A handle whose requests have to be admitted. Without it all are.
     #[must_use]
     pub fn with_admission(self, admission: Admission) -> Handle {
@@ -396,6 +442,10 @@ impl Handle {
 
     /// Hands over a request that has been admitted, or has not.
     pub async fn begin_admitted(&self, request: Request, places: Result<Places, Error>) -> Pending {
+        let request = match self.scope {
+            Some(scope) => Request::Within(scope, Box::new(request)),
+            None => request,
+        };
         let (answer, receiver) = oneshot::channel();
         let reply = |_places| Reply { answer, handed_out: self.handed_out.clone(), _places };
         match places {

@@ -69,6 +69,7 @@ mod operation;
 pub mod query;
 mod row;
 pub mod scan;
+mod snapshot;
 #[cfg(test)]
 mod tests;
 mod transaction;
@@ -78,6 +79,7 @@ pub use error::{Error, Token};
 pub use operation::{Condition, Lock, NewTable, Operation, Table};
 pub use row::{Outcome, Row};
 pub use scan::{Rows, Scan};
+pub use snapshot::Snapshot;
 pub use transaction::{Commit, Savepoint, Transaction};
 pub use twofold_cluster_client::request::{Durability, Isolation};
 pub use twofold_proto::{

@@ -42,6 +42,11 @@ impl QueryScan {
         QueryScan { handle: handle.clone(), streams, pending: VecDeque::new(), held: None, in_call: false }
     }
 
+    /// Whether every reply has been returned.
+    pub fn is_finished(&self) -> bool {
+        self.streams.as_ref().is_ok_and(Streams::is_finished)
+    }
+
     /// The next encoded reply of any worker, in no particular order, or `None` at the end.
     ///
     /// # Errors

@@ -99,6 +99,8 @@ pub enum Word {
     Done(ViewNumber, Epoch),
     /// It has missed so many views before this one that it cannot go on: this life must end.
     Lost(ViewNumber),
+    /// Its epoch, which a snapshot may have advanced beyond the node's.
+    Epoch(Epoch),
     /// The watchdog's answer.
     Alive(u64),
 }

@@ -449,7 +449,7 @@ impl From<Failure> for SqlError {
         let code = match error.code {
             Malformed | Internal => codes::INTERNAL,
             NoSuchTable => codes::NO_SUCH_TABLE,
-            StaleSchema => codes::TABLE_CHANGED,
+            StaleSchema | TableChanged => codes::TABLE_CHANGED,
             IndexExists => codes::DUPLICATE_KEY_NAME,
             ColumnExists => codes::DUPLICATE_COLUMN,
             NoSuchIndex => codes::CANNOT_DROP_KEY,
@@ -464,7 +464,7 @@ impl From<Failure> for SqlError {
             NotSupported => codes::NOT_SUPPORTED,
             Deadlock | PrimaryChanged | NoSuchTransaction | TransactionFailed => codes::DEADLOCK,
             LockWaitTimeout | Timeout => codes::LOCK_WAIT_TIMEOUT,
-            NotServing | Overloaded | TooMany | NoLeader => codes::TEMPORARY,
+            NotServing | Overloaded | TooMany | NoLeader | SnapshotTooOld => codes::TEMPORARY,
             Stopping => codes::STOPPING,
             OutcomePending => codes::COMMIT_PENDING,
             TableFull => codes::TABLE_FULL,

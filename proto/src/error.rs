@@ -28,7 +28,7 @@ macro_rules! codes {
         }
 
         impl ErrorCode {
-            /// All codes, ascending.
+            /// All codes. Messages encode a code by its position here, so new ones are appended.
             pub const ALL: &[ErrorCode] = &[$(ErrorCode::$name),*];
 
             /// The code with this number.
@@ -98,7 +98,7 @@ codes! {
     /// The user may not do that.
     AccessDenied = 1020, Permanent, "have an administrator grant it: GRANT ALL ON database.* TO user";
 
-    /// An older transaction needed its locks.
+    /// It was aborted to resolve a deadlock.
     Deadlock = 2001, Temporary, "try the transaction again";
     /// A lock was not to be had in time.
     LockWaitTimeout = 2002, Temporary, "try the transaction again";
@@ -148,6 +148,11 @@ codes! {
 
     /// A broken promise of ours.
     Internal = 9001, Permanent, "report this as a bug and include the log";
+
+    /// The row versions that a snapshot needs are no longer available.
+    SnapshotTooOld = 2006, Temporary, "try again with a new snapshot";
+    /// A table or index is newer than the snapshot that reads it.
+    TableChanged = 2007, Temporary, "try again with a new snapshot";
 }
 
 impl fmt::Display for ErrorCode {
@@ -201,8 +206,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn codes_are_unique_and_ascend() {
-        assert!(ErrorCode::ALL.windows(2).all(|pair| (pair[0] as u16) < pair[1] as u16));
+    fn released_codes_keep_their_positions() {
+        assert!(ErrorCode::ALL[..=41].is_sorted() && ErrorCode::ALL[41] == ErrorCode::Internal);
         for &code in ErrorCode::ALL {
             assert_eq!(ErrorCode::from_number(code as u16), Some(code));
         }

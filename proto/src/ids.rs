@@ -179,6 +179,43 @@ impl fmt::Display for Epoch {
     }
 }
 
+/// A set of tables in one word. It may also contain tables that were never added.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct TableSet(u64);
+
+impl TableSet {
+    /// No table.
+    pub const EMPTY: TableSet = TableSet(0);
+    /// Every table.
+    pub const ALL: TableSet = TableSet(u64::MAX);
+
+    /// Adds a table.
+    #[inline]
+    pub fn insert(&mut self, table: TableId) {
+        self.0 |= 1 << (table.0 % 64);
+    }
+
+    /// Whether the table may have been added.
+    #[inline]
+    pub fn may_contain(self, table: TableId) -> bool {
+        self.0 >> (table.0 % 64) & 1 != 0
+    }
+
+    /// The tables of both sets.
+    #[must_use]
+    pub fn union(self, other: TableSet) -> TableSet {
+        TableSet(self.0 | other.0)
+    }
+}
+
+impl FromIterator<TableId> for TableSet {
+    fn from_iter<I: IntoIterator<Item = TableId>>(tables: I) -> TableSet {
+        let mut set = TableSet::EMPTY;
+        tables.into_iter().for_each(|table| set.insert(table));
+        set
+    }
+}
+
 /// One thread of one process: where a link begins or ends.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct Endpoint {

@@ -25,7 +25,7 @@ pub const INDEXES_MAX: usize = 64;
 pub const TABLES_MAX: usize = 20_000;
 /// Operations of one request.
 pub const REQUEST_OPERATIONS_MAX: usize = 16_384;
-/// Bytes of the operations of one request, as they travel; of what one transaction writes at one worker, as it is sent
+/// Bytes of the operations of one request, as they travel; of what one transaction writes in one partition, as it is sent
 /// to the replicas; of the results of one statement.
 pub const TRANSACTION_BYTES_MAX: usize = 16 << 20;
 /// Bytes of one message.

@@ -28,15 +28,19 @@ use crate::{
 };
 
 mod inspect;
+mod locking;
 mod query;
 mod scan;
+mod snapshot;
 
 pub use inspect::{
     FragmentReport, IndexReport, InspectConf, InspectReq, LockReport, Report, Subject, TransactionReport,
     TransactionStage, WorkerReport,
 };
+pub use locking::{CycleOrd, LockOptions, LockWait, ProbeOrd, WhenLocked, YieldOrd};
 pub use query::{ALL_TAGS, QueryConf, QueryRef, QueryReq, QueryTarget, StepRange, StepSource};
 pub use scan::{RangeConf, RangeReq, ScanConf, ScanReq};
+pub use snapshot::{PinConf, PinReq, Pinned, SealReq, SnapshotReq};
 
 macro_rules! kinds {
     ($($(#[$doc:meta])* $name:ident = $number:literal;)*) => {
@@ -205,6 +209,33 @@ kinds! {
     RegisterConf = 82;
     /// Management node to another that has connected to it: u16, the newest cluster version that the sender supports.
     VersionRep = 83;
+
+    /// From cluster version 6, like all later kinds. Client to worker, or TC to primary: [`LockOptions`], then the kind
+    /// and body of a `TransactionReq`, `WriteReq` or `ExecuteReq`.
+    LockingReq = 90;
+    /// Primary to TC, if an operation of a [`TENTATIVE`] request would have to wait: its u16 index, then an `ExecuteConf`
+    /// for the operations before it.
+    BlockedConf = 91;
+    /// TC to primary: a bincode [`YieldOrd`].
+    YieldOrd = 92;
+    /// Worker to worker: a bincode [`ProbeOrd`].
+    ProbeOrd = 93;
+    /// Worker to worker: a bincode [`CycleOrd`].
+    CycleOrd = 94;
+    /// Worker to client, once a second while it works on a large commit: answers can be late, though the worker is healthy.
+    BusyOrd = 95;
+    /// Client to every worker of the `up` nodes: a bincode [`PinReq`].
+    PinReq = 96;
+    /// The answer: a bincode [`PinConf`].
+    PinConf = 97;
+    /// Client to the same workers: a bincode [`SealReq`].
+    SealReq = 98;
+    /// The answer, if one is wanted: the u64 pin.
+    SealConf = 99;
+    /// Client to the same workers: the u64 pin of a snapshot that has ended.
+    UnpinOrd = 100;
+    /// Client to a worker that has the pin: a [`SnapshotReq`].
+    SnapshotReq = 101;
 }
 
 /// Appends the bincode of a control message.
@@ -236,6 +267,19 @@ impl Link {
     /// Sends a control message.
     pub fn send_control<T: Serialize>(&mut self, kind: Kind, value: &T) {
         self.send(kind as u8, 0, |out| put_control(out, value));
+    }
+
+    /// Sends a request that takes locks, within a [`Kind::LockingReq`] unless the options are the default.
+    #[inline]
+    pub fn send_locking(&mut self, kind: Kind, options: LockOptions, write: impl FnOnce(&mut Vec<u8>)) {
+        let is_plain = options == LockOptions::default();
+        self.send(if is_plain { kind } else { Kind::LockingReq } as u8, 0, |out| {
+            if !is_plain {
+                options.encode(out);
+                out.put_u8(kind as u8);
+            }
+            write(out);
+        });
     }
 }
 
@@ -290,6 +334,8 @@ pub const BEGIN: u8 = 16;
 pub const ALONE: u8 = 32;
 /// [`ExecuteReq`] flag: the rows that are read are to have all their entries in unique indexes.
 pub const ENTER: u8 = 64;
+/// [`ExecuteReq`] flag, from cluster version 6: stop at an operation that would wait for a lock, and be ready for a [`YieldOrd`].
+pub const TENTATIVE: u8 = 128;
 
 /// A statement of a transaction, or all of it. `operations` encoded operations follow (`crate::operation`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -300,7 +346,7 @@ pub struct TransactionReq {
     pub flags: u8,
     /// Second half of the transaction's id; the first is the link's peer.
     pub number: u64,
-    /// Age for wound-wait: microseconds since 1970 when it was first begun; a retry keeps it.
+    /// Its age, by which deadlock victims are chosen: microseconds since 1970 when it was first begun; a retry keeps it.
     pub timestamp: u64,
     /// With [`COMMIT`]: the session's commit number.
     pub commit_number: u64,
@@ -348,7 +394,7 @@ pub struct IndependentWrite {
     pub request: u32,
     /// Second half of the transaction's id.
     pub number: u64,
-    /// Age for wound-wait.
+    /// Its age, as in [`TransactionReq`].
     pub timestamp: u64,
     /// The session's commit number.
     pub commit_number: u64,
@@ -503,7 +549,7 @@ pub struct ExecuteReq {
     pub timestamp: u64,
     /// The statement.
     pub statement: u32,
-    /// [`SERIALIZABLE`], [`ALONE`], [`ENTER`].
+    /// [`SERIALIZABLE`], [`ALONE`], [`ENTER`], [`TENTATIVE`].
     pub flags: u8,
     /// How many operations follow.
     pub operations: u16,
@@ -585,7 +631,7 @@ pub struct UndoOrd {
     pub statement: u32,
 }
 
-/// An older transaction took the locks away.
+/// A participant has taken the transaction's locks away.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct WoundOrd {
     /// The transaction that is to abort.
@@ -683,7 +729,7 @@ pub struct WriteSetHeader {
     pub stamp: Epoch,
     /// A planted refusal: there are no images, and the transaction can't be prepared here any more.
     pub refusal: bool,
-    /// How many participants follow, 6 bytes each.
+    /// How many participants follow, 6 bytes each. The first participant lists all; the others may list only it and themselves.
     pub participants: u16,
     /// How many images follow.
     pub images: u32,

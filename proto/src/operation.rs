@@ -3,7 +3,7 @@
 //! ```text
 //! operation: u8 kind, u8 flags, u16 bytes of the key, u32 table, u32 version of the schema, 16 bytes hash,
 //!            u32 bytes of the body, key, body
-//! flags:     bits 0–1: lock that a Read takes (0 none, 1 shared, 2 exclusive); the others are 0
+//! flags:     bits 0–1: lock that a Read or LockRange takes (0 none, 1 shared, 2 exclusive); the others are 0
 //! body:      nothing, or u8 parts and those that it says, in this order:
 //!            1   conditions: u32 bytes, list (crate::filter)
 //!            2   expiry: u64
@@ -111,7 +111,7 @@ pub enum LockMode {
 pub struct OperationRef<'a> {
     /// What it does.
     pub kind: OperationKind,
-    /// The lock that it takes. Writes take an exclusive one whatever their bytes say, and ranges are locked shared.
+    /// The lock that it takes. Writes take an exclusive one whatever their bytes say, and a range takes at least a shared one.
     pub lock: LockMode,
     /// The table.
     pub table: TableId,
@@ -134,7 +134,7 @@ impl<'a> OperationRef<'a> {
         let lock = match flags {
             _ if flags & !LOCK_MASK != 0 => return Err(Malformed("operation: unknown flags")),
             _ if kind.writes() => LockMode::Exclusive,
-            _ if kind == OperationKind::LockRange => LockMode::Shared,
+            0 | 1 | 3 if kind == OperationKind::LockRange => LockMode::Shared,
             0 => LockMode::None,
             1 => LockMode::Shared,
             2 => LockMode::Exclusive,

@@ -110,6 +110,16 @@ pub struct StoredRow<'a> {
 }
 
 impl<'a> StoredRow<'a> {
+    /// Reads a copy of [`StoredRow::cell`].
+    pub(crate) fn of_cell(bytes: &'a [u8]) -> StoredRow<'a> {
+        StoredRow { bytes, word: read_u32(bytes, 0) }
+    }
+
+    /// All bytes of the row, with its header.
+    pub(crate) fn cell(&self) -> &'a [u8] {
+        self.bytes
+    }
+
     /// Its version: of the number only the low 32 bits; compare with [`compare_versions`].
     #[inline]
     pub fn version(&self) -> Version {

@@ -10,3 +10,4 @@ mod pages;
 pub mod range_lock;
 pub mod scan;
 pub mod store;
+pub mod versions;

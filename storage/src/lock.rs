@@ -1,18 +1,24 @@
-//! Locks on keys, missing keys too, of one worker. Shared or exclusive, granted in the order of age.
+//! Locks on keys, missing keys too, of one worker. They are shared or exclusive.
 //!
-//! The rule is wound-wait (Rosenkrantz, Stearns and Lewis, «System level concurrency control for distributed database
-//! systems», 1978): who is older takes the lock away from younger holders, unless they are prepared; who is younger
-//! waits. Waiters stand in the order of age, so nobody waits for a younger one, but for prepared holders, which end
-//! without needing any lock. Hence no deadlock.
+//! After [`LockTable::grant_in_arrival_order`], requests are granted first come, first served, and the caller must detect
+//! deadlocks. Until then the rule is wound-wait (Rosenkrantz, Stearns and Lewis, «System level concurrency control for
+//! distributed database systems», 1978): an older requester takes the lock away from younger holders unless they are prepared,
+//! and waiters stand in the order of age. That needs no detection, but aborts transactions that are in no deadlock.
 
 use std::collections::BTreeSet;
 
-use hashbrown::HashTable;
 use smallvec::SmallVec;
 use twofold_proto::{
     ids::{PartitionId, TableId, TransactionId},
     prefetch,
 };
+
+mod slots;
+
+use slots::Slots;
+
+/// Memory of one lock with its index entry, about.
+pub const LOCK_BYTES: usize = size_of::<Lock>() + 24;
 
 /// How a key is locked.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -72,6 +78,8 @@ struct Holder {
     mode: Mode,
     age: Age,
     prepared: bool,
+    /// See [`LockTable::list`].
+    listed: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -84,7 +92,7 @@ struct Waiter {
 /// Those who wait for a lock.
 #[derive(Debug, Default)]
 struct Queue {
-    /// By age, the oldest first.
+    /// In the order in which they will be granted.
     waiters: Vec<Waiter>,
     observers: BTreeSet<u64>,
 }
@@ -112,6 +120,22 @@ struct Lock {
 impl Lock {
     fn is(&self, key: &LockKey<'_>) -> bool {
         self.tag == key.tag && self.table == key.table && self.key[..] == *key.key
+    }
+
+    fn assign(&mut self, key: &LockKey<'_>) {
+        assert!(self.is_unused(), "a lock in use was free: {self:?}");
+        (self.table, self.partition, self.tag, self.pending) = (key.table, key.partition, key.tag, None);
+        self.key.clear();
+        self.key.extend_from_slice(key.key);
+    }
+
+    fn mode_of(&self, owner: Owner) -> Option<Mode> {
+        self.holders.iter().find(|holder| holder.owner == owner).map(|holder| holder.mode)
+    }
+
+    /// Whether a request is granted at once in arrival order. An upgrade passes the queue, which waits for it anyway.
+    fn admits(&self, owner: Owner, mode: Mode) -> bool {
+        self.compatible(owner, mode) && (self.waiters().is_empty() || self.mode_of(owner).is_some())
     }
 
     fn prefetch(&self) {
@@ -144,13 +168,8 @@ impl Lock {
 /// The locks of one worker.
 #[derive(Debug, Default)]
 pub struct LockTable {
-    index: HashTable<u32>,
-    locks: Vec<Lock>,
-    free: Vec<u32>,
-}
-
-fn hash(table: TableId, tag: u32) -> u64 {
-    (u64::from(table.0) << 32 | u64::from(tag)).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+    slots: Slots,
+    in_arrival_order: bool,
 }
 
 impl LockTable {
@@ -159,60 +178,63 @@ impl LockTable {
         LockTable::default()
     }
 
+    /// Replaces wound-wait by queues in arrival order, for good.
+    pub fn grant_in_arrival_order(&mut self) {
+        self.in_arrival_order = true;
+    }
+
+    /// Whether that has happened.
+    #[inline]
+    pub fn is_in_arrival_order(&self) -> bool {
+        self.in_arrival_order
+    }
+
+    /// Frees some of the memory that a large transaction has left behind.
+    pub fn shrink(&mut self) {
+        self.slots.shrink();
+    }
+
     /// How many keys are locked, waited for or observed.
     pub fn len(&self) -> usize {
-        self.index.len()
+        self.slots.len()
     }
 
     /// Whether none is.
     pub fn is_empty(&self) -> bool {
-        self.index.is_empty()
+        self.slots.len() == 0
     }
 
     /// The lock on a key, if there is one.
     #[inline]
     pub fn find(&self, key: &LockKey<'_>) -> Option<LockId> {
-        if self.index.is_empty() {
-            return None;
-        }
-        let found = self.index.find(hash(key.table, key.tag), |&slot| self.locks[slot as usize].is(key));
-        found.map(|&slot| LockId(slot))
-    }
-
-    fn create(&mut self, key: &LockKey<'_>) -> LockId {
-        let slot = self.free.pop().unwrap_or_else(|| {
-            self.locks.push(Lock::default());
-            (self.locks.len() - 1) as u32
-        });
-        let lock = &mut self.locks[slot as usize];
-        assert!(lock.is_unused(), "a lock in use was free: {lock:?}");
-        (lock.table, lock.partition, lock.tag, lock.pending) = (key.table, key.partition, key.tag, None);
-        lock.key.clear();
-        lock.key.extend_from_slice(key.key);
-        let locks = &self.locks;
-        self.index.insert_unique(hash(key.table, key.tag), slot, |&other| {
-            let other = &locks[other as usize];
-            hash(other.table, other.tag)
-        });
-        LockId(slot)
+        self.slots.find(key).map(LockId)
     }
 
     /// Has these locks brought into the cache.
     pub fn prefetch(&self, locks: impl Iterator<Item = LockId>) {
-        locks.for_each(|id| self.locks[id.0 as usize].prefetch());
+        locks.for_each(|id| self.slots.get(id.0).prefetch());
     }
 
     /// Likewise those that the next keys will have, but for so many: so many.
     pub fn prefetch_free(&self, skip: usize, count: usize) {
-        self.prefetch(self.free.iter().rev().skip(skip).take(count).map(|&slot| LockId(slot)));
+        self.prefetch(self.slots.next_free().skip(skip).take(count).map(LockId));
     }
 
     /// Asks for a lock. An owner has at most one request waiting.
     pub fn acquire(&mut self, key: &LockKey<'_>, owner: Owner, mode: Mode, age: Age) -> Acquired {
-        let id = self.find(key).unwrap_or_else(|| self.create(key));
-        let lock = &mut self.locks[id.0 as usize];
+        let id = self.find(key).unwrap_or_else(|| LockId(self.slots.insert(key)));
+        let lock = self.slots.get_mut(id.0);
         if lock.holders.iter().any(|holder| holder.owner == owner && holder.mode >= mode) {
             return Acquired::Granted(id);
+        }
+        if self.in_arrival_order {
+            if lock.admits(owner, mode) {
+                Self::hold(lock, owner, mode, age);
+                return Acquired::Granted(id);
+            }
+            let place = if lock.mode_of(owner).is_some() { 0 } else { lock.waiters().len() };
+            lock.queue().waiters.insert(place, Waiter { owner, mode, age });
+            return Acquired::Waits(id);
         }
         let in_the_way = |holder: &&Holder| {
             holder.owner != owner && (mode == Mode::Exclusive || holder.mode == Mode::Exclusive)
@@ -236,10 +258,53 @@ impl LockTable {
         Acquired::Waits(id)
     }
 
+    /// Whether [`LockTable::acquire`] would grant a request at once, and the mode in which the owner holds the key already.
+    pub fn peek(&self, key: &LockKey<'_>, owner: Owner, mode: Mode) -> (bool, Option<Mode>) {
+        let lock = self.slots.find(key).map(|slot| self.slots.get(slot));
+        lock.map_or((true, None), |lock| (lock.admits(owner, mode), lock.mode_of(owner)))
+    }
+
+    /// Notes that the owner has put a lock that it holds on its list. Returns false if it had done so before.
+    #[inline]
+    pub fn list(&mut self, id: LockId, owner: Owner) -> bool {
+        let holder = self.slots.get_mut(id.0).holders.iter_mut().find(|holder| holder.owner == owner);
+        holder.is_some_and(|holder| !std::mem::replace(&mut holder.listed, true))
+    }
+
+    /// Turns an exclusive lock without a pending write into a shared one, and says who can go on.
+    pub fn downgrade(&mut self, id: LockId, woken: &mut Woken) {
+        self.slots.get_mut(id.0).holders.iter_mut().for_each(|holder| holder.mode = Mode::Shared);
+        self.grant(id, woken);
+    }
+
+    /// Whether a key has no waiters, and all its holders but this owner are prepared: it is about to be free.
+    pub fn is_ending(&self, key: &LockKey<'_>, owner: Owner) -> bool {
+        let lock = self.slots.find(key).map(|slot| self.slots.get(slot));
+        lock.is_none_or(|lock| {
+            lock.waiters().is_empty()
+                && lock.holders.iter().all(|holder| holder.prepared || holder.owner == owner)
+        })
+    }
+
+    /// Whether the owner's request for a lock is in its queue.
+    pub fn is_waiting(&self, id: LockId, owner: Owner) -> bool {
+        self.slots.get(id.0).waiters().iter().rev().any(|waiter| waiter.owner == owner)
+    }
+
+    /// Whether the owner holds a lock exclusively. The lock need not exist any more.
+    pub fn is_exclusive_to(&self, id: LockId, owner: Owner) -> bool {
+        id.0 < self.slots.end() && self.slots.get(id.0).mode_of(owner) == Some(Mode::Exclusive)
+    }
+
+    /// The holders of a lock.
+    pub fn holders(&self, id: LockId) -> impl Iterator<Item = Owner> {
+        self.slots.get(id.0).holders.iter().map(|holder| holder.owner)
+    }
+
     fn hold(lock: &mut Lock, owner: Owner, mode: Mode, age: Age) {
         match lock.holders.iter_mut().find(|holder| holder.owner == owner) {
             Some(holder) => holder.mode = holder.mode.max(mode),
-            None => lock.holders.push(Holder { owner, mode, age, prepared: false }),
+            None => lock.holders.push(Holder { owner, mode, age, prepared: false, listed: false }),
         }
     }
 
@@ -248,27 +313,27 @@ impl LockTable {
     /// # Panics
     /// Panics if somebody holds it.
     pub fn hold_prepared(&mut self, key: &LockKey<'_>, owner: Owner, age: Age, pending: u32) -> LockId {
-        let id = self.find(key).unwrap_or_else(|| self.create(key));
-        let lock = &mut self.locks[id.0 as usize];
+        let id = self.find(key).unwrap_or_else(|| LockId(self.slots.insert(key)));
+        let lock = self.slots.get_mut(id.0);
         assert!(
             lock.holders.is_empty(),
             "two prepared transactions write one key: {lock:?}, {owner} {age:?}"
         );
-        lock.holders.push(Holder { owner, mode: Mode::Exclusive, age, prepared: true });
+        lock.holders.push(Holder { owner, mode: Mode::Exclusive, age, prepared: true, listed: true });
         lock.pending = Some(pending);
         id
     }
 
     /// From now on the owner's hold cannot be wounded.
     pub fn set_prepared(&mut self, id: LockId, owner: Owner) {
-        let lock = &mut self.locks[id.0 as usize];
+        let lock = self.slots.get_mut(id.0);
         let holder = lock.holders.iter_mut().find(|holder| holder.owner == owner);
         holder.expect("only a holder prepares").prepared = true;
     }
 
     /// Gives the owner's hold up, and says who can go on.
     pub fn release(&mut self, id: LockId, owner: Owner, woken: &mut Woken) {
-        let lock = &mut self.locks[id.0 as usize];
+        let lock = self.slots.get_mut(id.0);
         let Some(place) = lock.holders.iter().position(|holder| holder.owner == owner) else { return };
         let holder = lock.holders.swap_remove(place);
         if holder.mode == Mode::Exclusive {
@@ -282,14 +347,14 @@ impl LockTable {
 
     /// Takes the owner's request out of the queue, if it is there, and says who can go on.
     pub fn cancel(&mut self, id: LockId, owner: Owner, woken: &mut Woken) {
-        let lock = &mut self.locks[id.0 as usize];
+        let lock = self.slots.get_mut(id.0);
         let Some(place) = lock.waiters().iter().position(|waiter| waiter.owner == owner) else { return };
         lock.queue().waiters.remove(place);
         self.grant(id, woken);
     }
 
     fn grant(&mut self, id: LockId, woken: &mut Woken) {
-        let lock = &mut self.locks[id.0 as usize];
+        let lock = self.slots.get_mut(id.0);
         while let Some(&Waiter { owner, mode, age }) = lock.waiters().first() {
             if !lock.compatible(owner, mode) {
                 break;
@@ -300,55 +365,53 @@ impl LockTable {
         }
         if lock.is_unused() {
             lock.queue = None;
-            let entry = self.index.find_entry(hash(lock.table, lock.tag), |&slot| slot == id.0);
-            entry.expect("every lock is indexed").remove();
-            self.free.push(id.0);
+            self.slots.remove(id.0);
         }
     }
 
     /// The exclusive holder, and whether it is prepared.
     pub fn exclusive(&self, id: LockId) -> Option<(Owner, bool)> {
-        let lock = &self.locks[id.0 as usize];
+        let lock = self.slots.get(id.0);
         lock.holders.iter().find(|holder| holder.mode == Mode::Exclusive).map(|h| (h.owner, h.prepared))
     }
 
     /// A ticket that comes back in [`Woken::observers`] when the exclusive holder releases the lock.
     pub fn observe(&mut self, id: LockId, ticket: u64) {
-        self.locks[id.0 as usize].queue().observers.insert(ticket);
+        self.slots.get_mut(id.0).queue().observers.insert(ticket);
     }
 
     /// The ticket is not to come back any more, if it has not yet.
     pub fn forget(&mut self, id: LockId, ticket: u64) {
-        if let Some(queue) = &mut self.locks[id.0 as usize].queue {
+        if let Some(queue) = &mut self.slots.get_mut(id.0).queue {
             queue.observers.remove(&ticket);
         }
     }
 
     /// The exclusive holder's newest pending write of the key.
     pub fn pending(&self, id: LockId) -> Option<u32> {
-        self.locks[id.0 as usize].pending
+        self.slots.get(id.0).pending
     }
 
     /// Sets it.
     pub fn set_pending(&mut self, id: LockId, pending: Option<u32>) {
-        self.locks[id.0 as usize].pending = pending;
+        self.slots.get_mut(id.0).pending = pending;
     }
 
     /// Which key is locked.
     pub fn key(&self, id: LockId) -> LockKey<'_> {
-        let lock = &self.locks[id.0 as usize];
+        let lock = self.slots.get(id.0);
         LockKey { table: lock.table, partition: lock.partition, tag: lock.tag, key: &lock.key }
     }
 
     /// How many slots there are, whether their locks exist or not.
     pub fn slots(&self) -> u32 {
-        self.locks.len() as u32
+        self.slots.end()
     }
 
-    /// Who holds the lock of a slot, then who waits for it, by age; each with whether it holds it.
+    /// Who holds the lock of a slot, then who waits for it, in order; each with whether it holds it.
     pub fn claims(&self, slot: u32) -> impl Iterator<Item = (LockKey<'_>, Owner, Mode, bool)> {
         let key = self.key(LockId(slot));
-        let lock = &self.locks[slot as usize];
+        let lock = self.slots.get(slot);
         let holders = lock.holders.iter().map(|holder| (holder.owner, holder.mode, true));
         let waiters = lock.waiters().iter().map(|waiter| (waiter.owner, waiter.mode, false));
         holders.chain(waiters).map(move |(owner, mode, granted)| (key, owner, mode, granted))
@@ -356,11 +419,17 @@ impl LockTable {
 
     /// Panics where an invariant is broken.
     pub fn check(&self) {
-        let live = self.locks.iter().filter(|lock| !lock.is_unused());
-        assert_eq!(live.clone().count(), self.index.len(), "locks in use are those in the index");
+        let live = (0..self.slots.end()).map(|slot| self.slots.get(slot)).filter(|lock| !lock.is_unused());
+        assert_eq!(live.clone().count(), self.slots.len(), "locks in use are those in the index");
         for lock in live {
             let exclusive = lock.holders.iter().any(|holder| holder.mode == Mode::Exclusive);
             assert!(!exclusive || lock.holders.len() == 1, "an exclusive lock is shared: {lock:?}");
+            if self.in_arrival_order {
+                let is_stuck =
+                    lock.waiters().first().is_some_and(|first| lock.compatible(first.owner, first.mode));
+                assert!(!is_stuck, "the first waiter could have the lock: {lock:?}");
+                continue;
+            }
             assert!(lock.waiters().is_sorted_by_key(|waiter| waiter.age), "waiters out of age: {lock:?}");
             for waiter in lock.waiters() {
                 let compatible = |holder: &Holder| {
@@ -421,6 +490,42 @@ mod tests {
         let mut woken = Woken::default();
         locks.release(id, 9, &mut woken);
         assert_eq!((woken.granted, woken.observers), (vec![(id, 3)], vec![77]), "the oldest first");
+    }
+
+    #[test]
+    fn in_arrival_order_age_does_not_count_and_upgrades_go_first() {
+        let mut locks = LockTable::new();
+        locks.grant_in_arrival_order();
+        let Acquired::Granted(id) = locks.acquire(&KEY, 9, Mode::Shared, age(9)) else { panic!() };
+        assert_eq!(locks.acquire(&KEY, 8, Mode::Shared, age(8)), Acquired::Granted(id));
+        assert_eq!(locks.acquire(&KEY, 5, Mode::Exclusive, age(5)), Acquired::Waits(id));
+        assert_eq!(locks.peek(&KEY, 1, Mode::Shared), (false, None));
+        assert_eq!(locks.acquire(&KEY, 1, Mode::Exclusive, age(1)), Acquired::Waits(id));
+        assert_eq!(locks.acquire(&KEY, 9, Mode::Exclusive, age(9)), Acquired::Waits(id));
+        let mut woken = Woken::default();
+        for owner in [8, 9, 5] {
+            locks.release(id, owner, &mut woken);
+            locks.check();
+        }
+        assert_eq!(woken.granted, [(id, 9), (id, 5), (id, 1)]);
+    }
+
+    #[test]
+    fn many_locks_are_found_and_their_memory_is_freed() {
+        let mut locks = LockTable::new();
+        for _ in 0..2 {
+            let key = |tag| LockKey { tag, ..KEY };
+            let ids: Vec<_> =
+                (0..1000).map(|tag| locks.acquire(&key(tag), 1, Mode::Shared, age(1))).collect();
+            assert_eq!(locks.len(), 1000);
+            for (tag, acquired) in (0..).zip(ids) {
+                let id = locks.find(&key(tag)).unwrap();
+                assert_eq!(acquired, Acquired::Granted(id));
+                locks.release(id, 1, &mut Woken::default());
+                locks.shrink();
+            }
+            assert_eq!((locks.len(), locks.slots()), (0, 2));
+        }
     }
 
     #[test]

@@ -1,8 +1,10 @@
 //! Locks on ranges of rows, of one worker: on rows that are there and on rows that may come. They are shared; who writes a row asks whether
 //! somebody else has locked a range that the row is in, or comes to be in.
 //!
-//! The rule is that of locks on keys ([`crate::lock`]): the older one wounds, the younger one waits, and who is prepared is waited for. A range is
-//! asked for before its rows are free of others' writes. From then on it bars younger writers, so that it is to be had some time.
+//! A range is requested before its rows are free of others' writes. From then on it bars later writers, so that it cannot starve.
+//!
+//! A range that is locked *for update* also excludes later ones of that kind that overlap it. Otherwise two transactions that scan a range in
+//! order to change it would deadlock.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,6 +47,16 @@ impl Rows {
         indexed && (self.partition.is_none() || self.partition == other.partition)
     }
 
+    /// Whether both certainly have a possible row in common. Ranges of different indexes are taken to be disjoint.
+    fn overlap(&self, other: &Rows) -> bool {
+        let is_before = |a: &EntryRange, b: &EntryRange| a.to.as_ref().is_some_and(|to| *to <= b.from);
+        let indexed = match (&self.of_index, &other.of_index) {
+            (Some((index, a)), Some((other, b))) => index == other && !is_before(a, b) && !is_before(b, a),
+            _ => true,
+        };
+        indexed && self.partition.zip(other.partition).is_none_or(|(a, b)| a == b)
+    }
+
     /// Whether a row of this partition is one of them. What cannot be told, because the index is gone, is.
     pub fn have(&self, schema: &Schema, partition: PartitionId, row: &RowRef<'_>) -> bool {
         if self.partition.is_some_and(|own| own != partition) {
@@ -69,8 +81,16 @@ pub struct RangeLock {
     /// What is locked.
     pub rows: Rows,
     granted: bool,
+    for_update: bool,
     /// Tickets of writers that wait for its end.
     observers: BTreeSet<u64>,
+}
+
+impl RangeLock {
+    /// Whether it is held, not merely requested.
+    pub fn is_granted(&self) -> bool {
+        self.granted
+    }
 }
 
 /// The ranges that are locked at one worker.
@@ -108,27 +128,76 @@ impl RangeLocks {
     pub fn request(
         &mut self,
         table: TableId,
+        owner: (Owner, Age),
+        partition: PartitionId,
+        rows: Rows,
+    ) -> (RangeId, bool) {
+        self.request_with(table, owner, partition, rows, false)
+    }
+
+    /// Likewise, possibly for update. Such a request must also wait for its [rivals](Self::rivals).
+    pub fn request_with(
+        &mut self,
+        table: TableId,
         (owner, age): (Owner, Age),
         partition: PartitionId,
         mut rows: Rows,
+        mut for_update: bool,
     ) -> (RangeId, bool) {
         let own = self.of_owner(owner).filter(|(of, _)| *of == table).collect::<Vec<_>>();
-        if let Some(id) = own.iter().find(|id| self.locks[id].rows.cover(&rows)) {
+        let is_full = own.len() >= RANGES_OF_OWNER_MAX;
+        let covers = |lock: &RangeLock| {
+            (lock.for_update || !for_update || is_full || !lock.granted) && lock.rows.cover(&rows)
+        };
+        if let Some(id) = own.iter().find(|id| covers(&self.locks[id])) {
             return (*id, self.locks[id].granted);
         }
         let bounds = rows
             .of_index
             .as_ref()
             .map_or(0, |(_, range)| range.from.len() + range.to.as_ref().map_or(0, Vec::len));
-        if own.len() >= RANGES_OF_OWNER_MAX || self.locks.len() >= RANGES_MAX || bounds > BOUNDS_BYTES_MAX {
-            rows = Rows { partition: None, of_index: None };
+        if is_full || self.locks.len() >= RANGES_MAX || bounds > BOUNDS_BYTES_MAX {
+            (rows, for_update) = (Rows { partition: None, of_index: None }, false);
         }
         let id = (table, self.next);
         self.next += 1;
-        let lock = RangeLock { owner, age, partition, rows, granted: false, observers: BTreeSet::new() };
+        let lock =
+            RangeLock { owner, age, partition, rows, granted: false, for_update, observers: BTreeSet::new() };
         self.locks.insert(id, lock);
         self.by_owner.insert((owner, id));
         (id, false)
+    }
+
+    /// The earlier ranges of other owners that exclude a request for update.
+    pub fn rivals(&self, id: RangeId) -> impl Iterator<Item = RangeId> {
+        let own = self.locks.get(&id).filter(|own| own.for_update);
+        // They wait for a range that this owner has, so it must not wait for them.
+        let is_behind = move |own: &RangeLock, lock: &RangeLock| {
+            let held =
+                self.of_owner(own.owner).filter(|other| other.0 == id.0).map(|other| &self.locks[&other]);
+            !lock.granted && { held }
+                .any(|held| held.granted && held.for_update && held.rows.overlap(&lock.rows))
+        };
+        own.into_iter().flat_map(move |own| {
+            let others = self.locks.range((id.0, 0)..=(id.0, u64::MAX)).filter(move |(other, lock)| {
+                (lock.granted || **other < id)
+                    && lock.for_update
+                    && lock.owner != own.owner
+                    && lock.rows.overlap(&own.rows)
+                    && !is_behind(own, lock)
+            });
+            others.map(|(other, _)| *other)
+        })
+    }
+
+    /// Whether the owner holds a range of this table.
+    pub fn holds_any(&self, owner: Owner, table: TableId) -> bool {
+        self.of_owner(owner).any(|id| id.0 == table && self.locks[&id].granted)
+    }
+
+    /// A number above that of every range requested so far, and not above that of any later one.
+    pub fn next_number(&self) -> u64 {
+        self.next
     }
 
     /// From now on the rows are locked.
@@ -148,13 +217,30 @@ impl RangeLocks {
         partition: PartitionId,
         versions: &[RowRef<'_>],
     ) -> Vec<RangeId> {
+        self.containing(schema, partition, versions, |_, lock| {
+            lock.owner != owner && (lock.granted || lock.age < age)
+        })
+    }
+
+    /// The ranges that pass a test and contain one of these versions of a row.
+    pub fn containing(
+        &self,
+        schema: &Schema,
+        partition: PartitionId,
+        versions: &[RowRef<'_>],
+        test: impl Fn(RangeId, &RangeLock) -> bool,
+    ) -> Vec<RangeId> {
         let of_table = self.locks.range((schema.id, 0)..=(schema.id, u64::MAX));
-        let bars = |lock: &RangeLock| {
-            lock.owner != owner
-                && (lock.granted || lock.age < age)
-                && versions.iter().any(|row| lock.rows.have(schema, partition, row))
-        };
-        of_table.filter(|(_, lock)| bars(lock)).map(|(&id, _)| id).collect()
+        let contains = |lock: &RangeLock| versions.iter().any(|row| lock.rows.have(schema, partition, row));
+        of_table.filter(|(id, lock)| test(**id, lock) && contains(lock)).map(|(&id, _)| id).collect()
+    }
+
+    /// Gives up one range, if it still exists.
+    pub fn release_one(&mut self, id: RangeId, woken: &mut Woken) {
+        if let Some(lock) = self.locks.remove(&id) {
+            self.by_owner.remove(&(lock.owner, id));
+            woken.observers.extend(lock.observers);
+        }
     }
 
     /// A ticket that comes back in [`Woken::observers`] when the lock is released.
@@ -188,8 +274,7 @@ impl RangeLocks {
         }
         for id in self.of_owner(owner).collect::<Vec<_>>() {
             if goes(&self.locks[&id]) {
-                self.by_owner.remove(&(owner, id));
-                woken.observers.extend(self.locks.remove(&id).into_iter().flat_map(|lock| lock.observers));
+                self.release_one(id, woken);
             }
         }
     }

@@ -8,23 +8,21 @@ use twofold_proto::{
     ids::{Epoch, IndexId, PartitionId, TableId, Version},
     index::EntryRange,
     message::{CopyRow, FragmentReport, Image, IndexReport},
-    operation::Refusal,
     placement::KeyHash,
     prefetch,
     schema::Schema,
     time::ClusterTime,
-    wire::put_block_with,
 };
 
 use crate::{
     arena::{Arena, NewRow, RowId, StoredRow, compare_versions},
-    evaluate::CurrentRow,
     fragment::{Fragment, Group},
     lock::LockKey,
     ordered::{BuildProgress, Indexes},
-    scan::Taken,
+    versions::Versions,
 };
 
+mod steps;
 mod walk;
 
 pub use walk::{Stop, Visitor};
@@ -36,6 +34,7 @@ pub struct Store {
     /// By partition.
     partitions: Vec<Fragments>,
     indexes: Indexes,
+    versions: Versions,
     /// Rows that expire.
     expiring: u64,
     /// Of dropped tables and partitions: freed bit by bit, so that nobody waits for it.
@@ -222,10 +221,21 @@ impl Store {
             arena: Arena::new(data_memory),
             partitions: (0..partitions).map(|_| Fragments::default()).collect(),
             indexes: Indexes::default(),
+            versions: Versions::default(),
             expiring: 0,
             doomed: Vec::new(),
             doomed_rows: 0,
         }
+    }
+
+    /// The pins of snapshots, and the replaced rows that they need.
+    pub fn versions(&self) -> &Versions {
+        &self.versions
+    }
+
+    /// The same, to change them.
+    pub fn versions_mut(&mut self) -> &mut Versions {
+        &mut self.versions
     }
 
     /// Bytes of rows and indexes in use.
@@ -377,6 +387,9 @@ impl Store {
                 return;
             }
             self.expiring -= u64::from(stored.expiry().0 != 0);
+            if self.versions.covers(table) {
+                self.versions.retain(Place { table, partition, tag }, stored, version.epoch);
+            }
         }
         *writes += 1;
         let row = content.map(|(expiry, body)| {
@@ -412,6 +425,7 @@ impl Store {
     /// Takes all rows of a table away. Their memory is in use until [`Store::free_doomed`] has come to them.
     pub fn drop_table(&mut self, table: TableId) {
         self.indexes.drop_table(table);
+        self.versions.drop_table(table);
         for partition in 0..self.partitions.len() {
             let fragments = &mut self.partitions[partition].0;
             if let Some(place) = fragments.iter().position(|of| of.table == table) {
@@ -431,6 +445,7 @@ impl Store {
         let has_rows = (0..self.partitions.len())
             .any(|partition| self.rows_of(schema.id, PartitionId(partition as u16)) > 0);
         self.indexes.define(schema, has_rows);
+        self.versions.define(schema);
     }
 
     /// Puts a deliberate fault in: from now on updates change no entry of an index.
@@ -547,70 +562,6 @@ impl Store {
             self.doomed_rows -= rows.len() as u64;
             left -= rows.len();
         }
-    }
-
-    /// One step of a scan over a fragment: appends the results of the rows that the program lets through, each with
-    /// its length. Returns where to go on, and how many.
-    ///
-    /// # Errors
-    /// If the program is no Read's body, or does not fit the table.
-    pub fn scan(
-        &self,
-        schema: &Schema,
-        step: &ScanStep<'_>,
-        now: ClusterTime,
-        out: &mut Vec<u8>,
-    ) -> Result<(Option<u64>, u32), Refusal> {
-        let &ScanStep { schema_version, partition, cursor, program, limit } = step;
-        let mut taken = Taken::new(program, schema_version, limit, out)?;
-        let Some(of) = self.of_table(schema.id, partition) else { return Ok((None, 0)) };
-        for group in of.fragment.groups(cursor) {
-            if taken.is_full() {
-                return Ok((Some(u64::from(group.tag)), taken.end(false)));
-            }
-            of.reads.set(of.reads.get() + group.rows.len() as u64);
-            for entry in group.rows {
-                let current = CurrentRow::stored(schema, self.arena.row(entry.row()));
-                taken.look(&current, now, |_| ())?;
-            }
-        }
-        Ok((None, taken.end(false)))
-    }
-
-    /// One step of a scan of an ordered index over the partitions that `serves` names: appends, in the index's order, of each row
-    /// that the program lets through its entry and its result, each with its length; groups have an empty entry. Returns what is left
-    /// of the range, and how many.
-    ///
-    /// # Errors
-    /// `None` if there is no such index here, or it is not built yet; else as [`Store::scan`].
-    pub fn scan_range(
-        &self,
-        schema: &Schema,
-        step: &RangeStep<'_>,
-        serves: impl Fn(PartitionId) -> bool,
-        now: ClusterTime,
-        out: &mut Vec<u8>,
-    ) -> Result<(Option<EntryRange>, u32), Option<Refusal>> {
-        let &RangeStep { schema_version, index, range, descending, program, limit } = step;
-        let index = self.indexes.get_built(schema.id, index).ok_or(None)?;
-        let mut taken = Taken::new(program, schema_version, limit, out)?;
-        let mut entries = index.entries(range, &self.arena);
-        while let Some(entry) = if descending { entries.next_back() } else { entries.next() } {
-            if taken.is_full() {
-                let mut key = Vec::new();
-                index.key(entry, &self.arena, &mut key);
-                return Ok((Some(range.rest(key, descending)), taken.end(true)));
-            }
-            taken.pass();
-            if serves(entry.partition) {
-                index.count_read();
-                let current = CurrentRow::stored(schema, self.arena.row(entry.row));
-                taken.look(&current, now, |out| {
-                    put_block_with(out, |out| index.key(entry, &self.arena, out))
-                })?;
-            }
-        }
-        Ok((None, taken.end(true)))
     }
 
     /// Appends rows of a partition, from a cursor on, until they are as many bytes as the first limit. Stops behind a whole tag, but

@@ -7,9 +7,12 @@ use std::{collections::BTreeMap, fmt, sync::Arc};
 pub use twofold_proto::failure::{Failure, TransactionToken};
 use twofold_proto::{
     config::ClusterConfig,
-    ids::{Endpoint, Epoch, IndexId, NodeId, PartitionId, TableId},
+    ids::{Endpoint, Epoch, IndexId, NodeId, PartitionId, TableId, TableSet},
     index::EntryRange,
-    message::{CatalogChange, QueryConf, QueryReq, QueryTarget, Report, Status, Subject, TransactionState},
+    message::{
+        CatalogChange, QueryConf, QueryReq, QueryTarget, Report, Status, Subject, TransactionState,
+        WhenLocked,
+    },
     partition_set::PartitionSet,
     placement::KeyHash,
     time::Duration,
@@ -64,7 +67,7 @@ pub struct Options {
 pub struct Begin {
     /// What its reads are protected from.
     pub isolation: Isolation,
-    /// Age for wound-wait, of the transaction that this one is a retry of: [`Answer::Statement`] tells it.
+    /// The age of the transaction that this one is a retry of: [`Answer::Statement`] tells it.
     pub timestamp: Option<u64>,
 }
 
@@ -158,6 +161,26 @@ impl CatalogVersion {
     }
 }
 
+/// How a request waits for locks. Anything but the default requires cluster version 6.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Locking {
+    /// What happens at a conflict.
+    pub when_locked: WhenLocked,
+    /// The longest wait for one lock; `None` for the cluster's `lock_wait_timeout_ms`.
+    pub timeout: Option<Duration>,
+    /// The handle of an open transaction whose range locks the request may pass. It fails if they are lost.
+    pub table_locks: Option<u64>,
+}
+
+/// What changes the way in which a request runs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Scope {
+    /// Reads and scans see the snapshot of this handle. Nothing else can run in it.
+    Snapshot(u64),
+    /// Writes and statements take their locks so.
+    Locking(Locking),
+}
+
 /// What a frontend asks.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Request {
@@ -209,6 +232,19 @@ pub enum Request {
     /// A step of a query scan. [`Answer::Query`], [`Answer::Failed`], or [`Answer::Primaries`] if the step's partitions no
     /// longer have the same primary.
     QueryStep(QueryStep),
+    /// Opens a snapshot that contains every commit acknowledged so far. [`Answer::Snapshot`] or [`Answer::Failed`]. It stays open
+    /// until [`Input::Abandon`](crate::client::Input::Abandon). Requires cluster version 6.
+    OpenSnapshot {
+        /// The frontend's name for it, which no open transaction or snapshot has.
+        handle: u64,
+        /// The tables that it will read, with those of their unique indexes.
+        tables: TableSet,
+        /// Whether it must exclude every commit that begins after the answer. Otherwise it opens a round trip earlier, and the
+        /// moment that it shows can be slightly later.
+        is_exact: bool,
+    },
+    /// Runs a request in a scope. It is answered as usual.
+    Within(Scope, Box<Request>),
 }
 
 /// What a frontend is told.
@@ -255,6 +291,8 @@ pub enum Answer {
     Primaries(Arc<[PartitionSet]>),
     /// A step of a query scan has run.
     Query(QueryConf),
+    /// The snapshot is open. It contains the commits up to this epoch.
+    Snapshot(Epoch),
 }
 
 impl Answer {

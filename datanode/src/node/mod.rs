@@ -322,6 +322,7 @@ impl Node {
                 self.tell_durable(effects);
             }
             Word::Wanted(epoch) => self.is_wanted(epoch),
+            Word::Epoch(epoch) => self.epochs.see(epoch),
             Word::Counts(view, life) if view == self.view.number => self.workers.counts(worker, life),
             Word::Done(view, epoch) if view == self.view.number => self.workers.is_done(worker, epoch),
             // Of an older view: the worker says it again under this one.

@@ -125,8 +125,6 @@ impl Worker {
     /// What the first round has told.
     fn prefetch_second(&self, group: &Group, writes: usize, new_sets: usize) {
         self.store.prefetch_rows(group.targets.iter().filter_map(Target::place));
-        // A primary encodes images in what a local has, a replica in what a write set has.
-        self.locals.next_recycled(writes, group.writes).for_each(Local::prefetch_images);
         if group.new_sets > 0 {
             self.new_sets(group, writes + new_sets).for_each(WriteSet::prefetch_images);
         }

@@ -8,7 +8,7 @@ use twofold_proto::{
     limits::{CLIENT_LINK_BYTES_MAX, TRANSACTION_BYTES_MAX},
     link::Link,
     links::LinkId,
-    message::{self, IndependentWrite, Kind, Outcome},
+    message::{self, IndependentWrite, Kind, LockOptions, Outcome},
     operation::{LockMode, OperationKind, OperationRef},
     view::View,
     wire::{Malformed, Reader, Writer},
@@ -17,12 +17,12 @@ use twofold_storage::{
     evaluate::{CurrentRow, evaluate},
     fragment::row_tag,
     lock::{LockId, LockKey},
-    range_lock::RangeId,
 };
 
 use super::{
     Peer, Worker,
     local::{LocalPartition, Origin, Wait},
+    lock_wait::Blocker,
 };
 
 /// Requests and transactions that a worker has open at once; more get a temporary error.
@@ -39,17 +39,10 @@ const VIEWS_AHEAD_MAX: u64 = 1000;
 #[derive(Debug)]
 pub(super) enum Observer {
     /// A client's read or step of a scan, until so many write sets are decided.
-    Request { client: LinkId, kind: Kind, body: Vec<u8>, left: usize },
-    /// A statement, until another transaction has ended.
-    Statement { slot: u32, transaction: TransactionId, blocker: Blocker },
-}
-
-/// What another transaction has that a statement waits for: the ticket is there.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Blocker {
-    Lock(LockId),
-    Range(RangeId),
-    WriteSet(u32),
+    /// `pin` is the snapshot of a step of a query scan.
+    Request { client: LinkId, kind: Kind, pin: Option<u64>, body: Vec<u8>, left: usize },
+    /// A statement, until the first of its blockers has gone. That one has the ticket.
+    Statement { slot: u32, transaction: TransactionId, blockers: Vec<Blocker> },
 }
 
 impl Observer {
@@ -69,6 +62,12 @@ pub(super) fn check_statement_bytes(own: Endpoint, bytes: usize) -> Result<(), E
     }
     let text = format!("in-flight statements hold {bytes} bytes on node {}", own.node);
     Err(Error::new(ErrorCode::Overloaded, text))
+}
+
+/// The options of a `LockingReq`, and the request within it.
+pub(super) fn parse_locking(body: &[u8]) -> Result<(LockOptions, Kind, &[u8]), Malformed> {
+    let mut reader = Reader::new(body, "LockingReq");
+    Ok((LockOptions::parse(&mut reader)?, Kind::from_number(reader.u8()?)?, reader.rest()))
 }
 
 impl Worker {
@@ -96,11 +95,20 @@ impl Worker {
                 Ok(())
             }
             Kind::ReadReq => self.on_read(client, body),
-            Kind::WriteReq => self.on_write(client, body),
-            Kind::TransactionReq => self.on_transaction(client, body),
+            Kind::WriteReq => self.on_write(client, body, LockOptions::default()),
+            Kind::TransactionReq => self.on_transaction(client, body, LockOptions::default()),
+            Kind::LockingReq => match parse_locking(body)? {
+                (options, Kind::WriteReq, body) => self.on_write(client, body, options),
+                (options, Kind::TransactionReq, body) => self.on_transaction(client, body, options),
+                _ => Err(Malformed("LockingReq")),
+            },
+            Kind::PinReq => message::control(body).map(|request| self.on_pin(client, request)),
+            Kind::SealReq => self.on_seal(client, message::control(body)?),
+            Kind::UnpinOrd => Reader::new(body, "UnpinOrd").u64().map(|pin| self.unpin(client, pin)),
+            Kind::SnapshotReq => self.on_snapshot_req(client, body),
             Kind::ScanReq => self.on_scan(client, body),
             Kind::RangeReq => self.on_range(client, body),
-            Kind::QueryReq => self.on_query(client, body),
+            Kind::QueryReq => self.on_query(client, body, None),
             Kind::InspectReq => {
                 self.on_inspect(client, message::control(body)?);
                 Ok(())
@@ -214,9 +222,14 @@ impl Worker {
         let schema = self.schema(operation.table, operation.schema_version)?;
         let tag = row_tag(&schema, &operation.hash, operation.key);
         let key = LockKey { table: operation.table, partition, tag, key: operation.key };
-        if let Some(lock) = self.undecided(&key) {
-            let ticket =
-                self.observe(Observer::Request { client, kind: Kind::ReadReq, body: body.to_vec(), left: 1 });
+        if let Some((lock, _)) = self.undecided(&key) {
+            let ticket = self.observe(Observer::Request {
+                client,
+                kind: Kind::ReadReq,
+                pin: None,
+                body: body.to_vec(),
+                left: 1,
+            });
             self.locks.observe(lock, ticket);
             return Ok(());
         }
@@ -233,8 +246,8 @@ impl Worker {
         Ok(())
     }
 
-    /// The lock on a key whose writer may be committed already: a read without a lock waits for the decision.
-    pub(super) fn undecided(&mut self, key: &LockKey<'_>) -> Option<LockId> {
+    /// The lock and the slot of a key's writer that may be committed already: a read without a lock waits for the decision.
+    pub(super) fn undecided(&mut self, key: &LockKey<'_>) -> Option<(LockId, u32)> {
         #[cfg(feature = "mutations")]
         if self.mutated(crate::mutation::Mutation::ReadThroughPrepared) {
             return None;
@@ -242,15 +255,17 @@ impl Worker {
         let lock = self.locks.find(key)?;
         let (owner, prepared) = self.locks.exclusive(lock)?;
         let local = self.locals.get(owner).filter(|_| prepared)?;
-        let here = local.partitions.iter().find(|local| local.partition == key.partition)?;
-        here.write_set.filter(|&slot| self.may_be_committed(slot)).map(|_| lock)
+        let here = local.partitions.get(key.partition)?;
+        here.write_set.filter(|&slot| self.may_be_committed(slot)).map(|_| (lock, owner))
     }
 
     /// Whether the client of an open write set may have heard «committed» already: its TC is or was another worker, or
     /// may tell it when this partition's decision is still to come.
     pub(super) fn may_be_committed(&self, slot: u32) -> bool {
         self.write_sets.get(slot).is_some_and(|write_set| {
-            write_set.header.participants > 1 || write_set.header.coordinator != self.coordinator_here()
+            write_set.header.participants > 1
+                || write_set.header.coordinator != self.coordinator_here()
+                || write_set.applying().is_some()
         })
     }
 
@@ -262,44 +277,6 @@ impl Worker {
         }
         self.observers.insert(ticket, observer);
         ticket
-    }
-
-    /// The statement of this transaction has to wait until another one has ended.
-    pub(super) fn await_end(&mut self, slot: u32, blocker: Blocker) -> Wait {
-        let transaction = self.locals.get(slot).expect("it runs").id;
-        let ticket = self.observe(Observer::Statement { slot, transaction, blocker });
-        match blocker {
-            Blocker::Lock(lock) => self.locks.observe(lock, ticket),
-            Blocker::Range(range) => self.ranges.observe(range, ticket),
-            Blocker::WriteSet(write_set) => {
-                let write_set = self.write_sets.get_mut(write_set).expect("it is open");
-                write_set.interest().observers.insert(ticket);
-            }
-        }
-        Wait::Decision(ticket)
-    }
-
-    /// A statement ends before it is done: takes back what it has asked for. Others may have to be [woken](Self::wake).
-    pub(super) fn stop_waiting(&mut self, slot: u32, wait: Option<Wait>) {
-        self.ranges.cancel(slot, &mut self.woken);
-        match wait {
-            Some(Wait::Lock(lock)) => self.locks.cancel(lock, slot, &mut self.woken),
-            Some(Wait::Decision(ticket)) => {
-                let Some(Observer::Statement { blocker, .. }) = self.observers.remove(&ticket) else {
-                    return;
-                };
-                match blocker {
-                    Blocker::Lock(lock) => self.locks.forget(lock, ticket),
-                    Blocker::Range(range) => self.ranges.forget(range, ticket),
-                    Blocker::WriteSet(write_set) => {
-                        if let Some(write_set) = self.write_sets.get_mut(write_set) {
-                            write_set.forget(ticket);
-                        }
-                    }
-                }
-            }
-            None => {}
-        }
     }
 
     /// What an observer waited for has happened, once.
@@ -317,12 +294,13 @@ impl Worker {
             Observer::Statement { slot, transaction, .. } => {
                 self.resume(slot, transaction, Wait::Decision(ticket));
             }
-            Observer::Request { client, kind: Kind::QueryReq, body, .. } => {
-                self.query_scans.resume(client, body)
+            Observer::Request { client, kind: Kind::QueryReq, pin, body, .. } => {
+                self.query_scans.resume(client, pin, body)
             }
             Observer::Request { client, kind, body, .. } if self.links.get(client).is_some() => {
                 let handled = match kind {
                     Kind::ReadReq => self.on_read(client, &body),
+                    Kind::SnapshotReq => self.on_snapshot_req(client, &body),
                     Kind::RangeReq => self.range_now(client, &body),
                     _ => self.scan_now(client, &body),
                 };
@@ -332,7 +310,7 @@ impl Worker {
         }
     }
 
-    fn on_write(&mut self, client: LinkId, body: &[u8]) -> Result<(), Malformed> {
+    fn on_write(&mut self, client: LinkId, body: &[u8], options: LockOptions) -> Result<(), Malformed> {
         let mut reader = Reader::new(body, "WriteReq");
         let write = IndependentWrite::parse(&mut reader)?;
         let IndependentWrite { request, number, timestamp, commit_number } = write;
@@ -360,10 +338,12 @@ impl Worker {
         }
         if self.is_followed(operation.table) {
             // Entries of unique indexes, or copies, are elsewhere.
-            return self.coordinate_write(client, id, &write, bytes);
+            return self.coordinate_write(client, id, &write, bytes, options);
         }
         let slot = self.begin_local(id, timestamp, Origin::Independent { client, request, commit_number });
-        self.locals.get_mut(slot).expect("just begun").count_operation(partition);
+        let local = self.locals.get_mut(slot).expect("just begun");
+        local.count_operation(partition);
+        local.set_options(options);
         self.execute_independent(slot, bytes);
         Ok(())
     }
@@ -377,9 +357,7 @@ impl Worker {
             self.counters.cancelled += 1;
             return self.fail_coordinated(id, error);
         }
-        let Some(slot) = self.waiting_writes.remove(&id) else { return };
-        let local = self.locals.get(slot).filter(|local| local.id == id && local.waits());
-        if local.is_some() {
+        if let Some(&slot) = self.lock_waits.independent.get(&id) {
             self.counters.cancelled += 1;
             self.statement_failed(slot, None, true, error);
         }
@@ -389,7 +367,7 @@ impl Worker {
     pub(super) fn independent_done(&mut self, slot: u32) {
         let local = self.locals.get_mut(slot).expect("it has run");
         let origin = local.origin;
-        if local.writes.is_empty() {
+        if local.writes == 0 {
             if let Origin::Independent { client, request, .. } = origin {
                 let result = std::mem::take(&mut local.result);
                 self.answer_operation(client, request, &result);
@@ -401,11 +379,17 @@ impl Worker {
             _ => 0,
         };
         // The result waits beside the pending version until the decision.
-        let &LocalPartition { partition, operations, .. } = &local.partitions[0];
+        let &LocalPartition { partition, operations, .. } =
+            local.partitions.iter().next().expect("it has written");
         let participants = [message::Participant { partition, operations }];
-        let (coordinator, epoch, newest) = (self.coordinator_here(), self.epoch, self.newest_writes(slot));
-        let of = (partition, &newest);
-        self.prepare_partition(slot, of, (commit_number, &[]), coordinator, epoch, &participants);
+        self.prepare_partition(
+            slot,
+            partition,
+            (commit_number, &[]),
+            self.coordinator_here(),
+            self.epoch,
+            &participants,
+        );
     }
 
     /// Tells the client of an independent write that was decided.

@@ -1,6 +1,7 @@
 //! The TC: drives transactions that clients began here. Statements go to the primaries, then Prepare, then the decision.
 
 mod answers;
+mod rounds;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,9 +12,9 @@ use twofold_proto::{
     links::LinkId,
     message::{
         ALONE, BEGIN, COMMIT, DecideConf, DecideReq, ENTER, ExecuteConf, ExecuteRef, ExecuteReq,
-        IndependentWrite, Kind, Outcome, Participant, PrepareConf, PrepareRef, PrepareReq, ROLLBACK,
-        SERIALIZABLE, TransactionConf, TransactionReport, TransactionReq, TransactionStage, TransactionState,
-        UNDO, UndoOrd, WoundOrd, WriteSetHeader, put_control,
+        IndependentWrite, Kind, LockOptions, Outcome, Participant, PrepareConf, PrepareRef, PrepareReq,
+        ROLLBACK, SERIALIZABLE, TENTATIVE, TransactionConf, TransactionReport, TransactionReq,
+        TransactionStage, TransactionState, UNDO, UndoOrd, WhenLocked, WoundOrd, WriteSetHeader, put_control,
     },
     operation::{OperationKind, OperationRef},
     placement::KeyHash,
@@ -23,7 +24,10 @@ use twofold_proto::{
     wire::{Malformed, Reader, Writer},
 };
 
-use self::answers::Reply;
+use self::{
+    answers::Reply,
+    rounds::{Round, Selection},
+};
 use super::{
     Task, Worker,
     client::check_statement_bytes,
@@ -72,18 +76,22 @@ pub(super) struct Statement {
     /// It is an independent write, and answered as such.
     alone: bool,
     pub entries: Entries,
+    options: LockOptions,
+    round: Option<Box<Round>>,
 }
 
 impl Statement {
     /// Bytes that are held for it.
     fn held(&self) -> usize {
-        self.result_bytes + self.results.len() * size_of::<Option<Vec<u8>>>()
+        self.result_bytes
+            + self.results.len() * size_of::<Option<Vec<u8>>>()
+            + self.round.as_ref().map_or(0, |round| round.operations.len())
     }
 
     /// Fails: its results are needed no more. Returns the bytes that were held for them.
     pub fn fail(&mut self, failure: ExecuteRef) -> usize {
         let held = self.held();
-        (self.results, self.result_bytes, self.failure) = (Vec::new(), 0, Some(failure));
+        (self.results, self.result_bytes, self.round, self.failure) = (Vec::new(), 0, None, Some(failure));
         held
     }
 }
@@ -110,6 +118,8 @@ pub(super) struct Coordinated {
     stage: Stage,
     /// By partition: those in which it holds locks, as far as the TC knows.
     parts: BTreeMap<PartitionId, Part>,
+    /// How many of them have yet to confirm Prepare, or the decision.
+    unconfirmed: usize,
     /// Workers that ran something for it, locks or not.
     workers: BTreeSet<Endpoint>,
     pub statement: Option<Statement>,
@@ -149,7 +159,12 @@ impl Coordinated {
 
 impl Worker {
     /// A statement, a commit or a rollback (`TransactionReq`).
-    pub(super) fn on_transaction(&mut self, client: LinkId, body: &[u8]) -> Result<(), Malformed> {
+    pub(super) fn on_transaction(
+        &mut self,
+        client: LinkId,
+        body: &[u8],
+        options: LockOptions,
+    ) -> Result<(), Malformed> {
         let mut reader = Reader::new(body, "TransactionReq");
         let request = TransactionReq::parse(&mut reader)?;
         let operations = reader.rest();
@@ -203,7 +218,7 @@ impl Worker {
             let coordinated = self.coordinated.get_mut(&id).expect("checked above");
             coordinated.commit_number = request.commit_number;
         }
-        self.begin_statement(id, &request, operations, false)
+        self.begin_statement(id, &request, operations, false, options)
     }
 
     fn coordinate(&mut self, client: LinkId, id: TransactionId, request: &TransactionReq) {
@@ -213,6 +228,7 @@ impl Worker {
             serializable: request.has(SERIALIZABLE),
             stage: Stage::Executing,
             parts: BTreeMap::new(),
+            unconfirmed: 0,
             workers: BTreeSet::new(),
             statement: None,
             wrote: false,
@@ -236,6 +252,7 @@ impl Worker {
         id: TransactionId,
         write: &IndependentWrite,
         operation: &[u8],
+        options: LockOptions,
     ) -> Result<(), Malformed> {
         if self.coordinated.contains_key(&id) {
             return Err(Malformed("WriteReq: the transaction is already in progress"));
@@ -246,7 +263,7 @@ impl Worker {
             TransactionReq { request, flags, number, timestamp, commit_number, statement: 1, operations: 1 };
         self.coordinate(client, id, &request);
         self.coordinated.get_mut(&id).expect("just begun").commit_number = commit_number;
-        self.begin_statement(id, &request, operation, true)
+        self.begin_statement(id, &request, operation, true, options)
     }
 
     fn begin_statement(
@@ -255,6 +272,7 @@ impl Worker {
         request: &TransactionReq,
         operations: &[u8],
         alone: bool,
+        options: LockOptions,
     ) -> Result<(), Malformed> {
         if usize::from(request.operations) > REQUEST_OPERATIONS_MAX
             || operations.len() > TRANSACTION_BYTES_MAX + size_of::<PartitionId>()
@@ -272,6 +290,8 @@ impl Worker {
             failure: None,
             alone,
             entries: Entries::default(),
+            options,
+            round: None,
         };
         self.send_operations(id, statement, request.operations, operations)
     }
@@ -280,10 +300,23 @@ impl Worker {
     pub(super) fn send_operations(
         &mut self,
         id: TransactionId,
-        mut statement: Statement,
+        statement: Statement,
         count: u16,
         operations: &[u8],
     ) -> Result<(), Malformed> {
+        self.send_round(id, statement, count, operations, Selection::From(0))
+    }
+
+    fn send_round(
+        &mut self,
+        id: TransactionId,
+        mut statement: Statement,
+        count: u16,
+        operations: &[u8],
+        selection: Selection,
+    ) -> Result<(), Malformed> {
+        // The first worker that is to take a lock, and whether another one is too.
+        let (mut locking, mut locks_at_several, mut next) = (None, false, None);
         let mut parts: BTreeMap<Endpoint, (u16, Vec<u8>)> = BTreeMap::new();
         let mut reader = Reader::new(operations, "operations");
         let coordinated = self.coordinated.get_mut(&id).expect("it has a statement");
@@ -296,6 +329,9 @@ impl Worker {
             let copy = self.group.and_then(|group| {
                 nearest(&operation, is_locked, &self.schemas, &self.groups, group, &mut at_rows)
             });
+            if !selection.has_operation(index) {
+                continue;
+            }
             self.counters.copies_read += u64::from(copy.is_some());
             let operation = copy.unwrap_or(operation);
             let own = operation.hash.partition(self.config.partitions);
@@ -305,6 +341,8 @@ impl Worker {
             let everywhere =
                 operation.kind == OperationKind::LockRange && LockedRange::of(&operation)?.everywhere;
             coordinated.everywhere |= everywhere;
+            next = matches!(selection, Selection::Only(..))
+                .then_some(Selection::From(index + u16::from(!everywhere)));
             // What all workers are to lock counts as an operation of one partition of each.
             let partitions = if everywhere { &self.spread[..] } else { std::slice::from_ref(&own) };
             for &partition in partitions {
@@ -312,6 +350,9 @@ impl Worker {
                     lost = Some(partition);
                     continue;
                 };
+                if !selection.has_worker(primary) {
+                    continue;
+                }
                 let (count, buffer) = parts.entry(primary).or_default();
                 *count += 1;
                 buffer.put_u16(index);
@@ -327,6 +368,7 @@ impl Worker {
                     let fresh = Part { operations: 0, endpoint: primary, stamp: None, knows: false };
                     let part = coordinated.parts.entry(partition).or_insert(fresh);
                     part.operations += 1;
+                    locks_at_several |= *locking.get_or_insert(primary) != primary;
                 }
             }
         }
@@ -346,7 +388,15 @@ impl Worker {
         statement.waits = parts.keys().copied().collect();
         let flag = |set: bool, flag: u8| if set { flag } else { 0 };
         let of_entries = statement.entries.under_way();
+        let options = statement.options;
+        let is_tentative =
+            locks_at_several && self.locks.is_in_arrival_order() && options.when_locked == WhenLocked::Wait;
+        if is_tentative || next.is_some() {
+            let (operations, workers) = (operations.to_vec(), parts.keys().copied().collect());
+            statement.round = Some(Box::new(Round { operations, count, workers, next, ..Round::default() }));
+        }
         let flags = flag(coordinated.serializable, SERIALIZABLE)
+            | flag(is_tentative, TENTATIVE)
             | flag(statement.alone || of_entries, ALONE)
             | flag(!of_entries && self.entering.is_under_way(id), ENTER);
         let (timestamp, number) = (coordinated.timestamp, statement.number);
@@ -356,10 +406,10 @@ impl Worker {
             let request =
                 ExecuteReq { transaction: id, timestamp, statement: number, flags, operations: count };
             if worker == self.own {
-                self.tasks.push_back(Task::Execute { request, operations });
+                self.tasks.push_back(Task::Execute { request, operations, options });
             } else if let Some(link) = self.data_links.get(&worker).and_then(|&link| self.links.get_mut(link))
             {
-                link.send(Kind::ExecuteReq as u8, 0, |out| {
+                link.send_locking(Kind::ExecuteReq, options, |out| {
                     request.encode(out);
                     out.put(&operations);
                 });
@@ -369,12 +419,18 @@ impl Worker {
         Ok(())
     }
 
-    /// A worker has run its part (`ExecuteConf`).
-    pub(super) fn on_execute_conf(&mut self, sender: Endpoint, body: &[u8]) -> Result<(), Malformed> {
+    /// A worker has run its part (`ExecuteConf`), or the start of it (`BlockedConf`).
+    pub(super) fn on_execute_conf(
+        &mut self,
+        sender: Endpoint,
+        kind: Kind,
+        body: &[u8],
+    ) -> Result<(), Malformed> {
         let mut reader = Reader::new(body, "ExecuteConf");
+        let blocked = (kind == Kind::BlockedConf).then(|| reader.u16()).transpose()?;
         let conf = ExecuteConf::parse(&mut reader)?;
         let results = (0..conf.results).map(|_| parse_result(&mut reader)).collect::<Result<_, _>>()?;
-        self.on_executed(sender, conf.transaction, conf.statement, results, reader.rest())
+        self.on_executed(sender, conf.transaction, conf.statement, results, reader.rest(), blocked)
     }
 
     pub(super) fn on_executed(
@@ -384,12 +440,17 @@ impl Worker {
         number: u32,
         results: Results,
         entries: &[u8],
+        blocked: Option<u16>,
     ) -> Result<(), Malformed> {
         let Some(coordinated) = self.coordinated.get_mut(&id) else { return Ok(()) };
         let Some(statement) = coordinated.statement.as_mut().filter(|statement| statement.number == number)
         else {
             return Ok(());
         };
+        if let Some(round) = &mut statement.round {
+            round.blocked =
+                round.blocked.into_iter().chain(blocked.map(|operation| (operation, sender))).min();
+        }
         if statement.entries.under_way() {
             let entries = &mut statement.entries;
             let changed = |(place, result): (u16, Vec<u8>)| entries.changed(place, &result, &self.schemas);
@@ -405,13 +466,18 @@ impl Worker {
             return Ok(());
         }
         if statement.failure.is_none() {
-            statement.entries.note(entries)?;
+            match &mut statement.round {
+                Some(round) => round.entries.put(entries),
+                None => statement.entries.note(entries)?,
+            }
             let bytes = entries.len() + results.iter().map(|(_, result)| result.len()).sum::<usize>();
             statement.result_bytes += bytes;
             self.statement_bytes += bytes;
             for (index, result) in results {
                 if let Some(place) = statement.results.get_mut(usize::from(index)) {
-                    *place = Some(result);
+                    let replaced = place.replace(result).map_or(0, |earlier| earlier.len());
+                    statement.result_bytes -= replaced;
+                    self.statement_bytes -= replaced;
                 }
             }
             let error = if statement.result_bytes > TRANSACTION_BYTES_MAX {
@@ -453,8 +519,7 @@ impl Worker {
         else {
             return;
         };
-        let held = statement.held();
-        self.statement_bytes -= held;
+        self.statement_bytes -= statement.held();
         let client = coordinated.client;
         if let Some(failure) = statement.failure.take() {
             let whole = !failure.open || (statement.begins && statement.commit);
@@ -470,6 +535,9 @@ impl Worker {
             let state = if whole { TransactionState::Aborted } else { TransactionState::Open };
             return self.refuse_statement_of(client, &statement, state, failure.operation, failure.error);
         }
+        let Some(statement) = self.after_round(id, statement) else { return };
+        let (held, coordinated) =
+            (statement.held(), self.coordinated.get_mut(&id).expect("it has a statement"));
         if statement.alone
             && let Some(Some(result)) = statement.results.first()
             && result.first() != Some(&(ResultCode::Ok as u8))
@@ -533,6 +601,7 @@ impl Worker {
             serializable: false,
             stage: Stage::Preparing,
             parts: BTreeMap::from([(header.partition, part)]),
+            unconfirmed: 1,
             workers: BTreeSet::new(),
             statement: None,
             wrote: true,
@@ -552,7 +621,7 @@ impl Worker {
     /// Asks all participants to prepare.
     fn prepare_all(&mut self, id: TransactionId) {
         let coordinated = self.coordinated.get_mut(&id).expect("it commits");
-        coordinated.stage = Stage::Preparing;
+        (coordinated.stage, coordinated.unconfirmed) = (Stage::Preparing, coordinated.parts.len());
         coordinated.prepared = self.epoch;
         if let Some(committing) = coordinated.committing.as_ref().filter(|_| coordinated.wrote) {
             coordinated.reply.bytes = committing.reply();
@@ -619,14 +688,13 @@ impl Worker {
         if coordinated.stage != Stage::Preparing || part.endpoint != sender {
             return;
         }
-        part.stamp = Some(conf.stamp);
+        coordinated.unconfirmed -= usize::from(part.stamp.replace(conf.stamp).is_none());
         #[cfg(feature = "mutations")]
         if self.mutation == Some(crate::mutation::Mutation::CommitOnFirstConfirmation) {
             return self.conclude(conf.transaction, Outcome::Committed(conf.stamp));
         }
-        let stamps = coordinated.parts.values().map(|part| part.stamp);
-        if let Some(epoch) =
-            stamps.collect::<Option<Vec<Epoch>>>().and_then(|stamps| stamps.into_iter().max())
+        if coordinated.unconfirmed == 0
+            && let Some(epoch) = coordinated.parts.values().filter_map(|part| part.stamp).max()
         {
             self.conclude(conf.transaction, Outcome::Committed(epoch));
         }
@@ -658,7 +726,7 @@ impl Worker {
     /// The outcome is known: tells the client, then the participants.
     fn conclude(&mut self, id: TransactionId, outcome: Outcome) {
         let coordinated = self.coordinated.get_mut(&id).expect("it was prepared");
-        coordinated.stage = Stage::Decided(outcome);
+        (coordinated.stage, coordinated.unconfirmed) = (Stage::Decided(outcome), coordinated.parts.len());
         let (client, committing) = (coordinated.client, coordinated.committing.take());
         let commit_number = coordinated.commit_number;
         self.counters.rows_entered += u64::from(self.entering.decided(id, outcome));
@@ -711,9 +779,9 @@ impl Worker {
         // The replicas of a primary that the newest view deposed may have discarded what they acknowledged to it.
         let part = coordinated.parts.get_mut(&conf.partition).filter(|part| part.endpoint == sender);
         if let Some(part) = part {
-            part.knows = true;
+            coordinated.unconfirmed -= usize::from(!std::mem::replace(&mut part.knows, true));
         }
-        if coordinated.parts.values().all(|part| part.knows) {
+        if coordinated.unconfirmed == 0 {
             self.finish(conf.transaction);
         }
     }
@@ -739,7 +807,7 @@ impl Worker {
         self.coordinated.get(&id).is_some_and(|coordinated| coordinated.statement.is_some())
     }
 
-    /// A participant has taken the locks away for an older transaction (`WoundOrd`), or has lost them otherwise.
+    /// A participant has taken the locks away to resolve a deadlock (`WoundOrd`), or has lost them otherwise.
     pub(super) fn on_wounded(&mut self, wound: WoundOrd) {
         self.fail_coordinated(wound.transaction, wound.error);
     }
@@ -802,7 +870,8 @@ impl Worker {
                 let Some(primary) = map.primary(partition) else { continue };
                 if changed.contains(&partition) {
                     part.endpoint = primary;
-                    part.stamp = None;
+                    let was_confirmed = part.stamp.take().is_some() && coordinated.stage == Stage::Preparing;
+                    coordinated.unconfirmed += usize::from(was_confirmed);
                     moved.insert(partition);
                 }
             }

@@ -172,6 +172,10 @@ impl Worker {
             }
             sent += 1;
             let partition = copy.partition;
+            // Its rows lack commits that the joining node will not get otherwise. The next tick tries again.
+            if self.unapplied.has(partition) {
+                return;
+            }
             let (store, mut kept) = (&self.store, Vec::new());
             let limits = (CHUNK_BYTES, MESSAGE_BYTES_MAX / 2);
             let (mut next, mut copied) = (None, 0);
@@ -285,6 +289,7 @@ impl Worker {
         if !self.is_word_of_primary(partition, said) {
             return Ok(());
         }
+        self.apply_all(partition);
         let rows = reader.block()?;
         let to = CopyCursor { table: TableId(reader.u32()?), tag: reader.u64()?, skip: 0 };
         let Some(mut pull) = self.copy_in.pulling.remove(&partition) else { return Ok(()) };

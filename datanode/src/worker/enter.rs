@@ -197,7 +197,8 @@ impl Worker {
         self.entering.under_way.insert(id, row);
         // As the youngest it makes way for everybody.
         let write = IndependentWrite { request: 0, number: id.number, timestamp: u64::MAX, commit_number: 0 };
-        self.coordinate_write(LinkId::NONE, id, &write, &read.to_bytes()).expect("its number is new");
+        self.coordinate_write(LinkId::NONE, id, &write, &read.to_bytes(), Default::default())
+            .expect("its number is new");
     }
 
     /// A transaction has failed. If it was about a row's entries, these may be of an index that cannot be. The row is tried again nevertheless:

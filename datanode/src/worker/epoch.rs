@@ -53,6 +53,8 @@ impl Worker {
     /// The president's word, passed on by the node.
     pub(super) fn on_epoch(&mut self, epoch: Epoch, complete: Epoch, time: ClusterTime) {
         self.epoch = self.epoch.max(epoch);
+        self.snapshots.node_epoch = self.snapshots.node_epoch.max(epoch);
+        self.report_epoch();
         self.time = self.time.max(time);
         if complete > self.complete {
             assert!(complete < self.epoch, "epoch {complete:?} is complete in {:?}", self.epoch);
@@ -70,6 +72,10 @@ impl Worker {
     /// What is done at each epoch, and now and then when there is nobody to end them.
     pub(super) fn tick(&mut self) {
         self.ticked = self.now;
+        self.locks.shrink();
+        self.announce_busy();
+        self.pacing.unthrottle();
+        self.repeat_deadlock_searches();
         self.outcomes.complete(self.complete, self.now);
         self.forget_old_disowned();
         self.query_scans.tick(self.now);
@@ -260,8 +266,8 @@ impl Worker {
             // Ages are the clients' word: one may be as young. It goes first.
             Acquired::Wound(_) => return self.end_local(slot),
         };
-        self.locals.get_mut(slot).expect("just begun").hold(partition, lock);
-        let pended = self.pend(slot, lock, schema.version as u16, None);
+        self.locals.get_mut(slot).expect("just begun").hold(slot, lock, &mut self.locks);
+        let pended = self.pend(slot, lock, schema.version as u16, None, false);
         pended.expect("a deletion needs no memory");
         self.counters.purged += 1;
         self.independent_done(slot);

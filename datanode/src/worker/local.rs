@@ -1,19 +1,29 @@
 //! What a transaction has at a worker: locks, pending versions, and the statement that is under way.
 
-use std::ops::Range;
-
 use smallvec::SmallVec;
 use twofold_proto::{
-    ids::{PartitionId, TransactionId, Version},
+    ids::{Endpoint, PartitionId, TableId, TransactionId, Version},
+    limits::PARTITIONS,
     links::LinkId,
-    message::{Coordinator, Image},
+    message::{Coordinator, Image, LockOptions},
     prefetch,
     row::RowRef,
     schema::Schema,
     time::Time,
     wire::Reader,
 };
-use twofold_storage::{evaluate::CurrentRow, lock::LockId};
+use twofold_storage::{
+    evaluate::CurrentRow,
+    lock::{LOCK_BYTES, LockId, LockTable, Mode},
+    range_lock::RangeId,
+};
+
+use super::slab::spare_list;
+
+/// Memory that a locked key takes in the lock table and in its transaction's lists, about.
+pub(super) const LOCKED_KEY_BYTES: usize = LOCK_BYTES + 32;
+/// Up to this many partitions of a transaction are searched linearly.
+const SEARCHED_MAX: usize = 8;
 
 /// Where a local transaction came from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -27,18 +37,8 @@ pub(super) enum Origin {
     Coordinated(Coordinator),
 }
 
-impl Origin {
-    /// The client of an independent write.
-    pub fn client(&self) -> Option<LinkId> {
-        match self {
-            Origin::Independent { client, .. } => Some(*client),
-            _ => None,
-        }
-    }
-}
-
 /// What a transaction is in one partition of this worker.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Debug, Default)]
 pub(super) struct LocalPartition {
     pub partition: PartitionId,
     /// Operations that may take locks, undone ones too.
@@ -46,6 +46,107 @@ pub(super) struct LocalPartition {
     /// Once prepared: the slot of its write set.
     pub write_set: Option<u32>,
     pub locks: SmallVec<[LockId; 4]>,
+    /// Its pending versions in order, and their encoded images. Both move to the write set at Prepare.
+    pub writes: SmallVec<[PendingWrite; 1]>,
+    pub images: Vec<u8>,
+    /// The size of those images, and the part of it that is reserved in `data_memory`. They count until the locks are released.
+    pub bytes: u32,
+    pub reserved: u32,
+}
+
+impl LocalPartition {
+    /// The image of a pending version.
+    pub fn image(&self, write: &PendingWrite) -> Image<'_> {
+        Image::parse(&mut Reader::new(&self.images[write.from as usize..], "image")).expect("written here")
+    }
+
+    /// The row as a pending version has it.
+    pub fn pending_row<'a>(
+        &'a self,
+        pending: u32,
+        schema: &'a Schema,
+        key: &'a [u8],
+    ) -> Option<CurrentRow<'a>> {
+        let image = self.image(&self.writes[pending as usize]);
+        let (expiry, body) = image.row?;
+        let schema_version = image.schema_version.into();
+        let row = RowRef::new(schema, schema_version, key, body).expect("evaluated here");
+        Some(CurrentRow { row, schema_version, version: Version::default(), expiry })
+    }
+}
+
+/// The partitions of a transaction at this worker, in no order.
+#[derive(Debug, Default)]
+pub(super) struct Partitions {
+    list: SmallVec<[LocalPartition; 1]>,
+    /// By partition, its position in a long list. An entry is valid only if the list has that partition there.
+    places: Option<Box<[u16; PARTITIONS as usize]>>,
+}
+
+impl Partitions {
+    #[inline]
+    fn place(&self, partition: PartitionId) -> Option<usize> {
+        let Some(places) = &self.places else {
+            return self.list.iter().position(|here| here.partition == partition);
+        };
+        let place = usize::from(*places.get(usize::from(partition.0))?);
+        self.list.get(place).filter(|here| here.partition == partition).map(|_| place)
+    }
+
+    #[inline]
+    pub fn get(&self, partition: PartitionId) -> Option<&LocalPartition> {
+        self.place(partition).map(|place| &self.list[place])
+    }
+
+    #[inline]
+    pub fn get_mut(&mut self, partition: PartitionId) -> Option<&mut LocalPartition> {
+        self.place(partition).map(|place| &mut self.list[place])
+    }
+
+    /// The entry of a partition, which is added if it is missing.
+    #[inline]
+    pub fn entry(&mut self, partition: PartitionId) -> &mut LocalPartition {
+        let place = self.place(partition).unwrap_or(self.list.len());
+        if place == self.list.len() {
+            self.list.push(LocalPartition { partition, ..LocalPartition::default() });
+            if self.places.is_some() || place >= SEARCHED_MAX {
+                let first = if self.places.is_some() { place } else { 0 };
+                let places = self.places.get_or_insert_with(|| Box::new([0; PARTITIONS as usize]));
+                (first..=place).for_each(|at| places[usize::from(self.list[at].partition.0)] = at as u16);
+            }
+        }
+        &mut self.list[place]
+    }
+
+    pub fn remove(&mut self, partition: PartitionId) -> Option<LocalPartition> {
+        let place = self.place(partition)?;
+        let removed = self.list.swap_remove(place);
+        if let Some((places, moved)) = self.places.as_mut().zip(self.list.get(place)) {
+            places[usize::from(moved.partition.0)] = place as u16;
+        }
+        Some(removed)
+    }
+
+    #[inline]
+    pub fn pop(&mut self) -> Option<LocalPartition> {
+        self.list.pop()
+    }
+
+    #[inline]
+    pub fn iter(&self) -> std::slice::Iter<'_, LocalPartition> {
+        self.list.iter()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.list.is_empty()
+    }
+
+    /// Frees the memory of an empty list that was long.
+    #[inline]
+    pub fn shrink(&mut self) {
+        self.places = None;
+        spare_list(&mut self.list);
+    }
 }
 
 /// A pending version.
@@ -53,18 +154,40 @@ pub(super) struct LocalPartition {
 pub(super) struct PendingWrite {
     pub statement: u32,
     pub lock: LockId,
-    pub partition: PartitionId,
-    /// Where its image is in [`Local::images`].
+    /// Where its image begins in [`LocalPartition::images`].
     pub from: u32,
-    pub to: u32,
     /// The key's pending version before this one.
     pub previous: Option<u32>,
+    /// Whether it counts in [`LocalPartition::reserved`].
+    pub reserves: bool,
 }
 
-impl PendingWrite {
-    pub fn image(&self) -> Range<usize> {
-        self.from as usize..self.to as usize
-    }
+/// The state that few transactions need.
+#[derive(Debug, Default)]
+pub(super) struct Extra {
+    /// Those of the current statement.
+    pub options: LockOptions,
+    /// What the last request has done, if it was tentative.
+    pub steps: Vec<Step>,
+    /// The first statement of an undo that is not finished.
+    pub undo_from: Option<u32>,
+}
+
+/// How to take back one operation of a tentative request.
+#[derive(Debug)]
+pub(super) struct Step {
+    pub index: u16,
+    pub partition: PartitionId,
+    /// The number of the partition's pending versions before it.
+    pub writes: usize,
+    pub taken: Taken,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Taken {
+    /// With the mode in which the transaction held it before.
+    Key(LockId, Option<Mode>),
+    Range(RangeId),
 }
 
 /// A statement under way.
@@ -76,6 +199,8 @@ pub(super) struct Statement {
     pub alone: bool,
     /// Rows that it reads are to have all their entries in unique indexes.
     pub enters: bool,
+    /// It stops at an operation that would wait for a lock.
+    pub tentative: bool,
     /// Operations left; each after a u16 index, but for independent writes.
     pub left: u16,
     /// Results so far: u16 index, u32 length, result.
@@ -95,6 +220,10 @@ pub(super) struct Changes(pub Vec<u8>);
 #[derive(Debug)]
 pub(super) struct Waiting {
     pub wait: Wait,
+    /// Identifies this wait at the worker.
+    pub number: u64,
+    /// The latest deadlock probes that have passed it, each by its origin and number.
+    pub probes: SmallVec<[(Endpoint, u64); 4]>,
     /// When that is too long.
     pub deadline: Time,
     /// The operations that are left, from the one that waits on.
@@ -124,6 +253,8 @@ pub(super) enum Wait {
     /// The end of another transaction, which has written a row that it reads without a lock, or has to do with a range that one of them
     /// has locked; the observer's ticket.
     Decision(u64),
+    /// Its next slice of the worker's time.
+    Turn,
 }
 
 /// What a transaction has at this worker. Most have one of each, which is kept in place: many are under way at once.
@@ -133,12 +264,18 @@ pub(super) struct Local {
     pub id: TransactionId,
     pub timestamp: u64,
     pub origin: Origin,
-    pub partitions: SmallVec<[LocalPartition; 1]>,
-    pub writes: SmallVec<[PendingWrite; 1]>,
-    /// Of all pending versions, encoded, in order; until they go into a write set as they are.
-    pub images: Vec<u8>,
-    /// So many bytes of them count in the worker's pending ones.
+    pub partitions: Partitions,
+    /// Memory of its locks and pending versions, as `transaction_memory` counts it.
     pub bytes: usize,
+    /// The number of its pending versions, with those that are prepared.
+    pub writes: u32,
+    /// How many of its former partitions have locks that are still to be released.
+    pub releasing: u16,
+    /// Whether those locks are all that is left of it.
+    pub has_ended: bool,
+    /// The tables that it has written, unless it is independent.
+    pub tables: SmallVec<[TableId; 4]>,
+    pub extra: Option<Box<Extra>>,
     pub statement: Option<Statement>,
     pub prepared: bool,
     /// The result of an independent write, until it is decided.
@@ -148,32 +285,49 @@ pub(super) struct Local {
 impl Local {
     pub fn reset(&mut self, id: TransactionId, timestamp: u64, origin: Origin) {
         (self.id, self.timestamp, self.origin) = (id, timestamp, origin);
-        (self.statement, self.prepared, self.bytes) = (None, false, 0);
-        self.partitions.clear();
-        self.writes.clear();
-        self.images.clear();
+        (self.statement, self.prepared, self.has_ended, self.writes) = (None, false, false, 0);
+        self.tables.clear();
     }
 
     /// Has its cache lines brought into the cache; see [`super::ahead`].
     pub fn prefetch(&self) {
         prefetch::line(&self.id);
-        prefetch::line(&self.partitions);
-        prefetch::line(&self.writes);
-        prefetch::line(&self.images);
+        prefetch::line(&self.partitions.list);
+        prefetch::line(&self.partitions.places);
         prefetch::line(&self.statement);
         prefetch::line(&self.result);
         prefetch::line(&self.bytes);
         prefetch::line(&self.prepared);
     }
 
-    /// Likewise the images.
-    pub fn prefetch_images(&self) {
-        prefetch::lines(&self.images);
-    }
-
     /// Whether a statement waits.
     pub fn is_waiting(&self) -> bool {
         self.statement.is_some()
+    }
+
+    pub fn waiting(&self) -> Option<&Waiting> {
+        self.statement.as_ref()?.waits.as_deref()
+    }
+
+    #[inline]
+    pub fn options(&self) -> LockOptions {
+        self.extra.as_ref().map_or_else(LockOptions::default, |extra| extra.options)
+    }
+
+    /// Starts a request with these options.
+    #[inline]
+    pub fn set_options(&mut self, options: LockOptions) {
+        if self.extra.is_some() || options != LockOptions::default() {
+            let extra = self.extra.get_or_insert_default();
+            extra.options = options;
+            extra.steps.clear();
+        }
+    }
+
+    /// Records what an operation of a tentative request has locked, before it writes.
+    pub fn record_step(&mut self, index: u16, partition: PartitionId, taken: Taken) {
+        let writes = self.partitions.get(partition).map_or(0, |here| here.writes.len());
+        self.extra.get_or_insert_default().steps.push(Step { index, partition, writes, taken });
     }
 
     pub fn age(&self) -> (u64, TransactionId) {
@@ -182,27 +336,16 @@ impl Local {
 
     /// Whether it has something in this partition and is not prepared there.
     pub fn is_open(&self, partition: PartitionId) -> bool {
-        self.partitions.iter().any(|here| here.partition == partition && here.write_set.is_none())
+        self.partitions.get(partition).is_some_and(|here| here.write_set.is_none())
     }
 
     pub fn is_independent(&self) -> bool {
         !matches!(self.origin, Origin::Coordinated(_))
     }
 
-    /// Whether its statement waits for a lock or a decision.
-    pub fn waits(&self) -> bool {
-        self.statement.as_ref().is_some_and(|statement| statement.waits.is_some())
-    }
-
+    #[inline]
     pub fn count_operation(&mut self, partition: PartitionId) {
-        match self.partitions.iter_mut().find(|local| local.partition == partition) {
-            Some(local) => local.operations += 1,
-            None => {
-                let here =
-                    LocalPartition { partition, operations: 1, write_set: None, locks: SmallVec::new() };
-                self.partitions.push(here);
-            }
-        }
+        self.partitions.entry(partition).operations += 1;
     }
 
     /// All its locks.
@@ -210,29 +353,15 @@ impl Local {
         self.partitions.iter().flat_map(|here| here.locks.iter().copied())
     }
 
-    /// The row as a pending version of this transaction has it.
-    pub fn pending_row<'a>(
-        &'a self,
-        pending: u32,
-        schema: &'a Schema,
-        key: &'a [u8],
-    ) -> Option<CurrentRow<'a>> {
-        let image = &self.images[self.writes[pending as usize].image()];
-        let image = Image::parse(&mut Reader::new(image, "image")).expect("written here");
-        let (expiry, body) = image.row?;
-        let schema_version = image.schema_version.into();
-        let row = RowRef::new(schema, schema_version, key, body).expect("evaluated here");
-        Some(CurrentRow { row, schema_version, version: Version::default(), expiry })
-    }
-
-    /// It has a lock in a partition in which its operations were counted.
-    pub fn hold(&mut self, partition: PartitionId, lock: LockId) {
-        let here = self.partitions.iter_mut().find(|here| here.partition == partition);
-        let locks = &mut here.expect("operations are counted before they run").locks;
-        if !locks.contains(&lock) {
-            locks.push(lock);
+    /// It has been granted a lock, in a partition in which its operations were counted. `slot` is its own.
+    #[inline]
+    pub fn hold(&mut self, slot: u32, lock: LockId, locks: &mut LockTable) {
+        if locks.list(lock, slot) {
+            let here = self.partitions.get_mut(locks.key(lock).partition);
+            here.expect("operations are counted before they run").locks.push(lock);
+            self.bytes += LOCKED_KEY_BYTES;
         }
     }
 }
 
-const _: () = assert!(size_of::<Local>() <= 256, "what is under way is kept in few cache lines");
+const _: () = assert!(size_of::<Local>() <= 320, "what is under way is kept in few cache lines");

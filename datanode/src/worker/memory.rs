@@ -1,4 +1,4 @@
-//! Admission of writes against `data_memory`.
+//! Admission of writes against `data_memory` and `transaction_memory`.
 
 use twofold_proto::{
     error::{Error, ErrorCode},
@@ -7,11 +7,51 @@ use twofold_proto::{
 };
 use twofold_storage::lock::LockKey;
 
-use super::Worker;
+use super::{
+    Worker,
+    local::{LOCKED_KEY_BYTES, Local},
+};
+
+/// A worker's share of `transaction_memory` is at least this, or all of it, so that many workers do not make it tiny.
+const SHARE_MIN: u64 = 32 << 20;
+/// Transactions of up to this size may use twice the share, so that a large one cannot shut them out.
+const SMALL_TRANSACTION_BYTES: usize = 256 << 10;
 
 impl Worker {
-    /// Checks that `row` can be stored. Its pending version takes `bytes`, and its transaction already has `own_bytes`
-    /// pending at this worker.
+    /// Derives this worker's shares from the settings of the node.
+    pub(super) fn divide_memory(&mut self) {
+        let workers = u64::from(self.view.member(self.own.node).map_or(1, |member| member.workers.max(1)));
+        let whole = self.config.transaction_memory;
+        self.transaction_memory = (whole / workers).max(whole.min(SHARE_MIN)) as usize;
+        self.store.versions_mut().set_limit((self.config.snapshot_memory / workers) as usize);
+    }
+
+    /// Memory of the locks and pending versions of all transactions.
+    #[inline]
+    pub(super) fn transaction_bytes(&self) -> usize {
+        self.pending_bytes + self.locks.len() * LOCKED_KEY_BYTES
+    }
+
+    /// Checks that a transaction may take so many more bytes.
+    #[inline]
+    pub(super) fn check_transaction_memory(&self, local: &Local, bytes: usize) -> Result<(), Error> {
+        let (share, own, all) =
+            (self.transaction_memory, local.bytes + bytes, self.transaction_bytes() + bytes);
+        if all <= share || (own <= SMALL_TRANSACTION_BYTES.min(share) && all <= share.saturating_mul(2)) {
+            return Ok(());
+        }
+        let (code, subject) = match own > share / 2 {
+            true => (ErrorCode::TooLarge, "the transaction's locks and writes"),
+            false => (ErrorCode::Overloaded, "the locks and writes of open transactions"),
+        };
+        let text = format!(
+            "{subject} exceed transaction_memory, of which a worker of node {} has {share} bytes",
+            self.own.node
+        );
+        Err(Error::new(code, text))
+    }
+
+    /// Checks that `row` can be stored. Its pending version takes `bytes`, and belongs to `local`.
     ///
     /// Clients retry `Overloaded` until their deadline, so it is only returned where waiting is likely to help.
     #[inline]
@@ -20,7 +60,7 @@ impl Worker {
         key: &LockKey<'_>,
         row: (ClusterTime, &[u8]),
         bytes: usize,
-        own_bytes: usize,
+        local: &Local,
     ) -> Result<(), Error> {
         let fits_beside = |pending: usize| {
             // The buddies admit writes to their own partitions at the same time, and all of them are stored here.
@@ -29,11 +69,13 @@ impl Worker {
                 || self.store.reuses_room(key, row, reserved)
                 || (pending + bytes <= TRANSACTION_BYTES_MAX && self.store.can_replace(key, row, reserved))
         };
-        if fits_beside(self.pending_bytes) {
+        if fits_beside(self.reserved_bytes) {
             return Ok(());
         }
         let node = self.own.node;
-        if !fits_beside(own_bytes) {
+        let reserved_by =
+            |local: &Local| local.partitions.iter().map(|here| here.reserved as usize).sum::<usize>();
+        if !fits_beside(reserved_by(local)) {
             let text = match self.store.is_out_of_ids() {
                 true => format!("a worker of node {node} has run out of row IDs: run more workers"),
                 false => format!("data_memory of node {node} is exhausted"),
@@ -41,8 +83,12 @@ impl Worker {
             return Err(Error::new(ErrorCode::TableFull, text));
         }
         // A prepared transaction releases its reservation within a round trip. An open one may hold it for long.
-        let open =
-            self.locals.iter().filter(|(_, local)| !local.prepared).map(|(_, local)| local.bytes).sum();
+        let open = self
+            .locals
+            .iter()
+            .filter(|(_, local)| !local.prepared)
+            .map(|(_, local)| reserved_by(local))
+            .sum();
         Err(if fits_beside(open) {
             let text = format!("commits in flight have reserved the free data_memory of node {node}");
             Error::new(ErrorCode::Overloaded, text)

@@ -12,7 +12,13 @@
 //! | `coordinator` | the TC: statements, Prepare, decision |
 //! | `local` | what a transaction has here |
 //! | `query` | the local handler: operations under locks, pending versions |
-//! | `memory` | whether a write fits in `data_memory` |
+//! | `lock_wait` | statements that wait, and their timeouts |
+//! | `deadlock` | deadlock detection |
+//! | `unwind` | undoing statements and releasing locks |
+//! | `pacing` | the limit on the work of one event-loop iteration |
+//! | `apply` | large write sets, applied in slices |
+//! | `snapshot` | pins, seals and reads of snapshots |
+//! | `memory` | whether a write fits in `data_memory` and `transaction_memory` |
 //! | `ranges` | range locks |
 //! | `participant` | Prepare and decision at the primary of a partition |
 //! | `replication` | write sets and decisions on their way to the replicas, and there |
@@ -26,16 +32,20 @@
 //! | `tables` | what it tells of each table in the metrics |
 
 mod ahead;
+mod apply;
 mod client;
 mod coordinator;
 mod copy;
+mod deadlock;
 mod enter;
 mod entries;
 mod epoch;
 mod inspect;
 mod local;
+mod lock_wait;
 mod memory;
 mod outcome;
+mod pacing;
 mod participant;
 mod partition;
 mod peers;
@@ -46,10 +56,12 @@ mod redo;
 mod replication;
 mod scan;
 mod slab;
+mod snapshot;
 mod tables;
 mod takeover;
 #[cfg(test)]
 mod tests;
+mod unwind;
 mod waits;
 
 use std::{
@@ -89,6 +101,7 @@ use crate::{
 use coordinator::Coordinated;
 use local::Local;
 use outcome::{Disowned, Outcomes};
+pub use pacing::Pace;
 use partition::Partition;
 use peers::{DataPeer, Peer, Said};
 use replication::WriteSet;
@@ -134,6 +147,20 @@ counters! {
     aborts;
     /// Transactions that lost their locks to an older one.
     wounds;
+    /// Transactions aborted to resolve a deadlock.
+    deadlocks;
+    /// Times that a statement gave up its later locks to wait for an earlier one.
+    ordered_waits;
+    /// Times that the rest of a large request was left to a later event-loop iteration.
+    postponed;
+    /// Committed write sets that were applied in later event-loop iterations.
+    applied_later;
+    /// Snapshots pinned.
+    pins;
+    /// Reads and scan steps in a snapshot that waited for a commit decision.
+    snapshot_waits;
+    /// Reads and scan steps in a snapshot that a backup answered.
+    backup_reads;
     /// Operations that had to wait for a lock.
     lock_waits;
     /// Lock waits that timed out.
@@ -192,7 +219,13 @@ enum Task {
     /// A lock was granted, or something else changed: go on with the local transaction's statement.
     Resume { slot: u32, transaction: TransactionId, lock: LockId },
     /// For the TC here: a part of a statement is done.
-    Executed { transaction: TransactionId, statement: u32, results: query::Results, entries: Vec<u8> },
+    Executed {
+        transaction: TransactionId,
+        statement: u32,
+        results: query::Results,
+        entries: Vec<u8>,
+        blocked: Option<u16>,
+    },
     /// For the TC here: a part of a statement failed.
     ExecuteFailed(message::ExecuteRef),
     /// For the TC here.
@@ -204,7 +237,13 @@ enum Task {
     /// For the TC here.
     DecideConfirmed(message::DecideConf),
     /// For the local handler: the TC here has operations of a statement.
-    Execute { request: message::ExecuteReq, operations: Vec<u8> },
+    Execute { request: message::ExecuteReq, operations: Vec<u8>, options: message::LockOptions },
+    /// For the local handler.
+    Yield(Coordinator, message::YieldOrd),
+    /// A step of a search for a deadlock.
+    Probe(message::ProbeOrd),
+    /// A step of its confirmation.
+    Cycle(message::CycleOrd),
     /// For the local handler.
     Undo(Coordinator, message::UndoOrd),
     /// For the local handler.
@@ -261,14 +300,22 @@ pub struct Worker {
     local_ids: BTreeMap<TransactionId, u32>,
     /// Of all pending versions.
     pending_bytes: usize,
+    /// Of those that may need more `data_memory` than the rows that they replace.
+    reserved_bytes: usize,
+    /// This worker's share of the setting.
+    transaction_memory: usize,
+    spare_images: slab::SpareBuffers,
+    pacing: pacing::Pacing,
+    unapplied: apply::Unapplied,
+    /// Locks that are released in slices, with the slots of their transactions.
+    releasing: VecDeque<(u32, local::LocalPartition)>,
+    snapshots: snapshot::Snapshots,
     /// Held for statements under way: for those that wait here, what they have yet to run and have found; the results of
     /// those of which it is the TC.
     statement_bytes: usize,
     /// Transactions that have lost what they had here, until their TCs have ended them; and why.
     refused: BTreeMap<TransactionId, (Coordinator, Error)>,
-    lock_waits: VecDeque<(Time, u32, TransactionId)>,
-    /// Those of them that are independent writes, so that they can be given up.
-    waiting_writes: BTreeMap<TransactionId, u32>,
+    lock_waits: lock_wait::LockWaits,
     write_sets: Slab<WriteSet>,
     coordinated: BTreeMap<TransactionId, Coordinated>,
     /// Transactions that ended without their client's wish; it hears why with its next request.
@@ -359,10 +406,16 @@ impl Worker {
             locals: Slab::default(),
             local_ids: BTreeMap::new(),
             pending_bytes: 0,
+            reserved_bytes: 0,
+            transaction_memory: config.transaction_memory as usize,
+            spare_images: Default::default(),
+            pacing: Default::default(),
+            unapplied: Default::default(),
+            releasing: VecDeque::new(),
+            snapshots: Default::default(),
             statement_bytes: 0,
             refused: BTreeMap::new(),
-            lock_waits: VecDeque::new(),
-            waiting_writes: BTreeMap::new(),
+            lock_waits: Default::default(),
             write_sets: Slab::default(),
             coordinated: BTreeMap::new(),
             failed: BTreeMap::new(),
@@ -441,6 +494,8 @@ impl Worker {
             && self.copies.is_empty()
             && self.copy_in.is_idle()
             && self.tasks.is_empty()
+            && self.pacing.is_idle()
+            && !self.has_backlog()
     }
 
     /// Whether it serves this partition as its primary, but for the lease. For the simulator.
@@ -555,8 +610,15 @@ impl Worker {
             ToWorker::Config { config, data_memory } => {
                 self.config = config;
                 self.store.set_data_memory(data_memory);
+                self.divide_memory();
             }
-            ToWorker::Version(version) => self.version = version,
+            ToWorker::Version(version) => {
+                self.version = version;
+                // Older workers neither forward deadlock probes nor yield locks.
+                if version >= ClusterVersion::V6 {
+                    self.locks.grant_in_arrival_order();
+                }
+            }
             ToWorker::Remembered(view) => self.on_remembered(view),
             ToWorker::Lease(until) => self.lease_until = until,
             ToWorker::Fenced(life) => {
@@ -571,6 +633,7 @@ impl Worker {
             }
             ToWorker::Disk(message) => self.on_disk(message),
             ToWorker::AreYouThere(question) => {
+                self.report_epoch();
                 self.tell_node(Word::Alive(question));
                 if self.now.since(self.ticked) > self.config.epoch() * TICKS_MISSED {
                     self.tick();
@@ -592,8 +655,8 @@ impl Worker {
                 Task::Resume { slot, transaction, lock } => {
                     self.resume(slot, transaction, local::Wait::Lock(lock))
                 }
-                Task::Executed { transaction, statement, results, entries } => {
-                    self.on_executed(self.own, transaction, statement, results, &entries)
+                Task::Executed { transaction, statement, results, entries, blocked } => {
+                    self.on_executed(self.own, transaction, statement, results, &entries, blocked)
                         .expect("written here");
                 }
                 Task::ExecuteFailed(failure) => self.on_execute_ref(self.own, failure),
@@ -601,9 +664,12 @@ impl Worker {
                 Task::Prepared(conf) => self.on_prepare_conf(None, conf),
                 Task::PrepareRefused(refusal) => self.on_prepare_ref(None, refusal),
                 Task::DecideConfirmed(conf) => self.on_decide_conf(None, conf),
-                Task::Execute { request, operations } => {
-                    self.execute(self.coordinator_here(), &request, &operations);
+                Task::Execute { request, operations, options } => {
+                    self.execute(self.coordinator_here(), &request, &operations, options);
                 }
+                Task::Yield(coordinator, order) => self.on_yield(coordinator, order),
+                Task::Probe(probe) => self.on_probe(probe),
+                Task::Cycle(order) => self.on_cycle(order),
                 Task::Undo(coordinator, undo) => self.on_undo(coordinator, undo),
                 Task::End(coordinator, transaction) => self.on_end(coordinator, transaction),
                 Task::Prepare(request, reply) => self.on_prepare(self.coordinator_here(), request, &reply),
@@ -641,6 +707,8 @@ impl Machine for Worker {
             Input::Node(input) => self.step_node(input),
             Input::Timer => {
                 self.on_timer();
+                self.run_backlog();
+                self.run_tasks();
                 self.run_queued_queries();
             }
         }
@@ -655,10 +723,10 @@ impl Machine for Worker {
     }
 
     fn next_timeout(&self) -> Option<Time> {
-        if self.query_scans.has_queued() {
+        if self.query_scans.has_queued() || self.has_backlog() {
             return Some(self.now);
         }
-        self.lock_waits.front().map(|(deadline, ..)| *deadline)
+        self.lock_waits.next_deadline()
     }
 
     fn figures(&self, tell: &mut dyn FnMut(Figure)) {
@@ -671,6 +739,17 @@ impl Machine for Worker {
         gauge("used_bytes", "Memory used by rows and indexes", self.store.used_bytes());
         gauge("data_memory_bytes", "Memory limit for rows and indexes", self.store.data_memory());
         gauge("pending_bytes", "Size of the pending writes of open transactions", self.pending_bytes as u64);
+        gauge(
+            "transaction_bytes",
+            "Memory of the locks and pending writes of open transactions",
+            self.transaction_bytes() as u64,
+        );
+        gauge("snapshots", "Open snapshots", self.snapshots.len() as u64);
+        gauge(
+            "snapshot_bytes",
+            "Memory of the row versions retained for snapshots",
+            self.store.versions().bytes() as u64,
+        );
         gauge("statement_bytes", "Memory held by in-flight statements", self.statement_bytes as u64);
         gauge("partitions", "Partitions with a replica on this worker", has as u64);
         gauge("partitions_served", "Partitions served by this worker as primary", serves as u64);
@@ -710,11 +789,18 @@ impl Machine for Worker {
         self.locks.check();
         self.ranges.check();
         self.check_query_scans();
+        self.store.versions().check();
+        let partitions = self.locals.iter().flat_map(|(_, local)| local.partitions.iter());
+        let partitions = partitions.chain(self.releasing.iter().map(|(_, here)| here));
+        let sums = partitions.fold((0, 0), |(bytes, reserved), here| {
+            (bytes + here.bytes as usize, reserved + here.reserved as usize)
+        });
+        assert_eq!(sums, (self.pending_bytes, self.reserved_bytes), "bytes of pending versions");
         assert!(self.tasks.is_empty(), "tasks are left: {:?}", self.tasks);
         assert!(self.complete <= self.epoch, "complete {:?} is ahead of {:?}", self.complete, self.epoch);
         for (slot, write_set) in self.write_sets.iter() {
-            let open = &self.partitions[usize::from(write_set.header.partition.0)].open;
-            assert!(open.contains(&slot), "a write set is not in its partition's list: {write_set:?}");
+            let is_listed = self.unapplied_in(write_set.header.partition).any(|other| other == slot);
+            assert!(is_listed, "a write set is not in its partition's list: {write_set:?}");
         }
         let waiting = self.locals.iter().filter_map(|(_, local)| local.statement.as_ref());
         let held = waiting.map(local::Statement::held).sum::<usize>() + self.coordinated_bytes();
@@ -758,6 +844,7 @@ impl Linked for Worker {
         self.now = self.now.max(now);
         std::mem::swap(&mut self.effects, effects);
         self.query_scans.end_turn();
+        self.pacing.end_turn();
         let all = std::mem::take(&mut self.seal_all);
         self.links.seal(self.epoch, all);
         std::mem::swap(&mut self.effects, effects);

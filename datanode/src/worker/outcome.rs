@@ -16,7 +16,11 @@ use twofold_proto::{
     wire::Malformed,
 };
 
-use super::{Task, Worker, partition::Parked};
+use super::{
+    Task, Worker,
+    pacing::{Job, PARTITION_WORK},
+    partition::Parked,
+};
 
 /// How long the outcomes of a session without a connection are kept.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -191,6 +195,11 @@ impl Outcomes {
     /// How many are kept.
     pub fn len(&self) -> usize {
         self.recent + self.unconfirmed.len()
+    }
+
+    /// The work of [`Outcomes::find`], in the units of [`super::pacing`].
+    pub fn search_work(&self) -> u64 {
+        self.recent as u64 / 8
     }
 
     /// What became of a transaction in a partition, if that is still known.
@@ -469,6 +478,10 @@ impl Worker {
             }
             return;
         }
+        if self.pacing.is_spent() {
+            return self.postpone(Job::Outcome(link, request));
+        }
+        self.pacing.charge(PARTITION_WORK + self.outcomes.search_work());
         if let Some(outcome) = self.outcomes.find(partition, request.transaction) {
             let known = Known::Decided(outcome);
             let conf = OutcomeConf {
@@ -587,20 +600,21 @@ impl Worker {
         let Some(write_set) = self.write_sets.get(slot) else { return };
         let Some(doubt) = write_set.doubt() else { return };
         let mut stamp = write_set.header.stamp;
-        let mut all = write_set.confirmed;
+        let (mut all, mut decided) = (write_set.confirmed, None);
         for (_, known) in &doubt.answers {
             match known {
-                Some(Known::Decided(outcome)) => {
-                    let outcome = *outcome;
-                    return self.decide(slot, outcome);
-                }
+                Some(Known::Decided(outcome)) => decided = decided.or(Some(*outcome)),
                 Some(Known::Prepared(other)) => stamp = stamp.max(*other),
                 None => all = false,
             }
         }
-        if all {
-            self.decide(slot, Outcome::Committed(stamp));
+        let Some(outcome) = decided.or(all.then_some(Outcome::Committed(stamp))) else { return };
+        if self.pacing.is_spent() {
+            let WriteSetHeader { partition, transaction, .. } = write_set.header;
+            return self.postpone(Job::Resolve(partition, transaction));
         }
+        self.pacing.charge(PARTITION_WORK);
+        self.decide(slot, outcome);
     }
 
     /// A client asks what became of a transaction (`StatusReq`).

@@ -1,6 +1,7 @@
 //! A primary's part in the commit: Prepare, and the decision.
 
-use smallvec::SmallVec;
+use std::borrow::Cow;
+
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{Epoch, PartitionId, TransactionId},
@@ -16,43 +17,52 @@ use twofold_storage::{lock::LockKey, store::Place};
 use super::{
     Task, Worker,
     local::{Local, Origin},
+    pacing::{BYTES_PER_UNIT, Job, LOCK_WORK, PARTITION_WORK},
     partition::{Parked, Part},
     replication::WriteSet,
     waits::Action,
 };
 
-/// Partitions, each with the place of a pending write.
-pub(super) type NewestWrites = SmallVec<[(PartitionId, u32); 2]>;
+/// The participants that a partition's write set lists. Only the first resolves an in-doubt transaction and needs all.
+fn listed_by(partition: PartitionId, all: &[Participant]) -> Cow<'_, [Participant]> {
+    match all.binary_search_by_key(&partition, |participant| participant.partition) {
+        Ok(place) if place > 0 && all.len() > 2 => Cow::Owned(vec![all[0], all[place]]),
+        _ => Cow::Borrowed(all),
+    }
+}
 
 impl Worker {
     /// A TC wants the partitions named prepared (`PrepareReq`). The first of them keeps `reply`.
-    pub(super) fn on_prepare(&mut self, coordinator: Coordinator, request: PrepareReq, reply: &[u8]) {
-        let mut newest = None;
+    pub(super) fn on_prepare(&mut self, coordinator: Coordinator, mut request: PrepareReq, reply: &[u8]) {
+        if self.local_ids.get(&request.transaction).copied().is_some_and(|slot| !self.continue_undo(slot)) {
+            return self.postpone(Job::Prepare(coordinator, request, reply.to_vec()));
+        }
+        let start = self.pacing.start();
         for place in 0..request.partitions.len() {
+            if self.pacing.is_over(start) {
+                request.partitions.drain(..place);
+                return self.postpone_for_replicas(Job::Prepare(coordinator, request, Vec::new()));
+            }
             let partition = request.partitions[place];
             let reply = if place == 0 { reply } else { &[] };
             if !self.is_primary(partition) {
                 // The TC has yet to learn of the view; it will ask the new primary.
                 continue;
             }
+            self.pacing.charge(PARTITION_WORK);
+            let participants = listed_by(partition, &request.participants);
             if !self.partition(partition).serving {
-                let request = PrepareReq { partitions: vec![partition], ..request.clone() };
+                let request = PrepareReq {
+                    partitions: vec![partition],
+                    participants: participants.into_owned(),
+                    ..request
+                };
                 let parked = Parked::Prepare(coordinator, request, reply.to_vec());
                 self.partition(partition).handover.parked.push(parked);
                 continue;
             }
-            self.prepare(coordinator, &request, partition, reply, &mut newest);
+            self.prepare(coordinator, &request, partition, reply, &participants);
         }
-    }
-
-    /// Of all keys that a transaction writes here the newest writes, by partition.
-    pub(super) fn newest_writes(&self, slot: u32) -> NewestWrites {
-        let writes = &self.locals.get(slot).expect("it has run").writes;
-        let writes =
-            (0..).zip(writes).filter(|(place, write)| self.locks.pending(write.lock) == Some(*place));
-        let mut newest: NewestWrites = writes.map(|(place, write)| (write.partition, place)).collect();
-        newest.sort_by_key(|(partition, _)| *partition);
-        newest
     }
 
     fn prepare(
@@ -61,7 +71,7 @@ impl Worker {
         request: &PrepareReq,
         partition: PartitionId,
         reply: &[u8],
-        newest: &mut Option<NewestWrites>,
+        participants: &[Participant],
     ) {
         let id = request.transaction;
         if let Some(slot) = self.find_write_set(partition, id) {
@@ -75,7 +85,7 @@ impl Worker {
             }
             return;
         }
-        let expected = request.participants.iter().find(|participant| participant.partition == partition);
+        let expected = participants.iter().find(|participant| participant.partition == partition);
         let slot = self.local_ids.get(&id).copied();
         let local = slot.and_then(|slot| self.locals.get(slot));
         let can_prepare = match (local, expected) {
@@ -87,6 +97,7 @@ impl Worker {
             _ => false,
         };
         if !can_prepare {
+            self.pacing.charge(self.outcomes.search_work());
             // A TC that asks again, after a change of the primary, may be late.
             if let Some(Outcome::Committed(stamp)) = self.outcomes.find(partition, id) {
                 return self.send_prepare_conf(coordinator, id, partition, stamp);
@@ -101,11 +112,11 @@ impl Worker {
         }
         self.prepare_partition(
             slot,
-            (partition, newest.get_or_insert_with(|| self.newest_writes(slot))),
+            partition,
             (request.commit_number, reply),
             coordinator,
             request.epoch,
-            &request.participants,
+            participants,
         );
     }
 
@@ -115,16 +126,16 @@ impl Worker {
         if self.mutated(crate::mutation::Mutation::SkipOperationCount) {
             return true;
         }
-        let here = local.partitions.iter().find(|here| here.partition == expected.partition);
+        let here = local.partitions.get(expected.partition);
         !local.is_waiting() && here.is_some_and(|here| here.operations == expected.operations)
     }
 
-    /// Stamps and numbers the write set of a partition, and sends it to the replicas. The writes are those of all partitions.
+    /// Stamps and numbers the write set of a partition, and sends it to the replicas.
     /// `reply` comes from the TC; an independent write's reply is its own result.
     pub(super) fn prepare_partition(
         &mut self,
         slot: u32,
-        (partition, newest): (PartitionId, &NewestWrites),
+        partition: PartitionId,
         (commit_number, reply): (u64, &[u8]),
         coordinator: Coordinator,
         prepared: Epoch,
@@ -132,15 +143,26 @@ impl Worker {
     ) {
         let local = self.locals.get_mut(slot).expect("it has run");
         local.prepared = true;
-        let here = local.partitions.iter().find(|here| here.partition == partition);
-        for &lock in here.iter().flat_map(|here| &here.locks) {
+        let here = local.partitions.entry(partition);
+        for &lock in &here.locks {
             self.locks.set_prepared(lock, slot);
+        }
+        self.pacing.charge(here.locks.len() as u64 * LOCK_WORK + (here.images.len() / BYTES_PER_UNIT) as u64);
+        let (writes, mut images) = (std::mem::take(&mut here.writes), std::mem::take(&mut here.images));
+        let mut count = writes.len();
+        if writes.iter().any(|write| write.previous.is_some()) {
+            let (mut newest, ends) =
+                (self.spare_images.take(), writes.iter().skip(1).map(|next| next.from as usize));
+            for ((write, to), place) in writes.iter().zip(ends.chain([images.len()])).zip(0..) {
+                match self.locks.pending(write.lock) == Some(place) {
+                    true => newest.extend_from_slice(&images[write.from as usize..to]),
+                    false => count -= 1,
+                }
+            }
+            self.spare_images.give(std::mem::replace(&mut images, newest));
         }
         let state = &mut self.partitions[usize::from(partition.0)];
         state.number += 1;
-        let newest = &newest[newest.partition_point(|(other, _)| *other < partition)..];
-        let images = newest.partition_point(|(other, _)| *other == partition);
-        let writes = newest[..images].iter().map(|(_, place)| &local.writes[*place as usize]);
         let header = WriteSetHeader {
             partition,
             number: state.number,
@@ -151,24 +173,18 @@ impl Worker {
             stamp: self.epoch,
             refusal: false,
             participants: participants.len() as u16,
-            images: images as u32,
+            images: count as u32,
         };
         let mut write_set = self.write_sets.recycled();
-        let mut spare = std::mem::take(&mut write_set.images);
+        self.spare_images.give(std::mem::take(&mut write_set.images));
         write_set.reset(header, Some(slot), participants);
         write_set.answer_coordinator = matches!(local.origin, Origin::Coordinated(_));
-        write_set.place = writes.clone().next().map(|write| {
+        for write in &writes {
             let LockKey { table, tag, .. } = self.locks.key(write.lock);
-            Place { table, partition, tag }
-        });
-        if images > 0 && images == local.writes.len() {
-            // They are all here, and from now on nobody else asks for them.
-            write_set.images = std::mem::replace(&mut local.images, spare);
-        } else {
-            spare.clear();
-            write_set.images = spare;
-            writes.for_each(|write| write_set.images.extend_from_slice(&local.images[write.image()]));
+            write_set.place.get_or_insert(Place { table, partition, tag });
+            write_set.tables.insert(table);
         }
+        write_set.images = images;
         let reply_start = write_set.images.len();
         match local.origin {
             Origin::Independent { .. } => reply::encode([&local.result[..]], &mut write_set.images),
@@ -177,9 +193,7 @@ impl Worker {
         write_set.reply_length = (write_set.images.len() - reply_start) as u16;
         let write_set = self.open_write_set(write_set);
         let local = self.locals.get_mut(slot).expect("it is prepared");
-        if let Some(here) = local.partitions.iter_mut().find(|here| here.partition == partition) {
-            here.write_set = Some(write_set);
-        }
+        local.partitions.entry(partition).write_set = Some(write_set);
         self.replicate(write_set);
     }
 
@@ -256,14 +270,22 @@ impl Worker {
     }
 
     /// The TC has decided (`DecideReq`).
-    pub(super) fn on_decide(&mut self, coordinator: Coordinator, request: DecideReq) {
+    pub(super) fn on_decide(&mut self, coordinator: Coordinator, mut request: DecideReq) {
         let id = request.transaction;
-        for &partition in &request.partitions {
+        self.pacing.drop_prepare(id);
+        let start = self.pacing.start();
+        for place in 0..request.partitions.len() {
+            if self.pacing.is_over(start) {
+                request.partitions.drain(..place);
+                return self.postpone_for_replicas(Job::Decide(coordinator, request));
+            }
+            self.pacing.charge(PARTITION_WORK);
+            let partition = request.partitions[place];
             if !self.is_primary(partition) {
                 continue;
             }
             if !self.partition(partition).serving {
-                let request = DecideReq { partitions: vec![partition], ..request.clone() };
+                let request = DecideReq { partitions: vec![partition], ..request };
                 self.partition(partition).handover.parked.push(Parked::Decide(coordinator, request));
                 continue;
             }

@@ -13,10 +13,10 @@ use twofold_proto::{
     wire::{Malformed, Writer},
 };
 
-use super::{Task, Worker, ahead};
+use super::{Task, Worker, ahead, client::parse_locking};
 
 /// How far a client's epoch may be ahead: some hours of epochs. A worker that slept that long has lost its role.
-const MAX_EPOCH_LEAD: u64 = 1 << 20;
+pub(super) const MAX_EPOCH_LEAD: u64 = 1 << 20;
 
 /// How often a client is sent cluster time.
 const ANNOUNCE_TIME_EVERY: Duration = Duration::from_millis(500);
@@ -140,6 +140,7 @@ impl Worker {
         self.outcomes.session_gone(client.session, self.now);
         self.abort_session(client.session);
         self.disowned.forget(client.session);
+        self.unpin_all(link);
     }
 
     pub(super) fn on_frame(&mut self, id: LinkId, header: &FrameHeader, payload: &[u8]) {
@@ -215,8 +216,15 @@ impl Worker {
                 }
                 self.adopt_view(Arc::new(view));
             }
-            Kind::ExecuteReq => self.on_execute(coordinator, body)?,
-            Kind::ExecuteConf => self.on_execute_conf(sender, body)?,
+            Kind::ExecuteReq => self.on_execute(coordinator, body, Default::default())?,
+            Kind::LockingReq => match parse_locking(body)? {
+                (options, Kind::ExecuteReq, body) => self.on_execute(coordinator, body, options)?,
+                _ => return Err(Malformed("LockingReq")),
+            },
+            Kind::ExecuteConf | Kind::BlockedConf => self.on_execute_conf(sender, kind, body)?,
+            Kind::YieldOrd => self.on_yield(coordinator, message::control(body)?),
+            Kind::ProbeOrd => self.on_probe(message::control(body)?),
+            Kind::CycleOrd => self.on_cycle(message::control(body)?),
             Kind::ExecuteRef => self.on_execute_ref(sender, message::control(body)?),
             Kind::UndoOrd => self.tasks.push_back(Task::Undo(coordinator, message::control(body)?)),
             Kind::WoundOrd => self.tasks.push_back(Task::Wounded(message::control(body)?)),

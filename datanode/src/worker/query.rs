@@ -12,14 +12,14 @@ use twofold_proto::{
     links::LinkId,
     message::{
         self, ALONE, Coordinator, ENTER, ExecuteConf, ExecuteRef, ExecuteReq, Image, IndependentWrite, Kind,
-        SERIALIZABLE, UndoOrd, WoundOrd,
+        LockOptions, SERIALIZABLE, TENTATIVE, WhenLocked, WoundOrd,
     },
     operation::{LockMode, OperationKind, OperationRef},
     reply::PLAIN_RESULT_BYTES,
     result::{ResultCode, ResultHead},
     row::RowRef,
     schema::Schema,
-    time::{ClusterTime, Duration},
+    time::ClusterTime,
     unique::entry_changes,
     wire::{Malformed, Reader, Writer, put_block_with},
 };
@@ -32,26 +32,28 @@ use twofold_storage::{
 
 use super::{
     Task, Worker,
-    client::{Blocker, check_statement_bytes},
-    local::{LocalPartition, Origin, PendingWrite, Statement, Wait, Waiting},
+    local::{LOCKED_KEY_BYTES, Local, Origin, PendingWrite, Statement, Taken, Wait},
+    lock_wait::Blocker,
+    pacing::{BYTES_PER_UNIT, ROW_WORK},
     partition::Part,
-    slab::{spare, spare_list},
 };
 
 /// Bytes before each result of a statement: u16 index, u32 length.
 const RESULT_FRAME: usize = 6;
-/// Keys that are locked at a time: each takes some 128 bytes, which are not of `data_memory`.
-const LOCKED_MAX: usize = 2 << 20;
 
 /// How one operation went.
-enum Progress {
+pub(super) enum Progress {
     Done,
     Waits(Wait),
+    /// It would have to wait for a lock, and its statement must not.
+    Conflict,
 }
 
 /// How a statement went.
 enum Ran<'a> {
     Complete,
+    /// It is tentative, and this operation would have to wait.
+    Blocked(u16),
     Waits {
         wait: Wait,
         /// What is left.
@@ -70,7 +72,7 @@ impl Worker {
         local.reset(id, timestamp, origin);
         let indexed = !local.is_independent();
         let slot = self.locals.insert(local);
-        if let Some(client) = origin.client() {
+        if let Origin::Independent { client, .. } = origin {
             self.opened(client);
         }
         if indexed {
@@ -81,14 +83,25 @@ impl Worker {
     }
 
     /// A TC wants operations run (`ExecuteReq`).
-    pub(super) fn on_execute(&mut self, coordinator: Coordinator, body: &[u8]) -> Result<(), Malformed> {
+    pub(super) fn on_execute(
+        &mut self,
+        coordinator: Coordinator,
+        body: &[u8],
+        options: LockOptions,
+    ) -> Result<(), Malformed> {
         let mut reader = Reader::new(body, "ExecuteReq");
         let request = ExecuteReq::parse(&mut reader)?;
-        self.execute(coordinator, &request, reader.rest());
+        self.execute(coordinator, &request, reader.rest(), options);
         Ok(())
     }
 
-    pub(super) fn execute(&mut self, coordinator: Coordinator, request: &ExecuteReq, operations: &[u8]) {
+    pub(super) fn execute(
+        &mut self,
+        coordinator: Coordinator,
+        request: &ExecuteReq,
+        operations: &[u8],
+        options: LockOptions,
+    ) {
         let id = request.transaction;
         if self.refused.contains_key(&id) {
             let error =
@@ -120,11 +133,13 @@ impl Worker {
                 local.count_operation(operation.hash.partition(self.config.partitions));
             }
         }
+        local.set_options(options);
         local.statement = Some(Statement {
             number: request.statement,
             serializable,
             alone: has(ALONE),
             enters: has(ENTER),
+            tentative: has(TENTATIVE),
             left: request.operations,
             ..Statement::default()
         });
@@ -142,12 +157,12 @@ impl Worker {
 
     /// Goes on with the statement that waited for this, unless it has ended meanwhile.
     pub(super) fn resume(&mut self, slot: u32, transaction: TransactionId, wait: Wait) {
-        let Some(local) = self.locals.get_mut(slot).filter(|local| local.id == transaction) else { return };
-        let statement = local.statement.as_mut().filter(|statement| statement.wait() == Some(wait));
-        let Some(statement) = statement else { return };
-        self.statement_bytes -= statement.held();
-        let Some(waiting) = statement.waits.take() else { return };
-        let (origin, timestamp) = (local.origin, local.timestamp);
+        let waits = |local: &&Local| {
+            local.id == transaction && local.waiting().is_some_and(|waiting| waiting.wait == wait)
+        };
+        let Some(local) = self.locals.get(slot).filter(waits) else { return };
+        let (origin, timestamp, options) = (local.origin, local.timestamp, local.options());
+        let Some(waiting) = self.take_wait(slot) else { return };
         let operation = OperationRef::parse(&mut Reader::new(&waiting.operations, "operations"));
         if let Origin::Independent { client, request, commit_number } = origin
             && operation.is_ok_and(|operation| self.is_followed(operation.table))
@@ -156,7 +171,7 @@ impl Worker {
             let number = transaction.number;
             self.end_local(slot);
             let write = IndependentWrite { request, number, timestamp, commit_number };
-            let begun = self.coordinate_write(client, transaction, &write, &waiting.operations);
+            let begun = self.coordinate_write(client, transaction, &write, &waiting.operations, options);
             return begun
                 .unwrap_or_else(|malformed| self.refuse_operation(client, request, &malformed.into()));
         }
@@ -166,23 +181,9 @@ impl Worker {
     fn run_statement(&mut self, slot: u32, operations: &[u8]) {
         let mut reader = Reader::new(operations, "operations");
         match self.run_operations(slot, &mut reader) {
-            Ran::Waits { wait, operations } => {
-                self.counters.lock_waits += 1;
-                let deadline = self.now + Duration::from_millis(self.config.lock_wait_timeout_ms.into());
-                let local = self.locals.get_mut(slot).expect("it waits");
-                let waiting = Waiting { wait, deadline, operations: operations.to_vec() };
-                let statement = local.statement.as_mut().expect("it waits");
-                statement.waits = Some(Box::new(waiting));
-                self.statement_bytes += statement.held();
-                if let Err(error) = check_statement_bytes(self.own, self.statement_bytes) {
-                    return self.statement_failed(slot, None, true, error);
-                }
-                self.lock_waits.push_back((deadline, slot, local.id));
-                if local.is_independent() {
-                    self.waiting_writes.insert(local.id, slot);
-                }
-            }
-            Ran::Complete => self.statement_done(slot),
+            Ran::Waits { wait, operations } => self.suspend(slot, wait, operations),
+            Ran::Complete => self.statement_done(slot, None),
+            Ran::Blocked(operation) => self.statement_done(slot, Some(operation)),
             Ran::Failed { operation, open, error } => {
                 self.statement_failed(slot, Some(operation), open, error)
             }
@@ -190,6 +191,15 @@ impl Worker {
     }
 
     fn run_operations<'a>(&mut self, slot: u32, reader: &mut Reader<'a>) -> Ran<'a> {
+        if self.locals.get(slot).is_some_and(|local| local.extra.is_some()) {
+            if let Err(error) = self.check_table_locks(slot) {
+                return Ran::Failed { operation: 0, open: false, error };
+            }
+            if !self.continue_undo(slot) {
+                return Ran::Waits { wait: Wait::Turn, operations: reader.rest() };
+            }
+        }
+        let start = self.pacing.start();
         loop {
             let local = self.locals.get_mut(slot).expect("the statement's transaction is here");
             let independent = local.is_independent();
@@ -198,6 +208,9 @@ impl Worker {
                 return Ran::Complete;
             }
             let before = reader.rest();
+            if self.pacing.is_over(start) {
+                return Ran::Waits { wait: Wait::Turn, operations: before };
+            }
             let parsed = if independent {
                 OperationRef::parse(reader).map(|operation| (0, operation))
             } else {
@@ -209,7 +222,13 @@ impl Worker {
                     return Ran::Failed { operation: 0, open: true, error: malformed.into() };
                 }
             };
-            match self.run_operation(slot, index, &operation) {
+            self.pacing.charge(ROW_WORK + (operation.body.len() / BYTES_PER_UNIT) as u64);
+            let progress = match self.run_operation(slot, index, &operation) {
+                Ok(Progress::Conflict) => self.on_conflict(slot, index, &operation),
+                progress => progress,
+            };
+            match progress {
+                Ok(Progress::Conflict) => return Ran::Blocked(index),
                 Ok(Progress::Done) => {
                     let local = self.locals.get_mut(slot).expect("it goes on");
                     let statement = local.statement.as_mut().expect("it goes on");
@@ -225,6 +244,35 @@ impl Worker {
         }
     }
 
+    /// Skips or fails an operation that must not wait, unless its statement is merely tentative.
+    fn on_conflict(
+        &mut self,
+        slot: u32,
+        index: u16,
+        operation: &OperationRef<'_>,
+    ) -> Result<Progress, (bool, Error)> {
+        match self.locals.get(slot).expect("it runs").options().when_locked {
+            WhenLocked::Wait => Ok(Progress::Conflict),
+            WhenLocked::Skip if operation.kind == OperationKind::Read => {
+                Ok(self.plain_result(slot, index, ResultCode::NotFound))
+            }
+            WhenLocked::Skip | WhenLocked::Fail => {
+                let name = self.schemas.get(&operation.table).map_or("", |schema| &schema.name);
+                let text = format!("another transaction has locked rows of table `{name}`");
+                Err((true, Error::new(ErrorCode::LockWaitTimeout, text)))
+            }
+        }
+    }
+
+    /// Finishes an operation with a result that has no row.
+    pub(super) fn plain_result(&mut self, slot: u32, index: u16, code: ResultCode) -> Progress {
+        let results =
+            &mut self.locals.get_mut(slot).expect("it runs").statement.as_mut().expect("it runs").results;
+        results.put_u16(index);
+        put_block_with(results, |out| ResultHead::new(code).encode(out));
+        Progress::Done
+    }
+
     /// Runs one operation. The error says whether the transaction can go on.
     fn run_operation(
         &mut self,
@@ -236,14 +284,7 @@ impl Worker {
         self.check_serving(partition).map_err(|error| (false, error))?;
         let schema = self.schema(operation.table, operation.schema_version).map_err(|error| (true, error))?;
         if operation.kind == OperationKind::LockRange {
-            if let Some(wait) = self.lock_range(slot, &schema, operation)? {
-                return Ok(Progress::Waits(wait));
-            }
-            let results =
-                &mut self.locals.get_mut(slot).expect("it runs").statement.as_mut().expect("it runs").results;
-            results.put_u16(index);
-            put_block_with(results, |out| ResultHead::new(ResultCode::Ok).encode(out));
-            return Ok(Progress::Done);
+            return self.lock_range(slot, index, &schema, operation);
         }
         let local = self.locals.get_mut(slot).expect("it runs");
         let statement = local.statement.as_ref().expect("it runs");
@@ -260,29 +301,17 @@ impl Worker {
             key: operation.key,
         };
         let lock = match mode {
-            Some(_) if self.locks.len() >= LOCKED_MAX && self.locks.find(&key).is_none() => {
-                let text = format!(
-                    "limit of {LOCKED_MAX} locked rows reached on a worker of node {}",
-                    self.own.node
-                );
-                return Err((true, Error::new(ErrorCode::Overloaded, text)));
-            }
-            Some(mode) => match self.lock(slot, &key, mode) {
-                Acquired::Granted(lock) => Some(lock),
-                Acquired::Waits(lock) => return Ok(Progress::Waits(Wait::Lock(lock))),
-                Acquired::Wound(_) => unreachable!("wounds are dealt with"),
+            Some(mode) => match self.lock(slot, index, &key, mode).map_err(|error| (true, error))? {
+                Ok(lock) => Some(lock),
+                Err(progress) => return Ok(progress),
             },
             None => {
-                if let Some(lock) = self.undecided(&key) {
-                    return Ok(Progress::Waits(self.await_end(slot, Blocker::Lock(lock))));
+                if let Some((lock, holder)) = self.undecided(&key) {
+                    return Ok(Progress::Waits(self.await_end(slot, vec![Blocker::Lock(lock, holder)])));
                 }
                 self.locks.find(&key).filter(|&lock| self.locks.exclusive(lock).map(|h| h.0) == Some(slot))
             }
         };
-        let local = self.locals.get_mut(slot).expect("it runs");
-        if let (Some(_), Some(lock)) = (mode, lock) {
-            local.hold(partition, lock);
-        }
         let pending = lock.and_then(|lock| self.locks.pending(lock));
         #[cfg(feature = "mutations")]
         let forgets = self.mutated(crate::mutation::Mutation::ForgetOldEntries);
@@ -300,8 +329,13 @@ impl Worker {
         results.put_u16(index);
         results.put_u32(0);
         let start = results.len();
+        let local = self.locals.get(slot).expect("it runs");
         let current = match pending {
-            Some(pending) => local.pending_row(pending, &schema, operation.key),
+            Some(pending) => local.partitions.get(partition).expect("it has written there").pending_row(
+                pending,
+                &schema,
+                operation.key,
+            ),
             None => {
                 let row = match operation.kind {
                     OperationKind::Read => self.store.read(key.table, partition, key.tag, key.key),
@@ -312,6 +346,8 @@ impl Worker {
         };
         let action = evaluate(&schema, operation, current.as_ref(), self.time, &mut new_body, &mut results);
         let is_new = current.is_none();
+        let replaced = current.as_ref().map(|current| (current.row.body().len(), current.expiry));
+        self.pacing.charge((replaced.map_or(0, |(bytes, _)| bytes) / BYTES_PER_UNIT) as u64);
         let barring = match &action {
             Ok(Action::Put { .. } | Action::Delete)
                 if !self.ranges.is_empty() && (inserts_look || !is_new) =>
@@ -321,7 +357,7 @@ impl Worker {
                 let after = after.transpose().expect("just built");
                 let versions: SmallVec<[RowRef<'_>; 2]> =
                     current.iter().map(|current| current.row).chain(after).collect();
-                self.ranges.barring(&schema, (slot, local.age()), partition, &versions)
+                self.barring(slot, &schema, partition, &versions)
             }
             _ => Vec::new(),
         };
@@ -346,14 +382,15 @@ impl Worker {
             }
             _ => Ok(Vec::new()),
         };
-        if !barring.is_empty()
-            && let Some(wait) = self.make_way(slot, &schema, &barring)
-        {
-            results.truncate(frame);
-            self.locals.get_mut(slot).expect("it runs").statement.as_mut().expect("it runs").results =
-                results;
-            self.scratch = new_body;
-            return Ok(Progress::Waits(wait));
+        if let Some(lock) = lock.filter(|_| !self.ranges.is_empty() || !self.lock_waits.barred.is_empty()) {
+            let after = matches!(action, Ok(Action::Put { .. })).then_some(&new_body[..]);
+            if let Some(progress) = self.make_way(slot, &schema, &barring, (lock, after)) {
+                results.truncate(frame);
+                self.locals.get_mut(slot).expect("it runs").statement.as_mut().expect("it runs").results =
+                    results;
+                self.scratch = new_body;
+                return Ok(progress);
+            }
         }
         let length = (results.len() - start) as u32;
         results[frame + 2..start].copy_from_slice(&length.to_le_bytes());
@@ -382,10 +419,15 @@ impl Worker {
             }
             (Ok(Action::Put { expiry }), Some(lock)) => {
                 let version = schema.version as u16;
-                self.pend(slot, lock, version, Some((expiry, &new_body))).map_err(|error| (true, error))
+                let fits = |(bytes, before): (usize, ClusterTime)| {
+                    new_body.len() <= bytes && (expiry.0 == 0 || before.0 != 0)
+                };
+                let grows = !replaced.is_some_and(fits);
+                self.pend(slot, lock, version, Some((expiry, &new_body)), grows)
+                    .map_err(|error| (true, error))
             }
             (Ok(Action::Delete), Some(lock)) => {
-                self.pend(slot, lock, schema.version as u16, None).map_err(|error| (true, error))
+                self.pend(slot, lock, schema.version as u16, None, false).map_err(|error| (true, error))
             }
             (Ok(Action::Nothing), _) => Ok(()),
             // The answer says what is wrong.
@@ -399,19 +441,23 @@ impl Worker {
         done.map(|()| Progress::Done)
     }
 
-    /// Adds a pending version to a locked key.
+    /// Adds a pending version to a locked key. `grows` is whether the row may need more memory than the one that it replaces.
     pub(super) fn pend(
         &mut self,
         slot: u32,
         lock: LockId,
         schema_version: u16,
         row: Option<(ClusterTime, &[u8])>,
+        grows: bool,
     ) -> Result<(), Error> {
         let key = self.locks.key(lock);
         let local = self.locals.get(slot).expect("it runs");
         let bytes = Image::HEADER_BYTES + key.key.len() + row.map_or(0, |(_, body)| body.len());
-        if local.bytes + bytes > TRANSACTION_BYTES_MAX {
-            let text = format!("the transaction writes more than {TRANSACTION_BYTES_MAX} bytes");
+        if local.partitions.get(key.partition).map_or(0, |here| here.images.len()) + bytes
+            > TRANSACTION_BYTES_MAX
+        {
+            let text =
+                format!("the transaction writes more than {TRANSACTION_BYTES_MAX} bytes in one partition");
             return Err(Error::new(ErrorCode::TooLarge, text));
         }
         if let Some(row) = row {
@@ -423,39 +469,85 @@ impl Worker {
                 let text = format!("a replica of partition {} is {kept} bytes behind", key.partition);
                 return Err(Error::new(ErrorCode::Overloaded, text));
             }
-            self.check_memory(&key, row, bytes, local.bytes)?;
+            self.check_transaction_memory(local, bytes)?;
+            if grows {
+                self.check_memory(&key, row, bytes, local)?;
+            }
         }
         let local = self.locals.get_mut(slot).expect("it runs");
-        // The reply is appended to this buffer at Prepare, which should not copy a large row again.
-        local.images.reserve(bytes + PLAIN_RESULT_BYTES);
-        let from = local.images.len();
-        Image { table: key.table, schema_version, tag: key.tag, key: key.key, row }.encode(&mut local.images);
-        let to = local.images.len();
-        self.pending_bytes += to - from;
-        local.bytes += to - from;
-        local.writes.push(PendingWrite {
-            statement: local.statement.as_ref().map_or(0, |statement| statement.number),
+        if !local.is_independent() && !local.tables.contains(&key.table) {
+            local.tables.push(key.table);
+        }
+        let here = local.partitions.get_mut(key.partition).expect("it has the lock");
+        if here.images.capacity() == 0 {
+            here.images = self.spare_images.take();
+        }
+        // The reply is appended to this buffer at Prepare, which should not copy a large row again. Growing by a quarter
+        // keeps the real memory of a large transaction close to what is counted.
+        if here.images.capacity() - here.images.len() < bytes + PLAIN_RESULT_BYTES {
+            here.images.reserve_exact(bytes + PLAIN_RESULT_BYTES + here.images.len() / 4);
+        }
+        let from = here.images.len() as u32;
+        Image { table: key.table, schema_version, tag: key.tag, key: key.key, row }.encode(&mut here.images);
+        let bytes = here.images.len() as u32 - from;
+        let reserved = if grows { bytes } else { 0 };
+        (here.bytes, here.reserved) = (here.bytes + bytes, here.reserved + reserved);
+        (local.bytes, local.writes) = (local.bytes + bytes as usize, local.writes + 1);
+        self.pending_bytes += bytes as usize;
+        self.reserved_bytes += reserved as usize;
+        let statement = local.statement.as_ref().map_or(0, |statement| statement.number);
+        here.writes.push(PendingWrite {
+            statement,
             lock,
-            partition: key.partition,
-            from: from as u32,
-            to: to as u32,
+            from,
             previous: self.locks.pending(lock),
+            reserves: grows,
         });
-        let newest = (local.writes.len() - 1) as u32;
-        self.locks.set_pending(lock, Some(newest));
+        self.locks.set_pending(lock, Some(here.writes.len() as u32 - 1));
         Ok(())
     }
 
-    /// Asks for a lock, wounding whoever has to make way.
-    fn lock(&mut self, slot: u32, key: &LockKey<'_>, mode: Mode) -> Acquired {
-        let age = self.locals.get(slot).expect("it runs").age();
+    /// Locks a key for an operation, or returns how the operation goes on without the lock.
+    fn lock(
+        &mut self,
+        slot: u32,
+        index: u16,
+        key: &LockKey<'_>,
+        mode: Mode,
+    ) -> Result<Result<LockId, Progress>, Error> {
+        let local = self.locals.get(slot).expect("it runs");
+        if let Err(error) = self.check_transaction_memory(local, LOCKED_KEY_BYTES)
+            && self.locks.find(key).is_none()
+        {
+            return Err(error);
+        }
+        let (age, is_tentative) =
+            (local.age(), local.statement.as_ref().is_some_and(|statement| statement.tentative));
+        let mut held = None;
+        if is_tentative || local.options().when_locked != WhenLocked::Wait {
+            let is_free;
+            (is_free, held) = self.locks.peek(key, slot, mode);
+            // The client of a prepared holder may know that it has committed, so its lock must not count as taken.
+            if !is_free && (is_tentative || !self.locks.is_ending(key, slot)) {
+                return Ok(Err(Progress::Conflict));
+            }
+        }
         loop {
             match self.locks.acquire(key, slot, mode, age) {
+                Acquired::Granted(lock) => {
+                    let local = self.locals.get_mut(slot).expect("it runs");
+                    local.hold(slot, lock, &mut self.locks);
+                    if is_tentative {
+                        local.record_step(index, key.partition, Taken::Key(lock, held));
+                    }
+                    return Ok(Ok(lock));
+                }
+                Acquired::Waits(lock) => return Ok(Err(Progress::Waits(Wait::Lock(lock)))),
+                Acquired::Wound(_) if self.finish_releases(key.partition) => {}
                 Acquired::Wound(younger) => {
                     let what = format!("the lock on {}", self.row_text(key));
                     self.wound(younger, key.partition, &what);
                 }
-                granted_or_waits => return granted_or_waits,
             }
         }
     }
@@ -501,77 +593,7 @@ impl Worker {
         self.end_local(slot);
     }
 
-    /// Forgets a local transaction: its request for a lock, its pending versions and the locks it still holds.
-    pub(super) fn end_local(&mut self, slot: u32) {
-        let Some(mut local) = self.locals.remove(slot) else { return };
-        self.pending_bytes -= local.bytes;
-        self.statement_bytes -= local.statement.as_ref().map_or(0, Statement::held);
-        if let Some(client) = local.origin.client() {
-            self.ended(client);
-        }
-        if !local.is_independent() {
-            self.local_ids.remove(&local.id);
-        }
-        self.stop_waiting(slot, local.statement.as_ref().and_then(Statement::wait));
-        for lock in local.locks() {
-            self.locks.release(lock, slot, &mut self.woken);
-        }
-        self.ranges.release(slot, None, &mut self.woken);
-        for buffer in [&mut local.images, &mut local.result] {
-            spare(buffer);
-        }
-        local.partitions.clear();
-        spare_list(&mut local.partitions);
-        spare_list(&mut local.writes);
-        self.locals.recycle(local);
-        self.wake();
-    }
-
-    /// Gives up the locks in one partition.
-    pub(super) fn release_partition(&mut self, slot: u32, partition: PartitionId) {
-        let Some(local) = self.locals.get_mut(slot) else { return };
-        if let Some(place) = local.partitions.iter().position(|here| here.partition == partition) {
-            for lock in local.partitions.swap_remove(place).locks {
-                self.locks.release(lock, slot, &mut self.woken);
-            }
-        }
-        self.ranges.release(slot, Some(partition), &mut self.woken);
-        if local.partitions.is_empty() {
-            self.end_local(slot);
-        } else {
-            self.wake();
-        }
-    }
-
-    /// Turns what the lock table let through into tasks.
-    pub(super) fn wake(&mut self) {
-        for (lock, slot) in self.woken.granted.drain(..) {
-            let local = self.locals.get_mut(slot).expect("who has ended waits for no lock");
-            // From now on it has the lock to release, whatever comes before it goes on.
-            local.hold(self.locks.key(lock).partition, lock);
-            self.tasks.push_back(Task::Resume { slot, transaction: local.id, lock });
-        }
-        self.tasks.extend(self.woken.observers.drain(..).map(Task::Observer));
-    }
-
-    /// Takes back the pending versions of all statements from this one on. The locks stay.
-    fn undo_from(&mut self, slot: u32, statement: u32) {
-        let local = self.locals.get_mut(slot).expect("it is undone");
-        while local.writes.last().is_some_and(|write| write.statement >= statement) {
-            let Some(write) = local.writes.pop() else { break };
-            // The lock may have been taken from it, and its slot may be another's by now.
-            let is_own = self.locks.exclusive(write.lock).is_some_and(|(owner, _)| owner == slot)
-                && self.locks.pending(write.lock) == Some(local.writes.len() as u32);
-            if is_own {
-                self.locks.set_pending(write.lock, write.previous);
-            }
-            local.bytes -= write.image().len();
-            self.pending_bytes -= write.image().len();
-            local.images.truncate(write.image().start);
-        }
-    }
-
-    fn statement_done(&mut self, slot: u32) {
+    fn statement_done(&mut self, slot: u32, blocked: Option<u16>) {
         let local = self.locals.get_mut(slot).expect("its statement is done");
         let statement = local.statement.take().expect("it is done");
         let (id, origin) = (local.id, local.origin);
@@ -585,6 +607,7 @@ impl Worker {
                     statement: statement.number,
                     results,
                     entries,
+                    blocked,
                 });
             }
             Origin::Coordinated(coordinator) => {
@@ -593,7 +616,9 @@ impl Worker {
                 let Some(link) = self.links.get_mut(link) else { return };
                 let conf =
                     ExecuteConf { transaction: id, statement: statement.number, results: statement.done };
-                link.send(Kind::ExecuteConf as u8, 0, |out| {
+                let kind = if blocked.is_some() { Kind::BlockedConf } else { Kind::ExecuteConf };
+                link.send(kind as u8, 0, |out| {
+                    blocked.into_iter().for_each(|operation| out.put_u16(operation));
                     conf.encode(out);
                     out.put(&statement.results);
                     out.put(statement.entries.as_ref().map_or(&[], |entries| &entries.0));
@@ -609,7 +634,7 @@ impl Worker {
     }
 
     /// A transaction that only read without locks leaves no trace.
-    fn forget_if_unlocked(&mut self, slot: u32) {
+    pub(super) fn forget_if_unlocked(&mut self, slot: u32) {
         if self.locals.get(slot).is_some_and(|local| local.partitions.is_empty()) {
             self.end_local(slot);
         }
@@ -617,11 +642,8 @@ impl Worker {
 
     /// A statement's part here failed: undoes it, and tells the TC or the client.
     pub(super) fn statement_failed(&mut self, slot: u32, operation: Option<u16>, open: bool, error: Error) {
-        let local = self.locals.get_mut(slot).expect("its statement failed");
-        let statement = local.statement.take().expect("it failed");
-        self.statement_bytes -= statement.held();
-        let (id, origin) = (local.id, local.origin);
-        self.stop_waiting(slot, statement.wait());
+        let statement = self.end_statement(slot).expect("it failed");
+        let &Local { id, origin, .. } = self.locals.get(slot).expect("its statement failed");
         self.wake();
         match origin {
             Origin::Coordinated(coordinator) => {
@@ -654,78 +676,8 @@ impl Worker {
         }
     }
 
-    /// What a TC's transaction has here. One of another TC with its id is a client's mistake, and not for this one to end.
-    fn local_of(&self, coordinator: Coordinator, id: TransactionId) -> Option<u32> {
-        let slot = *self.local_ids.get(&id)?;
-        self.locals.get(slot).filter(|local| local.origin == Origin::Coordinated(coordinator)).map(|_| slot)
-    }
-
-    /// The TC undoes statements (`UndoOrd`).
-    pub(super) fn on_undo(&mut self, coordinator: Coordinator, undo: UndoOrd) {
-        let Some(slot) = self.local_of(coordinator, undo.transaction) else { return };
-        let local = self.locals.get_mut(slot).expect("indexed locals exist");
-        // It may be prepared in a partition that was taken over since.
-        let prepared = |write: &PendingWrite| {
-            let is = |here: &LocalPartition| here.partition == write.partition && here.write_set.is_some();
-            write.statement >= undo.statement && local.partitions.iter().any(is)
-        };
-        assert!(!local.writes.iter().any(prepared), "{undo:?} after Prepare: {local:?}");
-        let statement = local.statement.take();
-        self.statement_bytes -= statement.as_ref().map_or(0, Statement::held);
-        self.stop_waiting(slot, statement.and_then(|statement| statement.wait()));
-        self.wake();
-        #[cfg(feature = "mutations")]
-        if self.mutated(crate::mutation::Mutation::SkipUndo) {
-            return self.forget_if_unlocked(slot);
-        }
-        self.undo_from(slot, undo.statement);
-        self.forget_if_unlocked(slot);
-    }
-
-    /// The TC has ended a transaction that it has not prepared (`EndOrd`).
-    pub(super) fn on_end(&mut self, coordinator: Coordinator, transaction: TransactionId) {
-        if self.refused.get(&transaction).is_some_and(|(other, _)| *other == coordinator) {
-            self.refused.remove(&transaction);
-        }
-        if let Some(slot) = self.local_of(coordinator, transaction) {
-            let local = self.locals.get(slot).expect("indexed locals exist");
-            assert!(!local.prepared, "EndOrd after Prepare: {local:?}");
-            self.end_local(slot);
-        }
-    }
-
-    /// Fails the statements that have waited for too long.
-    pub(super) fn time_out_lock_waits(&mut self) {
-        while let Some(&(deadline, slot, transaction)) = self.lock_waits.front() {
-            let local = self.locals.get(slot).filter(|local| local.id == transaction);
-            let statement = local.and_then(|local| local.statement.as_ref());
-            // It may have gone on meanwhile, and wait for something else since.
-            let waiting = statement.and_then(|statement| statement.waits.as_ref());
-            if let Some(wait) =
-                waiting.filter(|waiting| waiting.deadline == deadline).map(|waiting| waiting.wait)
-            {
-                if deadline > self.now {
-                    return;
-                }
-                self.counters.lock_timeouts += 1;
-                let text = match wait {
-                    Wait::Lock(lock) => {
-                        format!("timed out waiting for the lock on {}", self.row_text(&self.locks.key(lock)))
-                    }
-                    Wait::Decision(_) => {
-                        "timed out waiting for another transaction that writes or has read the same rows"
-                            .into()
-                    }
-                };
-                self.statement_failed(slot, None, true, Error::new(ErrorCode::LockWaitTimeout, text));
-            }
-            self.waiting_writes.remove(&transaction);
-            self.lock_waits.pop_front();
-        }
-    }
-
     /// A row for people.
-    fn row_text(&self, key: &LockKey<'_>) -> String {
+    pub(super) fn row_text(&self, key: &LockKey<'_>) -> String {
         match self.schemas.get(&key.table) {
             Some(schema) => format!("key {} of table `{}`", key_text(schema, key.key), schema.table().name),
             None => format!("a key of table number {}, which was dropped", key.table),

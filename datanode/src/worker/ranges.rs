@@ -3,85 +3,120 @@
 
 use twofold_proto::{
     error::{Error, ErrorCode},
-    ids::PartitionId,
-    message::Image,
-    operation::OperationRef,
+    ids::{PartitionId, TransactionId},
+    message::{Image, WhenLocked},
+    operation::{LockMode, OperationRef, ResultCode},
     range_lock::LockedRange,
     row::RowRef,
     schema::Schema,
-    wire::Reader,
+    time::ClusterTime,
 };
 use twofold_storage::{
     evaluate::CurrentRow,
-    lock::LockId,
+    lock::{LockId, LockKey},
     range_lock::{RangeId, Rows},
 };
 
-use super::{Worker, client::Blocker, local::Wait};
+use super::{
+    Worker,
+    local::{Local, Taken},
+    lock_wait::Blocker,
+    pacing::LOCK_WORK,
+    query::Progress,
+};
 
-/// An undecided write among rows that another transaction wants to lock.
-enum Writer {
-    /// Of a transaction that is not prepared there: its slot, the partition, and the lock on the key.
-    Open(u32, PartitionId, LockId),
-    /// A write set.
-    Prepared(u32),
+/// A transaction with more pending versions at a worker is taken to have written every row of its tables.
+const WRITES_EXAMINED_MAX: u32 = 8192;
+
+/// A write that waits for range locks. Ranges that are requested later wait for it in turn, so that it cannot starve.
+#[derive(Debug)]
+pub(super) struct Barred {
+    /// The number of the first such range.
+    since: u64,
+    lock: LockId,
+    /// The schema version and the body of the new row, unless it is deleted.
+    row: Option<(u16, Vec<u8>)>,
 }
 
 impl Worker {
-    /// Locks rows for a transaction: once no other one has an undecided write among them. Says what it waits for till then. The error says
-    /// whether the transaction can go on.
+    /// Locks rows for a transaction, once no other one has an undecided write among them. The error says whether the transaction
+    /// can go on.
     pub(super) fn lock_range(
         &mut self,
         slot: u32,
+        index: u16,
         schema: &Schema,
         operation: &OperationRef<'_>,
-    ) -> Result<Option<Wait>, (bool, Error)> {
+    ) -> Result<Progress, (bool, Error)> {
         let partition = operation.hash.partition(self.config.partitions);
         let wanted = LockedRange::of(operation).map_err(|malformed| (true, malformed.into()))?;
         if wanted.everywhere && !self.serves_all() {
             let text = format!("node {} is taking over partitions", self.own.node);
             return Err((false, Error::new(ErrorCode::NotServing, text)));
         }
-        let age = self.locals.get(slot).expect("it runs").age();
+        let local = self.locals.get(slot).expect("it runs");
+        let (age, options) = (local.age(), local.options());
+        let is_tentative = local.statement.as_ref().is_some_and(|statement| statement.tentative);
         let rows = Rows { partition: (!wanted.everywhere).then_some(partition), of_index: wanted.of_index };
-        let (id, had) = self.ranges.request(schema.id, (slot, age), partition, rows);
+        let for_update = operation.lock == LockMode::Exclusive
+            && self.locks.is_in_arrival_order()
+            && options.table_locks == 0;
+        let (id, had) = self.ranges.request_with(schema.id, (slot, age), partition, rows, for_update);
         if had {
-            return Ok(None);
+            return Ok(self.plain_result(slot, index, ResultCode::Ok));
         }
-        let mut waits = None;
-        for writer in self.writers_among(slot, schema, id) {
-            let Writer::Open(other, partition, _) = writer else {
-                waits = waits.or(Some(writer));
-                continue;
-            };
+        let mut blockers: Vec<Blocker> = self.ranges.rivals(id).map(Blocker::Range).collect();
+        blockers.extend(self.writers_among(slot, schema, id));
+        if !self.locks.is_in_arrival_order() {
+            self.wound_writers(slot, schema, &mut blockers);
+        }
+        if blockers.is_empty() {
+            self.ranges.grant(id);
+            if is_tentative {
+                self.locals.get_mut(slot).expect("it runs").record_step(index, partition, Taken::Range(id));
+            }
+            return Ok(self.plain_result(slot, index, ResultCode::Ok));
+        }
+        let are_prepared = matches!(blockers[0], Blocker::WriteSet(_));
+        if is_tentative || (options.when_locked != WhenLocked::Wait && !are_prepared) {
+            self.ranges.release_one(id, &mut self.woken);
+            self.wake();
+            return Ok(Progress::Conflict);
+        }
+        Ok(Progress::Waits(self.await_end(slot, blockers)))
+    }
+
+    /// Under wound-wait, removes the younger writers from these blockers.
+    fn wound_writers(&mut self, slot: u32, schema: &Schema, blockers: &mut Vec<Blocker>) {
+        let age = self.locals.get(slot).expect("it runs").age();
+        blockers.retain(|blocker| {
+            let Blocker::Lock(lock, other) = *blocker else { return true };
+            let partition = self.locks.key(lock).partition;
             // With one of its writes a transaction loses the others, too.
             let Some(local) = self.locals.get(other).filter(|local| local.is_open(partition)) else {
-                continue;
+                return false;
             };
-            if age < local.age() {
-                let text = format!("rows of table `{}` that this transaction has written", schema.name);
-                self.wound(other, partition, &text);
-            } else {
-                waits = waits.or(Some(writer));
+            let is_older = local.age() < age;
+            if !is_older {
+                self.wound(
+                    other,
+                    partition,
+                    &format!("rows of table `{}` that this transaction has written", schema.name),
+                );
             }
-        }
-        let Some(writer) = waits else {
-            self.ranges.grant(id);
-            return Ok(None);
-        };
-        let blocker = match writer {
-            Writer::Open(.., lock) => Blocker::Lock(lock),
-            Writer::Prepared(write_set) => Blocker::WriteSet(write_set),
-        };
-        Ok(Some(self.await_end(slot, blocker)))
+            is_older
+        });
     }
 
     /// The undecided writes of others among the rows of a range: what was there before, or comes. Undone statements do not count, but
-    /// those do that a later one has overwritten, as it may be undone.
-    fn writers_among(&self, slot: u32, schema: &Schema, id: RangeId) -> Vec<Writer> {
+    /// those do that a later one has overwritten, as it may be undone. Prepared ones come last.
+    fn writers_among(&mut self, slot: u32, schema: &Schema, id: RangeId) -> Vec<Blocker> {
         let rows = &self.ranges.get(id).expect("just asked for").rows;
-        let is_among = |partition: PartitionId, image: &Image<'_>| {
-            if image.table != schema.id || rows.partition.is_some_and(|own| own != partition) {
+        let is_in_range = |partition| rows.partition.is_none_or(|own| own == partition);
+        let mut examined = 0;
+        let mut is_among = |partition: PartitionId, image: &Image<'_>| {
+            examined += 1;
+            if image.table != schema.id || !is_in_range(partition) {
                 return false;
             }
             let version = image.schema_version.into();
@@ -93,30 +128,89 @@ impl Worker {
                 || goes.is_some_and(|row| rows.have(schema, partition, &row))
         };
         let mut writers = Vec::new();
-        for (other, local) in self.locals.iter().filter(|(other, _)| *other != slot) {
-            for write in local.writes.iter().filter(|write| local.is_open(write.partition)) {
-                let image = &local.images[write.image()];
-                let image = Image::parse(&mut Reader::new(image, "image")).expect("written here");
-                if is_among(write.partition, &image) {
-                    writers.push(Writer::Open(other, write.partition, write.lock));
+        let may_have_written = |local: &Local| local.is_independent() || local.tables.contains(&schema.id);
+        for (other, local) in
+            self.locals.iter().filter(|(other, local)| *other != slot && may_have_written(local))
+        {
+            for here in local.partitions.iter().filter(|here| is_in_range(here.partition)) {
+                let is_large = local.writes > WRITES_EXAMINED_MAX;
+                let write =
+                    here.writes.iter().find(|write| is_large || is_among(here.partition, &here.image(write)));
+                writers.extend(write.map(|write| Blocker::Lock(write.lock, other)));
+                // A wound reaches only one partition of a transaction that is prepared in others.
+                if write.is_some() && !local.prepared {
+                    break;
                 }
             }
         }
-        for (number, write_set) in self.write_sets.iter() {
-            let partition = write_set.header.partition;
-            if self.partitions[usize::from(partition.0)].serving
-                && write_set.images().any(|image| is_among(partition, &image))
-            {
-                writers.push(Writer::Prepared(number));
+        // A write that waits for one of this transaction's ranges must not be waited for.
+        if !self.ranges.holds_any(slot, schema.id)
+            && self.locals.get(slot).expect("it runs").options().table_locks == 0
+        {
+            for (&other, barred) in self.lock_waits.barred.iter().filter(|(_, barred)| barred.since <= id.1) {
+                let LockKey { table, partition, tag, key } = self.locks.key(barred.lock);
+                let schema_version = barred.row.as_ref().map_or(0, |(version, _)| *version);
+                let row = barred.row.as_ref().map(|(_, body)| (ClusterTime(0), &body[..]));
+                if is_among(partition, &Image { table, schema_version, tag, key, row }) {
+                    writers.push(Blocker::Lock(barred.lock, other));
+                }
             }
         }
+        let prepared = self.write_sets.iter().filter(|(_, write_set)| {
+            let partition = write_set.header.partition;
+            let is_large = write_set.header.images * u32::from(write_set.header.participants)
+                > WRITES_EXAMINED_MAX
+                || write_set.applying().is_some();
+            self.serves(partition)
+                && is_in_range(partition)
+                && write_set.may_write(schema.id)
+                && (is_large || write_set.images().any(|image| is_among(partition, &image)))
+        });
+        // The last one usually ends last, which saves looking again after each.
+        writers.extend(prepared.last().map(|(number, _)| Blocker::WriteSet(number)));
+        self.pacing.charge(examined * LOCK_WORK + (self.locals.len() + self.write_sets.len()) as u64);
         writers
     }
 
-    /// Others have locked ranges that a row is in which this transaction changes: younger ones have to make way, else it waits.
-    pub(super) fn make_way(&mut self, slot: u32, schema: &Schema, barring: &[RangeId]) -> Option<Wait> {
-        let age = self.locals.get(slot).expect("it runs").age();
-        let mut waits = None;
+    /// The ranges of others that keep a transaction from changing a row. `versions` are the row as it was and as it becomes.
+    pub(super) fn barring(
+        &self,
+        slot: u32,
+        schema: &Schema,
+        partition: PartitionId,
+        versions: &[RowRef<'_>],
+    ) -> Vec<RangeId> {
+        let local = self.locals.get(slot).expect("it runs");
+        if !self.locks.is_in_arrival_order() {
+            return self.ranges.barring(schema, (slot, local.age()), partition, versions);
+        }
+        let holder = self.table_lock_holder(local);
+        // A requested range that may be waiting for this transaction must not hold it up.
+        let may_pass =
+            holder.is_some() || local.tables.contains(&schema.id) || self.ranges.holds_any(slot, schema.id);
+        let since = self.lock_waits.barred.get(&slot).map_or(u64::MAX, |barred| barred.since);
+        self.ranges.containing(schema, partition, versions, |id, lock| {
+            lock.owner != slot
+                && Some(lock.owner) != holder
+                && (lock.is_granted() || (!may_pass && id.1 < since))
+        })
+    }
+
+    /// Returns how a write goes on if it cannot pass these ranges. `write` is its lock and the body of its new row.
+    pub(super) fn make_way(
+        &mut self,
+        slot: u32,
+        schema: &Schema,
+        barring: &[RangeId],
+        write: (LockId, Option<&[u8]>),
+    ) -> Option<Progress> {
+        let earlier = self.lock_waits.barred.remove(&slot);
+        let local = self.locals.get(slot).expect("it runs");
+        let is_tentative = local.statement.as_ref().is_some_and(|statement| statement.tentative);
+        if !barring.is_empty() && (is_tentative || local.options().when_locked != WhenLocked::Wait) {
+            return Some(Progress::Conflict);
+        }
+        let (age, mut blockers) = (local.age(), Vec::new());
         for &id in barring {
             // With one range that its owner loses the others may have gone.
             let Some((owner, partition)) = self.ranges.get(id).map(|lock| (lock.owner, lock.partition))
@@ -124,14 +218,37 @@ impl Worker {
                 continue;
             };
             let local = self.locals.get(owner).expect("who holds locks is here");
-            if age < local.age() && local.is_open(partition) {
+            if !self.locks.is_in_arrival_order() && age < local.age() && local.is_open(partition) {
                 let text = format!("rows of table `{}` that this transaction has read", schema.name);
                 self.wound(owner, partition, &text);
             } else {
-                waits = Some(id);
+                blockers.push(Blocker::Range(id));
             }
         }
-        waits.map(|id| self.await_end(slot, Blocker::Range(id)))
+        if blockers.is_empty() {
+            return None;
+        }
+        if self.locks.is_in_arrival_order() {
+            let since = earlier.map_or(self.ranges.next_number(), |earlier| earlier.since);
+            let row = write.1.map(|body| (schema.version as u16, body.to_vec()));
+            self.lock_waits.barred.insert(slot, Barred { since, lock: write.0, row });
+        }
+        Some(Progress::Waits(self.await_end(slot, blockers)))
+    }
+
+    /// The slot of the transaction that holds table locks for this one.
+    fn table_lock_holder(&self, local: &Local) -> Option<u32> {
+        let number = Some(local.options().table_locks).filter(|number| *number != 0)?;
+        self.local_ids.get(&TransactionId { session: local.id.session, number }).copied()
+    }
+
+    pub(super) fn check_table_locks(&self, slot: u32) -> Result<(), Error> {
+        let local = self.locals.get(slot).expect("it runs");
+        if local.options().table_locks == 0 || self.table_lock_holder(local).is_some() {
+            return Ok(());
+        }
+        let text = format!("the session's table locks on node {} were lost", self.own.node);
+        Err(Error::new(ErrorCode::TransactionFailed, text))
     }
 
     /// A partition is served here no more: who has locked rows everywhere has not got them all any more, unless it is prepared.

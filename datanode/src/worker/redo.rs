@@ -105,6 +105,8 @@ struct Walk {
     cursor: CopyCursor,
     /// No later epoch is in it.
     newest: Epoch,
+    /// Write sets that were logged before it began may not be applied yet. This is the budget that waits for them.
+    withheld: Option<usize>,
 }
 
 impl Worker {
@@ -291,7 +293,11 @@ impl Worker {
             FromDisk::Checkpoint => {
                 self.hand_over(0);
                 let newest = self.epoch.max(self.redo.restored);
-                self.redo.checkpoint = Some(Walk { newest, ..Walk::default() });
+                self.redo.checkpoint = Some(Walk {
+                    newest,
+                    withheld: (!self.unapplied.is_empty()).then_some(0),
+                    ..Walk::default()
+                });
                 let message = ToDisk::Begin(self.own.worker, self.store.used_bytes());
                 self.effects.push(Effect::Disk(message));
             }
@@ -306,6 +312,7 @@ impl Worker {
 
     fn on_flushed(&mut self, bytes: u64) {
         self.redo.flushed = bytes;
+        self.pacing.unthrottle();
         self.continue_copy_in();
         let mut durable = None;
         while let Some((_, epoch)) = self.redo.unflushed.pop_front_if(|(end, _)| *end <= bytes) {
@@ -407,8 +414,20 @@ impl Worker {
         self.run_tasks();
     }
 
+    /// A write set has been applied, which the checkpoint may have waited for.
+    pub(super) fn resume_checkpoint(&mut self) {
+        let walk = self.redo.checkpoint.as_mut().filter(|_| self.unapplied.is_empty());
+        if let Some(budget) = walk.and_then(|walk| walk.withheld.take()) {
+            self.continue_checkpoint(budget);
+        }
+    }
+
     /// Sends some more rows of the checkpoint.
     fn continue_checkpoint(&mut self, budget: usize) {
+        if let Some(Walk { withheld: Some(withheld), .. }) = &mut self.redo.checkpoint {
+            *withheld += budget;
+            return;
+        }
         let Some(mut walk) = self.redo.checkpoint.take() else { return };
         let mut sent = 0;
         // Within a tag it goes on at once: the tag's rows may have changed when it comes back.

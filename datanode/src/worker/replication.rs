@@ -4,15 +4,17 @@ use std::collections::BTreeSet;
 
 use super::{
     Said, Task, Worker,
+    apply::Applying,
     local::Origin,
     outcome::Doubt,
+    pacing::BYTES_PER_UNIT,
     partition::Part,
     slab::{spare, spare_list},
     waits::Action,
 };
 use smallvec::SmallVec;
 use twofold_proto::{
-    ids::{PartitionId, TableId, Version, ViewNumber},
+    ids::{PartitionId, TableId, TableSet, Version, ViewNumber},
     links::{LinkId, Links},
     message::{DecideOrd, Image, Kind, Outcome, Participant, WriteSetHeader},
     prefetch,
@@ -20,7 +22,7 @@ use twofold_proto::{
 };
 use twofold_storage::store::Place;
 
-/// A write set that is not decided: the same at the primary and at replicas.
+/// A write set that is not decided, or not applied yet: the same at the primary and at replicas.
 ///
 /// Many are under way at once, so what each step looks at is kept in a few cache lines: this and one buffer.
 #[derive(Debug)]
@@ -29,6 +31,8 @@ pub(super) struct WriteSet {
     pub header: WriteSetHeader,
     /// Where the row of the first image is.
     pub place: Option<Place>,
+    /// The tables of its images.
+    pub tables: TableSet,
     /// At the primary: the local transaction that holds its locks.
     pub local: Option<u32>,
     /// At the primary: all replicas that its view counts have it.
@@ -55,7 +59,9 @@ pub(super) struct Interest {
     pub doubt: Option<Doubt>,
     /// At the primary: links (or here) that asked for the outcome and wait until it is confirmed.
     pub askers: Vec<(Option<LinkId>, PartitionId)>,
-    /// Tickets of those who wait for the decision.
+    /// Set once it is committed, if it is applied in slices.
+    pub applying: Option<Applying>,
+    /// Tickets of those who wait until it is applied or aborted.
     pub observers: BTreeSet<u64>,
 }
 
@@ -75,6 +81,7 @@ impl Default for WriteSet {
                 images: 0,
             },
             place: None,
+            tables: TableSet::EMPTY,
             local: None,
             confirmed: false,
             answer_coordinator: false,
@@ -94,7 +101,7 @@ impl WriteSet {
         assert_eq!(usize::from(header.participants), participants.len(), "{header:?}");
         (self.header, self.place, self.local) = (header, None, local);
         (self.confirmed, self.answer_coordinator, self.commits_at) = (false, false, None);
-        self.interest = None;
+        (self.interest, self.tables) = (None, TableSet::EMPTY);
         self.participants.clear();
         self.participants.extend_from_slice(participants);
         self.images.clear();
@@ -132,6 +139,7 @@ impl WriteSet {
         for _ in 0..header.images {
             let Image { table, tag, .. } = Image::parse(&mut reader)?;
             self.place.get_or_insert(Place { table, partition: header.partition, tag });
+            self.tables.insert(table);
         }
         self.reply_length = reader.rest().len().try_into().map_err(|_| Malformed("WriteSetReq"))?;
         self.images.extend_from_slice(images);
@@ -157,6 +165,16 @@ impl WriteSet {
     /// The images.
     pub fn images(&self) -> impl Iterator<Item = Image<'_>> {
         images(&self.header, &self.images)
+    }
+
+    /// Whether it may have a row of this table.
+    pub fn may_write(&self, table: TableId) -> bool {
+        self.tables.may_contain(table)
+    }
+
+    /// How far it is applied, if it is committed.
+    pub fn applying(&self) -> Option<Applying> {
+        self.interest.as_ref()?.applying
     }
 
     /// The search for its outcome, if it is in doubt.
@@ -208,6 +226,7 @@ impl Worker {
     /// Adds a write set to its partition's open ones.
     pub(super) fn open_write_set(&mut self, write_set: Box<WriteSet>) -> u32 {
         let header = write_set.header;
+        self.snapshots.newest = self.snapshots.newest.max(header.stamp);
         let slot = self.write_sets.insert(write_set);
         self.partition(header.partition).open.push(slot);
         slot
@@ -316,6 +335,7 @@ impl Worker {
             }
             Action::Marked { view, epoch } => self.on_marked(view, epoch),
             Action::Counted { view, life } => self.on_counted(view, life),
+            Action::Continue(number) => self.on_slice_replicated(number),
         }
     }
 
@@ -365,39 +385,67 @@ impl Worker {
             }
         }
         self.less_open(header.prepared);
-        let local = self.write_sets.get(slot).and_then(|write_set| write_set.local);
         self.answer_decided(slot, outcome);
         self.close(slot, outcome);
-        if let Some(local) = local {
-            self.independent_decided(local, outcome);
-            self.release_partition(local, header.partition);
-        }
     }
 
-    /// Takes a write set out of the open ones, at primary and replica alike: applies it if committed, and keeps the
-    /// outcome.
+    /// Takes a write set out of the open ones, at primary and replica alike: keeps the outcome, and applies it now or later if
+    /// it is committed.
     pub(super) fn close(&mut self, slot: u32, outcome: Outcome) {
-        let mut write_set = self.write_sets.remove(slot).expect("it is open");
-        let header = write_set.header;
+        let write_set = self.write_sets.get_mut(slot).expect("it is open");
+        let (header, reply_length) = (write_set.header, write_set.reply_length.into());
+        let body = std::mem::take(&mut write_set.images);
         let open = &mut self.partitions[usize::from(header.partition.0)].open;
         let place = open.iter().position(|&other| other == slot).expect("open write sets are listed");
         open.remove(place);
-        self.settle(&header, &write_set.images, write_set.reply_length.into(), outcome);
+        self.pacing.charge((body.len() / BYTES_PER_UNIT) as u64);
+        let at_once = self.applies_at_once(&header);
+        self.settle(&header, &body, reply_length, outcome, at_once);
+        self.write_sets.get_mut(slot).expect("it is open").images = body;
+        match outcome {
+            Outcome::Committed(epoch) if !at_once => self.apply_later(slot, epoch),
+            _ => {
+                let write_set = self.write_sets.remove(slot).expect("it is open");
+                self.finish_write_set(write_set, outcome);
+            }
+        }
+    }
+
+    /// Ends a write set that is applied or aborted: wakes its observers and, at the primary, frees its locks.
+    pub(super) fn finish_write_set(&mut self, mut write_set: Box<WriteSet>, outcome: Outcome) {
         if let Some(interest) = write_set.interest.take() {
             self.tasks.extend(interest.observers.into_iter().map(Task::Observer));
         }
+        let (local, partition) = (write_set.local, write_set.header.partition);
         spare(&mut write_set.images);
         spare_list(&mut write_set.participants);
         self.write_sets.recycle(write_set);
+        if let Some(local) = local {
+            self.independent_decided(local, outcome);
+            self.release_partition(local, partition);
+        }
     }
 
-    /// Applies a write set if it is committed, and keeps the outcome. `body` holds the images and then the reply, which
-    /// is not logged.
-    fn settle(&mut self, header: &WriteSetHeader, body: &[u8], reply_length: usize, outcome: Outcome) {
+    /// The write sets of a partition that are open, or committed and not applied yet.
+    pub(super) fn unapplied_in(&self, partition: PartitionId) -> impl Iterator<Item = u32> {
+        self.partitions[usize::from(partition.0)].open.iter().copied().chain(self.unapplied.of(partition))
+    }
+
+    /// Logs a write set if it is committed, applies it if `applies`, and keeps the outcome. `body` holds the images and then the
+    /// reply, which is not logged.
+    fn settle(
+        &mut self,
+        header: &WriteSetHeader,
+        body: &[u8],
+        reply_length: usize,
+        outcome: Outcome,
+        applies: bool,
+    ) {
         let (encoded, reply) = body.split_at(body.len() - reply_length);
         if let Outcome::Committed(epoch) = outcome {
+            self.snapshots.newest = self.snapshots.newest.max(epoch);
             let version = Version { epoch, number: header.number };
-            for image in images(header, encoded) {
+            for image in images(header, encoded).take_while(|_| applies) {
                 if self.keeps(image.table, image.schema_version) {
                     self.store.apply(header.partition, version, &image);
                 }
@@ -478,7 +526,15 @@ impl Worker {
             self.counters.replicated += 1;
             let state = self.partition(header.partition);
             state.number = state.number.max(header.number);
-            self.settle(&header, encoded, reader.rest().len(), Outcome::Committed(header.stamp));
+            let outcome = Outcome::Committed(header.stamp);
+            if self.applies_at_once(&header) {
+                self.settle(&header, encoded, reader.rest().len(), outcome, true);
+            } else {
+                let mut write_set = self.write_sets.recycled();
+                write_set.read(body)?;
+                let slot = self.open_write_set(write_set);
+                self.close(slot, outcome);
+            }
         }
         Ok(())
     }

@@ -7,11 +7,16 @@ use twofold_proto::{
     links::LinkId,
     message::{Kind, RangeConf, RangeReq, ScanConf, ScanReq},
     operation::Refusal,
+    schema::Schema,
     wire::{Malformed, Writer},
 };
 use twofold_storage::store::{RangeStep, ScanLimit, ScanStep};
 
-use super::{Worker, client::Observer};
+use super::{
+    Worker,
+    client::Observer,
+    snapshot::{Moment, as_of},
+};
 
 /// Rows that a step of a scan looks at, so that a filter that lets nothing through does not hold the worker up.
 const SCAN_VISITED_MAX: u32 = 4096;
@@ -39,20 +44,31 @@ impl Worker {
         if uncertain.is_empty() {
             return self.scan_now(client, body);
         }
-        self.observe_all(client, Kind::ScanReq, body, uncertain);
+        self.observe_all(client, Kind::ScanReq, None, body, uncertain);
         Ok(())
     }
 
     /// The open write sets of a partition that may be committed already.
     fn uncertain_in(&self, partition: PartitionId) -> Vec<u32> {
-        let open = self.partitions[usize::from(partition.0)].open.iter().copied();
-        open.filter(|&slot| self.may_be_committed(slot)).collect()
+        self.unapplied_in(partition).filter(|&slot| self.may_be_committed(slot)).collect()
     }
 
     /// Handles a request when these write sets are decided.
-    pub(super) fn observe_all(&mut self, client: LinkId, kind: Kind, body: &[u8], write_sets: Vec<u32>) {
-        let ticket =
-            self.observe(Observer::Request { client, kind, body: body.to_vec(), left: write_sets.len() });
+    pub(super) fn observe_all(
+        &mut self,
+        client: LinkId,
+        kind: Kind,
+        pin: Option<u64>,
+        body: &[u8],
+        write_sets: Vec<u32>,
+    ) {
+        let ticket = self.observe(Observer::Request {
+            client,
+            kind,
+            pin,
+            body: body.to_vec(),
+            left: write_sets.len(),
+        });
         for slot in write_sets {
             self.write_sets.get_mut(slot).expect("open").interest().observers.insert(ticket);
         }
@@ -64,36 +80,37 @@ impl Worker {
             .check_serving(scan.partition)
             .and_then(|()| self.check_load(client))
             .and_then(|()| self.schema(scan.table, scan.schema_version));
-        let schema = match checked {
-            Ok(schema) => schema,
-            Err(error) => {
-                self.refuse_operation(client, scan.request, &error);
-                return Ok(());
-            }
-        };
+        if let Err(error) = checked.and_then(|schema| self.answer_scan(client, &schema, &scan, None)) {
+            self.refuse_operation(client, scan.request, &error);
+        }
+        Ok(())
+    }
+
+    /// Runs a step of a scan of a partition, in a snapshot if there is a moment.
+    pub(super) fn answer_scan(
+        &mut self,
+        client: LinkId,
+        schema: &Schema,
+        scan: &ScanReq<'_>,
+        moment: Option<Moment>,
+    ) -> Result<(), Error> {
         self.counters.scans += 1;
-        let limit = limit(scan.rows);
-        let (store, time) = (&self.store, self.time);
-        let Some(link) = self.links.get_mut(client) else { return Ok(()) };
         let mut rows = std::mem::take(&mut self.scratch);
         rows.clear();
-        let &ScanReq { schema_version, partition, cursor, program, .. } = &scan;
-        let step = ScanStep { schema_version, partition, cursor, program, limit };
-        match store.scan(&schema, &step, time, &mut rows) {
-            Ok((cursor, count)) => {
-                self.counters.scanned_rows += u64::from(count);
-                let conf = ScanConf { request: scan.request, cursor, rows: count };
-                link.send(Kind::ScanConf as u8, 0, |out| {
-                    conf.encode(out);
-                    out.put(&rows);
-                });
-            }
-            Err(refusal) => {
-                self.refuse_operation(client, scan.request, &in_program(&refusal));
-            }
+        let &ScanReq { request, schema_version, partition, cursor, program, .. } = scan;
+        let step = ScanStep { schema_version, partition, cursor, program, limit: limit(scan.rows) };
+        let (as_of, time) =
+            (as_of(&self.store, schema.id, moment), moment.map_or(self.time, |moment| moment.time));
+        let scanned = self.store.scan_as_of(as_of, schema, &step, time, &mut rows);
+        if let (Ok((cursor, count)), Some(link)) = (scanned, self.links.get_mut(client)) {
+            self.counters.scanned_rows += u64::from(count);
+            link.send(Kind::ScanConf as u8, 0, |out| {
+                ScanConf { request, cursor, rows: count }.encode(out);
+                out.put(&rows);
+            });
         }
         self.scratch = rows;
-        Ok(())
+        scanned.map(drop).map_err(|refusal| in_program(&refusal))
     }
 
     /// A step of a scan by index. It waits as a step of a scan of a partition does.
@@ -110,7 +127,7 @@ impl Worker {
         if uncertain.is_empty() {
             return self.range_now(client, body);
         }
-        self.observe_all(client, Kind::RangeReq, body, uncertain);
+        self.observe_all(client, Kind::RangeReq, None, body, uncertain);
         Ok(())
     }
 
@@ -146,7 +163,7 @@ impl Worker {
         let open = self.write_sets.iter().filter(|(slot, write_set)| {
             self.partitions[usize::from(write_set.header.partition.0)].serving
                 && self.may_be_committed(*slot)
-                && write_set.images().any(|image| image.table == table)
+                && write_set.may_write(table)
         });
         open.map(|(slot, _)| slot).collect()
     }
@@ -163,6 +180,21 @@ impl Worker {
         self.check_range(range)?;
         self.check_load(client)?;
         let schema = self.schema(range.table, range.schema_version)?;
+        self.answer_range(client, &schema, range, None, |worker, partition| match range.view {
+            Some(_) => worker.serves(partition),
+            None => partition == range.partition,
+        })
+    }
+
+    /// Runs a step of a scan by index over the partitions that pass `is_read`, in a snapshot if there is a moment.
+    pub(super) fn answer_range(
+        &mut self,
+        client: LinkId,
+        schema: &Schema,
+        range: &RangeReq<'_>,
+        moment: Option<Moment>,
+        is_read: impl Fn(&Worker, PartitionId) -> bool,
+    ) -> Result<(), Error> {
         self.counters.scans += 1;
         let step = RangeStep {
             schema_version: range.schema_version,
@@ -172,13 +204,18 @@ impl Worker {
             program: range.program,
             limit: limit(range.rows),
         };
-        let serves = |partition: PartitionId| match range.view {
-            Some(_) => self.partitions[usize::from(partition.0)].serving,
-            None => partition == range.partition,
-        };
         let mut rows = std::mem::take(&mut self.scratch);
         rows.clear();
-        let scanned = self.store.scan_range(&schema, &step, serves, self.time, &mut rows);
+        let (as_of, time) =
+            (as_of(&self.store, schema.id, moment), moment.map_or(self.time, |moment| moment.time));
+        let scanned = self.store.scan_range_as_of(
+            as_of,
+            schema,
+            &step,
+            |partition| is_read(self, partition),
+            time,
+            &mut rows,
+        );
         let answered = match scanned {
             Ok((rest, count)) => {
                 self.counters.scanned_rows += u64::from(count);

@@ -22,7 +22,27 @@ pub(super) fn spare(buffer: &mut Vec<u8>) {
     }
 }
 
-/// Likewise a list.
+/// Empty buffers for images. The last one given is taken first, while it is still in the cache.
+#[derive(Debug, Default)]
+pub(super) struct SpareBuffers(Vec<Vec<u8>>);
+
+impl SpareBuffers {
+    #[inline]
+    pub fn give(&mut self, mut buffer: Vec<u8>) {
+        if (1..=SPARE_BYTES_MAX).contains(&buffer.capacity()) && self.0.len() < SPARE_MAX {
+            twofold_proto::prefetch::lines(&buffer);
+            buffer.clear();
+            self.0.push(buffer);
+        }
+    }
+
+    #[inline]
+    pub fn take(&mut self) -> Vec<u8> {
+        self.0.pop().unwrap_or_default()
+    }
+}
+
+/// Like [`spare`], for a list.
 pub(super) fn spare_list<A: Array>(list: &mut SmallVec<A>) {
     if list.spilled() && list.capacity() * size_of::<A::Item>() > SPARE_BYTES_MAX {
         *list = SmallVec::new();

@@ -5,7 +5,6 @@ use std::{
     sync::Arc,
 };
 
-use smallvec::SmallVec;
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{Endpoint, NodeId, PartitionId, TableId, TransactionId, ViewNumber},
@@ -21,8 +20,9 @@ use twofold_storage::lock::LockKey;
 
 use super::{
     DataPeer, Peer, Task, Worker,
-    local::{Local, LocalPartition, Origin},
+    local::{LOCKED_KEY_BYTES, Local, LocalPartition, Origin},
     outcome::OUTCOMES_IN_MESSAGE,
+    pacing::{LOCK_WORK, PARTITION_WORK},
     partition::{Parked, Part},
     replication::outstanding,
     waits::Action,
@@ -72,6 +72,9 @@ impl Worker {
         }
         self.tell_node(Word::View(view.clone()));
         self.marker.reset();
+        // Rows that were copied or loaded came in no write set.
+        self.snapshots.newest = self.epoch;
+        self.divide_memory();
         // They are put to wait again.
         self.unremembered.clear();
         if self.state.is_none() {
@@ -293,13 +296,15 @@ impl Worker {
                 self.coordinate_independent(local, &header);
             }
         }
-        let here = |local: &Local| local.partitions.iter().any(|here| here.partition == partition);
+        for slot in self.unapplied.of(partition) {
+            self.write_sets.get_mut(slot).expect("queued write sets exist").step_down();
+        }
+        let here = |local: &Local| local.partitions.get(partition).is_some();
         let here: Vec<u32> =
             self.locals.iter().filter(|(_, local)| here(local)).map(|(slot, _)| slot).collect();
         for slot in here {
             let Some(local) = self.locals.get(slot) else { continue };
-            let prepared =
-                local.partitions.iter().any(|here| here.partition == partition && here.write_set.is_some());
+            let prepared = local.partitions.get(partition).is_some_and(|here| here.write_set.is_some());
             if prepared || local.prepared {
                 // What is prepared is the new primary's. What else a transaction in Prepare has, it refuses.
                 self.release_partition(slot, partition);
@@ -348,7 +353,7 @@ impl Worker {
             .write_sets
             .iter()
             .filter(|(_, set)| set.doubt().is_none() && !self.is_coordinator_alive(&set.header.coordinator))
-            .filter(|(_, set)| !set.header.refusal)
+            .filter(|(_, set)| !set.header.refusal && set.applying().is_none())
             .filter(|(_, set)| self.partitions[usize::from(set.header.partition.0)].serving)
             .map(|(slot, _)| slot)
             .collect();
@@ -447,6 +452,18 @@ impl Worker {
         if !state.handover.missing.is_empty() {
             return;
         }
+        let has_work = !state.open.is_empty();
+        if has_work && self.pacing.is_spent() {
+            self.pacing.has_takeovers = true;
+            return;
+        }
+        self.learn_decisions(partition);
+        // Committed rows have no locks here, so they must all be in the store before anybody can read or change them.
+        if self.unapplied.has(partition) {
+            self.pacing.has_takeovers = true;
+            return;
+        }
+        self.finish_releases(partition);
         self.counters.takeovers += 1;
         self.reconcile(partition);
         self.rebuild_locks(partition);
@@ -475,9 +492,8 @@ impl Worker {
         }
     }
 
-    /// Makes the replicas agree. What others know to be decided is decided here. Then this replica is the truth: what
-    /// others have open and it does not is decided, or dropped; what it has open and they do not is sent.
-    fn reconcile(&mut self, partition: PartitionId) {
+    /// What other replicas know to be decided is decided here.
+    fn learn_decisions(&mut self, partition: PartitionId) {
         let states = std::mem::take(&mut self.partition(partition).handover.states);
         for &(number, transaction, outcome) in states.values().flat_map(|(_, state)| &state.decided) {
             let Some(slot) = self.find_numbered(partition, number) else { continue };
@@ -485,6 +501,13 @@ impl Worker {
                 self.close(slot, outcome);
             }
         }
+        self.partition(partition).handover.states = states;
+    }
+
+    /// Makes the replicas agree, after [`Worker::learn_decisions`]. This replica is the truth: what others have open and it does
+    /// not is decided, or dropped; what it has open and they do not is sent.
+    fn reconcile(&mut self, partition: PartitionId) {
+        let states = std::mem::take(&mut self.partition(partition).handover.states);
         let replicas = self.map.replicas(partition).to_vec();
         let open: Vec<u32> = self.partition(partition).open.iter().copied().collect();
         // Who is joining gets a copy.
@@ -551,7 +574,7 @@ impl Worker {
                 write_set.images().map(|image| (image.table, image.tag, image.key.to_vec())).collect();
             // A transaction with several partitions here has one for each: they are all prepared.
             let local = self.adopt_prepared(&header);
-            let mut locks = SmallVec::new();
+            let mut locks = Vec::new();
             for (index, (table, tag, key)) in keys.iter().enumerate() {
                 let key = LockKey { table: *table, partition, tag: *tag, key };
                 let age = (0, header.transaction);
@@ -559,8 +582,12 @@ impl Worker {
             }
             let write_set = self.write_sets.get_mut(slot).expect("open");
             write_set.local = Some(local);
-            let partitions = &mut self.locals.get_mut(local).expect("adopted").partitions;
-            partitions.push(LocalPartition { partition, operations: 0, write_set: Some(slot), locks });
+            self.pacing.charge(PARTITION_WORK + 2 * LOCK_WORK * locks.len() as u64);
+            let local = self.locals.get_mut(local).expect("adopted");
+            local.bytes += locks.len() * LOCKED_KEY_BYTES;
+            let here = local.partitions.entry(partition);
+            here.write_set = Some(slot);
+            here.locks.extend(locks);
         }
     }
 
@@ -606,6 +633,7 @@ impl Worker {
             self.store.drop_table(table);
         }
         self.find_unentered();
+        self.note_readable();
         self.tell_node(Word::Catalog(catalog.version));
         // What there is to build is built at the ticks.
         self.build_indexes(0);
@@ -622,8 +650,12 @@ impl Worker {
         let text = format!("table `{}`, in which the transaction has locked rows, was dropped", owner.name);
         let mut users: Vec<(u32, PartitionId)> = self.ranges.of_table(table).collect();
         for (slot, local) in self.locals.iter() {
-            let keys = local.locks().map(|lock| self.locks.key(lock));
-            users.extend(keys.filter(|key| key.table == table).map(|key| (slot, key.partition)));
+            let has_table =
+                |here: &&LocalPartition| here.locks.iter().any(|&lock| self.locks.key(lock).table == table);
+            // One partition is enough to fail a transaction that is not prepared.
+            let partitions =
+                local.partitions.iter().filter(has_table).take(if local.prepared { usize::MAX } else { 1 });
+            users.extend(partitions.map(|here| (slot, here.partition)));
         }
         for (slot, partition) in users {
             if self.locals.get(slot).is_some_and(|local| local.is_open(partition)) {

@@ -23,6 +23,8 @@ pub(super) enum Action {
     Marked { view: ViewNumber, epoch: Epoch },
     /// A buddy that became `ready` has all it was sent before.
     Counted { view: ViewNumber, life: Life },
+    /// The replicas have processed a slice of the paused job with this number.
+    Continue(u64),
 }
 
 /// What waits for several links: for so many yet.

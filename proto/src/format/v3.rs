@@ -153,7 +153,7 @@ v3_enums! {
         20 Deadlock, 21 LockWaitTimeout, 22 PrimaryChanged, 23 NoSuchTransaction, 24 TransactionFailed,
         25 NotServing, 26 Stopping, 27 Overloaded, 28 OutcomePending, 29 Timeout, 30 TableFull, 31 TooMany,
         32 BadConfig, 33 JoinRefused, 34 NoLeader, 35 LastOfGroup, 36 NoSuchNode, 37 RegisterLost, 38 NotRunning,
-        39 NotRebuilt, 40 BadSetting, 41 Internal
+        39 NotRebuilt, 40 BadSetting, 41 Internal, 42 SnapshotTooOld, 43 TableChanged
     };
 }
 

@@ -3,11 +3,11 @@
 //! Rows are collected in batches, so that each can be prefetched some rows before it is visited. A walk stops at a
 //! *position*, which depends only on the row's contents: any replica can continue from it, whatever has changed meanwhile.
 
-use std::cell::Cell;
+use std::{cell::Cell, cmp::Ordering};
 
 use twofold_proto::{
     ids::{IndexId, PartitionId, TableId},
-    message::{QueryReq, StepRange, StepSource},
+    message::{ALL_TAGS, QueryReq, StepRange, StepSource},
     partition_set::PartitionSet,
     placement::KeyHash,
     prefetch,
@@ -20,6 +20,7 @@ use crate::{
     arena::{RowId, StoredRow},
     fragment::row_tag,
     ordered::IndexReader,
+    versions::{AsOf, Merger, OldEntry, fragment_position},
 };
 
 /// Rows after which a batch is complete. A step that stops early has collected the rest in vain.
@@ -37,6 +38,7 @@ const KEY_WORK: u64 = 12;
 const FRAGMENT_WORK: u64 = 8;
 const NEAR_SEEK_WORK: u64 = 10;
 const FAR_SEEK_WORK: u64 = 60;
+const OLD_ROW_WORK: u64 = 20;
 const ENTRIES_PER_UNIT: u64 = 4;
 
 /// Receives the rows of a walk.
@@ -82,6 +84,9 @@ trait Source<'a> {
 
     fn position(&mut self, candidate: &Candidate<'a>) -> Vec<u8>;
 
+    /// Compares a position in the candidate's item with the candidate's own.
+    fn compare(&mut self, position: &[u8], candidate: &Candidate<'a>) -> Ordering;
+
     /// Where to continue after all rows that were appended.
     fn stop(&mut self) -> Stop;
 }
@@ -96,6 +101,7 @@ impl Store {
     /// exist. Returns `None` if the step's index does not exist or is not built yet.
     pub fn walk<'a>(
         &'a self,
+        as_of: AsOf<'a>,
         schema: &Schema,
         step: &QueryReq<'_>,
         from: &[u8],
@@ -103,20 +109,68 @@ impl Store {
     ) -> Option<Stop> {
         let partitions = &step.partitions;
         let fragments = |tags| Fragments::new(self, schema.id, partitions, tags, from);
+        let within = |wanted: Option<PartitionId>, entry: OldEntry<'a>| {
+            let is_read =
+                partitions.contains(entry.partition) && wanted.is_none_or(|id| id == entry.partition);
+            OldEntry { row: entry.row.filter(|_| is_read), ..entry }
+        };
         Some(match &step.source {
-            StepSource::Count => self.drain(fragments(0), from, visitor),
-            StepSource::Fragments(tags) => self.drain(fragments(*tags), from, visitor),
+            StepSource::Count => {
+                self.drain(fragments(0), AsOf::LATEST.merger(std::iter::empty()), from, visitor)
+            }
+            StepSource::Fragments(tags) => {
+                let is_sampled = |entry: &OldEntry<'_>| {
+                    entry.position[2..6] < tags.to_be_bytes()[4..] || *tags >= ALL_TAGS
+                };
+                let old = as_of
+                    .by_place(from, None)
+                    .map(|entry| OldEntry { row: entry.row.filter(|_| is_sampled(&entry)), ..entry });
+                self.drain(
+                    fragments(*tags),
+                    as_of.merger(old.map(|entry| within(None, entry))),
+                    from,
+                    visitor,
+                )
+            }
             StepSource::Keys(keys) => {
-                self.drain(Keys { store: self, schema, partitions, keys, next: 0 }, from, visitor)
+                let old = keys.iter().zip(0..).filter_map(|((hash, key), item)| {
+                    let partition = hash.partition(self.partitions.len() as u16);
+                    let row = as_of.old_row(partition, row_tag(schema, hash, key), key)?;
+                    Some(within(None, OldEntry { item, position: &[], partition, row: Some(row) }))
+                });
+                self.drain(
+                    Keys { store: self, schema, partitions, keys, next: 0 },
+                    as_of.merger(old),
+                    from,
+                    visitor,
+                )
             }
             StepSource::Ranges(ranges) => {
-                let reader = self.index_reader(schema.id, step.target.index?)?;
-                self.drain(Ranges { reader, partitions, ranges, from, next: 0, last: None }, from, visitor)
+                let index = step.target.index?;
+                let reader = self.index_reader(schema.id, index)?;
+                let old = ranges.iter().zip(0..).flat_map(|(range, item)| {
+                    let start = if item == 0 { range.from.max(from) } else { range.from };
+                    as_of
+                        .by_index(index, start, range.to)
+                        .map(move |entry| within(range.partition, OldEntry { item, ..entry }))
+                });
+                self.drain(
+                    Ranges { reader, partitions, ranges, from, next: 0, last: None },
+                    as_of.merger(old),
+                    from,
+                    visitor,
+                )
             }
         })
     }
 
-    fn drain<'a>(&'a self, mut source: impl Source<'a>, from: &[u8], visitor: &mut impl Visitor<'a>) -> Stop {
+    fn drain<'a>(
+        &'a self,
+        mut source: impl Source<'a>,
+        mut merger: Merger<'a, '_>,
+        from: &[u8],
+        visitor: &mut impl Visitor<'a>,
+    ) -> Stop {
         let mut batch = Vec::new();
         let mut is_first = true;
         while !source.is_exhausted() {
@@ -126,11 +180,20 @@ impl Store {
             ahead.by_ref().take(ROWS_AHEAD).for_each(drop);
             for candidate in &batch {
                 ahead.next();
+                let mut order = |old: &OldEntry<'_>| {
+                    old.item.cmp(&candidate.item).then_with(|| source.compare(old.position, candidate))
+                };
+                while let Some(old) = merger.before(&mut order) {
+                    if let Some(stop) = visit_old(old, from, std::mem::take(&mut is_first), visitor) {
+                        return stop;
+                    }
+                }
+                let row = merger.resolve(self.arena.row(candidate.row), order);
                 let at_start = is_first && candidate.item == 0 && source.position(candidate) == from;
                 let is_done = (is_first || !visitor.is_full()) && {
                     candidate.reads.set(candidate.reads.get() + 1);
                     visitor.charge(ROW_WORK);
-                    visitor.visit(candidate.partition, self.arena.row(candidate.row), at_start)
+                    row.is_none_or(|row| visitor.visit(candidate.partition, row, at_start))
                 };
                 if !is_done {
                     let position = source.position(candidate);
@@ -142,8 +205,31 @@ impl Store {
                 break;
             }
         }
-        source.stop()
+        let stop = source.stop();
+        while let Some(old) =
+            merger.before(|old| (old.item as usize, old.position).cmp(&(stop.finished, &stop.position)))
+        {
+            if let Some(stop) = visit_old(old, from, std::mem::take(&mut is_first), visitor) {
+                return stop;
+            }
+        }
+        stop
     }
+}
+
+/// Visits a retained version, or returns the end of the walk at it.
+fn visit_old<'a>(
+    old: OldEntry<'a>,
+    from: &[u8],
+    is_first: bool,
+    visitor: &mut impl Visitor<'a>,
+) -> Option<Stop> {
+    let at_start = is_first && old.item == 0 && old.position == from;
+    let is_done = (is_first || !visitor.is_full()) && {
+        visitor.charge(OLD_ROW_WORK);
+        old.row.is_none_or(|row| visitor.visit(old.partition, row, at_start))
+    };
+    (!is_done).then(|| Stop { finished: old.item as usize, position: old.position.to_vec(), count: 0 })
 }
 
 /// Rows by partition, tag and key. A position is those three, big-endian.
@@ -201,10 +287,6 @@ impl<'a, 's> Fragments<'a, 's> {
     }
 }
 
-fn fragment_position(partition: PartitionId, tag: u32, key: &[u8]) -> Vec<u8> {
-    [&partition.0.to_be_bytes()[..], &tag.to_be_bytes(), key].concat()
-}
-
 impl<'a> Source<'a> for Fragments<'a, '_> {
     fn fill(&mut self, batch: &mut Vec<Candidate<'a>>) -> u64 {
         let mut work = 0;
@@ -229,6 +311,12 @@ impl<'a> Source<'a> for Fragments<'a, '_> {
 
     fn position(&mut self, candidate: &Candidate<'a>) -> Vec<u8> {
         fragment_position(candidate.partition, candidate.tag, self.store.arena.row(candidate.row).key())
+    }
+
+    fn compare(&mut self, position: &[u8], candidate: &Candidate<'a>) -> Ordering {
+        let (partition, tag) = (candidate.partition.0.to_be_bytes(), candidate.tag.to_be_bytes());
+        let key = self.store.arena.row(candidate.row).key();
+        (&position[..2], &position[2..6], &position[6..]).cmp(&(&partition, &tag, key))
     }
 
     fn stop(&mut self) -> Stop {
@@ -282,6 +370,10 @@ impl<'a> Source<'a> for Keys<'a, '_> {
 
     fn position(&mut self, _: &Candidate<'a>) -> Vec<u8> {
         Vec::new()
+    }
+
+    fn compare(&mut self, _: &[u8], _: &Candidate<'a>) -> Ordering {
+        Ordering::Equal
     }
 
     fn stop(&mut self) -> Stop {
@@ -339,6 +431,10 @@ impl<'a> Source<'a> for Ranges<'a, '_> {
 
     fn position(&mut self, candidate: &Candidate<'a>) -> Vec<u8> {
         self.reader.key(candidate.row).to_vec()
+    }
+
+    fn compare(&mut self, position: &[u8], candidate: &Candidate<'a>) -> Ordering {
+        position.cmp(self.reader.key(candidate.row))
     }
 
     fn stop(&mut self) -> Stop {

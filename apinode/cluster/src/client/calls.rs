@@ -5,7 +5,7 @@ use twofold_proto::{
     error::Error,
     ids::{Epoch, IndexId, PartitionId, TableId, ViewNumber},
     links::LinkId,
-    message::QueryTarget,
+    message::{LockOptions, QueryTarget},
     operation::OperationKind,
     prefetch,
     time::Time,
@@ -103,6 +103,36 @@ pub(super) enum Work {
     Question,
 }
 
+/// A [`Scope`](crate::request::Scope), with the client's own numbers for its handles.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) enum Within {
+    #[default]
+    Nothing,
+    Snapshot(u64),
+    Locking(LockOptions),
+}
+
+impl Within {
+    pub fn lock_options(self) -> LockOptions {
+        if let Within::Locking(options) = self { options } else { LockOptions::default() }
+    }
+}
+
+/// What the calls of a request inherit from it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Terms {
+    pub deadline: Time,
+    /// Whether the deadline is a default, which a busy worker may put off.
+    pub is_extensible: bool,
+    pub within: Within,
+}
+
+impl From<Time> for Terms {
+    fn from(deadline: Time) -> Terms {
+        Terms { deadline, is_extensible: false, within: Within::Nothing }
+    }
+}
+
 /// One call.
 #[derive(Debug)]
 pub(super) struct Call {
@@ -112,6 +142,9 @@ pub(super) struct Call {
     pub sharers: Vec<Owner>,
     pub stage: Stage,
     pub deadline: Time,
+    /// See [`Terms`].
+    pub is_extensible: bool,
+    pub within: Within,
     pub durability: Durability,
     /// Where it is sent.
     pub partition: PartitionId,
@@ -237,6 +270,8 @@ impl Calls {
                 sharers: Vec::new(),
                 stage: Stage::Free,
                 deadline: NEVER,
+                is_extensible: false,
+                within: Within::Nothing,
                 durability: Durability::Memory,
                 partition: PartitionId(0),
                 attempts: 0,

@@ -1,6 +1,9 @@
 //! What the client knows of the cluster: config, view, catalog; its links, and which of them serves which partition.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use twofold_proto::{
     config::ClusterConfig,
@@ -34,6 +37,39 @@ pub(super) enum Peer {
         /// The mark that it was told last; none yet on this link.
         marked: Option<u64>,
     },
+}
+
+/// The workers to which requests go.
+#[derive(Debug, Default)]
+pub(super) struct Routes {
+    /// By partition; [`LinkId::NONE`] where there is none.
+    pub links: Vec<LinkId>,
+    /// Each of those links, once.
+    pub used: BTreeSet<LinkId>,
+    /// The partitions of each of them.
+    pub partitions: Arc<[PartitionSet]>,
+}
+
+impl Routes {
+    pub fn new(partitions: u16, route: impl Fn(PartitionId) -> Option<LinkId>) -> Routes {
+        let links: Vec<_> =
+            (0..partitions).map(|number| route(PartitionId(number)).unwrap_or(LinkId::NONE)).collect();
+        let mut by_link: BTreeMap<LinkId, PartitionSet> = BTreeMap::new();
+        for (&link, number) in links.iter().zip(0..) {
+            by_link.entry(link).or_default().insert(PartitionId(number));
+        }
+        Routes { links, used: by_link.keys().copied().collect(), partitions: by_link.into_values().collect() }
+    }
+
+    #[inline]
+    pub fn link(&self, partition: PartitionId) -> LinkId {
+        self.links.get(usize::from(partition.0)).copied().unwrap_or(LinkId::NONE)
+    }
+
+    /// A partition of each link.
+    pub fn spread(&self) -> Vec<PartitionId> {
+        self.partitions.iter().filter_map(|partitions| partitions.iter().next()).collect()
+    }
 }
 
 impl Client {
@@ -114,7 +150,7 @@ impl Client {
     /// Says whether the cluster can be served, if that has changed.
     pub(super) fn tell_serves(&mut self) {
         let connected = |&link: &LinkId| self.links.get(link).is_some_and(|link| link.is_connected());
-        let serves = self.is_ready() && !self.stopping && self.primaries.iter().all(connected);
+        let serves = self.is_ready() && !self.stopping && self.routes.used.iter().all(connected);
         if std::mem::replace(&mut self.serves, serves) != serves {
             self.effects.push(Effect::Serves(serves));
         }
@@ -146,6 +182,7 @@ impl Client {
         self.remove_link(id);
         self.add_link(to, incarnation, Peer::Worker { life, known: false, marked: None });
         self.find_routes();
+        self.reroute_snapshots(Some(id));
         self.calls_lost();
     }
 
@@ -206,6 +243,12 @@ impl Client {
                 self.on_inspect_conf(link, message::control(body)?, body.len());
                 Ok(())
             }
+            Kind::PinConf => message::control(body).map(|conf| self.on_pin_conf(link, conf)),
+            Kind::SealConf => Reader::new(body, "SealConf").u64().map(|pin| self.on_seal_conf(link, pin)),
+            Kind::BusyOrd => {
+                self.extend_deadlines();
+                Ok(())
+            }
             Kind::StatusConf => self.on_status_conf(link, body),
             Kind::TimeOrd => {
                 self.clock.observe(self.now, ClusterTime(Reader::new(body, "TimeOrd").u64()?));
@@ -247,7 +290,7 @@ impl Client {
         let config = Arc::new(config);
         self.effects.push(Effect::Config(config.clone()));
         self.config = Some(config);
-        self.connect_workers();
+        self.connect_workers(false);
         self.tell_catalog();
     }
 
@@ -299,7 +342,7 @@ impl Client {
         for link in self.links.ids().collect::<Vec<_>>() {
             self.announce_view(link);
         }
-        self.connect_workers();
+        self.connect_workers(true);
         self.tell_catalog();
     }
 
@@ -312,7 +355,7 @@ impl Client {
 
     /// Config or view is new: makes the links that are missing, and sends again what has lost its link or waited
     /// for a primary.
-    fn connect_workers(&mut self) {
+    fn connect_workers(&mut self, is_new_view: bool) {
         let (Some(config), view) = (self.config.clone(), self.view.clone()) else { return };
         // Those that still copy, too: they keep the outcomes of what they are sent until its session has confirmed them.
         for member in &view.members {
@@ -327,6 +370,9 @@ impl Client {
         }
         self.map = PartitionMap::new(&config, &view);
         self.find_routes();
+        if is_new_view {
+            self.reroute_snapshots(None);
+        }
         self.calls_lost();
         self.run_all_waiting();
         self.release_durable();
@@ -335,24 +381,17 @@ impl Client {
 
     fn find_routes(&mut self) {
         let route = |partition| {
-            let primary = self.map.primary(PartitionId(partition))?;
+            let primary = self.map.primary(partition)?;
             self.links.to(primary, self.view.member(primary.node)?.incarnation)
         };
-        self.routes = (0..self.map.partitions()).map(|index| route(index).unwrap_or(LinkId::NONE)).collect();
-        self.primaries = self.routes.iter().copied().collect();
-        let mut by_link: BTreeMap<LinkId, PartitionSet> = BTreeMap::new();
-        for (number, &link) in self.routes.iter().enumerate() {
-            by_link.entry(link).or_default().insert(PartitionId(number as u16));
-        }
-        self.spread = by_link.values().filter_map(|partitions| partitions.iter().next()).collect();
-        self.by_primary = by_link.into_values().collect();
+        self.routes = Routes::new(self.map.partitions(), route);
         self.tell_serves();
     }
 
     /// The link to the partition's primary.
     #[inline]
     pub(super) fn route(&self, partition: PartitionId) -> LinkId {
-        self.routes.get(usize::from(partition.0)).copied().unwrap_or(LinkId::NONE)
+        self.routes.link(partition)
     }
 
     /// The mark is larger than what some worker was told.

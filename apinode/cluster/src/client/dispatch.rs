@@ -3,12 +3,11 @@
 use twofold_proto::{
     error::{Error, ErrorClass, ErrorCode},
     ids::{Epoch, PartitionId},
-    links::LinkId,
     message::{
-        BEGIN, COMMIT, Coordinator, IndependentWrite, Kind, Outcome, ROLLBACK, ScanReq, Status,
+        BEGIN, COMMIT, Coordinator, IndependentWrite, Kind, Outcome, ROLLBACK, ScanReq, SnapshotReq, Status,
         TransactionReq, TransactionState, UNDO,
     },
-    time::{Duration, Time},
+    time::Duration,
     wire::Writer,
 };
 
@@ -16,8 +15,9 @@ use crate::request::{Answer, Durability, Failure, TransactionToken};
 
 use super::{
     Client, LEARNED_MAX, NEVER,
-    calls::{Call, Owner, Stage, Statement, Work},
+    calls::{Call, Owner, Stage, Statement, Terms, Within, Work},
     queries::has_one_primary,
+    snapshots::Snapshots,
     transactions::not_undone,
 };
 
@@ -30,6 +30,9 @@ const RETRY_MARGIN: Duration = Duration::from_millis(5);
 pub(super) const SWEEP_EVERY: Duration = Duration::from_millis(10);
 /// At its deadline a commit is given up, and its worker may say for so long that nothing came of it.
 const CANCEL_GRACE: Duration = Duration::from_millis(20);
+/// Default deadlines are put off to this long after a worker has reported a large commit, up to a total.
+const BUSY_EXTENSION: Duration = Duration::from_secs(3);
+const BUSY_EXTENSION_MAX: Duration = Duration::from_secs(120);
 /// Larger buffers are not kept in free slots.
 const SPARE_BYTES_MAX: usize = 4096;
 
@@ -43,6 +46,8 @@ enum Blocked {
     Gone,
     /// The view that it is about is not the newest.
     Moved,
+    /// Its snapshot cannot be read any more.
+    Failed(Error),
 }
 
 impl Client {
@@ -51,11 +56,11 @@ impl Client {
         &mut self,
         work: Work,
         owner: Owner,
-        deadline: Time,
+        terms: impl Into<Terms>,
         partition: PartitionId,
         fill: impl FnOnce(&mut Vec<u8>),
     ) -> Result<u32, Error> {
-        let bounds = &self.setup.bounds;
+        let (bounds, Terms { deadline, is_extensible, within }) = (&self.setup.bounds, terms.into());
         if self.stopping {
             return Err(Error::new(ErrorCode::Stopping, "this client is stopping"));
         }
@@ -77,7 +82,7 @@ impl Client {
         let call = &mut self.calls.slots[slot as usize];
         (call.work, call.owner, call.stage) = (work, owner, Stage::New);
         (call.deadline, call.partition, call.attempts, call.since) = (deadline, partition, 0, now);
-        call.durability = Durability::Memory;
+        (call.durability, call.is_extensible, call.within) = (Durability::Memory, is_extensible, within);
         (call.timestamp, call.committing, call.disowned, call.cancelled) = (timestamp, false, false, false);
         fill(&mut call.body);
         self.calls.bytes += call.body.len();
@@ -104,6 +109,7 @@ impl Client {
                 self.conclude_failed(slot, error, None, state);
             }
             Err(Blocked::Gone) => self.lost(slot),
+            Err(Blocked::Failed(error)) => self.conclude_failed(slot, error, None, TransactionState::Aborted),
             Err(Blocked::Moved) => self.moved(slot),
         }
     }
@@ -118,17 +124,27 @@ impl Client {
         if matches!(call.work, Work::Range { view: Some(view), .. } if view != self.view.number) {
             return Err(Blocked::Moved);
         }
-        if matches!(call.work, Work::Query(_)) && !has_one_primary(&call.body, &self.by_primary) {
+        let (pin, routes) = match call.within {
+            Within::Snapshot(number) => {
+                let (pin, detour) = self.snapshots.reading(number).map_err(Blocked::Failed)?;
+                (Some(pin), detour.unwrap_or(&self.routes))
+            }
+            _ => (None, &self.routes),
+        };
+        if matches!(call.work, Work::Query(_)) && !has_one_primary(&call.body, &routes.partitions) {
             return Err(Blocked::Moved);
         }
         let to_partition = !matches!(call.work, Work::Statement(statement) if !statement.has(BEGIN));
         let id = if to_partition {
-            self.routes.get(usize::from(call.partition.0)).copied().unwrap_or(LinkId::NONE)
+            routes.link(call.partition)
         } else {
             let Coordinator { endpoint, incarnation } = call.token.coordinator;
             self.links.to(endpoint, incarnation).ok_or(Blocked::Gone)?
         };
-        let link = self.links.get_mut(id).ok_or(Blocked::Unserved)?;
+        let link = self.links.get_mut(id).ok_or_else(|| match pin {
+            Some(_) => Blocked::Failed(Snapshots::unreachable(call.partition)),
+            None => Blocked::Unserved,
+        })?;
         let rolls_back = matches!(call.work, Work::Statement(statement) if statement.has(ROLLBACK));
         if link.kept_bytes() > self.setup.bounds.link_bytes && !rolls_back {
             let text = format!("{} bytes are already queued for {:?}", link.kept_bytes(), link.peer());
@@ -173,7 +189,17 @@ impl Client {
             Work::Query(_) => Kind::QueryReq,
             Work::Scan { .. } | Work::Question => Kind::ScanReq,
         };
-        link.send(kind as u8, 0, |out| call.encode(slot, out));
+        let Some(pin) = pin else {
+            link.send_locking(kind, call.within.lock_options(), |out| call.encode(slot, out));
+            return Ok(());
+        };
+        let is_spread = matches!(call.work, Work::Range { view: Some(_), .. });
+        let partitions =
+            routes.partitions.iter().find(|partitions| is_spread && partitions.contains(call.partition));
+        link.send(Kind::SnapshotReq as u8, 0, |out| {
+            SnapshotReq::encode_head(pin, partitions, kind, out);
+            call.encode(slot, out);
+        });
         Ok(())
     }
 
@@ -244,6 +270,9 @@ impl Client {
                 match self.dispatch(slot) {
                     Ok(()) => {}
                     Err(Blocked::Full(error)) => self.wait(slot, Some(error)),
+                    Err(Blocked::Failed(error)) => {
+                        self.conclude_failed(slot, error, None, TransactionState::Aborted)
+                    }
                     Err(Blocked::Unserved | Blocked::Gone) => self.wait(slot, None),
                     Err(Blocked::Moved) => self.moved(slot),
                 }
@@ -297,6 +326,10 @@ impl Client {
             && match error.code {
                 // Only space can help, and that does not come by asking.
                 ErrorCode::TableFull | ErrorCode::TooMany => false,
+                ErrorCode::SnapshotTooOld | ErrorCode::TableChanged => false,
+                // The caller has said how long to wait.
+                ErrorCode::LockWaitTimeout if matches!(call.within, Within::Locking(_)) => false,
+                ErrorCode::TransactionFailed if call.within.lock_options().table_locks != 0 => false,
                 // The node may be behind with the catalog; if we are, the caller must look again.
                 ErrorCode::StaleSchema | ErrorCode::NoSuchTable => self.fits_catalog(call),
                 code => code.class() == ErrorClass::Temporary,
@@ -329,7 +362,10 @@ impl Client {
     /// What the call is about is with other workers now.
     fn moved(&mut self, slot: u32) {
         if let Work::Query(_) = self.calls.get(slot).work {
-            return self.conclude_query(slot, Answer::Primaries(self.by_primary.clone()));
+            return self.conclude_query(
+                slot,
+                Answer::Primaries(self.routes_within(self.calls.get(slot).within).partitions.clone()),
+            );
         }
         let error = Error::new(ErrorCode::PrimaryChanged, "primaries changed during an index scan");
         self.conclude_failed(slot, error, None, TransactionState::Aborted);
@@ -437,6 +473,14 @@ impl Client {
         self.counters.cancelled += 1;
         let number = call.token.transaction.number;
         link.send(Kind::CancelOrd as u8, 0, |out| out.put_u64(number));
+    }
+
+    /// A worker is busy with a large commit, for which requests may have to wait.
+    pub(super) fn extend_deadlines(&mut self) {
+        for call in self.calls.slots.iter_mut().filter(|call| call.is_extensible && !call.cancelled) {
+            call.deadline =
+                call.deadline.max((self.now + BUSY_EXTENSION).min(call.since + BUSY_EXTENSION_MAX));
+        }
     }
 
     /// Looks at all deadlines.

@@ -9,6 +9,7 @@
 //! | `operations` | independent operations and steps of scans |
 //! | `ranges` | steps of scans by index, over all workers |
 //! | `queries` | steps of query scans |
+//! | `snapshots` | opening snapshots, and the routes of their reads |
 //! | `transactions` | transactions in one request, and interactive ones |
 //! | `outcome` | what became of a commit whose answer was lost |
 //! | `durable` | commits that are answered once they are on all disks |
@@ -43,6 +44,7 @@ mod queries;
 mod ranges;
 mod replies;
 mod session;
+mod snapshots;
 #[cfg(test)]
 pub(crate) mod tests;
 mod transactions;
@@ -58,34 +60,37 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     figure::{Figure, FigureKind, Times},
     format::ClusterVersion,
-    ids::{Endpoint, Epoch, Incarnation, PartitionId, TransactionId},
+    ids::{Endpoint, Epoch, Incarnation, TransactionId},
     limits::{CLIENT_LINK_BYTES_MAX, TRANSACTION_BYTES_MAX},
     links::{LinkEffect, LinkId, LinkInput, Linked, Links},
     machine::Machine,
     message::{Catalog, Outcome},
     operation::OperationRef,
-    partition_set::PartitionSet,
     placement::PartitionMap,
     random::Random,
     time::{ClusterClock, Duration, Time},
     view::View,
 };
 
-use crate::request::{Answer, CatalogVersion, Durability, HandedOut, Request};
-use calls::Calls;
+use crate::request::{Answer, CatalogVersion, Durability, HandedOut, Request, Scope};
+use calls::{Calls, Terms, Within};
 use catalog::Change;
-use cluster::Peer;
+use cluster::{Peer, Routes};
 use durable::Held;
 use inspect::Inspections;
 use operations::{Batches, UnsentReads};
 use ranges::Ranges;
 use session::Session;
+use snapshots::Snapshots;
 use transactions::Interactive;
 
 pub use replies::Replies;
 
 /// How long a request is tried if it does not say.
 pub const DEFAULT_DEADLINE: Duration = Duration::from_secs(5);
+
+/// How much later than a lock may be waited for it may be known that it was not to be had.
+const LOCK_ANSWER_TIME: Duration = Duration::from_secs(1);
 
 /// A time that never comes.
 const NEVER: Time = Time(u64::MAX);
@@ -166,7 +171,7 @@ pub enum Input<'a> {
         operation: OperationRef<'a>,
     },
     /// Nobody waits for the transaction of this handle any more. It ends at once, and its locks are freed, unless it is
-    /// being committed. What of it was submitted is answered all the same.
+    /// being committed. What of it was submitted is answered all the same. If the handle is a snapshot's, that is closed.
     Abandon {
         /// As in [`Statement`](crate::request::Statement). If no transaction has it, nothing happens.
         handle: u64,
@@ -235,6 +240,8 @@ counters! {
     recovered;
     /// Results of applied requests that could not be delivered
     results_lost;
+    /// Snapshots opened; requests that arrive together share one
+    snapshots;
     /// Membership views adopted
     views;
     /// Links re-established after a worker dropped them
@@ -259,14 +266,9 @@ pub struct Client {
     told_catalog: Option<CatalogVersion>,
     view: Arc<View>,
     map: PartitionMap,
-    /// The link to each partition's primary; [`LinkId::NONE`] where there is none.
-    routes: Vec<LinkId>,
-    /// Each link of `routes`, once.
-    primaries: BTreeSet<LinkId>,
-    /// A partition of each primary, and one that has none if there is such a one.
-    spread: Vec<PartitionId>,
-    /// The partitions of each link of `routes`.
-    by_primary: Arc<[PartitionSet]>,
+    /// To the primaries.
+    routes: Routes,
+    snapshots: Snapshots,
     /// The last [`Effect::Serves`].
     serves: bool,
     /// The newest that was seen in any frame.
@@ -327,10 +329,8 @@ impl Client {
             told_catalog: None,
             view: Arc::default(),
             map: PartitionMap::default(),
-            routes: Vec::new(),
-            primaries: BTreeSet::new(),
-            spread: Vec::new(),
-            by_primary: Arc::default(),
+            routes: Routes::default(),
+            snapshots: Snapshots::default(),
             serves: false,
             epoch: Epoch::default(),
             now: Time::default(),
@@ -427,7 +427,10 @@ impl Client {
 
     /// Whether nothing is under way: no request, no question, no open transaction.
     pub fn is_idle(&self) -> bool {
-        self.calls.len() == 0 && self.changes.is_empty() && self.transactions.is_empty()
+        self.calls.len() == 0
+            && self.changes.is_empty()
+            && self.transactions.is_empty()
+            && self.snapshots.len() == 0
     }
 
     /// Microseconds since 1970.
@@ -437,6 +440,39 @@ impl Client {
 
     fn deadline(&self, deadline: Option<Duration>) -> Time {
         self.now + deadline.unwrap_or(DEFAULT_DEADLINE)
+    }
+
+    fn terms(&self, deadline: Option<Duration>, within: Within) -> Terms {
+        let lock_wait = Duration::from_millis(within.lock_options().timeout_ms.into()) + LOCK_ANSWER_TIME;
+        Terms {
+            deadline: self.now + deadline.unwrap_or(DEFAULT_DEADLINE.max(lock_wait)),
+            is_extensible: deadline.is_none(),
+            within,
+        }
+    }
+
+    /// Checks that the cluster is known, and has the version that `feature`, a plural noun, needs.
+    fn require(&self, version: ClusterVersion, feature: &str) -> Result<(), Error> {
+        let known = self.partitions().map(drop);
+        if known.is_err() || self.cluster_version >= version {
+            return known;
+        }
+        let text = format!("{feature} require cluster version {version}, not {}", self.cluster_version);
+        Err(Error::new(ErrorCode::NotSupported, text))
+    }
+
+    fn resolve(&self, scope: Scope, request: &Request) -> Result<Within, Error> {
+        use Request::{Independent, Primaries, QueryStep, RangeStep, ScanStep, Statement, Transaction};
+        match (scope, request) {
+            (
+                Scope::Snapshot(handle),
+                Independent { .. } | ScanStep { .. } | RangeStep(_) | Primaries | QueryStep(_),
+            ) => self.snapshots.number(handle).map(Within::Snapshot),
+            (Scope::Locking(locking), Independent { .. } | Transaction { .. } | Statement(_)) => {
+                self.lock_options(locking).map(Within::Locking)
+            }
+            _ => Err(Error::new(ErrorCode::Malformed, "the request cannot run in this scope")),
+        }
     }
 
     fn push_link_effect(&mut self, effect: LinkEffect) {
@@ -457,28 +493,43 @@ impl Client {
         if self.stopping {
             return self.answer_error(token, Error::new(ErrorCode::Stopping, "this client is stopping"));
         }
+        let (within, request) = match request {
+            Request::Within(scope, request) => match (self.resolve(scope, &request), *request) {
+                (Ok(within), request) => (within, request),
+                (Err(error), Request::Statement(statement)) => {
+                    return self.refuse_statement(token, &statement, error);
+                }
+                (Err(error), _) => return self.answer_error(token, error),
+            },
+            request => (Within::Nothing, request),
+        };
         match request {
+            Request::Within(..) => unreachable!("`resolve` refuses nested scopes"),
+            Request::OpenSnapshot { handle, tables, is_exact } => {
+                self.submit_snapshot(token, handle, tables, is_exact)
+            }
             Request::Independent { operations, options } => {
-                self.submit_independent(token, &operations, &options)
+                self.submit_independent(token, &operations, &options, within)
             }
             Request::Transaction { operations, isolation, options } => {
-                self.submit_transaction(token, operations, isolation, &options);
+                self.submit_transaction(token, operations, isolation, &options, within);
             }
-            Request::Statement(statement) => self.submit_statement(token, statement),
-            Request::ScanStep { .. } => self.submit_scan(token, request),
-            Request::RangeStep(step) => self.submit_range(token, step),
+            Request::Statement(statement) => self.submit_statement(token, statement, within),
+            Request::ScanStep { .. } => self.submit_scan(token, request, within),
+            Request::RangeStep(step) => self.submit_range(token, step, within),
             Request::Status(question) => self.submit_question(token, question),
             Request::Change(change) => self.submit_change(token, change),
             Request::Inspect(subject) => self.submit_inspection(token, subject),
-            Request::Primaries => self.submit_primaries(token),
-            Request::QueryStep(step) => self.submit_query(token, step),
+            Request::Primaries => self.submit_primaries(token, within),
+            Request::QueryStep(step) => self.submit_query(token, step, within),
         }
     }
 
     fn submit_single(&mut self, token: u64, durability: Durability, operation: &OperationRef<'_>) {
         self.counters.submitted += 1;
-        let deadline = self.now + DEFAULT_DEADLINE;
-        if let Err(error) = self.operate(calls::Owner::Operation(token), deadline, durability, operation) {
+        let terms =
+            Terms { deadline: self.now + DEFAULT_DEADLINE, is_extensible: true, within: Within::Nothing };
+        if let Err(error) = self.operate(calls::Owner::Operation(token), terms, durability, operation) {
             self.counters.answered += 1;
             self.replies.push_error(token, error);
         }
@@ -496,6 +547,7 @@ impl Client {
         if self.idle_at <= self.now {
             self.forget_idle();
         }
+        self.tick_snapshots();
         self.tick_mark();
         self.ask_durable();
         self.tick_changes();
@@ -504,7 +556,12 @@ impl Client {
 
     /// After [`Input::Stop`]: ends the session when everything is answered.
     fn try_end(&mut self) {
-        if self.ended || self.calls.has_owned() || !self.changes.is_empty() || !self.inspections.is_empty() {
+        if self.ended
+            || self.calls.has_owned()
+            || !self.changes.is_empty()
+            || !self.inspections.is_empty()
+            || self.snapshots.is_opening()
+        {
             return;
         }
         self.ended = true;
@@ -532,7 +589,10 @@ impl Machine for Client {
             Input::Operation { token, durability, operation } => {
                 self.submit_single(token, durability, &operation)
             }
-            Input::Abandon { handle } => self.abandon(handle),
+            Input::Abandon { handle } => {
+                self.abandon(handle);
+                self.close_snapshot(handle);
+            }
             Input::Timer => self.on_timer(),
             Input::Stop => {
                 self.stopping = true;
@@ -558,7 +618,7 @@ impl Machine for Client {
         let changes = self.changes.values().map(Change::due).min().unwrap_or(NEVER);
         let due =
             waiting.min(changes).min(self.next_sweep).min(self.idle_at).min(self.mark_at).min(self.flush_at);
-        let due = due.min(self.held.due()).min(self.inspections.due());
+        let due = due.min(self.held.due()).min(self.inspections.due()).min(self.snapshots.due());
         (due != NEVER).then_some(due)
     }
 
@@ -582,7 +642,7 @@ impl Machine for Client {
         self.check_calls();
         self.check_held();
         self.check_transactions();
-        for (id, link) in self.routes.iter().map(|&id| (id, self.links.get(id))) {
+        for (id, link) in self.routes.links.iter().map(|&id| (id, self.links.get(id))) {
             assert_eq!(link.is_none(), id == LinkId::NONE, "a route over {id:?}, which is gone");
         }
     }
@@ -607,6 +667,7 @@ impl Linked for Client {
     fn end_turn(&mut self, now: Time, _: &mut Vec<Effect>) {
         self.now = self.now.max(now);
         self.unsent_reads.clear();
+        self.pin_fresh_snapshot();
         let all = std::mem::take(&mut self.seal_all);
         self.links.seal(self.epoch, all);
     }

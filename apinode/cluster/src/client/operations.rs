@@ -12,7 +12,6 @@ use twofold_proto::{
     links::LinkId,
     message::{self, ScanConf, TransactionState},
     operation::{BodyRef, LockMode, OPERATION_BODY_MAX, OperationKind, OperationRef},
-    time::Time,
     wire::{Malformed, Reader, Writer},
 };
 
@@ -20,7 +19,7 @@ use crate::request::{Answer, Durability, Failure, Operations, Options, Request, 
 
 use super::{
     Client,
-    calls::{Call, Owner, Stage, Work},
+    calls::{Call, Owner, Stage, Terms, Within, Work},
     dispatch::SWEEP_EVERY,
 };
 
@@ -158,7 +157,7 @@ impl Client {
     pub(super) fn operate(
         &mut self,
         owner: Owner,
-        deadline: Time,
+        mut terms: Terms,
         durability: Durability,
         operation: &OperationRef<'_>,
     ) -> Result<u32, Error> {
@@ -178,12 +177,19 @@ impl Client {
             let text = "a range can only be locked in a transaction";
             return Err(Error::new(ErrorCode::Malformed, text));
         }
+        match terms.within {
+            Within::Snapshot(_) if operation.writes() => {
+                return Err(Error::new(ErrorCode::Malformed, "a snapshot is read-only"));
+            }
+            Within::Locking(_) if !operation.writes() => terms.within = Within::Nothing,
+            _ => {}
+        }
         let partition = operation.hash.partition(partitions);
         let work = if operation.writes() { Work::Write(operation.kind) } else { Work::Read };
         // Alone, a read that locks sees no more than one that does not.
         let lock = if operation.writes() { operation.lock } else { LockMode::None };
         let operation = OperationRef { lock, ..*operation };
-        let slot = self.open_call(work, owner, deadline, partition, |body| operation.encode(body))?;
+        let slot = self.open_call(work, owner, terms, partition, |body| operation.encode(body))?;
         let call = self.calls.get_mut(slot);
         (call.token.partition, call.durability) = (partition, durability);
         self.launch(slot);
@@ -191,12 +197,13 @@ impl Client {
     }
 
     /// Starts a read, or joins one that is the same and has not been sent.
-    fn read(&mut self, owner: Owner, deadline: Time, operation: &OperationRef<'_>) -> Result<(), Error> {
-        let hash = operation.hash.index_seed();
+    fn read(&mut self, owner: Owner, terms: Terms, operation: &OperationRef<'_>) -> Result<(), Error> {
+        let (hash, deadline) = (operation.hash.index_seed(), terms.deadline);
         let same = |&(_, slot): &(u64, u32)| {
             let call = self.calls.get(slot);
             call.work == Work::Read
                 && call.owner != Owner::Nobody
+                && (call.within, call.is_extensible) == (terms.within, terms.is_extensible)
                 // Deadlines are kept no more exactly than that.
                 && call.deadline.since(deadline).max(deadline.since(call.deadline)) <= SWEEP_EVERY
                 && OperationRef::parse(&mut Reader::new(&call.body, "operation"))
@@ -210,7 +217,7 @@ impl Client {
             self.calls.share(slot, owner);
             return Ok(());
         }
-        let slot = self.operate(owner, deadline, Durability::Memory, operation)?;
+        let slot = self.operate(owner, terms, Durability::Memory, operation)?;
         self.unsent_reads.0.insert_unique(hash, (hash, slot), |&(hash, _)| hash);
         Ok(())
     }
@@ -226,7 +233,13 @@ impl Client {
         self.config.as_ref().map(|config| config.partitions).ok_or_else(unknown)
     }
 
-    pub(super) fn submit_independent(&mut self, token: u64, operations: &Operations, options: &Options) {
+    pub(super) fn submit_independent(
+        &mut self,
+        token: u64,
+        operations: &Operations,
+        options: &Options,
+        within: Within,
+    ) {
         if let Err(error) = check_operations(operations) {
             return self.answer_error(token, error);
         }
@@ -234,15 +247,15 @@ impl Client {
         if operations.count == 0 {
             return self.answer(token, Answer::Operations(results));
         }
-        let deadline = self.deadline(options.deadline);
+        let terms = self.terms(options.deadline, within);
         let bytes_max = options.result_bytes.unwrap_or(TRANSACTION_BYTES_MAX);
         let batch = self.batches.insert(Batch { token, results, bytes_max, left: operations.count });
         for (index, operation) in read_operations(operations).enumerate() {
             let owner = Owner::Part { batch, operation: index as u16 };
             let operation = operation.expect("checked above");
             let begun = match operation.writes() {
-                true => self.operate(owner, deadline, options.durability, &operation).map(drop),
-                false => self.read(owner, deadline, &operation),
+                true => self.operate(owner, terms, options.durability, &operation).map(drop),
+                false => self.read(owner, terms, &operation),
             };
             if let Err(error) = begun {
                 self.tell_operation(owner, Err(error.into()));
@@ -391,15 +404,15 @@ impl Client {
         Ok(())
     }
 
-    pub(super) fn submit_scan(&mut self, token: u64, request: Request) {
+    pub(super) fn submit_scan(&mut self, token: u64, request: Request, within: Within) {
         let Request::ScanStep { table, schema_version, partition, cursor, rows, program, deadline } = request
         else {
             panic!("{request:?} is no step of a scan");
         };
         let work = Work::Scan { table, schema_version, cursor, rows };
-        let deadline = self.deadline(deadline);
+        let terms = self.terms(deadline, within);
         let opened = self.check_scan(partition, &program).and_then(|()| {
-            self.open_call(work, Owner::Request(token), deadline, partition, |body| body.put(&program))
+            self.open_call(work, Owner::Request(token), terms, partition, |body| body.put(&program))
         });
         match opened {
             Ok(slot) => self.launch(slot),

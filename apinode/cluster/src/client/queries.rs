@@ -2,7 +2,6 @@
 //! worker, it is answered with the current primaries, and [`crate::query::Streams`] splits it.
 
 use twofold_proto::{
-    error::{Error, ErrorCode},
     format::ClusterVersion,
     links::LinkId,
     message::{QueryConf, QueryRef, QueryTarget, TransactionState},
@@ -12,7 +11,7 @@ use twofold_proto::{
 
 use super::{
     Client,
-    calls::{Owner, Stage, Work},
+    calls::{Owner, Stage, Within, Work},
 };
 use crate::request::{Answer, QueryStep};
 
@@ -23,27 +22,18 @@ pub(super) fn has_one_primary(step: &[u8], primaries: &[PartitionSet]) -> bool {
 }
 
 impl Client {
-    fn check_query_scans(&self) -> Result<(), Error> {
-        let known = self.partitions().map(drop);
-        if known.is_err() || self.cluster_version >= ClusterVersion::V5 {
-            return known;
-        }
-        let text = format!("query scans require cluster version 5, not {}", self.cluster_version);
-        Err(Error::new(ErrorCode::NotSupported, text))
-    }
-
-    pub(super) fn submit_primaries(&mut self, token: u64) {
-        match self.check_query_scans() {
-            Ok(()) => self.answer(token, Answer::Primaries(self.by_primary.clone())),
+    pub(super) fn submit_primaries(&mut self, token: u64, within: Within) {
+        match self.require(ClusterVersion::V5, "query scans") {
+            Ok(()) => self.answer(token, Answer::Primaries(self.routes_within(within).partitions.clone())),
             Err(error) => self.answer_error(token, error),
         }
     }
 
-    pub(super) fn submit_query(&mut self, token: u64, step: QueryStep) {
+    pub(super) fn submit_query(&mut self, token: u64, step: QueryStep, within: Within) {
         let QueryStep { target, partition, body } = step;
-        let (work, deadline) = (Work::Query(target), self.deadline(None));
-        let opened = self.check_query_scans().and_then(|()| {
-            self.open_call(work, Owner::Request(token), deadline, partition, |call| *call = body)
+        let (work, terms) = (Work::Query(target), self.terms(None, within));
+        let opened = self.require(ClusterVersion::V5, "query scans").and_then(|()| {
+            self.open_call(work, Owner::Request(token), terms, partition, |call| *call = body)
         });
         match opened {
             Ok(slot) => self.launch(slot),

@@ -16,13 +16,12 @@ use twofold_proto::{
     links::LinkId,
     message::{RangeConf, RangeReq},
     operation::{BodyRef, OperationKind},
-    time::Time,
     wire::{Malformed, Reader},
 };
 
 use super::{
     Client,
-    calls::{Owner, Stage, Work},
+    calls::{Owner, Stage, Terms, Within, Work},
 };
 use crate::request::{Answer, Failure, RangeStep, Results};
 
@@ -44,7 +43,7 @@ struct Range {
     /// Groups are asked for, of entries less than `until`.
     grouped: bool,
     until: Option<Vec<u8>>,
-    deadline: Time,
+    terms: Terms,
     /// The view whose workers are asked.
     view: ViewNumber,
     /// Workers that have not answered.
@@ -86,7 +85,7 @@ impl Ranges {
 }
 
 impl Client {
-    pub(super) fn submit_range(&mut self, token: u64, step: RangeStep) {
+    pub(super) fn submit_range(&mut self, token: u64, step: RangeStep, within: Within) {
         let checked = self.check_scan(step.partition.unwrap_or_default(), &step.program);
         let fits = || match step.range.fits() {
             true => Ok(()),
@@ -107,7 +106,7 @@ impl Client {
             token,
             grouped,
             until: None,
-            deadline: self.deadline(step.deadline),
+            terms: self.terms(step.deadline, within),
             step,
             view: self.view.number,
             left: 0,
@@ -120,11 +119,12 @@ impl Client {
 
     /// Asks all workers that have to be asked.
     fn begin_range(&mut self, number: u32) {
+        let range = &self.ranges.open[&number];
+        let to = range
+            .step
+            .partition
+            .map_or_else(|| self.routes_within(range.terms.within).spread(), |partition| vec![partition]);
         let range = self.ranges.open.get_mut(&number).expect("it is under way");
-        let to: Vec<PartitionId> = match range.step.partition {
-            Some(partition) => vec![partition],
-            None => self.spread.clone(),
-        };
         (range.view, range.failure) = (self.view.number, None);
         range.until.clone_from(&range.step.range.to);
         self.ask_range(number, to);
@@ -136,7 +136,7 @@ impl Client {
         let view = range.step.partition.is_none().then_some(range.view);
         let RangeStep { table, schema_version, index, descending, rows, .. } = range.step;
         let work = Work::Range { table, schema_version, index, view };
-        let deadline = range.deadline;
+        let terms = range.terms;
         let program = range.step.program.clone();
         let range = EntryRange { from: range.step.range.from.clone(), to: range.until.clone() };
         for partition in to {
@@ -153,7 +153,7 @@ impl Client {
                 rows,
                 program,
             };
-            let opened = self.open_call(work, Owner::Piece(number), deadline, partition, |body| {
+            let opened = self.open_call(work, Owner::Piece(number), terms, partition, |body| {
                 message.encode_unnumbered(body);
             });
             match opened {
@@ -211,7 +211,7 @@ impl Client {
         if let Some(failure) = &range.failure {
             let moved = range.step.partition.is_none() && range.view != self.view.number;
             let again = moved && failure.error.code.class() == ErrorClass::Temporary;
-            if again && self.now < range.deadline && !self.stopping {
+            if again && self.now < range.terms.deadline && !self.stopping {
                 let pieces = std::mem::take(&mut range.pieces);
                 self.ranges.bytes -= pieces.iter().map(|piece| piece.rows.len()).sum::<usize>();
                 self.counters.resent += 1;

@@ -5,10 +5,12 @@ use std::collections::VecDeque;
 
 use twofold_proto::{
     error::{Error, ErrorCode},
+    format::ClusterVersion,
     ids::{Epoch, PartitionId},
     links::LinkId,
     message::{
-        BEGIN, COMMIT, ROLLBACK, SERIALIZABLE, TransactionConf, TransactionRef, TransactionState, UNDO,
+        BEGIN, COMMIT, LockOptions, ROLLBACK, SERIALIZABLE, TransactionConf, TransactionRef,
+        TransactionState, UNDO,
     },
     operation::{LockMode, OperationRef},
     time::{Duration, Time},
@@ -16,20 +18,18 @@ use twofold_proto::{
 };
 
 use crate::request::{
-    self, Answer, Begin, Durability, End, Failure, Isolation, Operations, Options, Results, TransactionToken,
+    self, Answer, Begin, Durability, End, Failure, Isolation, Locking, Operations, Options, Results,
+    TransactionToken,
 };
 
 use super::{
-    Client, DEFAULT_DEADLINE, NEVER,
-    calls::{Owner, Stage, Statement, Work},
+    Client, DEFAULT_DEADLINE, LOCK_ANSWER_TIME, NEVER,
+    calls::{Owner, Stage, Statement, Terms, Within, Work},
     operations::{SMALL_RESULT, check_operations, read_operations},
 };
 
 /// How far an attempt may lie back to which a retry refers.
 const AGE_MAX_MICROS: u64 = 10 * 60 * 1_000_000;
-
-/// How much later than a lock may be waited for it may be known that it was not to be had.
-const LOCK_ANSWER_TIME: Duration = Duration::from_secs(1);
 
 /// Transactions are looked for that are idle this often: an eighth of how long they may be, within these.
 const IDLE_SWEEP_MIN: Duration = Duration::from_millis(10);
@@ -55,7 +55,7 @@ pub(super) struct Interactive {
     /// The statement under way.
     call: Option<u32>,
     /// Statements that wait for it: each with its token and deadline.
-    queue: VecDeque<(u64, Time, request::Statement)>,
+    queue: VecDeque<(u64, Terms, request::Statement)>,
     /// When it began or a statement was answered last.
     last_used: Time,
 }
@@ -115,6 +115,7 @@ impl Client {
         operations: Operations,
         isolation: Isolation,
         options: &Options,
+        within: Within,
     ) {
         let checked = check_operations(&operations).and_then(|()| self.partitions());
         let partitions = match checked {
@@ -134,9 +135,9 @@ impl Client {
             operations: operations.count,
             writes: locked.is_some_and(|locked| locked.writes),
         };
-        let (work, deadline) = (Work::Statement(statement), self.deadline(options.deadline));
+        let (work, terms) = (Work::Statement(statement), self.terms(options.deadline, within));
         match self
-            .open_call(work, Owner::Request(token), deadline, partition, |body| body.put(&operations.bytes))
+            .open_call(work, Owner::Request(token), terms, partition, |body| body.put(&operations.bytes))
         {
             Ok(slot) => {
                 let call = self.calls.get_mut(slot);
@@ -146,6 +147,24 @@ impl Client {
             }
             Err(error) => self.answer_error(token, error),
         }
+    }
+
+    pub(super) fn lock_options(&self, locking: Locking) -> Result<LockOptions, Error> {
+        if locking != Locking::default() {
+            self.require(ClusterVersion::V6, "lock options")?;
+        }
+        let number = |handle| {
+            let token = self.transactions.get(&handle).and_then(|holder| holder.token);
+            let lost = || Error::new(ErrorCode::TransactionFailed, "the session's table locks were lost");
+            token.map(|token| token.transaction.number).ok_or_else(lost)
+        };
+        Ok(LockOptions {
+            when_locked: locking.when_locked,
+            timeout_ms: locking
+                .timeout
+                .map_or(0, |timeout| timeout.as_millis().clamp(1, u32::MAX.into()) as u32),
+            table_locks: locking.table_locks.map_or(Ok(0), number)?,
+        })
     }
 
     /// How old a transaction is that begins now, or goes back to an earlier attempt. That is the user's word: it may not
@@ -161,7 +180,7 @@ impl Client {
         self.answer(token, Answer::Statement { state, epoch, token: None, timestamp, results });
     }
 
-    pub(super) fn submit_statement(&mut self, token: u64, statement: request::Statement) {
+    pub(super) fn submit_statement(&mut self, token: u64, statement: request::Statement, within: Within) {
         let handle = statement.handle;
         let checked = check_operations(&statement.operations)
             .and_then(|()| self.begin_interactive(handle, statement.begin, &statement.options));
@@ -170,12 +189,14 @@ impl Client {
         }
         // Who has waited too long for a lock can go on with the transaction, who is late cannot.
         let lock_wait = self.config.as_ref().map_or(0, |config| config.lock_wait_timeout_ms);
+        let lock_wait = lock_wait.max(within.lock_options().timeout_ms);
         let patience = DEFAULT_DEADLINE.max(Duration::from_millis(lock_wait.into()) + LOCK_ANSWER_TIME);
         let deadline = self.deadline(statement.options.deadline.or(Some(patience)));
+        let terms = Terms { deadline, is_extensible: statement.options.deadline.is_none(), within };
         let queued_max = self.setup.bounds.queued_statements;
         let interactive = self.transactions.get_mut(&handle).expect("just seen");
         if interactive.call.is_none() {
-            return self.start_statement(token, deadline, statement);
+            return self.start_statement(token, terms, statement);
         }
         if interactive.is_ending() {
             let text = format!("transaction {handle} is about to be rolled back");
@@ -183,7 +204,7 @@ impl Client {
         }
         // A rollback that were refused might leave the transaction open for good.
         if interactive.queue.len() < queued_max || statement.end == End::Rollback {
-            return interactive.queue.push_back((token, deadline, statement));
+            return interactive.queue.push_back((token, terms, statement));
         }
         let text = format!("the transaction already has {queued_max} queued statements");
         self.refuse_statement(token, &statement, Error::new(ErrorCode::TooMany, text));
@@ -231,7 +252,7 @@ impl Client {
 
     /// Answers a statement that its TC will not hear of. If it was to go back to a savepoint, that ends the transaction:
     /// what it should have undone stands, and the numbers of the statements to come would be those of others.
-    fn refuse_statement(&mut self, token: u64, statement: &request::Statement, error: Error) {
+    pub(super) fn refuse_statement(&mut self, token: u64, statement: &request::Statement, error: Error) {
         let handle = statement.handle;
         let interactive = self.transactions.get(&handle).filter(|_| statement.begin.is_none());
         let open = interactive.map(|interactive| (interactive.timestamp, interactive.call));
@@ -312,7 +333,7 @@ impl Client {
     }
 
     /// Sends a statement, or answers it if there is nothing to send.
-    fn start_statement(&mut self, token: u64, deadline: Time, statement: request::Statement) {
+    fn start_statement(&mut self, token: u64, terms: Terms, statement: request::Statement) {
         let request::Statement { handle, number, undo, mut operations, end, options, .. } = statement;
         let partitions = self.partitions().expect("known since the transaction began");
         let interactive = self.transactions.get(&handle).expect("it has a statement");
@@ -340,7 +361,7 @@ impl Client {
             writes: locked.is_some_and(|locked| locked.writes),
         });
         match self
-            .open_call(work, Owner::Request(token), deadline, partition, |body| body.put(&operations.bytes))
+            .open_call(work, Owner::Request(token), terms, partition, |body| body.put(&operations.bytes))
         {
             Ok(slot) => {
                 let call = self.calls.get_mut(slot);
@@ -391,8 +412,8 @@ impl Client {
         interactive.call = None;
         interactive.last_used = self.now;
         if state == TransactionState::Open {
-            if let Some((token, deadline, statement)) = interactive.queue.pop_front() {
-                self.start_statement(token, deadline, statement);
+            if let Some((token, terms, statement)) = interactive.queue.pop_front() {
+                self.start_statement(token, terms, statement);
             }
             return;
         }

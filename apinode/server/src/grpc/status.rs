@@ -29,7 +29,8 @@ pub fn code(code: ErrorCode) -> Code {
         TableExists | DuplicateKey | DuplicateEntry | IndexExists | ColumnExists => Code::AlreadyExists,
         ConditionFalse | LastOfGroup | NotRunning | RegisterLost | NotRebuilt => Code::FailedPrecondition,
         NotSupported => Code::Unimplemented,
-        Deadlock | LockWaitTimeout | PrimaryChanged | NoSuchTransaction | TransactionFailed => Code::Aborted,
+        Deadlock | LockWaitTimeout | PrimaryChanged | NoSuchTransaction | TransactionFailed
+        | SnapshotTooOld | TableChanged => Code::Aborted,
         StaleSchema | NotServing | Stopping | NoLeader => Code::Unavailable,
         Overloaded | TableFull | TooMany => Code::ResourceExhausted,
         OutcomePending | Timeout => Code::DeadlineExceeded,

@@ -22,7 +22,7 @@ use twofold_proto::{
     wire::Malformed,
 };
 
-use super::Worker;
+use super::{Worker, snapshot::Moment};
 use cache::{Cache, Compiled};
 
 /// Bytes of steps that wait for their turn or for a commit decision. Further steps are refused.
@@ -49,6 +49,8 @@ pub(super) struct QueryScans {
 #[derive(Debug)]
 struct Waiting {
     client: LinkId,
+    /// Its snapshot, if it has one.
+    pin: Option<u64>,
     body: Vec<u8>,
     /// Whether the step has already waited for the write sets that it must see.
     has_waited: bool,
@@ -79,36 +81,41 @@ impl QueryScans {
     }
 
     /// Queues a step again once the write sets that it waited for are decided.
-    pub fn resume(&mut self, client: LinkId, body: Vec<u8>) {
-        self.queue.push_front(Waiting { client, body, has_waited: true });
+    pub fn resume(&mut self, client: LinkId, pin: Option<u64>, body: Vec<u8>) {
+        self.queue.push_front(Waiting { client, pin, body, has_waited: true });
     }
 }
 
 impl Worker {
-    pub(super) fn on_query(&mut self, client: LinkId, body: &[u8]) -> Result<(), Malformed> {
+    pub(super) fn on_query(
+        &mut self,
+        client: LinkId,
+        body: &[u8],
+        pin: Option<u64>,
+    ) -> Result<(), Malformed> {
         let step = QueryReq::parse(body)?;
         let scans = &mut self.query_scans;
         if scans.waiting_bytes > WAITING_BYTES_MAX {
             let text = format!("too many query scans are waiting on node {}", self.own.node);
             self.refuse_query(client, &step, Refusal(step.target, Error::new(ErrorCode::Overloaded, text)));
         } else if scans.has_time() && !scans.has_queued() {
-            self.start_query(client, step, body, false);
+            self.start_query(client, pin, step, body, false);
         } else {
             self.counters.scans_queued += 1;
             scans.waiting_bytes += waiting_bytes(body);
-            scans.queue.push_back(Waiting { client, body: body.to_vec(), has_waited: false });
+            scans.queue.push_back(Waiting { client, pin, body: body.to_vec(), has_waited: false });
         }
         Ok(())
     }
 
     pub(super) fn run_queued_queries(&mut self) {
         while self.query_scans.has_time()
-            && let Some(Waiting { client, body, has_waited }) = self.query_scans.queue.pop_front()
+            && let Some(Waiting { client, pin, body, has_waited }) = self.query_scans.queue.pop_front()
         {
             self.query_scans.waiting_bytes -= waiting_bytes(&body);
             if self.links.get(client).is_some() {
                 let step = QueryReq::parse(&body).expect("it was parsed on arrival");
-                self.start_query(client, step, &body, has_waited);
+                self.start_query(client, pin, step, &body, has_waited);
             }
         }
     }
@@ -120,7 +127,14 @@ impl Worker {
         }
     }
 
-    fn start_query(&mut self, client: LinkId, step: QueryReq<'_>, body: &[u8], has_waited: bool) {
+    fn start_query(
+        &mut self,
+        client: LinkId,
+        pin: Option<u64>,
+        step: QueryReq<'_>,
+        body: &[u8],
+        has_waited: bool,
+    ) {
         #[cfg(feature = "mutations")]
         let step = match self.mutated(crate::mutation::Mutation::QueryAllPartitions) {
             true if step.partitions.first_outside(&self.query_scans.served).is_none() => {
@@ -129,14 +143,30 @@ impl Worker {
             _ => step,
         };
         self.query_scans.work += STEP_WORK + (body.len() / BYTES_PER_UNIT) as u64;
-        let conf = match self.admit_query(client, &step) {
-            Ok(Some(compiled)) => {
-                let undecided = if has_waited { Vec::new() } else { self.undecided_for(&step, &compiled) };
+        let moment =
+            pin.map(|pin| self.moment(client, pin)).transpose().map_err(|error| Refusal(step.target, error));
+        let admitted = moment.and_then(|moment| {
+            let Some(compiled) = self.admit_query(client, &step, moment)? else { return Ok(None) };
+            for &target in compiled.joined.iter().flatten().map(|(target, _)| target).chain([&step.target]) {
+                let checked =
+                    pin.map_or(Ok(()), |pin| self.check_target(client, pin, target.table, target.index));
+                checked.map_err(|error| Refusal(target, error))?;
+            }
+            Ok(Some((compiled, moment)))
+        });
+        let conf = match admitted {
+            Ok(Some((compiled, moment))) => {
+                // A takeover may have brought a snapshot more write sets to wait for.
+                let undecided = if has_waited && moment.is_none() {
+                    Vec::new()
+                } else {
+                    self.undecided_for(&step, &compiled, moment)
+                };
                 if !undecided.is_empty() {
                     self.query_scans.waiting_bytes += waiting_bytes(body);
-                    return self.observe_all(client, Kind::QueryReq, body, undecided);
+                    return self.observe_all(client, Kind::QueryReq, pin, body, undecided);
                 }
-                self.run_query(&step, &compiled)
+                self.run_query(&step, &compiled, moment)
             }
             Ok(None) => Ok(QueryConf { request: step.request, ..QueryConf::default() }),
             Err(refusal) => Err(refusal),
@@ -149,12 +179,21 @@ impl Worker {
     }
 
     /// Checks that a step may run here. Returns its program, or `None` if that was omitted and is not cached.
-    fn admit_query(&mut self, client: LinkId, step: &QueryReq<'_>) -> Result<Option<Arc<Compiled>>, Refusal> {
+    fn admit_query(
+        &mut self,
+        client: LinkId,
+        step: &QueryReq<'_>,
+        moment: Option<Moment>,
+    ) -> Result<Option<Arc<Compiled>>, Refusal> {
         let refuse = |error| Refusal(step.target, error);
         // One partition that is not served, or else any, gives the verdict on all of them and on the lease.
         let unserved = step.partitions.first_outside(&self.query_scans.served);
         let partition = unserved.or_else(|| step.partitions.iter().next()).unwrap_or(PartitionId(u16::MAX));
-        self.check_serving(partition).and_then(|()| self.check_load(client)).map_err(refuse)?;
+        let readable = match moment {
+            Some(moment) => self.check_all_complete(&step.partitions, moment),
+            None => self.check_serving(partition),
+        };
+        readable.and_then(|()| self.check_load(client)).map_err(refuse)?;
         let schema = self.target_schema(step.target)?;
 
         let is_current =
@@ -203,15 +242,15 @@ impl Worker {
     }
 
     /// The open write sets that may be committed already and have rows that a step could read.
-    fn undecided_for(&self, step: &QueryReq<'_>, compiled: &Compiled) -> Vec<u32> {
+    fn undecided_for(&self, step: &QueryReq<'_>, compiled: &Compiled, moment: Option<Moment>) -> Vec<u32> {
         #[cfg(feature = "mutations")]
         if self.mutated(crate::mutation::Mutation::QueryThroughPrepared) {
             return Vec::new();
         }
         let open = self.write_sets.iter().filter(|(slot, write_set)| {
             step.partitions.contains(write_set.header.partition)
-                && self.may_be_committed(*slot)
-                && write_set.images().any(|image| compiled.schemas().any(|schema| schema.id == image.table))
+                && moment.map_or_else(|| self.may_be_committed(*slot), |moment| moment.awaits(write_set))
+                && compiled.schemas().any(|schema| write_set.may_write(schema.id))
         });
         open.map(|(slot, _)| slot).collect()
     }

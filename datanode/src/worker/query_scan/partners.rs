@@ -4,7 +4,7 @@ use std::{cell::RefCell, ops::Bound};
 
 use twofold_expr::program::Partners;
 use twofold_proto::{
-    ids::PartitionId,
+    ids::{PartitionId, TableId},
     index::EntryRange,
     key::{distribution_hash, encode_key},
     row::RowRef,
@@ -15,6 +15,7 @@ use twofold_proto::{
 };
 use twofold_storage::{
     arena::StoredRow, evaluate::CurrentRow, fragment::row_tag, ordered::IndexReader, store::Store,
+    versions::AsOf,
 };
 
 use super::{Refusal, cache::Compiled, unusable_index};
@@ -33,8 +34,8 @@ pub(super) struct JoinedTables<'a> {
 enum Access<'a> {
     /// The join's rows are part of the program.
     None,
-    Key(&'a Schema, RefCell<Lookups<'a>>),
-    Index(&'a Schema, &'a Index, RefCell<IndexReader<'a>>),
+    Key(&'a Schema, AsOf<'a>, RefCell<Lookups<'a>>),
+    Index(&'a Schema, AsOf<'a>, &'a Index, RefCell<IndexReader<'a>>),
 }
 
 /// Consecutive rows often have the same partner, so the last lookup is remembered.
@@ -46,15 +47,22 @@ struct Lookups<'a> {
 }
 
 impl<'a> JoinedTables<'a> {
-    pub fn new(store: &'a Store, compiled: &'a Compiled, now: ClusterTime) -> Result<Self, Refusal> {
+    pub fn new(
+        store: &'a Store,
+        compiled: &'a Compiled,
+        now: ClusterTime,
+        as_of: impl Fn(TableId) -> AsOf<'a>,
+    ) -> Result<Self, Refusal> {
         let mut joins = Vec::with_capacity(compiled.joined.len());
         for join in &compiled.joined {
             joins.push(match join {
                 None => Access::None,
                 Some((target, schema)) => match target.index {
-                    None => Access::Key(schema, RefCell::default()),
+                    None => Access::Key(schema, as_of(schema.id), RefCell::default()),
                     Some(id) => match schema.index(id).zip(store.index_reader(schema.id, id)) {
-                        Some((index, reader)) => Access::Index(schema, index, RefCell::new(reader)),
+                        Some((index, reader)) => {
+                            Access::Index(schema, as_of(schema.id), index, RefCell::new(reader))
+                        }
                         None => return Err(unusable_index(schema, *target)),
                     },
                 },
@@ -73,7 +81,7 @@ impl<'a> JoinedTables<'a> {
 
 impl Partners for JoinedTables<'_> {
     fn find(&self, join: usize, keys: &[ValueRef<'_>]) -> Result<Option<RowRef<'_>>, Malformed> {
-        let Some(Access::Key(schema, lookups)) = self.joins.get(join) else { return Err(WRONG_JOIN) };
+        let Some(Access::Key(schema, as_of, lookups)) = self.joins.get(join) else { return Err(WRONG_JOIN) };
         let Lookups { key, last_key, last } = &mut *lookups.borrow_mut();
         key.clear();
         if encode_key(schema, keys, key).is_err() {
@@ -86,7 +94,8 @@ impl Partners for JoinedTables<'_> {
             return Ok(row);
         }
         let tag = row_tag(schema, &distribution_hash(schema, key)?, key);
-        let row = self.store.read(schema.id, self.partition, tag, key).and_then(|row| self.live(schema, row));
+        let current = self.store.read(schema.id, self.partition, tag, key);
+        let row = as_of.row(self.partition, tag, key, current).and_then(|row| self.live(schema, row));
         std::mem::swap(key, last_key);
         *last = Some((self.partition, row));
         Ok(row)
@@ -99,14 +108,27 @@ impl Partners for JoinedTables<'_> {
         from: Option<&[u8]>,
         visit: &mut dyn FnMut(&[u8], Option<&RowRef<'_>>) -> bool,
     ) -> Result<(), Malformed> {
-        let Some(Access::Index(schema, index, reader)) = self.joins.get(join) else { return Err(WRONG_JOIN) };
+        let Some(Access::Index(schema, as_of, index, reader)) = self.joins.get(join) else {
+            return Err(WRONG_JOIN);
+        };
         let Ok(range) = EntryRange::new(schema, index, keys, Bound::Unbounded, Bound::Unbounded) else {
             return Ok(());
         };
         let from = from.unwrap_or_default().max(&range.from[..]);
+        let mut visit = |entry: &[u8], partition, row: Option<_>| {
+            visit(
+                entry,
+                row.and_then(|row| self.live(schema, row)).filter(|_| partition == self.partition).as_ref(),
+            )
+        };
+        let (mut merger, mut goes_on) = (as_of.index_merger(index.id, from, range.to.as_deref()), true);
         reader.borrow_mut().visit(from, range.to.as_deref(), |entry, partition, row| {
-            visit(entry, self.live(schema, row).filter(|_| partition == self.partition).as_ref())
+            goes_on = merger.visit_through(Some((entry, partition, row)), &mut visit);
+            goes_on
         });
+        if goes_on {
+            merger.visit_through(None, &mut visit);
+        }
         Ok(())
     }
 }

@@ -13,7 +13,9 @@ use twofold_proto::{
 };
 use twofold_storage::{arena::StoredRow, store::Visitor};
 
-use super::{Refusal, Worker, cache::Compiled, partners::JoinedTables, unusable_index};
+use super::{
+    super::snapshot::as_of, Moment, Refusal, Worker, cache::Compiled, partners::JoinedTables, unusable_index,
+};
 
 struct Step<'a> {
     runner: Runner<'a>,
@@ -74,6 +76,7 @@ impl Worker {
         &mut self,
         request: &QueryReq<'_>,
         compiled: &Compiled,
+        moment: Option<Moment>,
     ) -> Result<QueryConf, Refusal> {
         let malformed = |malformed: Malformed| Refusal(request.target, malformed.into());
         let (from, paused) = parse_cursor(request.cursor).map_err(malformed)?;
@@ -82,15 +85,17 @@ impl Worker {
             bytes: QUERY_REPLY_BYTES,
             rows: if request.rows == 0 { usize::MAX } else { request.rows as usize },
         };
+        let as_of = |table| as_of(&self.store, table, moment);
+        let time = moment.map_or(self.time, |moment| moment.time);
         let mut step = Step {
             runner: Runner::new(&compiled.prepared, limits),
             schema: &compiled.schema,
-            tables: JoinedTables::new(&self.store, compiled, self.time)?,
+            tables: JoinedTables::new(&self.store, compiled, time, as_of)?,
             paused,
             examined: 0,
             pushed: Ok(Pushed::Done),
         };
-        let stop = self.store.walk(step.schema, request, from, &mut step);
+        let stop = self.store.walk(as_of(step.schema.id), step.schema, request, from, &mut step);
         let stop = stop.ok_or_else(|| unusable_index(step.schema, request.target))?;
 
         let Step { runner, examined, pushed, .. } = step;

@@ -77,7 +77,7 @@ fn walk(keys: &BTreeSet<Vec<u8>>, mut step: QueryReq<'_>, work: u64) -> (Vec<Vec
         (Collector { keys: Vec::new(), work_left: 0 }, Vec::new(), 0);
     for store in replicas.iter().cycle() {
         collector.work_left = work;
-        let stop = store.walk(&schema, &step, &position, &mut collector).unwrap();
+        let stop = store.walk(AsOf::LATEST, &schema, &step, &position, &mut collector).unwrap();
         assert!(stop.finished > 0 || stop.position > position, "no progress from {position:?}");
         (position, count) = (stop.position, count + stop.count);
         if stop.finished == step.source.items() {

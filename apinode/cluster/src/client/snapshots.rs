@@ -1,0 +1,362 @@
+//! Opens snapshots, and routes their reads to workers that have their versions. See `docs/snapshots.md`.
+//!
+//! The requests of one event-loop iteration share a snapshot, because its pins leave only when the iteration ends.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    format::ClusterVersion,
+    ids::{Epoch, PartitionId, TableSet},
+    links::LinkId,
+    message::{Kind, PinConf, PinReq, Pinned, SealReq, TransactionState, put_control},
+    time::{Duration, Time},
+    wire::Writer,
+};
+
+use super::{
+    Client, DEFAULT_DEADLINE, NEVER,
+    calls::{Owner, Within},
+    cluster::{Peer, Routes},
+};
+use crate::request::Answer;
+
+/// The pause before a refused pin is requested again.
+const RETRY_AFTER: Duration = Duration::from_millis(10);
+/// A message that nobody waits for leaves with other traffic, or after this time.
+const FLUSH_WITHIN: Duration = Duration::from_millis(5);
+/// The low bits of a pin number count the attempts to open its snapshot.
+const ATTEMPT_BITS: u32 = 16;
+
+#[derive(Debug)]
+enum Stage {
+    /// The pins are requested at this time.
+    Unsent(Time),
+    Pinning(Vec<(LinkId, Pinned)>),
+    Sealing(Epoch),
+    Open,
+    Failed(Error),
+}
+
+#[derive(Debug)]
+struct Snapshot {
+    stage: Stage,
+    pin: u64,
+    tables: TableSet,
+    /// Whether it opens only once the seals are confirmed.
+    is_exact: bool,
+    deadline: Time,
+    /// The requests that wait for it to open: their tokens and handles.
+    waiting: Vec<(u64, u64)>,
+    /// The handles that refer to it.
+    users: usize,
+    /// The workers that were asked for the pin.
+    links: BTreeSet<LinkId>,
+    /// Those whose answer to the pin, or to the seal, is missing.
+    missing: BTreeSet<LinkId>,
+    /// Set if some primary lacks the pin.
+    detour: Option<Arc<Routes>>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Snapshots {
+    by_number: BTreeMap<u64, Snapshot>,
+    by_handle: BTreeMap<u64, u64>,
+    /// The numbers of those that are not open yet.
+    opening: BTreeSet<u64>,
+    /// The one that was requested in this iteration.
+    fresh: Option<u64>,
+    next: u64,
+}
+
+fn too_old(reason: &str) -> Error {
+    Error::new(ErrorCode::SnapshotTooOld, format!("the snapshot is lost: {reason}"))
+}
+
+impl Snapshots {
+    pub fn len(&self) -> usize {
+        self.by_number.len()
+    }
+
+    pub fn is_opening(&self) -> bool {
+        !self.opening.is_empty()
+    }
+
+    pub fn due(&self) -> Time {
+        let due =
+            |snapshot: &Snapshot| if let Stage::Unsent(at) = snapshot.stage { at } else { snapshot.deadline };
+        self.opening
+            .iter()
+            .filter(|number| self.fresh != Some(**number))
+            .map(|number| due(&self.by_number[number]))
+            .min()
+            .unwrap_or(NEVER)
+    }
+
+    /// The number of the snapshot that a handle refers to.
+    pub fn number(&self, handle: u64) -> Result<u64, Error> {
+        self.by_handle.get(&handle).copied().ok_or_else(|| too_old("it is not open"))
+    }
+
+    /// The pin of an open snapshot, and its routes if they are not the usual ones.
+    pub fn reading(&self, number: u64) -> Result<(u64, Option<&Routes>), Error> {
+        match self.by_number.get(&number) {
+            Some(Snapshot { stage: Stage::Open, pin, detour, .. }) => Ok((*pin, detour.as_deref())),
+            Some(Snapshot { stage: Stage::Failed(error), .. }) => Err(error.clone()),
+            _ => Err(too_old("it is not open")),
+        }
+    }
+
+    /// The error of a read for which no worker has the pin.
+    pub fn unreachable(partition: PartitionId) -> Error {
+        too_old(&format!("no node that had partition {partition} when it began is left"))
+    }
+}
+
+impl Client {
+    pub(super) fn submit_snapshot(&mut self, token: u64, handle: u64, tables: TableSet, is_exact: bool) {
+        if let Err(error) = self.require(ClusterVersion::V6, "snapshots") {
+            return self.answer_error(token, error);
+        }
+        let snapshots = &mut self.snapshots;
+        if snapshots.by_handle.len() >= self.setup.bounds.transactions
+            || snapshots.by_handle.contains_key(&handle)
+        {
+            let text = format!("{} snapshots are already open on this client", snapshots.by_handle.len());
+            return self.answer_error(token, Error::new(ErrorCode::TooMany, text));
+        }
+        let number = *snapshots.fresh.get_or_insert_with(|| {
+            snapshots.next += 1;
+            snapshots.next
+        });
+        let snapshot = snapshots.by_number.entry(number).or_insert_with(|| Snapshot {
+            stage: Stage::Unsent(self.now),
+            pin: number << ATTEMPT_BITS,
+            tables,
+            is_exact,
+            deadline: self.now + DEFAULT_DEADLINE,
+            waiting: Vec::new(),
+            users: 0,
+            links: BTreeSet::new(),
+            missing: BTreeSet::new(),
+            detour: None,
+        });
+        (snapshot.tables, snapshot.is_exact) = (snapshot.tables.union(tables), snapshot.is_exact || is_exact);
+        snapshot.waiting.push((token, handle));
+        snapshot.users += 1;
+        snapshots.by_handle.insert(handle, number);
+        snapshots.opening.insert(number);
+    }
+
+    pub(super) fn pin_fresh_snapshot(&mut self) {
+        if let Some(number) = self.snapshots.fresh.take() {
+            self.send_pins(number);
+        }
+    }
+
+    fn send_pins(&mut self, number: u64) {
+        let Some(snapshot) = self.snapshots.by_number.get_mut(&number) else { return };
+        let is_up = |peer: &Peer| matches!(peer, Peer::Worker { life, .. } if self.view.is_up(life.node));
+        snapshot.links = self.peers.iter().filter(|(_, peer)| is_up(peer)).map(|(link, _)| *link).collect();
+        snapshot.missing.clone_from(&snapshot.links);
+        (snapshot.pin, snapshot.stage) = (snapshot.pin + 1, Stage::Pinning(Vec::new()));
+        let request = PinReq { pin: snapshot.pin, view: self.view.number, tables: snapshot.tables };
+        for &link in &snapshot.links {
+            self.links.get_mut(link).expect("peers have links").send_control(Kind::PinReq, &request);
+        }
+    }
+
+    fn unpin(&mut self, number: u64) {
+        let Some(snapshot) = self.snapshots.by_number.get_mut(&number) else { return };
+        for link in std::mem::take(&mut snapshot.links) {
+            if let Some(link) = self.links.get_mut(link) {
+                link.send_later(Kind::UnpinOrd as u8, 0, |out| out.put_u64(snapshot.pin));
+                self.flush_at = self.flush_at.min(self.now + FLUSH_WITHIN);
+            }
+        }
+        snapshot.missing.clear();
+    }
+
+    /// The snapshot that an answer of this worker is missing for. From now on it is not.
+    fn answered_snapshot(&mut self, link: LinkId, pin: u64) -> Option<&mut Snapshot> {
+        let snapshot = self.snapshots.by_number.get_mut(&(pin >> ATTEMPT_BITS))?;
+        (snapshot.pin == pin && snapshot.missing.remove(&link)).then_some(snapshot)
+    }
+
+    pub(super) fn on_pin_conf(&mut self, link: LinkId, PinConf { pin, result }: PinConf) {
+        let (number, now) = (pin >> ATTEMPT_BITS, self.now);
+        let Some(snapshot) = self.answered_snapshot(link, pin) else { return };
+        let Stage::Pinning(answers) = &mut snapshot.stage else { return };
+        match result {
+            Ok(pinned) => answers.push((link, pinned)),
+            Err(error)
+                if error.code == ErrorCode::NotServing && now + 2 * RETRY_AFTER < snapshot.deadline =>
+            {
+                snapshot.stage = Stage::Unsent(now + RETRY_AFTER);
+                return self.unpin(number);
+            }
+            Err(error) => return self.fail_snapshot(number, error),
+        }
+        if snapshot.missing.is_empty() {
+            let answers = std::mem::take(answers);
+            self.seal(number, &answers);
+        }
+    }
+
+    fn seal(&mut self, number: u64, answers: &[(LinkId, Pinned)]) {
+        let snapshot = self.snapshots.by_number.get_mut(&number).expect("it was answered");
+        let epoch = answers.iter().map(|(_, pinned)| pinned.newest).max().unwrap_or_default();
+        let time = answers.iter().map(|(_, pinned)| pinned.time).max().unwrap_or_default();
+        for &(id, pinned) in answers {
+            let seal = SealReq { pin: snapshot.pin, epoch, time, confirm: pinned.epoch <= epoch };
+            let Some(link) = self.links.get_mut(id) else { continue };
+            if seal.confirm {
+                snapshot.missing.insert(id);
+                link.send_control(Kind::SealReq, &seal);
+            } else {
+                link.send_later(Kind::SealReq as u8, 0, |out| put_control(out, &seal));
+            }
+        }
+        self.flush_at = self.flush_at.min(self.now + FLUSH_WITHIN);
+        snapshot.stage = Stage::Sealing(epoch);
+        self.try_open(number);
+    }
+
+    pub(super) fn on_seal_conf(&mut self, link: LinkId, pin: u64) {
+        if self.answered_snapshot(link, pin).is_some() {
+            self.try_open(pin >> ATTEMPT_BITS);
+        }
+    }
+
+    fn try_open(&mut self, number: u64) {
+        let snapshot = self.snapshots.by_number.get_mut(&number).expect("it was answered");
+        let Stage::Sealing(epoch) = snapshot.stage else { return };
+        if snapshot.is_exact && !snapshot.missing.is_empty() {
+            return;
+        }
+        snapshot.stage = Stage::Open;
+        self.snapshots.opening.remove(&number);
+        self.counters.snapshots += 1;
+        for (token, _) in std::mem::take(&mut snapshot.waiting) {
+            self.answer(token, Answer::Snapshot(epoch));
+        }
+        self.forget_if_unused(number);
+    }
+
+    fn fail_snapshot(&mut self, number: u64, error: Error) {
+        self.unpin(number);
+        self.snapshots.opening.remove(&number);
+        let snapshot = self.snapshots.by_number.get_mut(&number).expect("it fails");
+        snapshot.stage = Stage::Failed(error.clone());
+        for (token, handle) in std::mem::take(&mut snapshot.waiting) {
+            self.close_snapshot(handle);
+            self.answer_error(token, error.clone());
+        }
+        self.forget_if_unused(number);
+        // Their answers may come from a moment that the snapshot does not show.
+        let is_affected = |client: &Client, slot: u32| {
+            let call = client.calls.get(slot);
+            call.within == Within::Snapshot(number)
+                && call.owner != Owner::Nobody
+                && matches!(call.stage, super::calls::Stage::Sent(_))
+        };
+        for slot in 0..self.calls.slots.len() as u32 {
+            if is_affected(self, slot) {
+                self.tell_failure(slot, error.clone(), None, TransactionState::Aborted);
+            }
+        }
+    }
+
+    /// Ends a handle's use of its snapshot, if it has one.
+    pub(super) fn close_snapshot(&mut self, handle: u64) {
+        let Some(number) = self.snapshots.by_handle.remove(&handle) else { return };
+        self.snapshots.by_number.get_mut(&number).expect("a handle keeps it").users -= 1;
+        self.forget_if_unused(number);
+    }
+
+    fn forget_if_unused(&mut self, number: u64) {
+        if self
+            .snapshots
+            .by_number
+            .get(&number)
+            .is_some_and(|snapshot| snapshot.users == 0 && snapshot.waiting.is_empty())
+        {
+            self.unpin(number);
+            self.snapshots.by_number.remove(&number);
+        }
+    }
+
+    pub(super) fn tick_snapshots(&mut self) {
+        for number in self.snapshots.opening.clone() {
+            let snapshot = &self.snapshots.by_number[&number];
+            if snapshot.deadline <= self.now {
+                let silent = snapshot.missing.first().and_then(|link| self.links.get(*link));
+                let text = match silent {
+                    Some(link) => {
+                        format!("cannot open a snapshot: node {} did not respond in time", link.peer().node)
+                    }
+                    None => "cannot open a snapshot: no data node is serving".into(),
+                };
+                self.fail_snapshot(number, Error::new(ErrorCode::Timeout, text));
+            } else if matches!(snapshot.stage, Stage::Unsent(at) if at <= self.now)
+                && self.snapshots.fresh != Some(number)
+            {
+                self.send_pins(number);
+            }
+        }
+    }
+
+    /// The view has changed, or a worker has `dropped` this client's link together with its pins.
+    pub(super) fn reroute_snapshots(&mut self, dropped: Option<LinkId>) {
+        let mut last: Option<(BTreeSet<LinkId>, Arc<Routes>)> = None;
+        for number in self.snapshots.by_number.keys().copied().collect::<Vec<_>>() {
+            let Some(snapshot) = self.snapshots.by_number.get_mut(&number) else { continue };
+            match (&snapshot.stage, dropped) {
+                (Stage::Unsent(_) | Stage::Failed(_), _) => {}
+                (Stage::Pinning(_) | Stage::Sealing(_), _) => {
+                    self.unpin(number);
+                    self.send_pins(number);
+                }
+                (Stage::Open, Some(link)) if snapshot.links.contains(&link) => {
+                    self.fail_snapshot(
+                        number,
+                        too_old("the connection to a data node was interrupted for too long"),
+                    );
+                }
+                (Stage::Open, Some(_)) => {}
+                // An unsealed backup may have taken over, and added commits to the snapshot's epoch.
+                (Stage::Open, None) if !snapshot.missing.is_empty() => {
+                    self.fail_snapshot(
+                        number,
+                        too_old("the cluster's membership changed while it was being opened"),
+                    );
+                }
+                (Stage::Open, None) if self.routes.used.is_subset(&snapshot.links) => snapshot.detour = None,
+                (Stage::Open, None) => {
+                    last.take_if(|(links, _)| *links != snapshot.links);
+                    let route = |partition| {
+                        let primary = self.routes.link(partition);
+                        let replicas = self.map.replicas(partition).iter().filter_map(|replica| {
+                            self.links
+                                .to(replica.endpoint, self.view.member(replica.endpoint.node)?.incarnation)
+                        });
+                        std::iter::once(primary).chain(replicas).find(|link| snapshot.links.contains(link))
+                    };
+                    let (_, routes) = last.get_or_insert_with(|| {
+                        (snapshot.links.clone(), Arc::new(Routes::new(self.map.partitions(), route)))
+                    });
+                    snapshot.detour = Some(routes.clone());
+                }
+            }
+        }
+    }
+
+    /// The routes for the requests of a scope.
+    pub(super) fn routes_within(&self, within: Within) -> &Routes {
+        let Within::Snapshot(number) = within else { return &self.routes };
+        self.snapshots.reading(number).ok().and_then(|(_, detour)| detour).unwrap_or(&self.routes)
+    }
+}

@@ -1,0 +1,108 @@
+//! Makes a statement take its locks in the order of its operations, although workers run them in parallel.
+//!
+//! A *tentative* round runs the remaining operations without waiting. If one is blocked, the workers give up the locks of the
+//! later ones, and the blocked operation waits alone. Clients that lock rows in a fixed order therefore cannot deadlock, and
+//! a transaction waits for one lock at a time.
+
+use twofold_proto::{
+    ids::{Endpoint, TransactionId},
+    message::{Kind, YieldOrd},
+    unique::EntryChange,
+    wire::Reader,
+};
+
+use super::{
+    super::{Task, Worker},
+    Statement,
+};
+
+/// The operations that a round sends.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Selection {
+    /// This one and all later ones.
+    From(u16),
+    /// One operation, to one worker.
+    Only(u16, Endpoint),
+}
+
+impl Selection {
+    pub fn has_operation(self, index: u16) -> bool {
+        match self {
+            Selection::From(first) => index >= first,
+            Selection::Only(only, _) => index == only,
+        }
+    }
+
+    pub fn has_worker(self, worker: Endpoint) -> bool {
+        !matches!(self, Selection::Only(_, only) if only != worker)
+    }
+}
+
+/// A round that may be followed by another.
+#[derive(Debug, Default)]
+pub(super) struct Round {
+    /// All operations, encoded, and their number.
+    pub operations: Vec<u8>,
+    pub count: u16,
+    pub workers: Vec<Endpoint>,
+    /// In a tentative round, the first operation that was blocked, and where.
+    pub blocked: Option<(u16, Endpoint)>,
+    /// In any other round, what the next one sends.
+    pub next: Option<Selection>,
+    /// The changes of entries and copies that the workers have reported. Those of yielded operations do not count.
+    pub entries: Vec<u8>,
+}
+
+impl Worker {
+    /// Starts the next round. Returns the statement if it needs none.
+    pub(super) fn after_round(&mut self, id: TransactionId, mut statement: Statement) -> Option<Statement> {
+        let Some(round) = statement.round.take() else { return Some(statement) };
+        let mut reader = Reader::new(&round.entries, "entries");
+        while !reader.is_empty() {
+            let rest = reader.rest();
+            let change = EntryChange::parse(&mut reader).expect("a worker encoded it");
+            let bytes = &rest[..rest.len() - reader.rest().len()];
+            match round.blocked.is_none_or(|(blocked, _)| change.operation < blocked) {
+                true => statement.entries.note(bytes).expect("just parsed"),
+                false => statement.result_bytes -= bytes.len(),
+            }
+        }
+        let selection = match (round.blocked, round.next) {
+            (Some((index, blocker)), _) => {
+                self.counters.ordered_waits += 1;
+                for &worker in &round.workers {
+                    // A deadlock probe could overtake the order, and find the transaction waiting with a lock that it has given up.
+                    let confirm = (worker != blocker && worker != self.own).then_some(statement.number);
+                    statement.waits.extend(confirm.map(|_| worker));
+                    // An operation that locks a range everywhere takes the workers in ascending order.
+                    let order =
+                        YieldOrd { transaction: id, from: index + u16::from(worker < blocker), confirm };
+                    self.tell_worker(
+                        worker,
+                        Kind::YieldOrd,
+                        &order,
+                        Task::Yield(self.coordinator_here(), order),
+                    );
+                }
+                let next = Some(Selection::Only(index, blocker));
+                statement.round =
+                    Some(Box::new(Round { next, blocked: None, entries: Vec::new(), ..*round }));
+                self.statement_bytes += statement.held();
+                self.coordinated.get_mut(&id).expect("it has a statement").statement = Some(statement);
+                self.statement_answered(id);
+                return None;
+            }
+            (None, Some(next)) if next != Selection::From(round.count) => next,
+            (None, _) => return Some(statement),
+        };
+        self.send_round(id, statement, round.count, &round.operations, selection)
+            .expect("they were parsed before");
+        None
+    }
+
+    /// The workers that a transaction's statement waits for.
+    pub(in super::super) fn workers_of_statement(&self, id: TransactionId) -> Vec<Endpoint> {
+        let statement = self.coordinated.get(&id).and_then(|coordinated| coordinated.statement.as_ref());
+        statement.map(|statement| statement.waits.iter().copied().collect()).unwrap_or_default()
+    }
+}

@@ -1,0 +1,191 @@
+//! Statements that wait: for a lock, for another transaction's end, or for their next slice.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use smallvec::SmallVec;
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    ids::TransactionId,
+    time::{Duration, Time},
+};
+use twofold_storage::{lock::LockId, range_lock::RangeId};
+
+use super::{
+    Worker,
+    client::{Observer, check_statement_bytes},
+    local::{Statement, Wait, Waiting},
+    pacing::Job,
+    ranges::Barred,
+};
+
+/// How much longer a statement waits at a time for rows of a commit that is being applied.
+const APPLY_GRACE: Duration = Duration::from_millis(500);
+
+/// What another transaction has that a statement waits for.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Blocker {
+    /// An exclusive lock, and the slot of its holder.
+    Lock(LockId, u32),
+    Range(RangeId),
+    WriteSet(u32),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct LockWaits {
+    /// The slots of waiting transactions, by the time at which they give up.
+    deadlines: BTreeSet<(Time, u32)>,
+    /// Those that are independent writes, so that they can be found by their ID.
+    pub independent: BTreeMap<TransactionId, u32>,
+    /// The writes that wait for range locks, by slot.
+    pub barred: BTreeMap<u32, Barred>,
+    /// When to search for a deadlock again: the slot and the number of its wait.
+    pub probes: VecDeque<(Time, u32, u64)>,
+}
+
+impl LockWaits {
+    pub fn next_deadline(&self) -> Option<Time> {
+        self.deadlines.first().map(|(deadline, _)| *deadline)
+    }
+}
+
+impl Worker {
+    /// Makes a statement wait until the first of these has gone.
+    pub(super) fn await_end(&mut self, slot: u32, blockers: Vec<Blocker>) -> Wait {
+        let (transaction, first) = (self.locals.get(slot).expect("it runs").id, blockers[0]);
+        let ticket = self.observe(Observer::Statement { slot, transaction, blockers });
+        match first {
+            Blocker::Lock(lock, _) => self.locks.observe(lock, ticket),
+            Blocker::Range(range) => self.ranges.observe(range, ticket),
+            Blocker::WriteSet(write_set) => {
+                let write_set = self.write_sets.get_mut(write_set).expect("it is open");
+                write_set.interest().observers.insert(ticket);
+            }
+        }
+        Wait::Decision(ticket)
+    }
+
+    /// Suspends a statement with the operations that it has left.
+    pub(super) fn suspend(&mut self, slot: u32, wait: Wait, operations: &[u8]) {
+        let local = self.locals.get_mut(slot).expect("it waits");
+        let timeout =
+            Some(local.options().timeout_ms).filter(|ms| *ms > 0).unwrap_or(self.config.lock_wait_timeout_ms);
+        let (transaction, deadline) = (local.id, self.now + Duration::from_millis(timeout.into()));
+        self.next_ticket += 1;
+        let number = self.next_ticket - 1;
+        let statement = local.statement.as_mut().expect("it waits");
+        statement.waits = Some(Box::new(Waiting {
+            wait,
+            number,
+            deadline,
+            operations: operations.to_vec(),
+            probes: SmallVec::new(),
+        }));
+        self.statement_bytes += statement.held();
+        if let Err(error) = check_statement_bytes(self.own, self.statement_bytes) {
+            return self.statement_failed(slot, None, true, error);
+        }
+        if wait == Wait::Turn {
+            return self.postpone(Job::Statement { slot, transaction });
+        }
+        self.counters.lock_waits += 1;
+        self.lock_waits.deadlines.insert((deadline, slot));
+        if local.is_independent() {
+            self.lock_waits.independent.insert(transaction, slot);
+        }
+        self.search_deadlock(slot);
+    }
+
+    /// Ends the wait of a statement, if it waits.
+    #[inline]
+    pub(super) fn take_wait(&mut self, slot: u32) -> Option<Box<Waiting>> {
+        let local = self.locals.get_mut(slot)?;
+        let statement = local.statement.as_mut()?;
+        self.statement_bytes -= statement.held();
+        let waiting = statement.waits.take()?;
+        self.lock_waits.deadlines.remove(&(waiting.deadline, slot));
+        if self.lock_waits.independent.get(&local.id) == Some(&slot) {
+            self.lock_waits.independent.remove(&local.id);
+        }
+        Some(waiting)
+    }
+
+    /// Ends a statement before it is done, and withdraws its requests for locks. Others may have to be [woken](Self::wake).
+    #[inline]
+    pub(super) fn end_statement(&mut self, slot: u32) -> Option<Statement> {
+        self.locals.get(slot)?.statement.as_ref()?;
+        self.ranges.cancel(slot, &mut self.woken);
+        self.lock_waits.barred.remove(&slot);
+        match self.take_wait(slot).map(|waiting| waiting.wait) {
+            Some(Wait::Lock(lock)) => self.locks.cancel(lock, slot, &mut self.woken),
+            Some(Wait::Decision(ticket)) => self.stop_observing(ticket),
+            Some(Wait::Turn) | None => {}
+        }
+        self.locals.get_mut(slot)?.statement.take()
+    }
+
+    fn stop_observing(&mut self, ticket: u64) {
+        let Some(Observer::Statement { blockers, .. }) = self.observers.remove(&ticket) else { return };
+        match blockers[0] {
+            Blocker::Lock(lock, _) => self.locks.forget(lock, ticket),
+            Blocker::Range(range) => self.ranges.forget(range, ticket),
+            Blocker::WriteSet(slot) => {
+                self.write_sets.get_mut(slot).into_iter().for_each(|set| set.forget(ticket))
+            }
+        }
+    }
+
+    /// The slots of the transactions that must end, or stop waiting, before this one can go on.
+    ///
+    /// Earlier waiters for a key are left out. A transaction waits for one lock at a time, so they wait only for the holders too.
+    pub(super) fn blockers(&self, slot: u32) -> SmallVec<[u32; 4]> {
+        match self.locals.get(slot).and_then(|local| local.waiting()).map(|waiting| waiting.wait) {
+            Some(Wait::Lock(lock)) if self.locks.is_waiting(lock, slot) => {
+                self.locks.holders(lock).filter(|holder| *holder != slot).collect()
+            }
+            Some(Wait::Decision(ticket)) => {
+                let Some(Observer::Statement { blockers, .. }) = self.observers.get(&ticket) else {
+                    return SmallVec::new();
+                };
+                let owner = |blocker: &Blocker| match *blocker {
+                    Blocker::Lock(lock, holder) => self.locks.is_exclusive_to(lock, holder).then_some(holder),
+                    Blocker::Range(range) => self.ranges.get(range).map(|lock| lock.owner),
+                    Blocker::WriteSet(_) => None,
+                };
+                blockers.iter().filter_map(owner).collect()
+            }
+            _ => SmallVec::new(),
+        }
+    }
+
+    /// Fails the statements that have waited for too long.
+    pub(super) fn time_out_lock_waits(&mut self) {
+        while let Some(&(deadline, slot)) = self.lock_waits.deadlines.first()
+            && deadline <= self.now
+        {
+            // Its client knows that the holder has committed, and does not expect to wait for it at all.
+            let is_prepared = |holder: &u32| self.locals.get(*holder).is_some_and(|local| local.prepared);
+            let is_applying = !self.unapplied.is_empty() && self.blockers(slot).iter().all(is_prepared);
+            let statement = self.locals.get_mut(slot).and_then(|local| local.statement.as_mut());
+            let waiting = statement
+                .and_then(|statement| statement.waits.as_mut())
+                .expect("a deadline ends with its wait");
+            if is_applying {
+                waiting.deadline = self.now + APPLY_GRACE;
+                self.lock_waits.deadlines.pop_first();
+                self.lock_waits.deadlines.insert((waiting.deadline, slot));
+                continue;
+            }
+            self.counters.lock_timeouts += 1;
+            let text = format!("timed out waiting for {}", self.wait_text(slot));
+            self.statement_failed(slot, None, true, Error::new(ErrorCode::LockWaitTimeout, text));
+        }
+    }
+
+    /// What a transaction waits for, for an error message.
+    pub(super) fn wait_text(&self, slot: u32) -> String {
+        match self.locals.get(slot).and_then(|local| local.waiting()).map(|waiting| waiting.wait) {
+            Some(Wait::Lock(lock)) => format!("the lock on {}", self.row_text(&self.locks.key(lock))),
+            _ => "another transaction that writes or has read the same rows".into(),
+        }
+    }
+}

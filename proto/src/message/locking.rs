@@ -1,0 +1,95 @@
+//! Lock options, ordered locking and deadlock detection, from cluster version 6. See `docs/locking.md`.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    ids::{Endpoint, TransactionId},
+    wire::{Malformed, Reader, Writer},
+};
+
+/// What an operation does if another transaction has its lock.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+#[repr(u8)]
+pub enum WhenLocked {
+    /// It waits.
+    #[default]
+    Wait = 0,
+    /// It fails at once with a lock wait timeout.
+    Fail = 1,
+    /// A read of a key reports that there is no row. Any other operation fails at once.
+    Skip = 2,
+}
+
+/// How a statement or an independent write takes its locks.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+pub struct LockOptions {
+    /// What happens at a conflict.
+    pub when_locked: WhenLocked,
+    /// The longest wait for one lock, in milliseconds; 0 for the cluster's `lock_wait_timeout_ms`.
+    pub timeout_ms: u32,
+    /// Another transaction of the same session that holds table locks for this one, or 0. Its range locks do not block
+    /// the operations, and the operations fail if it has lost them.
+    pub table_locks: u64,
+}
+
+impl LockOptions {
+    /// Appends the options.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        out.put_u8(self.when_locked as u8);
+        out.put_u32(self.timeout_ms);
+        out.put_u64(self.table_locks);
+    }
+
+    /// Reads them.
+    pub fn parse(reader: &mut Reader<'_>) -> Result<LockOptions, Malformed> {
+        let all = [WhenLocked::Wait, WhenLocked::Fail, WhenLocked::Skip];
+        let when_locked = *all.get(usize::from(reader.u8()?)).ok_or(Malformed("lock options"))?;
+        Ok(LockOptions { when_locked, timeout_ms: reader.u32()?, table_locks: reader.u64()? })
+    }
+}
+
+/// Undoes the end of the last tentative `ExecuteReq`, and releases the locks that it took.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct YieldOrd {
+    /// The transaction.
+    pub transaction: TransactionId,
+    /// The index of the first operation to undo.
+    pub from: u16,
+    /// If set, the worker answers with an `ExecuteConf` without results for this statement.
+    pub confirm: Option<u32>,
+}
+
+/// One lock wait of a transaction.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct LockWait {
+    /// The transaction.
+    pub transaction: TransactionId,
+    /// Its start timestamp.
+    pub timestamp: u64,
+    /// The worker where it waits.
+    pub worker: Endpoint,
+    /// Identifies the wait at that worker.
+    pub number: u64,
+}
+
+/// Follows the wait-for graph from one wait, in search of a cycle.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ProbeOrd {
+    /// Identifies the search at the worker of the first wait.
+    pub number: u64,
+    /// Each of these waits for the next, and the last for `blocker`. It is never empty.
+    pub path: Vec<LockWait>,
+    /// The transaction to visit next.
+    pub blocker: TransactionId,
+    /// Whether the receiver is its TC, which forwards the probe to the workers that run its statement.
+    pub to_coordinator: bool,
+}
+
+/// Visits the waits of a cycle to confirm that they still exist. The last one is the victim.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct CycleOrd {
+    /// Each waits for the next, and the last for the first.
+    pub cycle: Vec<LockWait>,
+    /// How many are confirmed.
+    pub confirmed: usize,
+}

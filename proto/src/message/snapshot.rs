@@ -1,0 +1,89 @@
+//! Snapshots, from cluster version 6. See `docs/snapshots.md`.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    error::Error,
+    ids::{Epoch, TableSet, ViewNumber},
+    message::Kind,
+    partition_set::PartitionSet,
+    time::ClusterTime,
+    wire::{Malformed, Reader, Writer},
+};
+
+/// Makes a worker retain the row versions that are replaced from now on.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct PinReq {
+    /// Identifies the pin among the client's.
+    pub pin: u64,
+    /// The view whose workers the client asks.
+    pub view: ViewNumber,
+    /// The tables that the snapshot may read.
+    pub tables: TableSet,
+}
+
+/// The answer to a [`PinReq`].
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct PinConf {
+    /// The pin.
+    pub pin: u64,
+    /// The worker's state, or why it has not set the pin.
+    pub result: Result<Pinned, Error>,
+}
+
+/// A worker's state when it set a pin.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Pinned {
+    /// No write set that it has seen has a later stamp or commit epoch.
+    pub newest: Epoch,
+    /// The epoch with which it stamps write sets.
+    pub epoch: Epoch,
+    /// Its cluster time.
+    pub time: ClusterTime,
+}
+
+/// Fixes the moment of a snapshot. The worker never stamps a write set with that epoch again.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct SealReq {
+    /// The pin.
+    pub pin: u64,
+    /// The snapshot contains the commits up to this epoch.
+    pub epoch: Epoch,
+    /// The time by which its rows expire.
+    pub time: ClusterTime,
+    /// Whether the client wants a `SealConf`.
+    pub confirm: bool,
+}
+
+/// A read, or a step of a scan, in a snapshot.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SnapshotReq<'a> {
+    /// The pin.
+    pub pin: u64,
+    /// For a `RangeReq` with a view, the partitions to read. The worker may be their backup.
+    pub partitions: Option<PartitionSet>,
+    /// `ReadReq`, `ScanReq`, `RangeReq` or `QueryReq`.
+    pub kind: Kind,
+    /// That message. It is answered as usual.
+    pub body: &'a [u8],
+}
+
+impl<'a> SnapshotReq<'a> {
+    /// Appends everything before the body.
+    pub fn encode_head(pin: u64, partitions: Option<&PartitionSet>, kind: Kind, out: &mut Vec<u8>) {
+        out.put_u64(pin);
+        out.put_u8(u8::from(partitions.is_some()));
+        if let Some(partitions) = partitions {
+            partitions.encode(out);
+        }
+        out.put_u8(kind as u8);
+    }
+
+    /// Reads the message.
+    pub fn parse(body: &'a [u8]) -> Result<SnapshotReq<'a>, Malformed> {
+        let mut reader = Reader::new(body, "SnapshotReq");
+        let pin = reader.u64()?;
+        let partitions = (reader.u8()? != 0).then(|| PartitionSet::parse(&mut reader)).transpose()?;
+        Ok(SnapshotReq { pin, partitions, kind: Kind::from_number(reader.u8()?)?, body: reader.rest() })
+    }
+}

@@ -1,0 +1,156 @@
+//! Steps of plain scans, by partition or by a range of an ordered index.
+
+use std::cmp::Ordering;
+
+use twofold_proto::{
+    ids::PartitionId,
+    index::EntryRange,
+    operation::Refusal,
+    schema::Schema,
+    time::ClusterTime,
+    wire::{Writer, put_block_with},
+};
+
+use super::{RangeStep, ScanStep, Store};
+use crate::{
+    evaluate::CurrentRow,
+    scan::Taken,
+    versions::{AsOf, OldEntry, fragment_position},
+};
+
+impl Store {
+    /// One step of a scan over a fragment: appends the results of the rows that the program lets through, each with
+    /// its length. Returns where to go on, and how many.
+    ///
+    /// # Errors
+    /// If the program is no Read's body, or does not fit the table.
+    pub fn scan(
+        &self,
+        schema: &Schema,
+        step: &ScanStep<'_>,
+        now: ClusterTime,
+        out: &mut Vec<u8>,
+    ) -> Result<(Option<u64>, u32), Refusal> {
+        self.scan_as_of(AsOf::LATEST, schema, step, now, out)
+    }
+
+    /// [`Store::scan`] in a snapshot.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn scan_as_of(
+        &self,
+        as_of: AsOf<'_>,
+        schema: &Schema,
+        step: &ScanStep<'_>,
+        now: ClusterTime,
+        out: &mut Vec<u8>,
+    ) -> Result<(Option<u64>, u32), Refusal> {
+        let &ScanStep { schema_version, partition, cursor, program, limit } = step;
+        let mut taken = Taken::new(program, schema_version, limit, out)?;
+        let (Some(of), Ok(first)) = (self.of_table(schema.id, partition), u32::try_from(cursor)) else {
+            return Ok((None, 0));
+        };
+        let (from, to) = (fragment_position(partition, first, &[]), (partition.0 + 1).to_be_bytes());
+        let tag_of = |entry: &OldEntry<'_>| {
+            u32::from_be_bytes(*entry.position[2..].first_chunk().expect("a position has a tag"))
+        };
+        let (mut groups, mut old) =
+            (of.fragment.groups(cursor).peekable(), as_of.by_place(&from, Some(&to)).peekable());
+        // The cursor is a tag, so a step returns all rows of a tag or none.
+        while let Some(tag) =
+            groups.peek().map(|group| group.tag).into_iter().chain(old.peek().map(tag_of)).min()
+        {
+            if taken.is_full() {
+                return Ok((Some(tag.into()), taken.end(false)));
+            }
+            let current = groups.next_if(|group| group.tag == tag).map_or(&[][..], |group| group.rows);
+            of.reads.set(of.reads.get() + current.len() as u64);
+            let current = current.iter().map(|entry| as_of.current(self.arena.row(entry.row())));
+            let replaced =
+                std::iter::from_fn(|| old.next_if(|entry| tag_of(entry) == tag)).map(|entry| entry.row);
+            for row in current.chain(replaced) {
+                match row {
+                    Some(row) => taken.look(&CurrentRow::stored(schema, row), now, |_| ())?,
+                    None => taken.pass(),
+                }
+            }
+        }
+        Ok((None, taken.end(false)))
+    }
+
+    /// One step of a scan of an ordered index over the partitions that `serves` names: appends, in the index's order, of each row
+    /// that the program lets through its entry and its result, each with its length; groups have an empty entry. Returns what is left
+    /// of the range, and how many.
+    ///
+    /// # Errors
+    /// `None` if there is no such index here, or it is not built yet; else as [`Store::scan`].
+    pub fn scan_range(
+        &self,
+        schema: &Schema,
+        step: &RangeStep<'_>,
+        serves: impl Fn(PartitionId) -> bool,
+        now: ClusterTime,
+        out: &mut Vec<u8>,
+    ) -> Result<(Option<EntryRange>, u32), Option<Refusal>> {
+        self.scan_range_as_of(AsOf::LATEST, schema, step, serves, now, out)
+    }
+
+    /// [`Store::scan_range`] in a snapshot.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn scan_range_as_of(
+        &self,
+        as_of: AsOf<'_>,
+        schema: &Schema,
+        step: &RangeStep<'_>,
+        serves: impl Fn(PartitionId) -> bool,
+        now: ClusterTime,
+        out: &mut Vec<u8>,
+    ) -> Result<(Option<EntryRange>, u32), Option<Refusal>> {
+        let &RangeStep { schema_version, index, range, descending, program, limit } = step;
+        let mut old = as_of.by_index(index, &range.from, range.to.as_deref());
+        let mut merger =
+            as_of.merger(std::iter::from_fn(move || if descending { old.next_back() } else { old.next() }));
+        let index = self.indexes.get_built(schema.id, index).ok_or(None)?;
+        let mut taken = Taken::new(program, schema_version, limit, out)?;
+        let (mut entries, mut key) = (index.entries(range, &self.arena), Vec::new());
+        loop {
+            let entry = if descending { entries.next_back() } else { entries.next() };
+            if let Some(entry) = entry.filter(|_| as_of.has_versions()) {
+                key.clear();
+                index.key(entry, &self.arena, &mut key);
+            }
+            let order = |old: &OldEntry<'_>| match entry {
+                None => Ordering::Less,
+                Some(_) if descending => key[..].cmp(old.position),
+                Some(_) => old.position.cmp(&key),
+            };
+            while let Some(old) = merger.before(order) {
+                if taken.is_full() {
+                    return Ok((Some(range.rest(old.position.to_vec(), descending)), taken.end(true)));
+                }
+                taken.pass();
+                if let Some(row) = old.row.filter(|_| serves(old.partition)) {
+                    taken.look(&CurrentRow::stored(schema, row), now, |out| out.put_block(old.position))?;
+                }
+            }
+            let Some(entry) = entry else { return Ok((None, taken.end(true))) };
+            if taken.is_full() {
+                key.clear();
+                index.key(entry, &self.arena, &mut key);
+                return Ok((Some(range.rest(key, descending)), taken.end(true)));
+            }
+            taken.pass();
+            if serves(entry.partition)
+                && let Some(row) = merger.resolve(self.arena.row(entry.row), order)
+            {
+                index.count_read();
+                taken.look(&CurrentRow::stored(schema, row), now, |out| {
+                    put_block_with(out, |out| index.key(entry, &self.arena, out))
+                })?;
+            }
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! Reads a table as of a snapshot: the current rows that are old enough, merged with the retained versions.
+
+use std::{cmp::Ordering, iter::Peekable};
+
+use twofold_proto::ids::{Epoch, IndexId, PartitionId};
+
+use super::{TableVersions, fragment_position, visible};
+use crate::arena::StoredRow;
+
+/// The retained versions of one table, and the epoch of a snapshot.
+#[derive(Clone, Copy, Debug)]
+pub struct AsOf<'a> {
+    pub(super) epoch: Epoch,
+    pub(super) table: Option<&'a TableVersions>,
+}
+
+/// A position in a scan that has retained versions.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct OldEntry<'a> {
+    /// The key or range of the scan that it belongs to.
+    pub item: u32,
+    pub position: &'a [u8],
+    pub partition: PartitionId,
+    /// The version that the snapshot sees, if any.
+    pub row: Option<StoredRow<'a>>,
+}
+
+impl<'a> AsOf<'a> {
+    /// Reads the current rows.
+    pub const LATEST: AsOf<'static> = AsOf { epoch: Epoch(u64::MAX), table: None };
+
+    /// The version of a key that the snapshot sees, given its current row.
+    #[inline]
+    pub fn row(
+        &self,
+        partition: PartitionId,
+        tag: u32,
+        key: &[u8],
+        current: Option<StoredRow<'a>>,
+    ) -> Option<StoredRow<'a>> {
+        current.and_then(|row| self.current(row)).or_else(|| self.old_row(partition, tag, key))
+    }
+
+    /// A current row, if the snapshot sees it.
+    #[inline]
+    pub(crate) fn current(&self, row: StoredRow<'a>) -> Option<StoredRow<'a>> {
+        Some(row).filter(|row| row.version().epoch <= self.epoch)
+    }
+
+    pub(crate) fn old_row(&self, partition: PartitionId, tag: u32, key: &[u8]) -> Option<StoredRow<'a>> {
+        visible(self.table?.by_place.0.get(&fragment_position(partition, tag, key)[..])?, self.epoch)
+    }
+
+    /// Whether the table has any retained version.
+    pub(crate) fn has_versions(&self) -> bool {
+        self.table.is_some()
+    }
+
+    /// The entries between two positions of [`fragment_position`].
+    pub(crate) fn by_place(
+        &self,
+        from: &[u8],
+        to: Option<&[u8]>,
+    ) -> impl Iterator<Item = OldEntry<'a>> + use<'a> {
+        self.table.map(|table| table.by_place.range(from, to, self.epoch)).into_iter().flatten()
+    }
+
+    /// The entries in a range of an ordered index.
+    pub(crate) fn by_index(
+        &self,
+        index: IndexId,
+        from: &[u8],
+        to: Option<&[u8]>,
+    ) -> impl DoubleEndedIterator<Item = OldEntry<'a>> + use<'a> {
+        let order = self.table.and_then(|table| table.by_index.get(&index));
+        order.map(|(_, order)| order.range(from, to, self.epoch)).into_iter().flatten()
+    }
+
+    /// Merges current rows with these entries, which must come in the order of the scan.
+    pub(crate) fn merger<'i>(&self, entries: impl Iterator<Item = OldEntry<'a>> + 'i) -> Merger<'a, 'i> {
+        let entries = self.table.map(|_| (Box::new(entries) as Box<dyn Iterator<Item = _>>).peekable());
+        Merger { epoch: self.epoch, entries }
+    }
+
+    /// Merges current rows with the versions in a range of an ordered index.
+    pub fn index_merger(&self, index: IndexId, from: &[u8], to: Option<&[u8]>) -> Merger<'a, 'a> {
+        self.merger(self.by_index(index, from, to))
+    }
+}
+
+/// Interleaves retained versions with the current rows of a scan. A position yields at most one row, so a scan can stop and
+/// continue anywhere, even if the row is replaced in between.
+///
+/// Each `order` argument compares an entry with the current row, in the direction of the scan.
+pub struct Merger<'a, 'i> {
+    epoch: Epoch,
+    entries: Option<Peekable<Box<dyn Iterator<Item = OldEntry<'a>> + 'i>>>,
+}
+
+impl std::fmt::Debug for Merger<'_, '_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "merger at {:?}", self.epoch)
+    }
+}
+
+impl<'a> Merger<'a, '_> {
+    /// Takes the next entry if it precedes the current row.
+    #[inline]
+    pub(crate) fn before(&mut self, order: impl FnOnce(&OldEntry<'a>) -> Ordering) -> Option<OldEntry<'a>> {
+        self.entries.as_mut()?.next_if(|entry| order(entry).is_lt())
+    }
+
+    /// The row that the snapshot sees at the position of the current row, once all earlier entries are taken.
+    #[inline]
+    pub(crate) fn resolve(
+        &mut self,
+        current: StoredRow<'a>,
+        order: impl FnOnce(&OldEntry<'a>) -> Ordering,
+    ) -> Option<StoredRow<'a>> {
+        let old = self.entries.as_mut().and_then(|entries| entries.next_if(|entry| order(entry).is_eq()));
+        Some(current).filter(|row| row.version().epoch <= self.epoch).or_else(|| old?.row)
+    }
+
+    /// Calls `visit` for the entries up to an index key, and then for the current row of that key. Without a current row,
+    /// calls it for all remaining entries. Returns false as soon as `visit` does.
+    #[inline]
+    pub fn visit_through(
+        &mut self,
+        current: Option<(&[u8], PartitionId, StoredRow<'a>)>,
+        visit: &mut impl FnMut(&[u8], PartitionId, Option<StoredRow<'a>>) -> bool,
+    ) -> bool {
+        let order =
+            |entry: &OldEntry<'_>| current.map_or(Ordering::Less, |(key, ..)| entry.position.cmp(key));
+        while let Some(entry) = self.before(order) {
+            if !visit(entry.position, entry.partition, entry.row) {
+                return false;
+            }
+        }
+        current.is_none_or(|(key, partition, row)| visit(key, partition, self.resolve(row, order)))
+    }
+}
