@@ -6,9 +6,11 @@
 pub mod check;
 pub mod config;
 mod coordinator;
+pub mod deadlock;
 mod properties;
 pub mod query_scan;
 mod register;
+pub mod snapshot;
 pub mod state;
 pub mod upgrade;
 mod worker;
