@@ -37,6 +37,7 @@ use crate::{
     row::Outcome,
     scan::Scan,
     transaction::{Commit, Transaction},
+    truncation::redirect,
 };
 
 /// Between two attempts at a transaction.
@@ -439,9 +440,9 @@ impl Cluster {
             let text = "an independent read cannot take a lock; run it in a transaction";
             return Err(Error::new(ErrorCode::Malformed, text));
         }
-        let shapes = assembled.shapes;
-        let _permits = self.admit(shapes.len()).await;
-        let (results, _held) = handle.execute(assembled.operations, self.options()).await;
+        let _permits = self.admit(assembled.shapes.len()).await;
+        let places = handle.admit(assembled.shapes.len()).await;
+        let (shapes, results, _held) = handle.execute_assembled(assembled, self.options(), places).await;
         Ok(each(&shapes, &results).collect())
     }
 
@@ -576,7 +577,10 @@ pub(crate) fn assembled(
     handle: &Handle,
 ) -> Result<Assembled, Error> {
     let operations: Vec<Operation> = operations.into_iter().collect();
-    Ok(Assembled::new(operations.into_iter().map(|operation| operation.resolve(|| handle.cluster_time())))?)
+    let resolved = operations.into_iter().map(|operation| operation.resolve(|| handle.cluster_time()));
+    let mut assembled = Assembled::new(resolved)?;
+    redirect(&mut assembled.operations, &assembled.shapes, &handle.tables().newest());
+    Ok(assembled)
 }
 
 /// What each operation has done, or why it was not.

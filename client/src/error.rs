@@ -1,12 +1,15 @@
 //! Errors, as a program meets them.
 
-use std::fmt;
+use std::{fmt, sync::Arc};
 
 use twofold_cluster_client::request::{Failure, TransactionToken};
 use twofold_proto::{
     error::{self, ErrorClass, ErrorCode},
     message::TransactionState,
+    schema::Schema,
 };
+
+use crate::handle::Handle;
 
 /// Names a transaction whose outcome may be asked for.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -29,7 +32,7 @@ impl Token {
 
 /// Why something was not done, or may not have been. Its [class](Error::class) says what to do.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Error(Box<Failure>);
+pub struct Error(pub(crate) Box<Failure>);
 
 impl Error {
     /// What went wrong. Codes are stable.
@@ -73,6 +76,15 @@ impl Error {
     /// The age of the transaction, for a retry; 0: it has none.
     pub(crate) fn age(&self) -> u64 {
         self.0.timestamp
+    }
+
+    /// See [`Tables::explain`](crate::handle::Tables::explain).
+    pub(crate) fn explained<'s>(
+        self,
+        handle: &Handle,
+        used: impl IntoIterator<Item = &'s Arc<Schema>>,
+    ) -> Error {
+        handle.tables().newest().explain(*self.0, used).into()
     }
 
     pub(crate) fn new(code: ErrorCode, text: impl Into<String>) -> Error {

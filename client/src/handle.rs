@@ -26,6 +26,7 @@ use twofold_proto::{
     config::MemcachedPrefix,
     error::{Error, ErrorCode},
     format::ClusterVersion,
+    ids::TableId,
     message::{Catalog, FailedBuild},
     schema::Schema,
     sql_view::SqlView,
@@ -120,6 +121,8 @@ pub struct Tables {
     views: BTreeMap<String, Arc<SqlView>>,
     failed_builds: Vec<FailedBuild>,
     token_key: Option<Arc<Schema>>,
+    /// See [`Catalog::first_ids`].
+    pub(crate) first_ids: BTreeMap<TableId, TableId>,
 }
 
 impl Tables {
@@ -138,7 +141,8 @@ impl Tables {
         let failed_builds = catalog.failed_builds.clone();
         let token_key = by_name.remove(TOKEN_KEY_TABLE);
         let views = catalog.views.iter().map(|view| (view.name.clone(), Arc::new(view.clone()))).collect();
-        Ok(Tables { version, partitions, prefixes: Vec::new(), by_name, views, failed_builds, token_key })
+        let (prefixes, first_ids) = (Vec::new(), catalog.first_ids.clone());
+        Ok(Tables { version, partitions, prefixes, by_name, views, failed_builds, token_key, first_ids })
     }
 
     /// The key with which API nodes sign transaction tokens, once one of them has created it.
@@ -253,7 +257,7 @@ impl SharedTables {
             if is_losing_index(newest) {
                 return Ok(false);
             }
-            let is_meant = |failed: &&FailedBuild| failed.table == table.id && failed.index == index;
+            let is_meant = |failed: &&FailedBuild| failed.table == newest.id && failed.index == index;
             Err(match tables.failed_builds.iter().rfind(is_meant) {
                 Some(failed) => failed.error.clone(),
                 None => {
@@ -281,7 +285,7 @@ impl SharedTables {
         loop {
             let tables = self.newest();
             let newest = tables.table(&table.name)?;
-            if newest.id != table.id {
+            if newest.id != table.id && tables.successor(table).is_none() {
                 let text = format!("table `{}` was dropped and recreated concurrently", table.name);
                 return Err(Error::new(ErrorCode::NoSuchTable, text));
             }

@@ -72,6 +72,7 @@ pub mod scan;
 #[cfg(test)]
 mod tests;
 mod transaction;
+mod truncation;
 
 pub use cluster::{Builder, Cluster, TransactionOutcome};
 pub use error::{Error, Token};

@@ -18,7 +18,8 @@ use twofold_proto::{
 use crate::assemble::{self, Assembly, NewIndex, column, compare};
 use OperationKind::{Delete, Insert, Read, Update, Write};
 
-/// A table, as it was when [`Cluster::table`](crate::Cluster::table) was asked for it.
+/// A table, as it was when [`Cluster::table`](crate::Cluster::table) was asked for it. It stays valid when the table is
+/// truncated.
 #[derive(Clone, Debug)]
 pub struct Table(pub(crate) Arc<Schema>);
 

@@ -16,7 +16,7 @@ use twofold_proto::{
     ids::{IndexId, PartitionId},
     index::EntryRange,
     operation::ResultRef,
-    schema::Schema,
+    schema::{Index, Schema},
     value::{Value, ValueRef},
     wire::Reader,
 };
@@ -28,6 +28,7 @@ use crate::{
     handle::{Handle, Held, Pending},
     operation::{Condition, Table, owned},
     row::Row,
+    truncation::is_stale,
 };
 
 /// Partitions that are asked for rows at a time.
@@ -52,6 +53,8 @@ pub struct Steps {
     ahead: VecDeque<(PartitionId, Pending)>,
     /// Of a scan by index: what is left.
     ranges: Option<Ranges>,
+    /// Whether [`Steps::next_following`] has returned a step.
+    has_started: bool,
 }
 
 /// Rows that a scan has found.
@@ -80,6 +83,7 @@ impl Steps {
             partitions: 0..handle.tables().newest().partitions,
             ahead: VecDeque::new(),
             ranges: None,
+            has_started: false,
         }
     }
 
@@ -136,6 +140,42 @@ impl Steps {
                 Err(error::Error::new(ErrorCode::Internal, text).into())
             }
         }
+    }
+
+    /// Like [`Steps::next`], but a scan of a table that was truncated before the first step moves to its successor.
+    ///
+    /// # Errors
+    /// As [`Steps::next`]; [`ErrorCode::StaleSchema`] if the table is truncated after the first step.
+    pub async fn next_following(&mut self) -> Result<Option<Step>, Failure> {
+        loop {
+            let start = (!self.has_started).then(|| self.ranges.clone());
+            let failure = match self.next().await {
+                Err(failure) if is_stale(&failure) => failure,
+                other => {
+                    self.has_started = true;
+                    return other;
+                }
+            };
+            let tables = self.handle.tables().newest();
+            let successor = start.zip(tables.successor(&self.schema));
+            if successor.and_then(|(ranges, present)| self.restart(present, ranges)).is_none() {
+                return Err(tables.explain(failure, [&self.schema]));
+            }
+        }
+    }
+
+    /// Starts again on the successor of a truncated table. Returns `None` if that lacks the scan's index.
+    fn restart(&mut self, present: &Arc<Schema>, mut ranges: Option<Ranges>) -> Option<()> {
+        if let Some(ranges) = &mut ranges {
+            let old = self.schema.index(ranges.index)?;
+            let is_same = |index: &&Index| index.name == old.name && index.columns == old.columns;
+            ranges.index = present.indexes.iter().find(is_same)?.id;
+        }
+        let fresh = Steps::new(&self.handle, present, Vec::new(), 0, self.batch);
+        self.whole = fresh.whole.filter(|_| ranges.is_none());
+        (self.schema, self.partitions, self.ahead, self.ranges) =
+            (fresh.schema, fresh.partitions, fresh.ahead, ranges);
+        Some(())
     }
 
     /// All rows that are left to be returned, if they fit one answer of each worker: there are far fewer of these than partitions.
@@ -278,7 +318,7 @@ impl ByIndex {
 #[must_use = "a scan does nothing until it is run"]
 pub struct Scan {
     cluster: Cluster,
-    table: Table,
+    pub(crate) table: Table,
     columns: Vec<String>,
     conditions: Vec<Condition>,
     limit: u64,
@@ -340,15 +380,21 @@ impl Scan {
         Scan { limit: rows, ..self }
     }
 
-    fn ranges(&self) -> Result<Option<Ranges>, Error> {
+    /// The table, or its successor if it has been truncated.
+    fn present(&self) -> Arc<Schema> {
+        self.cluster.handle().tables().newest().successor(&self.table.0).unwrap_or(&self.table.0).clone()
+    }
+
+    fn ranges(&self, schema: &Schema) -> Result<Option<Ranges>, Error> {
         let partitions = self.cluster.handle().tables().newest().partitions;
-        Ok(self.by_index.as_ref().map(|by_index| by_index.ranges(&self.table.0, partitions)).transpose()?)
+        Ok(self.by_index.as_ref().map(|by_index| by_index.ranges(schema, partitions)).transpose()?)
     }
 
     /// The operations that lock what it goes through.
     pub(crate) fn locks(&self) -> Result<Operations, Error> {
         let mut operations = Operations::default();
-        for lock in locks(&self.table.0, self.ranges()?.as_ref()) {
+        let present = self.present();
+        for lock in locks(&present, self.ranges(&present)?.as_ref()) {
             lock.encode(&mut operations.bytes);
             operations.count += 1;
         }
@@ -367,8 +413,9 @@ impl Scan {
             condition.build(schema, &mut filter, FILTER_DEPTH_MAX)?;
         }
         let handle = self.cluster.handle();
-        let mut steps = Steps::new(handle, schema, program(&columns, &filter, None), self.limit, 0);
-        if let Some(ranges) = self.ranges()? {
+        let present = self.present();
+        let mut steps = Steps::new(handle, &present, program(&columns, &filter, None), self.limit, 0);
+        if let Some(ranges) = self.ranges(&present)? {
             steps = steps.by_index(ranges);
         }
         steps.deadline = self.cluster.options().deadline;
@@ -405,7 +452,9 @@ impl Rows {
                 return Ok(Some(row));
             }
             self.held = None;
-            let Some(Step { rows, count, held }) = self.steps.next().await? else { return Ok(None) };
+            let Some(Step { rows, count, held }) = self.steps.next_following().await? else {
+                return Ok(None);
+            };
             self.held = held;
             let row = |result: Result<&[u8], &Failure>| {
                 let bytes = result.map_err(|failure| failure.error.clone())?;

@@ -15,6 +15,7 @@ use crate::{
     operation::Operation,
     row::Outcome,
     scan::Scan,
+    truncation::{is_stale, redirect},
 };
 
 /// A commit.
@@ -81,8 +82,9 @@ impl Transaction {
     /// # Errors
     /// As [`Transaction::run`]; or if the scan names columns or values that the table does not have.
     pub async fn lock(&mut self, scan: &Scan) -> Result<(), Error> {
-        let locks = Assembled { operations: scan.locks()?, ..Assembled::default() };
-        self.send(locks, End::Stay, None).await.map(drop)
+        let mut locks = Assembled { operations: scan.locks()?, ..Assembled::default() };
+        let locked = self.send(&mut locks, End::Stay, None).await;
+        locked.map(drop).map_err(|error| error.explained(&self.handle, [&scan.table.0]))
     }
 
     /// Commits.
@@ -145,12 +147,30 @@ impl Transaction {
         end: End,
         back_to: Option<Savepoint>,
     ) -> Result<Commit, Error> {
-        self.send(assembled(operations, &self.handle)?, end, back_to).await
+        let mut assembled = assembled(operations, &self.handle)?;
+        loop {
+            let first = self.begin.map(|begin| (begin, assembled.operations.clone()));
+            let error = match self.send(&mut assembled, end, back_to).await {
+                Ok(commit) => return Ok(commit),
+                Err(error) => error,
+            };
+            // A first statement that ran into a truncation has left nothing behind, so the transaction can start again.
+            if let Some((begin, mut operations)) = first
+                && is_stale(&error.0)
+                && redirect(&mut operations, &assembled.shapes, &self.handle.tables().newest())
+            {
+                (self.name, self.begin, self.number) = (Some(self.handle.new_transaction()), Some(begin), 1);
+                assembled.operations = operations;
+                continue;
+            }
+            return Err(error.explained(&self.handle, assembled.shapes.iter().map(|shape| &shape.schema)));
+        }
     }
 
+    /// Takes the operations out of `assembled`, and leaves their shapes.
     async fn send(
         &mut self,
-        assembled: Assembled,
+        assembled: &mut Assembled,
         end: End,
         back_to: Option<Savepoint>,
     ) -> Result<Commit, Error> {
@@ -164,11 +184,11 @@ impl Transaction {
             begin: self.begin.take(),
             number,
             undo: back_to.is_some(),
-            operations: assembled.operations,
+            operations: std::mem::take(&mut assembled.operations),
             end,
             options: self.cluster.options(),
         };
-        let shapes: Vec<Shape> = assembled.shapes;
+        let shapes: &[Shape] = &assembled.shapes;
         let cluster = self.cluster.clone();
         // Who holds locks does not wait for those who may wait for them.
         let _permits = match statement.begin {
@@ -180,7 +200,7 @@ impl Transaction {
             Answer::Statement { state, epoch, token, timestamp, results } => {
                 self.age = timestamp;
                 self.now(state);
-                let outcomes = each(&shapes, &results).collect::<Result<_, Error>>().map_err(|error| {
+                let outcomes = each(shapes, &results).collect::<Result<_, Error>>().map_err(|error| {
                     if state != TransactionState::Committed || token.is_none() || error.is_applied() {
                         return error;
                     }

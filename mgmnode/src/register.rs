@@ -1,6 +1,7 @@
 //! The replicated state: config, views, catalog, the cluster's log. Commands are applied in the log's order and give the same everywhere.
 
 mod sql_views;
+mod truncate;
 
 use std::{collections::BTreeMap, fmt};
 
@@ -340,6 +341,7 @@ impl Register {
                     CatalogChange::Advance { view, catalog } => self.advance(view, catalog),
                     CatalogChange::CreateView { view, replace } => self.create_view(view, replace),
                     CatalogChange::DropView(name) => self.drop_view(&name),
+                    CatalogChange::TruncateTable(name) => self.truncate(&name),
                 };
                 Applied::Catalog(origin, result)
             }
@@ -429,11 +431,7 @@ impl Register {
     fn create(&mut self, table: Table) -> Result<u64, Error> {
         let id = TableId(self.catalog.next_table.max(first_table(self.view().number)));
         let mut table = Table { id, version: 1, ..table };
-        let mut next = table.indexes.iter_mut().fold(id.0 + 1, number_index);
-        if let Some(copies) = &mut table.copies {
-            *copies = TableId(next);
-            next += 1;
-        }
+        let next = number_parts(&mut table);
         check(&table)?;
         if self.catalog.table(&table.name).is_some() {
             return Err(Error::new(ErrorCode::TableExists, format!("table `{}` already exists", table.name)));
@@ -579,7 +577,8 @@ impl Register {
 
     fn drop(&mut self, name: &str) -> Result<u64, Error> {
         let place = self.place(name)?;
-        self.catalog.tables.remove(place);
+        let dropped = self.catalog.tables.remove(place);
+        self.catalog.first_ids.remove(&dropped.id);
         Ok(self.changed())
     }
 }
@@ -604,6 +603,16 @@ pub(crate) fn stored_config(stored: &Stored) -> Option<ClusterConfig> {
 /// former one is refused.
 pub(crate) fn first_table(view: ViewNumber) -> u32 {
     1 + ((view.begun() % 2048) << 20)
+}
+
+/// Gives a table's indexes and internal tables the IDs that follow its own. Returns the next free ID.
+fn number_parts(table: &mut Table) -> u32 {
+    let mut next = table.indexes.iter_mut().fold(table.id.0 + 1, number_index);
+    if let Some(copies) = &mut table.copies {
+        *copies = TableId(next);
+        next += 1;
+    }
+    next
 }
 
 /// Numbers an index, and the table of its entries, from this number on; the next one.

@@ -38,7 +38,7 @@ impl ClusterVersion {
     pub const V4: ClusterVersion = ClusterVersion(4);
     /// Adds query scans and SQL views.
     pub const V5: ClusterVersion = ClusterVersion(5);
-    /// Adds the settings `transaction_memory`, `snapshot_memory` and `repeatable_read`.
+    /// Adds the settings `transaction_memory`, `snapshot_memory` and `repeatable_read`, and TRUNCATE as a catalog change.
     pub const V6: ClusterVersion = ClusterVersion(6);
     /// The oldest version that this build supports.
     pub const OLDEST: ClusterVersion = ClusterVersion::V3;
@@ -78,6 +78,10 @@ impl ClusterVersion {
             CatalogChange::AddColumns { columns, .. } => columns,
             CatalogChange::CreateView { .. } | CatalogChange::DropView(_) => {
                 return (self < ClusterVersion::V5).then(|| ("a view".into(), ClusterVersion::V5));
+            }
+            CatalogChange::TruncateTable(_) => {
+                return (self < ClusterVersion::V6)
+                    .then(|| ("truncating a table".into(), ClusterVersion::V6));
             }
             CatalogChange::DropTable(_)
             | CatalogChange::CreateIndex { .. }

@@ -1085,6 +1085,11 @@ pub struct Catalog {
     #[cbor(n(4), default)]
     #[serde(skip)]
     pub views: Vec<SqlView>,
+    /// For each table that has been truncated, by its present ID: the ID with which it was created. Requires cluster
+    /// version 6.
+    #[cbor(n(5), default)]
+    #[serde(skip)]
+    pub first_ids: std::collections::BTreeMap<TableId, TableId>,
 }
 
 /// An index that could not be built, and was dropped.
@@ -1226,6 +1231,9 @@ pub enum CatalogChange {
     /// Drop the SQL view of this name.
     #[n(8)]
     DropView(#[n(0)] String),
+    /// Replace the table of this name by an empty one with the same definition and new IDs. Requires cluster version 6.
+    #[n(9)]
+    TruncateTable(#[n(0)] String),
 }
 
 /// Whether it was done. By then every `up` data node knows the new catalog.

@@ -280,8 +280,11 @@ impl Thread {
             if watch.update(&mut identity).is_err() {
                 return Ok(());
             }
-            let items = self.items(&identity);
+            let tables = self.handle.tables().newest();
+            let items = self.items_in(&tables, &identity);
             let step = connection.step(self.handle.cluster_time(), items.as_deref());
+            // An idle connection must not keep an old catalog alive.
+            let tables = matches!(step, Step::Execute(_)).then_some(tables);
             // Only what is run needs them.
             let mut admitted = places.take().filter(|_| matches!(step, Step::Execute(_)));
             // What waits for its answer lets nothing that is answered wait. A client that does not read stays here.
@@ -318,7 +321,9 @@ impl Thread {
                         }
                     };
                     let options = Options { result_bytes: Some(RESULT_BYTES_MAX), ..Options::default() };
-                    let (results, held) = self.handle.execute_admitted(batch, options, admitted).await;
+                    let schema_of = |_, id| tables.as_ref()?.with_id(id);
+                    let (results, held) =
+                        self.handle.execute_following(batch, options, admitted, schema_of).await;
                     connection.executed(&results);
                     durations::MEMCACHED.ended(began, || slow(&connection, stream, &results));
                     drop(results);
@@ -339,15 +344,18 @@ impl Thread {
 
     /// The tables that somebody may use, as far as they are known now.
     fn items(&self, identity: &Identity) -> Bound {
-        let tables = self.handle.tables().newest();
+        self.items_in(&self.handle.tables().newest(), identity)
+    }
+
+    fn items_in(&self, tables: &Arc<Tables>, identity: &Identity) -> Bound {
         let mut items = self.items.borrow_mut();
-        if !Arc::ptr_eq(&items.0, &tables) {
+        if !Arc::ptr_eq(&items.0, tables) {
             *items = (tables.clone(), BTreeMap::new());
         }
         if let Some(bound) = items.1.get(&identity.grants).filter(|bound| bound.is_ok()) {
             return bound.clone();
         }
-        let permitted = Permitted { tables: &tables, identity };
+        let permitted = Permitted { tables, identity };
         let bound = Keyspace::new(&tables.prefixes, |name| permitted.table(name)).map(Rc::new);
         items.1.insert(identity.grants.clone(), bound.clone());
         bound

@@ -36,6 +36,7 @@ const FLUSH: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(
 
 /// What is on its way to a thread.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "a box would cost each message an allocation")]
 enum Mail {
     /// From the same process, or about a link.
     Said(Said),

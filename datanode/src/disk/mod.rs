@@ -212,6 +212,7 @@ pub struct Found {
 
 /// From the disk to the node.
 #[derive(Clone, PartialEq, Debug)]
+#[expect(clippy::large_enum_variant, reason = "the large variant occurs once, at startup")]
 pub enum Word {
     /// What can be restored; `None`: nothing.
     Found(Option<Found>),

@@ -17,6 +17,7 @@ use crate::{
 
 /// How far the disk is.
 #[derive(Debug, Default)]
+#[expect(clippy::large_enum_variant, reason = "the large variant occurs once, at startup")]
 enum Stage {
     /// What stands there is being looked through. Until then the node reports to nobody.
     #[default]

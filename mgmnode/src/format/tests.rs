@@ -145,7 +145,7 @@ fn rebuild() -> Command {
     let failed_builds =
         errors.map(|error| FailedBuild { table: TableId(30), index: "i".into(), error }).collect();
     let catalog =
-        Catalog { version: 7, tables: vec![table()], next_table: 60, failed_builds, views: Vec::new() };
+        Catalog { version: 7, tables: vec![table()], next_table: 60, failed_builds, ..Catalog::default() };
     Command::Rebuild { predecessor: ViewNumber(0), view: view(), catalog }
 }
 

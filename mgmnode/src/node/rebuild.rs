@@ -46,8 +46,8 @@ fn rebuilt(newest: &Catalog, view: ViewNumber) -> Option<Catalog> {
     let generation = u16::try_from(newest.version >> 48).ok()?.checked_add(1)?;
     let first = if newest.next_table == 0 { first_table(view) } else { newest.next_table };
     let next_table = first.checked_add(IDS_LEFT_OUT)?;
-    let (version, tables) = (u64::from(generation) << 48 | 1, newest.tables.clone());
-    Some(Catalog { version, tables, next_table, failed_builds: Vec::new(), views: newest.views.clone() })
+    let version = u64::from(generation) << 48 | 1;
+    Some(Catalog { version, next_table, failed_builds: Vec::new(), ..newest.clone() })
 }
 
 /// The command that gives these up, too.

@@ -225,6 +225,8 @@ fn was_done(catalog: &twofold_proto::message::Catalog, change: &CatalogChange, c
             code == ErrorCode::TableExists && catalog.view(&view.name) == Some(view)
         }
         CatalogChange::DropView(name) => code == ErrorCode::NoSuchTable && catalog.view(name).is_none(),
-        CatalogChange::EndBuild { .. } | CatalogChange::Advance { .. } => false,
+        CatalogChange::TruncateTable(_) | CatalogChange::EndBuild { .. } | CatalogChange::Advance { .. } => {
+            false
+        }
     }
 }

@@ -229,7 +229,10 @@ impl Twofold {
                 let results = results::each(&converted.shapes, &results);
                 Ok((pb::ExecuteResponse { results, epoch: epoch.0, token: token_bytes(token) }, held))
             }
-            (Answer::Failed(failure), _) => Err(failure),
+            (Answer::Failed(failure), _) => {
+                let used = converted.shapes.iter().map(|shape| &shape.schema);
+                Err(self.handle.tables().newest().explain(failure, used))
+            }
             (other, _) => Err(unexpected(&other)),
         }
     }
@@ -245,9 +248,9 @@ impl Twofold {
         let (done, held) = match converted.shapes.is_empty() {
             true => Default::default(),
             false => {
-                let (results, held) =
-                    self.handle.execute_admitted(converted.operations, options, Ok(admitted)).await;
-                (results::each(&converted.shapes, &results), held)
+                let (shapes, results, held) =
+                    self.handle.execute_assembled(converted, options, Ok(admitted)).await;
+                (results::each(&shapes, &results), held)
             }
         };
         let mut done = done.into_iter();

@@ -124,7 +124,7 @@ impl Scan {
         sent: &mut u64,
     ) -> Result<(), Status> {
         while let Some(Step { rows, count, held }) =
-            self.steps.next().await.map_err(|failure| status(&failure))?
+            self.steps.next_following().await.map_err(|failure| status(&failure))?
         {
             if sender.is_closed() {
                 break;

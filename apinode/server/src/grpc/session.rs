@@ -276,7 +276,10 @@ impl Session {
                 token: token_bytes(token),
                 age: timestamp,
             },
-            Answer::Failed(failure) => failed(request, transaction, &failure),
+            Answer::Failed(failure) => {
+                let used = sent.shapes.iter().map(|shape| &shape.schema);
+                failed(request, transaction, &self.handle.tables().newest().explain(failure, used))
+            }
             other => failed(request, transaction, &unexpected(&other)),
         };
         self.known.signer.sign(&mut response.token);

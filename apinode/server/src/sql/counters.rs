@@ -130,6 +130,19 @@ impl Counters {
         Ok(())
     }
 
+    /// Removes the counter of a table whose ID is no longer in use. A failure only leaves an unused row behind.
+    pub async fn discard(&self, handle: &Handle, table: &Schema) {
+        let tables = handle.tables().newest();
+        self.known.lock().unwrap_or_else(PoisonError::into_inner).remove(&(tables.version.begun, table.id));
+        if id_max(table).is_some()
+            && let Ok(schema) = tables.table(TABLE)
+            && let Ok(mut delete) = operation(schema, OperationKind::Delete, table, 0)
+        {
+            delete.row = None;
+            _ = run(handle, delete).await;
+        }
+    }
+
     /// The next id of each of these tables that has an AUTO_INCREMENT column.
     pub async fn next_ids(
         &self,

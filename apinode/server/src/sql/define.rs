@@ -28,6 +28,7 @@ use twofold_client::{handle::Handle, scan};
 use twofold_proto::{
     collation::Collation,
     error::{Error, ErrorCode},
+    format::ClusterVersion,
     key::encode_key,
     message::CatalogChange,
     operation::{Columns, Operation, OperationKind, ResultCode, ResultRef},
@@ -437,12 +438,23 @@ impl Runner {
         Ok(())
     }
 
-    /// Removes the rows that are there, each on its own, and resets the AUTO_INCREMENT counter.
+    /// Replaces a table by an empty one. Its AUTO_INCREMENT counter starts again, because counters belong to table IDs.
     async fn truncate(&mut self, name: &TableName) -> Result<u64, Stop> {
-        let tables = self.handle().tables().newest();
-        let Ok(schema) = tables.table(&name.catalog()) else {
-            return Err(SqlError::new(codes::NO_SUCH_TABLE, format!("Table '{name}' doesn't exist")).into());
-        };
+        let missing = || SqlError::new(codes::NO_SUCH_TABLE, format!("Table '{name}' doesn't exist"));
+        let schema = self.handle().tables().newest().table(&name.catalog()).map_err(|_| missing())?.clone();
+        if self.handle().cluster_version() < ClusterVersion::V6 {
+            return self.delete_all(name, &schema).await;
+        }
+        match changed(self.handle(), CatalogChange::TruncateTable(name.catalog())).await {
+            Err(error) if error.code == ErrorCode::NoSuchTable => return Err(missing().into()),
+            other => other?,
+        }
+        self.thread.server.counters.discard(self.handle(), &schema).await;
+        Ok(0)
+    }
+
+    /// TRUNCATE before cluster version 6: deletes each row on its own, and resets the AUTO_INCREMENT counter.
+    async fn delete_all(&mut self, name: &TableName, schema: &Arc<Schema>) -> Result<u64, Stop> {
         let table = BoundTable::new(name.clone(), None, schema.clone());
         let mut columns = schema.primary_key.clone();
         columns.sort_unstable();

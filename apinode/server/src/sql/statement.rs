@@ -29,9 +29,11 @@ use crate::{
 };
 
 /// How often a statement is bound, while tables change under it.
-const BIND_ATTEMPTS: u32 = 4;
-/// How long a catalog may take to come here that data nodes know already.
-const CATALOG_TIME: Duration = Duration::from_secs(1);
+const BIND_ATTEMPTS: u32 = 32;
+/// How long a statement waits for a newer catalog before each repetition without one. Either this node or a data node
+/// is behind, and the error does not always say which.
+const CATALOG_WAITS: [Duration; 3] =
+    [Duration::from_millis(10), Duration::from_millis(100), Duration::from_secs(1)];
 
 /// What a statement is made of.
 pub(crate) enum Source<'s> {
@@ -45,6 +47,8 @@ pub(crate) enum Source<'s> {
 struct Attempt {
     /// How many there may be, this one included.
     left: u32,
+    /// How many of [`CATALOG_WAITS`] have passed in vain.
+    waits: usize,
     /// The catalog's version.
     version: CatalogVersion,
     in_transaction: bool,
@@ -90,13 +94,13 @@ impl Runner {
             return Err(error.into());
         }
         let (version, in_transaction) = (self.version(), self.open.is_some());
-        let mut attempt = Attempt { left: BIND_ATTEMPTS, version, in_transaction };
+        let mut attempt = Attempt { left: BIND_ATTEMPTS, waits: 0, version, in_transaction };
         let template = match &source {
             Source::Text(text) if parameters.is_empty() => take_literals(text),
             _ => None,
         };
         loop {
-            let (planned, parameters) = match &template {
+            let (planned, values) = match &template {
                 Some((text, values)) => {
                     let planned = self.planned(&mut Source::Text(text), values, attempt.version).await;
                     // What is wrong is told of the statement as it was written.
@@ -121,9 +125,17 @@ impl Runner {
             self.presence.begins(running.began, command, &self.session.database, shown);
             self.yielded = running.began;
             self.time_limit = self.time_allowed(&statement, text).map(|time| running.began + time);
-            let result = self.run(&statement, parameters, output).await;
+            let result = self.run(&statement, values, output).await;
             self.time_limit = None;
             if !self.again(&mut attempt, &statement, &result, output).await {
+                let result = match result {
+                    Err(Stop::Failed(error))
+                        if error.code == codes::NO_SUCH_TABLE && uses_rows(&statement) =>
+                    {
+                        Err(Box::pin(self.explain_missing(&mut source, parameters, error)).await.into())
+                    }
+                    other => other,
+                };
                 running.end = match &result {
                     Ok(Outcome::Rows) => Some(Ok(output.rows)),
                     Ok(Outcome::Done(done)) => Some(Ok(done.affected)),
@@ -211,28 +223,48 @@ impl Runner {
         output: &mut Output<'_>,
     ) -> bool {
         let Err(Stop::Failed(error)) = result else { return false };
-        let is_of_rows = matches!(
-            statement,
-            Statement::Select(_)
-                | Statement::Insert(_)
-                | Statement::Update(_)
-                | Statement::Delete(_)
-                | Statement::Modify(_)
-        );
         let has_changed = [codes::TABLE_CHANGED, codes::NO_SUCH_TABLE].contains(&error.code);
         let is_over = attempt.in_transaction && self.open.is_none();
         attempt.left -= 1;
-        if attempt.left == 0 || !is_of_rows || !has_changed || is_over {
+        if attempt.left == 0 || !uses_rows(statement) || !has_changed || is_over {
             return false;
         }
-        if error.code == codes::TABLE_CHANGED {
-            // Data nodes know a newer catalog, so it is on its way.
-            let tables = self.handle().tables();
-            _ = time::timeout(CATALOG_TIME, tables.wait_for(attempt.version.next())).await;
-        }
-        let version = std::mem::replace(&mut attempt.version, self.version());
-        attempt.version > version && output.rewind()
+        let Some(&wait) = CATALOG_WAITS.get(attempt.waits) else { return false };
+        let newer = time::timeout(wait, self.handle().tables().wait_for(attempt.version.next())).await;
+        attempt.waits += usize::from(newer.is_err());
+        attempt.version = self.version();
+        // Binding again would forget a KILL QUERY that came meanwhile.
+        self.presence.check().is_ok() && output.rewind()
     }
+
+    /// The error of a statement that cannot be repeated after a data node has refused one of its table IDs. If all its
+    /// tables still exist, one was truncated.
+    async fn explain_missing(
+        &mut self,
+        source: &mut Source<'_>,
+        values: &[Datum],
+        error: SqlError,
+    ) -> SqlError {
+        if self.planned(source, values, self.version()).await.is_err() {
+            return error;
+        }
+        let error =
+            SqlError::new(codes::TABLE_CHANGED, "Table definition has changed, please retry transaction");
+        self.session.warnings = error_warnings(&error);
+        error
+    }
+}
+
+/// Whether a statement reads or writes rows of the tables that it was bound to.
+fn uses_rows(statement: &Statement) -> bool {
+    matches!(
+        statement,
+        Statement::Select(_)
+            | Statement::Insert(_)
+            | Statement::Update(_)
+            | Statement::Delete(_)
+            | Statement::Modify(_)
+    )
 }
 
 /// Whether each placeholder has its value.

@@ -27,7 +27,7 @@ use twofold_proto::{
 type Client = TwofoldClient<Channel>;
 
 /// Serves in a task of its own.
-async fn serve(handle: Handle) -> Channel {
+pub(crate) async fn serve(handle: Handle) -> Channel {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let statements = sql::Server::new(1, 10, sql::Settings::default());

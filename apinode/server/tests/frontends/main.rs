@@ -10,3 +10,4 @@ mod prefixes;
 mod real_mariadb;
 mod real_memcached;
 mod sql;
+mod truncate;

@@ -3,6 +3,7 @@
 mod dump;
 mod protocol;
 mod resources;
+mod truncate;
 mod views;
 
 use std::{

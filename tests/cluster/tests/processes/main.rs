@@ -16,8 +16,10 @@ mod operate;
 mod register;
 mod replies;
 mod sql;
+mod sql_session;
 mod tls;
 mod told;
+mod truncate;
 mod upgrade;
 
 use std::thread;

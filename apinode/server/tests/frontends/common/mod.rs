@@ -5,7 +5,7 @@ pub mod mysql;
 
 use std::{
     borrow::Cow,
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc, Mutex,
         atomic::{AtomicBool, AtomicUsize, Ordering},
@@ -26,6 +26,7 @@ use twofold_client::handle::{HandedOut, Handle, SharedTables, Submission, Tables
 use twofold_proto::{
     config::{Address, ClusterConfig, DataNodeConfig},
     error::{Error, ErrorCode},
+    format::ClusterVersion,
     ids::{
         Endpoint, Epoch, Incarnation, IndexId, NodeId, PartitionId, TableId, TransactionId, Version,
         ViewNumber, WorkerId,
@@ -100,6 +101,12 @@ pub struct Fake {
     entries: Vec<u8>,
     /// Errors for the requests to come.
     faults: Faults,
+    /// What its handle reports. From version 5 on, tests must avoid queries that scan.
+    pub version: ClusterVersion,
+    /// Tables that another API node truncates, one just before each of the next requests.
+    pub truncations: Arc<Mutex<Vec<&'static str>>>,
+    /// The IDs that truncated tables had.
+    retired: BTreeSet<TableId>,
     handed_out: HandedOut,
 }
 
@@ -133,6 +140,9 @@ impl Fake {
             open: BTreeMap::new(),
             entries: Vec::new(),
             faults: Faults::default(),
+            version: ClusterVersion::V3,
+            truncations: Arc::default(),
+            retired: BTreeSet::new(),
             handed_out: HandedOut::default(),
         };
         assert!(matches!(
@@ -178,6 +188,7 @@ impl Fake {
     pub fn start(mut self) -> Handle {
         let (handle, mut submissions) = Handle::new(self.tables.clone(), self.handed_out.clone());
         handle.serving().send_replace(true);
+        handle.set_cluster_version(self.version);
         tokio::spawn(async move {
             let submissions: &mut mpsc::Receiver<Submission> = &mut submissions;
             while let Some(submission) = submissions.recv().await {
@@ -224,7 +235,14 @@ impl Fake {
         if let Some(error) = fault {
             return Answer::Failed(error.into());
         }
+        let truncation = self.truncations.lock().unwrap().pop();
+        if let Some(name) = truncation {
+            self.truncate(name);
+        }
         match request {
+            Request::ScanStep { table, .. } | Request::RangeStep(RangeStep { table, .. })
+                if self.retired.contains(&table) => Answer::Failed(retired().into()),
+            Request::Change(CatalogChange::TruncateTable(name)) => self.truncate(&name),
             Request::Independent { operations, .. } => Answer::Operations(self.independent(&operations)),
             Request::Transaction { operations, .. } => {
                 let statement = Statement {
@@ -261,25 +279,11 @@ impl Fake {
                 true => Status::Decided(Outcome::Committed(EPOCH)),
                 false => Status::Decided(Outcome::Aborted),
             }),
-            Request::Change(CatalogChange::CreateTable(mut table)) => {
+            Request::Change(CatalogChange::CreateTable(table)) => {
                 if self.catalog.table(&table.name).is_some() || self.catalog.view(&table.name).is_some() {
                     return failed(ErrorCode::TableExists, format!("there is a table `{}`", table.name));
                 }
-                self.catalog.next_table += 1;
-                table.id = TableId(self.catalog.next_table);
-                for index in &mut table.indexes {
-                    self.catalog.next_table += 1;
-                    index.id = IndexId(self.catalog.next_table);
-                    if let Some(entries) = &mut index.entries {
-                        self.catalog.next_table += 1;
-                        *entries = TableId(self.catalog.next_table);
-                    }
-                }
-                if let Some(copies) = &mut table.copies {
-                    self.catalog.next_table += 1;
-                    *copies = TableId(self.catalog.next_table);
-                }
-                self.catalog.tables.push(table);
+                self.add_table(table);
                 self.define();
                 self.publish()
             }
@@ -330,6 +334,36 @@ impl Fake {
             Request::Inspect(_) => Answer::Inspected(Box::new(self.inspected())),
             Request::Change(other) => panic!("the fake cluster does not do {other:?}"),
         }
+    }
+
+    /// Adds a table to the catalog, with new IDs.
+    fn add_table(&mut self, mut table: Table) {
+                self.catalog.next_table += 1;
+                table.id = TableId(self.catalog.next_table);
+                for index in &mut table.indexes {
+                    self.catalog.next_table += 1;
+                    index.id = IndexId(self.catalog.next_table);
+                    if let Some(entries) = &mut index.entries {
+                        self.catalog.next_table += 1;
+                        *entries = TableId(self.catalog.next_table);
+                    }
+                }
+                if let Some(copies) = &mut table.copies {
+                    self.catalog.next_table += 1;
+                    *copies = TableId(self.catalog.next_table);
+                }
+                self.catalog.tables.push(table);
+    }
+
+    fn truncate(&mut self, name: &str) -> Answer {
+        let old = self.catalog.table(name).unwrap().clone();
+        let first = self.catalog.first_ids.remove(&old.id).unwrap_or(old.id);
+        self.retired.insert(old.id);
+        self.catalog.tables.retain(|table| table.id != old.id);
+        self.add_table(old);
+        self.catalog.first_ids.insert(self.catalog.table(name).unwrap().id, first);
+        self.define();
+        self.publish()
     }
 
     /// Data node 11 has all, in one worker, and node 12 is silent.
@@ -418,10 +452,14 @@ impl Fake {
         let mut results = Results::new(operations.count.into());
         let mut reader = Reader::new(&operations.bytes, "operations");
         for index in 0..usize::from(operations.count) {
+            let operation = OperationRef::parse(&mut reader).unwrap();
+            if self.retired.contains(&operation.table) {
+                results.fail(index, retired().into());
+                continue;
+            }
             self.commits += 1;
             // What a refusal says is in the result.
             self.open.insert(ALONE, Vec::new());
-            let operation = OperationRef::parse(&mut reader).unwrap();
             let (result, _) = self.run(index as u16, &operation, (ALONE, 1));
             match self.change_entries((ALONE, 1)) {
                 Ok(()) => results.set(index, &result),
@@ -449,6 +487,10 @@ impl Fake {
         let mut reader = Reader::new(&operations.bytes, "operations");
         for index in 0..usize::from(operations.count) {
             let operation = OperationRef::parse(&mut reader).unwrap();
+            if self.retired.contains(&operation.table) {
+                self.entries.clear();
+                return self.statement_failed(handle, number, whole, index as u16, retired());
+            }
             let (result, refusal) = self.run(index as u16, &operation, (handle, number));
             if let Some(refusal) = refusal.filter(|_| operation.kind != OperationKind::Read) {
                 let error = refusal.error(&self.schemas[&operation.table], Some(operation.key));
@@ -695,4 +737,9 @@ fn current<'a>(schema: &'a Schema, key: &'a [u8], stored: &'a Stored) -> Current
 
 fn failed(code: ErrorCode, text: impl Into<String>) -> Answer {
     Answer::Failed(Error::new(code, text).into())
+}
+
+/// What a data node answers to the old ID of a truncated table.
+fn retired() -> Error {
+    Error::new(ErrorCode::NoSuchTable, "the table with this number was dropped")
 }

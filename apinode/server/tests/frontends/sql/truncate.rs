@@ -1,0 +1,64 @@
+//! TRUNCATE as a catalog change, and statements that run into another node's.
+
+use twofold_proto::format::ClusterVersion;
+
+use super::{client_of, rows, serve, with_long_steps};
+use crate::common::Fake;
+
+#[test]
+fn truncate_replaces_the_table_without_reading_it() {
+    let mut fake = Fake::new();
+    fake.version = ClusterVersion::V6;
+    let sent = fake.sent();
+    let mut client = client_of(serve(fake, 10));
+    client.done("CREATE TABLE a (id INT AUTO_INCREMENT PRIMARY KEY, u INT UNIQUE) COMMENT 'kept'");
+    let definition = rows(&mut client, "SHOW CREATE TABLE a");
+    client.done(&format!("INSERT INTO a (u) VALUES (7){}", ", (NULL)".repeat(100)));
+    let before = sent.lock().unwrap().requests;
+    client.done("TRUNCATE a");
+    assert_eq!(sent.lock().unwrap().requests - before, 2, "the change, and deleting the old counter");
+    assert_eq!(rows(&mut client, "SHOW CREATE TABLE a"), definition);
+    client.done("INSERT INTO a (u) VALUES (7)");
+    assert_eq!(rows(&mut client, "SELECT * FROM a WHERE id = 1"), "1,7");
+    assert_eq!(client.query("INSERT INTO a (u) VALUES (7)").number(), 1062);
+    assert_eq!(client.query("TRUNCATE missing").number(), 1146);
+}
+
+#[test]
+fn statements_run_again_on_the_empty_table() {
+    let fake = Fake::new();
+    let truncations = fake.truncations.clone();
+    let mut client = client_of(serve(fake, 10));
+    client.done("CREATE VIEW v AS SELECT id FROM t");
+    for (statement, expected) in [
+        ("INSERT INTO t VALUES (1, 'a', 1)", "1"),
+        ("INSERT INTO t VALUES (1, 'a', 1), (2, 'b', 2)", "1 2"),
+        ("UPDATE t SET n = 0", ""),
+        ("DELETE FROM t WHERE id = 1", ""),
+        ("SELECT * FROM v", ""),
+    ] {
+        for (begin, end) in [("SET @a = 1", "SET @a = 1"), ("BEGIN", "COMMIT")] {
+            client.done("REPLACE INTO t VALUES (9, 'old', 9)");
+            client.done(begin);
+            // The second attempt runs into a truncation, too.
+            *truncations.lock().unwrap() = vec!["d.t"; if statement.ends_with("1)") { 6 } else { 1 }];
+            client.done(statement);
+            client.done(end);
+            assert_eq!(rows(&mut client, "SELECT id FROM v ORDER BY id"), expected, "{begin}; {statement}");
+        }
+    }
+}
+
+#[test]
+fn a_select_that_has_sent_rows_reports_the_change() {
+    let fake = with_long_steps();
+    let truncations = fake.truncations.clone();
+    let mut client = client_of(serve(fake, 10));
+    let values: Vec<String> = (0..5000).map(|id| format!("({id}, 'abcdefghij', 0)")).collect();
+    client.done(&format!("INSERT INTO t VALUES {}", values.join(",")));
+    // The result is much larger than the socket's buffers, so the scan waits for this client.
+    client.command(3, b"SELECT REPEAT(s, 2000) FROM t");
+    client.wait_for_answer();
+    truncations.lock().unwrap().push("d.t");
+    assert_eq!(client.heard().number(), 1412);
+}

@@ -1,0 +1,161 @@
+//! Following a table across TRUNCATE, which gives it a new ID.
+//!
+//! A truncated table keeps its columns and schema version, so an encoded operation stays valid once its table ID is
+//! replaced. Data nodes refuse the old ID without applying anything.
+
+use std::sync::Arc;
+
+use twofold_cluster_client::request::{Failure, Operations, Options, Results};
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    ids::TableId,
+    operation::OperationRef,
+    schema::Schema,
+    wire::Reader,
+};
+
+use crate::{
+    admission::Places,
+    assemble::{Assembled, Shape},
+    handle::{Handle, Held, Tables},
+};
+
+/// How often one request follows a truncation before it fails with [`ErrorCode::StaleSchema`].
+const ATTEMPTS: usize = 32;
+
+impl Tables {
+    /// The present table, if `old` has been truncated. A table that was dropped and created again is no successor.
+    pub fn successor(&self, old: &Schema) -> Option<&Arc<Schema>> {
+        if self.first_ids.is_empty() {
+            return None;
+        }
+        let present = self.table(&old.name).ok()?;
+        // IDs ascend, and the name has belonged to this table since its first ID was assigned.
+        let first = *self.first_ids.get(&present.id)?;
+        (first..present.id).contains(&old.id).then_some(present)
+    }
+
+    /// The table with this ID. Takes linear time.
+    pub fn with_id(&self, id: TableId) -> Option<&Arc<Schema>> {
+        self.names().filter_map(|name| self.table(name).ok()).find(|schema| schema.id == id)
+    }
+
+    /// Makes a data node's refusal of an old table ID a temporary error, unless one of the tables that the request
+    /// `used` is known to have been dropped.
+    pub fn explain<'s>(&self, failure: Failure, used: impl IntoIterator<Item = &'s Arc<Schema>>) -> Failure {
+        let exists = |old: &Arc<Schema>| {
+            self.successor(old).is_some() || self.table(&old.name).is_ok_and(|present| present.id == old.id)
+        };
+        if failure.error.code != ErrorCode::NoSuchTable || !used.into_iter().all(exists) {
+            return failure;
+        }
+        Failure { error: replaced(), ..failure }
+    }
+}
+
+fn replaced() -> Error {
+    Error::new(ErrorCode::StaleSchema, "a table was truncated or dropped during the request")
+}
+
+/// Whether a truncation may have caused this failure. Nothing was applied then.
+pub(crate) fn is_stale(failure: &Failure) -> bool {
+    matches!(failure.error.code, ErrorCode::NoSuchTable | ErrorCode::StaleSchema)
+}
+
+/// Parses operations that this process has encoded.
+fn parse(operations: &Operations) -> impl Iterator<Item = OperationRef<'_>> {
+    let mut reader = Reader::new(&operations.bytes, "operations");
+    (0..operations.count).map_while(move |_| OperationRef::parse(&mut reader).ok())
+}
+
+/// Addresses operations to the successors of truncated tables. Returns whether that changed any.
+pub(crate) fn redirect(operations: &mut Operations, shapes: &[Shape], tables: &Tables) -> bool {
+    if shapes.iter().all(|shape| tables.successor(&shape.schema).is_none()) {
+        return false;
+    }
+    let mut bytes = Vec::with_capacity(operations.bytes.len());
+    for (operation, shape) in parse(operations).zip(shapes) {
+        let table = tables.successor(&shape.schema).map_or(operation.table, |present| present.id);
+        OperationRef { table, ..operation }.encode(&mut bytes);
+    }
+    std::mem::replace(&mut operations.bytes, bytes) != operations.bytes
+}
+
+impl Handle {
+    /// Like [`Handle::execute_admitted`], but repeats the operations that fail because their table was truncated.
+    /// `schema_of` returns the table for which an operation was made, given the operation's position and table ID.
+    pub async fn execute_following<'s>(
+        &self,
+        operations: Operations,
+        options: Options,
+        places: Result<Places, Error>,
+        schema_of: impl Fn(usize, TableId) -> Option<&'s Arc<Schema>>,
+    ) -> (Results, Option<Held>) {
+        let first = self.execute_admitted(operations.clone(), options, places).await;
+        if first.0.iter().any(|result| result.is_err_and(is_stale)) {
+            return Box::pin(self.repeat_stale(&operations, options, first, schema_of)).await;
+        }
+        first
+    }
+
+    async fn repeat_stale<'s>(
+        &self,
+        operations: &Operations,
+        options: Options,
+        (mut results, mut held): (Results, Option<Held>),
+        schema_of: impl Fn(usize, TableId) -> Option<&'s Arc<Schema>>,
+    ) -> (Results, Option<Held>) {
+        let mut sent_to: Vec<TableId> = parse(operations).map(|operation| operation.table).collect();
+        for attempt in 0..=ATTEMPTS {
+            // The cluster client retries an independent operation until its catalog explains the failure.
+            let tables = self.tables().newest();
+            let (mut again, mut positions) = (Operations::default(), Vec::new());
+            for (position, operation) in parse(operations).enumerate() {
+                if results.get(position).is_err_and(is_stale)
+                    && let Some(old) = schema_of(position, operation.table)
+                    && let Some(present) = tables.successor(old)
+                    && present.id != sent_to[position]
+                {
+                    sent_to[position] = present.id;
+                    OperationRef { table: present.id, ..operation }.encode(&mut again.bytes);
+                    again.count += 1;
+                    positions.push(position);
+                }
+            }
+            if positions.is_empty() {
+                break;
+            }
+            let (repeated, _held) = match attempt {
+                ATTEMPTS => (Results::failed(positions.len(), &replaced().into()), None),
+                _ => self.execute(again, options).await,
+            };
+            results = merged(&results, &positions, &repeated);
+            held = Some(self.hold(results.bytes()));
+        }
+        (results, held)
+    }
+
+    /// Like [`Handle::execute_following`], for assembled operations. Also returns their shapes.
+    pub async fn execute_assembled(
+        &self,
+        Assembled { operations, shapes, .. }: Assembled,
+        options: Options,
+        places: Result<Places, Error>,
+    ) -> (Vec<Shape>, Results, Option<Held>) {
+        let schema_of = |position: usize, _| Some(&shapes[position].schema);
+        let (results, held) = self.execute_following(operations, options, places, schema_of).await;
+        (shapes, results, held)
+    }
+}
+
+/// Returns `results` with those at the ascending `positions` replaced by `repeated`.
+fn merged(results: &Results, positions: &[usize], repeated: &Results) -> Results {
+    let mut merged = Results::new(results.len());
+    for (position, earlier) in results.iter().enumerate() {
+        match positions.binary_search(&position).map_or(earlier, |index| repeated.get(index)) {
+            Ok(result) => merged.set(position, result),
+            Err(failure) => merged.fail(position, failure.clone()),
+        }
+    }
+    merged
+}

@@ -1,0 +1,107 @@
+//! TRUNCATE TABLE. Data nodes see one table dropped and another created, in the same version of the catalog.
+
+use twofold_proto::{
+    error::Error,
+    ids::TableId,
+    schema::{IndexState, Table},
+};
+
+use super::{Register, number_parts};
+
+impl Register {
+    pub(super) fn truncate(&mut self, name: &str) -> Result<u64, Error> {
+        let place = self.place(name)?;
+        let id = TableId(self.catalog.next_table);
+        let mut table = Table { id, ..self.catalog.tables[place].clone() };
+        // No row predates the new table's indexes, so unfinished builds and drops need no further steps.
+        table.indexes.retain(|index| !index.state.is_going());
+        table.indexes.iter_mut().for_each(|index| index.state = IndexState::Public);
+        let next = number_parts(&mut table);
+
+        // Tables are ordered by ID.
+        let old = self.catalog.tables.remove(place);
+        self.catalog.tables.push(table);
+        let earlier = self.catalog.first_ids.remove(&old.id);
+        self.catalog.first_ids.insert(id, earlier.unwrap_or(old.id));
+        if let Err(error) = self.check_size(&format!("the new IDs of table `{name}`")) {
+            self.catalog.first_ids.remove(&id);
+            self.catalog.first_ids.extend(earlier.map(|first| (old.id, first)));
+            self.catalog.tables.pop();
+            self.catalog.tables.insert(place, old);
+            return Err(error);
+        }
+        for failed in self.catalog.failed_builds.iter_mut().filter(|failed| failed.table == old.id) {
+            failed.table = id;
+        }
+        self.catalog.next_table = next;
+        Ok(self.changed())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use twofold_proto::{
+        error::ErrorCode,
+        format::ClusterVersion,
+        message::CatalogChange,
+        schema::{Column, ColumnType, Index},
+    };
+
+    use super::*;
+    use crate::testing::table;
+
+    fn register() -> Register {
+        let mut register = Register { version: ClusterVersion::V6, ..Register::default() };
+        let indexes = vec![Index::new("ordered", vec![]), Index::unique("unique", vec![1])];
+        register.create(Table { indexes, ..table("t") }.fully_replicated()).unwrap();
+        register.create(table("other")).unwrap();
+        register
+    }
+
+    #[test]
+    fn every_id_is_replaced_in_one_change() {
+        let mut register = register();
+        let stored =
+            |register: &Register| register.catalog.stored().map(|table| table.id.0).collect::<Vec<_>>();
+        assert_eq!(stored(&register), [1, 4, 5, 6]);
+        assert_eq!(register.truncate("t"), Ok(3));
+        assert_eq!(stored(&register), [6, 7, 10, 11]);
+        let indexes = register.catalog.table("t").unwrap().indexes.iter();
+        assert_eq!(
+            indexes.map(|index| (index.id.0, &*index.name)).collect::<Vec<_>>(),
+            [(8, "ordered"), (9, "unique")]
+        );
+        assert_eq!(register.truncate("missing").unwrap_err().code, ErrorCode::NoSuchTable);
+    }
+
+    #[test]
+    fn the_first_id_is_kept_until_the_table_is_dropped() {
+        let mut register = register();
+        register.truncate("t").unwrap();
+        register.truncate("t").unwrap();
+        assert_eq!(register.catalog.first_ids, [(TableId(12), TableId(1))].into());
+        assert_eq!(Register::decode(&register.encode()).as_ref(), Ok(&register));
+        register.drop("t").unwrap();
+        assert!(register.catalog.first_ids.is_empty());
+    }
+
+    #[test]
+    fn unfinished_schema_changes_are_not_lost() {
+        let mut register = register();
+        register.drop_index("t", "unique").unwrap();
+        register.create_index("t", Index::unique("new", vec![1])).unwrap();
+        register.add_columns("t", vec![Column::new("added", ColumnType::I64).nullable()]).unwrap();
+        register.truncate("t").unwrap();
+        let table = register.catalog.table("t").unwrap();
+        let indexes: Vec<_> = table.indexes.iter().map(|index| (&*index.name, index.state)).collect();
+        assert_eq!(indexes, [("ordered", IndexState::Public), ("new", IndexState::Public)]);
+        assert_eq!((table.version, table.newest_version()), (1, 2));
+    }
+
+    #[test]
+    fn truncating_needs_cluster_version_6() {
+        let change = CatalogChange::TruncateTable("t".into());
+        assert!(ClusterVersion::V5.objection(&change).unwrap().text.contains("requires cluster version 6"));
+        assert_eq!(ClusterVersion::V6.objection(&change), None);
+    }
+}
