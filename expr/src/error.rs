@@ -390,6 +390,12 @@ codes! {
     OUT_OF_SORT_MEMORY = 1038, "HY001";
     /// Prepared statements are of one statement.
     NOT_PREPARABLE = 1295, "HY000";
+    /// The name of a user lock is empty, NULL or not valid text.
+    USER_LOCK_WRONG_NAME = 3057, "42000";
+    /// Sessions wait for each other's user locks.
+    USER_LOCK_DEADLOCK = 3058, "HY000";
+    /// The name of a user lock is too long.
+    USER_LOCK_NAME_TOO_LONG = 4163, "42000";
 }
 
 /// An error that a client is told.

@@ -3,6 +3,7 @@
 pub use super::string::unhex;
 use super::{
     Context, Expr, common_type, compare::compare, evaluate::alternative, numeric, pattern, string, time,
+    user_lock,
 };
 use crate::{error::SqlError, types::SqlType, value::Datum};
 
@@ -159,6 +160,16 @@ functions! {
     SetInsertId = "last_insert_id", 1, 1, [Count];
     /// `LAST_INSERT_ID()`. The argument is the session's insert id before the statement.
     InsertId = "+ last_insert_id", 1, 1, [Any];
+    /// `GET_LOCK`. The first argument of each lock function is the call's position in the statement.
+    GetLock = "+ get_lock", 3, 3, [Any, Text, Count];
+    /// `RELEASE_LOCK`.
+    ReleaseLock = "+ release_lock", 2, 2, [Any, Text];
+    /// `RELEASE_ALL_LOCKS`.
+    ReleaseAllLocks = "+ release_all_locks", 1, 1, [Any];
+    /// `IS_FREE_LOCK`.
+    IsFreeLock = "+ is_free_lock", 2, 2, [Any, Text];
+    /// `IS_USED_LOCK`.
+    IsUsedLock = "+ is_used_lock", 2, 2, [Any, Text];
 }
 
 impl Function {
@@ -190,7 +201,8 @@ impl Function {
             Sign | Length | CharLength | Between | Part | SignedPart | DateDiff | Regexp | Field => {
                 SqlType::BIGINT
             }
-            SetInsertId | InsertId => SqlType::UNSIGNED,
+            GetLock | ReleaseLock | IsFreeLock => SqlType::BIGINT,
+            SetInsertId | InsertId | ReleaseAllLocks | IsUsedLock => SqlType::UNSIGNED,
             DateOf | LastDay => SqlType::Date,
             Later | Earlier | UnixTime | FromUnixTime | DateFormat => time::sql_type(self, types, arguments),
             Concat | ConcatWs | Upper | Lower | Substring | Left | Right | Trim | LTrim | RTrim | Replace
@@ -222,6 +234,9 @@ impl Function {
         match self {
             SetInsertId => set_insert_id(&values[0], context),
             InsertId => Ok(context.assigned_id().map_or_else(|| values[0].clone(), Datum::UInt)),
+            GetLock | ReleaseLock | ReleaseAllLocks | IsFreeLock | IsUsedLock => {
+                user_lock::call(self, values, context)
+            }
             _ if required.iter().any(Datum::is_null) => Ok(Datum::Null),
             Field => {
                 let place = values[1..].iter().position(|other| *other == values[0]);

@@ -17,6 +17,7 @@ pub mod store;
 mod string;
 mod time;
 pub mod typing;
+pub mod user_lock;
 
 use std::{
     cell::{Cell, RefCell},
@@ -278,6 +279,8 @@ pub struct Context<'a> {
     pub warnings: RefCell<Warnings>,
     /// Where a running statement keeps the value that it has given to `LAST_INSERT_ID()`.
     pub insert_id: Option<&'a Cell<Option<u64>>>,
+    /// A running statement's calls of GET_LOCK and its relatives.
+    pub user_locks: Option<&'a user_lock::Calls>,
     /// The values that are given, of all that the statement keeps.
     kept: Kept,
     /// The regular expression that was asked for last.
@@ -296,6 +299,7 @@ impl<'a> Context<'a> {
             no_auto_value_on_zero: false,
             warnings: RefCell::default(),
             insert_id: None,
+            user_locks: None,
             kept,
             pattern: RefCell::default(),
         }
@@ -320,6 +324,7 @@ impl<'a> Context<'a> {
             ignore: self.ignore.clone(),
             no_auto_value_on_zero,
             insert_id: self.insert_id,
+            user_locks: self.user_locks,
             ..Context::new(self.parameters, kept)
         })
     }

@@ -18,6 +18,7 @@ mod system;
 mod time_limit;
 mod tls;
 mod transaction;
+mod user_locks;
 mod users;
 mod views;
 
@@ -91,6 +92,8 @@ pub struct Server {
     auth: Arc<Authenticator>,
     pub(crate) connections: Connections,
     counters: Counters,
+    /// Distinguishes this process from other API nodes in the rows of user locks.
+    process: u64,
     statistics: statistics::Statistics,
     query_memory: usize,
     pub(crate) spill: Spill,
@@ -118,6 +121,7 @@ impl Server {
             auth,
             connections: Connections::default(),
             counters: Counters::new(),
+            process: user_locks::random_id(),
             statistics: statistics::Statistics::default(),
             statements: AtomicU64::new(0),
             errors: AtomicU64::new(0),

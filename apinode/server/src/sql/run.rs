@@ -10,7 +10,7 @@ use twofold_apinode::{
         budget::Kept,
         error::{SqlError, codes},
         exec::{Compiled, Entered},
-        expression::{Context, Level, Warnings},
+        expression::{Context, Level, Warnings, user_lock},
         parse::Parsed,
         session::{Identity, Isolation, OWN_DATABASE, Session},
         value::Datum,
@@ -31,6 +31,7 @@ use super::{
     define,
     output::Output,
     transaction::{Open, options, unknown_savepoint},
+    user_locks::UserLocks,
 };
 
 /// What a statement has come to.
@@ -62,6 +63,7 @@ pub(crate) struct Runner {
     pub(super) time_limit: Option<Instant>,
     /// When the running statement last let the thread's other connections run.
     pub(super) yielded: Instant,
+    pub(super) user_locks: UserLocks,
 }
 
 impl Runner {
@@ -82,6 +84,7 @@ impl Runner {
             deadline: None,
             time_limit: None,
             yielded: Instant::now(),
+            user_locks: UserLocks::default(),
         }
     }
 
@@ -146,6 +149,7 @@ impl Runner {
             // Nobody waits for what becomes of it.
             let _ = open.end(&self.thread.handle, End::Rollback).await;
         }
+        self.release_user_locks().await;
         self.session = self.session.with_defaults();
     }
 
@@ -193,10 +197,11 @@ impl Runner {
         output: &mut Output<'_>,
     ) -> Result<Outcome, Stop> {
         self.thread.server.statements.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-        let insert_id = Cell::new(None);
+        let (insert_id, lock_calls) = (Cell::new(None), user_lock::Calls::default());
         let mut context =
             Context::new(parameters, Kept::with_limit(self.share.clone(), self.session.query_memory()));
         context.insert_id = Some(&insert_id);
+        context.user_locks = Some(&lock_calls);
         context.no_auto_value_on_zero = self.session.no_auto_value_on_zero;
         let told = matches!(&**statement, Statement::Show(show) if **show == twofold_apinode::sql::bind::Show::Warnings);
         let entered = self.needs_transaction(statement, &context).then(|| self.enter());
@@ -204,6 +209,9 @@ impl Runner {
             None => self.dispatch(statement, &context, output).await,
             Some(limit) => Box::pin(self.dispatch_until(limit, statement, &context, output)).await,
         };
+        if lock_calls.pending().is_some() {
+            result = Box::pin(self.answer_lock_calls(&lock_calls, result, statement, &context, output)).await;
+        }
         if let Some(entered) = entered {
             result = self.leave(entered, result).await;
         }
@@ -437,6 +445,7 @@ impl Runner {
                 self.session.set(name, value.as_ref(), context)
             }
             Setting::User(name, value) => self.session.set_user(name, value.evaluate(&[], context)?),
+            Setting::Discard(value) => value.evaluate(&[], context).map(drop),
             Setting::Names(charset, collation) => {
                 self.session.set_names(charset, collation.as_deref(), context)
             }

@@ -88,6 +88,7 @@ impl Runner {
             None => self.share.take(1).await.map_err(SqlError::from)?,
             Some(_) => self.share.spend(1),
         }
+        self.user_locks.check()?;
         if let Err(error) = self.check_account(&mut source).await {
             self.session.warnings = error_warnings(&error);
             running.end = Some(Err(error.clone()));

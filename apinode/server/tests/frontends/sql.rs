@@ -4,6 +4,7 @@ mod dump;
 mod protocol;
 mod resources;
 mod truncate;
+mod user_locks;
 mod views;
 
 use std::{

@@ -8,7 +8,9 @@ use tokio::{
 use twofold_apinode::request::{Answer, Request};
 use twofold_apinode_server::memcached::Server;
 use twofold_client::{Cluster, Column, ColumnType, ErrorCode, Isolation, NewTable, Scan, Table};
-use twofold_grpc::v1::{self as pb, operation::Kind, twofold_client::TwofoldClient, value::Kind as ValueKind};
+use twofold_grpc::v1::{
+    self as pb, operation::Kind, twofold_client::TwofoldClient, value::Kind as ValueKind,
+};
 use twofold_proto::{config::MemcachedPrefix, message::CatalogChange};
 
 use crate::{
@@ -17,7 +19,9 @@ use crate::{
 };
 
 fn definition() -> NewTable {
-    let columns = NewTable::new("t").column(Column::new("id", ColumnType::U32)).column(Column::new("n", ColumnType::U32));
+    let columns = NewTable::new("t")
+        .column(Column::new("id", ColumnType::U32))
+        .column(Column::new("n", ColumnType::U32));
     columns.primary_key(["id"]).index("by_n", ["n"])
 }
 
@@ -46,8 +50,12 @@ fn a_table_handle_follows_truncation_but_not_recreation() {
 
         // Only the operations on the truncated table are repeated.
         truncate_next(3);
-        let results = cluster.batch([insert(&table, 1), other.read([&b"k"[..]]), insert(&table, 2)]).await.unwrap();
-        assert_eq!(results.iter().map(|result| result.as_ref().unwrap().changed).collect::<Vec<_>>(), [true, false, true]);
+        let results =
+            cluster.batch([insert(&table, 1), other.read([&b"k"[..]]), insert(&table, 2)]).await.unwrap();
+        assert_eq!(
+            results.iter().map(|result| result.as_ref().unwrap().changed).collect::<Vec<_>>(),
+            [true, false, true]
+        );
         assert_eq!(count(cluster.scan(&table).by_index("by_n", [2])).await, 1);
         truncate_next(2);
         cluster.transaction([insert(&table, 1)]).await.unwrap();
@@ -78,7 +86,13 @@ fn memcached_and_grpc_requests_are_repeated() {
         let truncations = fake.truncations.clone();
         let truncate_next = |name| truncations.lock().unwrap().push(name);
         let (prefix, table, key) = ("t:".into(), "t".into(), "id".into());
-        fake.tables().map_keys(&[MemcachedPrefix { prefix, table, key, values: vec!["n".into()], flags: None }]);
+        fake.tables().map_keys(&[MemcachedPrefix {
+            prefix,
+            table,
+            key,
+            values: vec!["n".into()],
+            flags: None,
+        }]);
         let handle = fake.start();
         Cluster::by_hand(handle.clone(), 100).create_table(definition()).await.unwrap();
 
@@ -92,16 +106,21 @@ fn memcached_and_grpc_requests_are_repeated() {
             while !reply.ends_with(b"END\r\n") {
                 assert!(stream.read_buf(&mut reply).await.unwrap() > 0);
             }
-            assert_eq!(String::from_utf8(reply).unwrap(), format!("STORED\r\nVALUE {key} 0 1\r\n5\r\nEND\r\n"));
+            assert_eq!(
+                String::from_utf8(reply).unwrap(),
+                format!("STORED\r\nVALUE {key} 0 1\r\n5\r\nEND\r\n")
+            );
         }
 
         let mut client = TwofoldClient::new(grpc::serve(handle).await);
         for mode in [pb::Mode::Independent, pb::Mode::Transaction] {
-            let row = ["id", "n"].map(|name| (name.to_owned(), pb::Value { kind: Some(ValueKind::UintValue(1)) }));
+            let row =
+                ["id", "n"].map(|name| (name.to_owned(), pb::Value { kind: Some(ValueKind::UintValue(1)) }));
             let insert = Kind::Insert(pb::Insert { row: row.into(), ..Default::default() });
             let operations = vec![pb::Operation { table: "t".into(), kind: Some(insert) }];
             truncate_next("t");
-            let response = client.execute(pb::ExecuteRequest { operations, mode: mode.into(), options: None }).await;
+            let response =
+                client.execute(pb::ExecuteRequest { operations, mode: mode.into(), options: None }).await;
             assert_eq!(response.unwrap().into_inner().results[0].error, None);
         }
         truncate_next("t");

@@ -60,6 +60,9 @@ impl Binder<'_> {
         if let Some(value) = self.of_session(&name, &plain)? {
             return Ok(value);
         }
+        if let Some(call) = self.user_lock_call(&name, function, &plain, names)? {
+            return Ok(call);
+        }
         if name == "values" && names.new_row {
             let [Ast::Identifier(column)] = plain[..] else {
                 return Err(SqlError::new(

@@ -63,6 +63,8 @@ pub enum Setting {
         /// Of all transactions to come, not of the next alone.
         session: bool,
     },
+    /// An expression of DO, which is evaluated only for its effects.
+    Discard(Expr),
 }
 
 /// What SHOW and DESCRIBE tell.

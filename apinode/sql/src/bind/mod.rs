@@ -33,6 +33,7 @@ mod subquery;
 #[cfg(test)]
 pub(crate) mod tests;
 mod union;
+mod user_lock;
 mod view;
 mod view_statement;
 mod view_write;
@@ -208,6 +209,7 @@ pub struct Binder<'a> {
     /// Whether what was bound holds for this moment of this session alone, and not for all that use the same database.
     pub volatile: Cell<bool>,
     copied: Cell<usize>,
+    calls_user_locks: Cell<bool>,
     expansion: expansion::Expansion,
     views: Option<&'a Views<'a>>,
     within: Option<&'a view::Within<'a>>,
@@ -232,6 +234,7 @@ impl<'a> Binder<'a> {
             parsed,
             volatile: Cell::new(false),
             copied: Cell::new(0),
+            calls_user_locks: Cell::new(false),
             expansion: expansion::Expansion::default(),
             views: None,
             within: None,
@@ -250,7 +253,12 @@ impl<'a> Binder<'a> {
             Syntax::Tree(statement) => {
                 let mut bound = self.statement(statement)?;
                 self.written_view.take().map_or(Ok(()), |view| view.retarget(&mut bound))?;
+                self.check_user_locks(&bound)?;
                 Ok(bound)
+            }
+            Syntax::Do(values) => {
+                let bind = |value| self.expr(value, &names::Names::none("field list")).map(Setting::Discard);
+                values.iter().map(bind).collect::<Result<_, _>>().map(Statement::Set)
             }
             Syntax::Analyze(names) => {
                 let table = |name| {

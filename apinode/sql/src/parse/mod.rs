@@ -45,11 +45,10 @@ const JOINS_MAX: usize = 256;
 const PLACEHOLDERS_MAX: usize = u16::MAX as usize;
 
 /// Statements of MySQL's that this version does not have and the parser might not know, by their first words.
-const REFUSED: [&str; 24] = [
+const REFUSED: [&str; 23] = [
     "load",
     "call",
     "handler",
-    "do",
     "rename",
     "flush",
     "reset",
@@ -83,6 +82,8 @@ pub enum Syntax {
     Analyze(Vec<ast::ObjectName>),
     /// CREATE VIEW or ALTER VIEW.
     View(Box<view::ViewDefinition>),
+    /// DO, with its expressions.
+    Do(Vec<ast::Expr>),
 }
 
 /// A statement as it was written.
@@ -215,6 +216,7 @@ pub fn parse(text: &str) -> Result<Parsed, SqlError> {
     let mut parser = Parser::new(&dialect).with_recursion_limit(DEPTH_MAX).with_tokens_with_locations(tokens);
     let statement = match &*first {
         "analyze" => tables::analyzed(&mut parser).map(Syntax::Analyze),
+        "do" => do_expressions(&mut parser).map(Syntax::Do),
         _ => parser.parse_statement().map(|statement| Syntax::Tree(Box::new(statement))),
     };
     let statement = statement.map_err(syntax)?;
@@ -224,6 +226,15 @@ pub fn parse(text: &str) -> Result<Parsed, SqlError> {
         return Err(syntax(ParserError::ParserError(text)));
     }
     Ok(Parsed { statement, placeholders, items, select_lists, partition_by, rows })
+}
+
+/// Parses DO. As in MySQL, its expressions may have aliases.
+fn do_expressions(parser: &mut Parser<'_>) -> Result<Vec<ast::Expr>, ParserError> {
+    parser.next_token();
+    parser.parse_comma_separated(|parser| match parser.parse_select_item()? {
+        ast::SelectItem::UnnamedExpr(expr) | ast::SelectItem::ExprWithAlias { expr, .. } => Ok(expr),
+        other => Err(ParserError::ParserError(format!("Expected: an expression, found: {other}"))),
+    })
 }
 
 pub(crate) fn syntax_error(detail: impl std::fmt::Display) -> SqlError {

@@ -21,6 +21,7 @@ mod tls;
 mod told;
 mod truncate;
 mod upgrade;
+mod user_locks;
 
 use std::thread;
 

@@ -37,13 +37,15 @@ impl Session {
         loop {
             let response = timeout(PATIENCE, self.responses.message()).await.expect("a response in time");
             let Ok(Some(response)) = response else { return Err(CLOSED) };
-            values.extend(response.rows.into_iter().flat_map(|row| row.values).map(|value| match value.kind {
-                Some(Kind::IntValue(number)) => number.to_string(),
-                Some(Kind::UintValue(number)) => number.to_string(),
-                Some(Kind::TextValue(text)) => text,
-                Some(Kind::NullValue(_)) | None => "NULL".into(),
-                other => panic!("{other:?}"),
-            }));
+            values.extend(response.rows.into_iter().flat_map(|row| row.values).map(
+                |value| match value.kind {
+                    Some(Kind::IntValue(number)) => number.to_string(),
+                    Some(Kind::UintValue(number)) => number.to_string(),
+                    Some(Kind::TextValue(text)) => text,
+                    Some(Kind::NullValue(_)) | None => "NULL".into(),
+                    other => panic!("{other:?}"),
+                },
+            ));
             if let Some(outcome) = response.outcome {
                 return outcome.error.map_or(Ok(values.join(",")), |error| Err(error.mysql_number));
             }

@@ -241,7 +241,10 @@ impl Fake {
         }
         match request {
             Request::ScanStep { table, .. } | Request::RangeStep(RangeStep { table, .. })
-                if self.retired.contains(&table) => Answer::Failed(retired().into()),
+                if self.retired.contains(&table) =>
+            {
+                Answer::Failed(retired().into())
+            }
             Request::Change(CatalogChange::TruncateTable(name)) => self.truncate(&name),
             Request::Independent { operations, .. } => Answer::Operations(self.independent(&operations)),
             Request::Transaction { operations, .. } => {
@@ -338,21 +341,21 @@ impl Fake {
 
     /// Adds a table to the catalog, with new IDs.
     fn add_table(&mut self, mut table: Table) {
+        self.catalog.next_table += 1;
+        table.id = TableId(self.catalog.next_table);
+        for index in &mut table.indexes {
+            self.catalog.next_table += 1;
+            index.id = IndexId(self.catalog.next_table);
+            if let Some(entries) = &mut index.entries {
                 self.catalog.next_table += 1;
-                table.id = TableId(self.catalog.next_table);
-                for index in &mut table.indexes {
-                    self.catalog.next_table += 1;
-                    index.id = IndexId(self.catalog.next_table);
-                    if let Some(entries) = &mut index.entries {
-                        self.catalog.next_table += 1;
-                        *entries = TableId(self.catalog.next_table);
-                    }
-                }
-                if let Some(copies) = &mut table.copies {
-                    self.catalog.next_table += 1;
-                    *copies = TableId(self.catalog.next_table);
-                }
-                self.catalog.tables.push(table);
+                *entries = TableId(self.catalog.next_table);
+            }
+        }
+        if let Some(copies) = &mut table.copies {
+            self.catalog.next_table += 1;
+            *copies = TableId(self.catalog.next_table);
+        }
+        self.catalog.tables.push(table);
     }
 
     fn truncate(&mut self, name: &str) -> Answer {

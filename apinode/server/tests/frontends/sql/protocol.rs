@@ -12,7 +12,7 @@ const FETCH: u8 = 0x1c;
 const RESET_CONNECTION: u8 = 0x1f;
 
 /// Every payload of the reply to a command. The reply to a COM_STATISTICS sent after it marks the end.
-fn exchange(client: &mut Client, command: u8, rest: &[u8]) -> Vec<Vec<u8>> {
+pub(super) fn exchange(client: &mut Client, command: u8, rest: &[u8]) -> Vec<Vec<u8>> {
     client.command(command, rest);
     client.send_raw(&[1, 0, 0, 0, 0x09]);
     std::iter::repeat_with(|| client.unnumbered_payload())
@@ -21,7 +21,7 @@ fn exchange(client: &mut Client, command: u8, rest: &[u8]) -> Vec<Vec<u8>> {
 }
 
 /// Executes the connection's first prepared statement, which has one placeholder.
-fn execute(client: &mut Client, cursor: bool, kind: u8, value: &[u8]) -> Vec<Vec<u8>> {
+pub(super) fn execute(client: &mut Client, cursor: bool, kind: u8, value: &[u8]) -> Vec<Vec<u8>> {
     exchange(client, EXECUTE, &[&[1, 0, 0, 0, cursor.into(), 1, 0, 0, 0, 0, 1, kind, 0], value].concat())
 }
 

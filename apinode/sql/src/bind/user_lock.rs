@@ -1,0 +1,65 @@
+//! GET_LOCK and its relatives. [`user_lock`] explains why only some statements can call them.
+
+use sqlparser::ast::{self, Expr as Ast};
+
+use super::{Binder, Given, Select, Statement, constant, names::Names};
+use crate::{
+    error::{SqlError, codes},
+    expression::{Expr, Function, user_lock},
+    value::Datum,
+};
+
+impl Binder<'_> {
+    /// Binds a call of a lock function. Returns `None` for other functions.
+    pub(super) fn user_lock_call(
+        &self,
+        name: &str,
+        call: &ast::Function,
+        arguments: &[&Ast],
+        names: &Names<'_>,
+    ) -> Result<Option<Expr>, SqlError> {
+        let function = match name {
+            "get_lock" => Function::GetLock,
+            "release_lock" => Function::ReleaseLock,
+            "release_all_locks" => Function::ReleaseAllLocks,
+            "is_free_lock" => Function::IsFreeLock,
+            "is_used_lock" => Function::IsUsedLock,
+            _ => return Ok(None),
+        };
+        if 1 + arguments.len() != function.arguments().0 {
+            let text = format!("Incorrect parameter count in the call to native function '{name}'");
+            return Err(SqlError::new(codes::WRONG_PARAMETER_COUNT, text));
+        }
+        let (None, [ast::ObjectNamePart::Identifier(ident)]) = (self.within, &call.name.0[..]) else {
+            return Err(user_lock::misplaced());
+        };
+        self.calls_user_locks.set(true);
+        let position = Datum::UInt(ident.span.start.line << 32 | ident.span.start.column);
+        let mut bound = vec![constant(&position)];
+        for argument in arguments {
+            bound.push(self.expr(argument, names)?);
+        }
+        self.call(function, bound, names).map(Some)
+    }
+
+    /// Refuses a statement that calls a lock function where it could run once per row, or after a write.
+    pub(super) fn check_user_locks(&self, statement: &Statement) -> Result<(), SqlError> {
+        match statement {
+            _ if !self.calls_user_locks.get() => Ok(()),
+            Statement::Set(_) => Ok(()),
+            Statement::Select(select) if reads_nothing(select) => Ok(()),
+            _ => Err(user_lock::misplaced()),
+        }
+    }
+}
+
+/// Whether neither a query nor any of its subqueries has a source of rows.
+fn reads_nothing(select: &Select) -> bool {
+    let given = select.given.iter().filter_map(|given| match given {
+        Given::Subquery(subquery) => Some(&subquery.select),
+        Given::Outer(_) => None,
+    });
+    let applied = select.applied.iter().chain(select.group.iter().flat_map(|group| &group.applied));
+    select.from.sources.is_empty()
+        && given.chain(applied.map(|apply| &apply.subquery.select)).all(reads_nothing)
+}
