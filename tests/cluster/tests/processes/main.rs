@@ -16,9 +16,12 @@ mod operate;
 mod register;
 mod replies;
 mod sql;
+mod sql_session;
 mod tls;
 mod told;
+mod truncate;
 mod upgrade;
+mod user_locks;
 
 use std::thread;
 
