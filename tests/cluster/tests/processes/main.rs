@@ -19,6 +19,7 @@ mod sql;
 mod sql_session;
 mod tls;
 mod told;
+mod transactions;
 mod truncate;
 mod upgrade;
 mod user_locks;
