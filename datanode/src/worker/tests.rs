@@ -350,7 +350,10 @@ impl Cluster {
                     }
                 }
             }
-            if moved.len() == before && bytes == 0 && !self.has_unwritten() {
+            let busy: Vec<usize> =
+                (0..self.nodes.len()).filter(|&node| self.nodes[node].worker.has_backlog()).collect();
+            busy.iter().for_each(|&node| self.step(node, Input::Timer));
+            if moved.len() == before && bytes == 0 && busy.is_empty() && !self.has_unwritten() {
                 return moved;
             }
         }
@@ -378,6 +381,9 @@ impl Cluster {
         link.wrote(bytes.len());
         let at = self.link(node, Endpoint::new(NodeId(0), WorkerId(0))).unwrap();
         self.deliver(node, at, &bytes);
+        while self.nodes[node].worker.has_backlog() {
+            self.step(node, Input::Timer);
+        }
     }
 
     /// What a node has sent to the client since the last time, views and time apart.

@@ -176,7 +176,7 @@ const LIMIT: ScanLimit = ScanLimit { rows: 3, bytes: usize::MAX / 2, visited: 7 
 
 fn program() -> Vec<u8> {
     let (mut program, filter) = (Vec::new(), FilterBuilder::new());
-    BodyRef { before: Projection::All, conditions: filter.filter(), ..BodyRef::default() }
+    BodyRef { before: Projection::Columns(&[0, 0, 1, 0]), conditions: filter.filter(), ..BodyRef::default() }
         .encode(&mut program);
     program
 }
