@@ -273,7 +273,11 @@ impl LockTable {
 
     /// Turns an exclusive lock without a pending write into a shared one, and says who can go on.
     pub fn downgrade(&mut self, id: LockId, woken: &mut Woken) {
-        self.slots.get_mut(id.0).holders.iter_mut().for_each(|holder| holder.mode = Mode::Shared);
+        let lock = self.slots.get_mut(id.0);
+        lock.holders.iter_mut().for_each(|holder| holder.mode = Mode::Shared);
+        if let Some(queue) = &mut lock.queue {
+            woken.observers.extend(std::mem::take(&mut queue.observers));
+        }
         self.grant(id, woken);
     }
 
