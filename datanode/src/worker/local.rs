@@ -201,6 +201,8 @@ pub(super) struct Statement {
     pub enters: bool,
     /// It stops at an operation that would wait for a lock.
     pub tentative: bool,
+    /// Whether the current operation has locked a key that the transaction did not hold before.
+    pub has_new_lock: bool,
     /// Operations left; each after a u16 index, but for independent writes.
     pub left: u16,
     /// Results so far: u16 index, u32 length, result.
@@ -360,6 +362,9 @@ impl Local {
             let here = self.partitions.get_mut(locks.key(lock).partition);
             here.expect("operations are counted before they run").locks.push(lock);
             self.bytes += LOCKED_KEY_BYTES;
+            if let Some(statement) = &mut self.statement {
+                statement.has_new_lock = true;
+            }
         }
     }
 }

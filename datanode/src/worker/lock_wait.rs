@@ -27,6 +27,8 @@ pub(super) enum Blocker {
     /// An exclusive lock, and the slot of its holder.
     Lock(LockId, u32),
     Range(RangeId),
+    /// An earlier write that waits for range locks, by the slot of its transaction.
+    Writer(u32),
     WriteSet(u32),
 }
 
@@ -56,6 +58,9 @@ impl Worker {
         match first {
             Blocker::Lock(lock, _) => self.locks.observe(lock, ticket),
             Blocker::Range(range) => self.ranges.observe(range, ticket),
+            Blocker::Writer(writer) => {
+                self.lock_waits.barred.get_mut(&writer).expect("it is barred").observers.insert(ticket);
+            }
             Blocker::WriteSet(write_set) => {
                 let write_set = self.write_sets.get_mut(write_set).expect("it is open");
                 write_set.interest().observers.insert(ticket);
@@ -114,7 +119,7 @@ impl Worker {
     pub(super) fn end_statement(&mut self, slot: u32) -> Option<Statement> {
         self.locals.get(slot)?.statement.as_ref()?;
         self.ranges.cancel(slot, &mut self.woken);
-        self.lock_waits.barred.remove(&slot);
+        self.unbar(slot);
         match self.take_wait(slot).map(|waiting| waiting.wait) {
             Some(Wait::Lock(lock)) => self.locks.cancel(lock, slot, &mut self.woken),
             Some(Wait::Decision(ticket)) => self.stop_observing(ticket),
@@ -128,6 +133,9 @@ impl Worker {
         match blockers[0] {
             Blocker::Lock(lock, _) => self.locks.forget(lock, ticket),
             Blocker::Range(range) => self.ranges.forget(range, ticket),
+            Blocker::Writer(writer) => {
+                self.lock_waits.barred.get_mut(&writer).map(|barred| barred.observers.remove(&ticket));
+            }
             Blocker::WriteSet(slot) => {
                 self.write_sets.get_mut(slot).into_iter().for_each(|set| set.forget(ticket))
             }
@@ -149,6 +157,7 @@ impl Worker {
                 let owner = |blocker: &Blocker| match *blocker {
                     Blocker::Lock(lock, holder) => self.locks.is_exclusive_to(lock, holder).then_some(holder),
                     Blocker::Range(range) => self.ranges.get(range).map(|lock| lock.owner),
+                    Blocker::Writer(writer) => self.lock_waits.barred.contains_key(&writer).then_some(writer),
                     Blocker::WriteSet(_) => None,
                 };
                 blockers.iter().filter_map(owner).collect()

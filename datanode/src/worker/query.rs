@@ -234,6 +234,7 @@ impl Worker {
                     let statement = local.statement.as_mut().expect("it goes on");
                     statement.left -= 1;
                     statement.done += 1;
+                    statement.has_new_lock = false;
                     if statement.bytes() > TRANSACTION_BYTES_MAX {
                         return Ran::Failed { operation: index, open: true, error: results_too_large() };
                     }
@@ -542,7 +543,12 @@ impl Worker {
                     }
                     return Ok(Ok(lock));
                 }
-                Acquired::Waits(lock) => return Ok(Err(Progress::Waits(Wait::Lock(lock)))),
+                Acquired::Waits(lock) => {
+                    // The key's holder may be waiting behind this write for a range.
+                    self.unbar(slot);
+                    self.wake();
+                    return Ok(Err(Progress::Waits(Wait::Lock(lock))));
+                }
                 Acquired::Wound(_) if self.finish_releases(key.partition) => {}
                 Acquired::Wound(younger) => {
                     let what = format!("the lock on {}", self.row_text(key));

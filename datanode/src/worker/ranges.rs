@@ -1,6 +1,8 @@
 //! Range locks: of the rows that a scan of a SERIALIZABLE transaction reads, so that nobody changes them or puts others among them until it has
 //! ended (`docs/transactions.md`). The scan itself reads committed rows as any other does.
 
+use std::collections::BTreeSet;
+
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{PartitionId, TransactionId},
@@ -15,11 +17,12 @@ use twofold_storage::{
     evaluate::CurrentRow,
     lock::{LockId, LockKey},
     range_lock::{RangeId, Rows},
+    store::Place,
 };
 
 use super::{
     Worker,
-    local::{Local, Taken},
+    local::{LOCKED_KEY_BYTES, Local, Taken},
     lock_wait::Blocker,
     pacing::LOCK_WORK,
     query::Progress,
@@ -33,9 +36,12 @@ const WRITES_EXAMINED_MAX: u32 = 8192;
 pub(super) struct Barred {
     /// The number of the first such range.
     since: u64,
-    lock: LockId,
+    place: Place,
+    key: Vec<u8>,
     /// The schema version and the body of the new row, unless it is deleted.
     row: Option<(u16, Vec<u8>)>,
+    /// Tickets of the range requests that wait for it.
+    pub observers: BTreeSet<u64>,
 }
 
 impl Worker {
@@ -148,11 +154,11 @@ impl Worker {
             && self.locals.get(slot).expect("it runs").options().table_locks == 0
         {
             for (&other, barred) in self.lock_waits.barred.iter().filter(|(_, barred)| barred.since <= id.1) {
-                let LockKey { table, partition, tag, key } = self.locks.key(barred.lock);
+                let (Place { table, partition, tag }, key) = (barred.place, &barred.key[..]);
                 let schema_version = barred.row.as_ref().map_or(0, |(version, _)| *version);
                 let row = barred.row.as_ref().map(|(_, body)| (ClusterTime(0), &body[..]));
                 if is_among(partition, &Image { table, schema_version, tag, key, row }) {
-                    writers.push(Blocker::Lock(barred.lock, other));
+                    writers.push(Blocker::Writer(other));
                 }
             }
         }
@@ -202,9 +208,10 @@ impl Worker {
         slot: u32,
         schema: &Schema,
         barring: &[RangeId],
-        write: (LockId, Option<&[u8]>),
+        (lock, body): (LockId, Option<&[u8]>),
     ) -> Option<Progress> {
-        let earlier = self.lock_waits.barred.remove(&slot);
+        let since = self.unbar(slot).unwrap_or(self.ranges.next_number());
+        self.wake();
         let local = self.locals.get(slot).expect("it runs");
         let is_tentative = local.statement.as_ref().is_some_and(|statement| statement.tentative);
         if !barring.is_empty() && (is_tentative || local.options().when_locked != WhenLocked::Wait) {
@@ -229,11 +236,35 @@ impl Worker {
             return None;
         }
         if self.locks.is_in_arrival_order() {
-            let since = earlier.map_or(self.ranges.next_number(), |earlier| earlier.since);
-            let row = write.1.map(|body| (schema.version as u16, body.to_vec()));
-            self.lock_waits.barred.insert(slot, Barred { since, lock: write.0, row });
+            let LockKey { table, partition, tag, key } = self.locks.key(lock);
+            let (place, key) = (Place { table, partition, tag }, key.to_vec());
+            let row = body.map(|body| (schema.version as u16, body.to_vec()));
+            self.lock_waits
+                .barred
+                .insert(slot, Barred { since, place, key, row, observers: BTreeSet::new() });
+            self.release_if_new(slot, lock, partition);
         }
         Some(Progress::Waits(self.await_end(slot, blockers)))
+    }
+
+    /// Gives up the key that a barred write has just locked. The range's owner probably wants to change the same row, and would
+    /// deadlock with the write.
+    fn release_if_new(&mut self, slot: u32, lock: LockId, partition: PartitionId) {
+        let local = self.locals.get_mut(slot).expect("it runs");
+        if std::mem::take(&mut local.statement.as_mut().expect("it runs").has_new_lock) {
+            let here = local.partitions.get_mut(partition).expect("it has the lock");
+            assert_eq!(here.locks.pop(), Some(lock), "the newest lock is the last");
+            local.bytes -= LOCKED_KEY_BYTES;
+            self.locks.release(lock, slot, &mut self.woken);
+            self.wake();
+        }
+    }
+
+    /// Ends a write's wait for ranges, and returns its [`Barred::since`]. Others may have to be [woken](Self::wake).
+    pub(super) fn unbar(&mut self, slot: u32) -> Option<u64> {
+        let barred = self.lock_waits.barred.remove(&slot)?;
+        self.woken.observers.extend(barred.observers);
+        Some(barred.since)
     }
 
     /// The slot of the transaction that holds table locks for this one.
