@@ -77,6 +77,34 @@ pub enum Mutation {
     QueryAllPartitions,
     /// A step of a query scan does not wait for write sets that may be committed already.
     QueryThroughPrepared,
+    /// A snapshot does not wait for a single-partition write set that its worker coordinates.
+    SnapshotPassesLocalWrite,
+    /// A seal does not raise the worker's epoch.
+    SealKeepsEpoch,
+    /// A worker answers for a snapshot whose pin it has dropped.
+    AnswerWithoutPin,
+    /// Deleted rows are not retained for snapshots.
+    ForgetVersions,
+    /// Retained row versions get no index entries.
+    ForgetVersionEntries,
+    /// A snapshot can read an index that is newer than its pin.
+    ReadNewIndex,
+    /// A blocked statement keeps the locks of its later operations.
+    SkipYield,
+    /// A deadlock victim is aborted without a second visit to the other waits of its cycle.
+    SkipCycleConfirmation,
+    /// Deadlock probes do not follow waits that involve range locks.
+    IgnoreRangeWaits,
+    /// A write keeps the lock on its key while it waits for a range.
+    KeepBarredKey,
+    /// A worker does all the work of a large transaction at once.
+    SkipPacing,
+    /// A replica applies a small write set before an earlier large one.
+    OvertakeUnapplied,
+    /// A partition is copied to a joining node although a committed write set is not applied yet.
+    CopyUnapplied,
+    /// A checkpoint does not wait for committed write sets to be applied.
+    CheckpointUnapplied,
 }
 
 impl Mutation {
@@ -117,5 +145,19 @@ impl Mutation {
         Mutation::MigrateBeforeFinalize,
         Mutation::QueryAllPartitions,
         Mutation::QueryThroughPrepared,
+        Mutation::SnapshotPassesLocalWrite,
+        Mutation::SealKeepsEpoch,
+        Mutation::AnswerWithoutPin,
+        Mutation::ForgetVersions,
+        Mutation::ForgetVersionEntries,
+        Mutation::ReadNewIndex,
+        Mutation::SkipYield,
+        Mutation::SkipCycleConfirmation,
+        Mutation::IgnoreRangeWaits,
+        Mutation::KeepBarredKey,
+        Mutation::SkipPacing,
+        Mutation::OvertakeUnapplied,
+        Mutation::CopyUnapplied,
+        Mutation::CheckpointUnapplied,
     ];
 }

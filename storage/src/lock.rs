@@ -170,6 +170,9 @@ impl Lock {
 pub struct LockTable {
     slots: Slots,
     in_arrival_order: bool,
+    /// For the simulator: how often a lock was requested, prepared or released.
+    #[cfg(feature = "mutations")]
+    pub operations: u64,
 }
 
 impl LockTable {
@@ -222,6 +225,10 @@ impl LockTable {
 
     /// Asks for a lock. An owner has at most one request waiting.
     pub fn acquire(&mut self, key: &LockKey<'_>, owner: Owner, mode: Mode, age: Age) -> Acquired {
+        #[cfg(feature = "mutations")]
+        {
+            self.operations += 1;
+        }
         let id = self.find(key).unwrap_or_else(|| LockId(self.slots.insert(key)));
         let lock = self.slots.get_mut(id.0);
         if lock.holders.iter().any(|holder| holder.owner == owner && holder.mode >= mode) {
@@ -317,6 +324,10 @@ impl LockTable {
     /// # Panics
     /// Panics if somebody holds it.
     pub fn hold_prepared(&mut self, key: &LockKey<'_>, owner: Owner, age: Age, pending: u32) -> LockId {
+        #[cfg(feature = "mutations")]
+        {
+            self.operations += 1;
+        }
         let id = self.find(key).unwrap_or_else(|| LockId(self.slots.insert(key)));
         let lock = self.slots.get_mut(id.0);
         assert!(
@@ -330,6 +341,10 @@ impl LockTable {
 
     /// From now on the owner's hold cannot be wounded.
     pub fn set_prepared(&mut self, id: LockId, owner: Owner) {
+        #[cfg(feature = "mutations")]
+        {
+            self.operations += 1;
+        }
         let lock = self.slots.get_mut(id.0);
         let holder = lock.holders.iter_mut().find(|holder| holder.owner == owner);
         holder.expect("only a holder prepares").prepared = true;
@@ -337,6 +352,10 @@ impl LockTable {
 
     /// Gives the owner's hold up, and says who can go on.
     pub fn release(&mut self, id: LockId, owner: Owner, woken: &mut Woken) {
+        #[cfg(feature = "mutations")]
+        {
+            self.operations += 1;
+        }
         let lock = self.slots.get_mut(id.0);
         let Some(place) = lock.holders.iter().position(|holder| holder.owner == owner) else { return };
         let holder = lock.holders.swap_remove(place);

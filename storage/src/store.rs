@@ -387,7 +387,10 @@ impl Store {
                 return;
             }
             self.expiring -= u64::from(stored.expiry().0 != 0);
-            if self.versions.covers(table) {
+            let is_retained = self.versions.covers(table);
+            #[cfg(feature = "mutations")]
+            let is_retained = is_retained && (content.is_some() || !self.versions.skips_deleted);
+            if is_retained {
                 self.versions.retain(Place { table, partition, tag }, stored, version.epoch);
             }
         }

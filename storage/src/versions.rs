@@ -141,6 +141,12 @@ pub struct Versions {
     bytes: usize,
     bytes_max: usize,
     expired: u64,
+    /// Deliberate fault: versions get no index entries.
+    #[cfg(feature = "mutations")]
+    pub skips_entries: bool,
+    /// Deliberate fault: deleted rows are not retained.
+    #[cfg(feature = "mutations")]
+    pub skips_deleted: bool,
 }
 
 impl Versions {
@@ -259,6 +265,10 @@ impl Versions {
         pin.rows.push(old.clone());
         let table = self.tables.entry(place.table).or_default();
         self.bytes += old.cell.len() + ROW_OVERHEAD + table.by_place.insert(old.position(), &old);
+        #[cfg(feature = "mutations")]
+        if self.skips_entries {
+            return;
+        }
         if let Some(schema) = self.schemas.get(&place.table) {
             for index in &schema.indexes {
                 let Some(entry) = entry(schema, index.id, &old) else { continue };

@@ -63,6 +63,8 @@ impl Worker {
         let all_rows = rows * u64::from(header.participants);
         let is_small = all_rows <= 1 || all_rows * ROW_WORK <= 16 * self.pacing.pace.least;
         let overtakes = self.unapplied.has(header.partition) && !self.serves(header.partition);
+        #[cfg(feature = "mutations")]
+        let overtakes = overtakes && !self.mutated(crate::mutation::Mutation::OvertakeUnapplied);
         rows == 0 || (is_small && !overtakes)
     }
 
@@ -123,6 +125,10 @@ impl Worker {
         for image in group {
             if self.keeps(image.table, image.schema_version) {
                 self.store.apply(partition, version, &image);
+                #[cfg(feature = "mutations")]
+                {
+                    self.observed.work += 1;
+                }
             }
         }
         self.pacing.applied += work;

@@ -173,7 +173,10 @@ impl Worker {
             sent += 1;
             let partition = copy.partition;
             // Its rows lack commits that the joining node will not get otherwise. The next tick tries again.
-            if self.unapplied.has(partition) {
+            let is_behind = self.unapplied.has(partition);
+            #[cfg(feature = "mutations")]
+            let is_behind = is_behind && self.mutation != Some(crate::mutation::Mutation::CopyUnapplied);
+            if is_behind {
                 return;
             }
             let (store, mut kept) = (&self.store, Vec::new());

@@ -52,7 +52,7 @@ impl Worker {
         }
     }
 
-    fn lock_wait(&self, slot: u32) -> Option<LockWait> {
+    pub(super) fn lock_wait(&self, slot: u32) -> Option<LockWait> {
         let local = self.locals.get(slot)?;
         let number = local.waiting().filter(|waiting| waiting.wait != Wait::Turn)?.number;
         // The client retries an independent write unnoticed, which makes it the best victim.
@@ -67,6 +67,12 @@ impl Worker {
     /// Extends a probe's path by the wait of a local transaction, and visits its blockers.
     fn follow(&mut self, number: u64, path: &mut Vec<LockWait>, slot: u32) {
         let Some(wait) = self.lock_wait(slot) else { return };
+        #[cfg(feature = "mutations")]
+        if self.mutated(crate::mutation::Mutation::IgnoreRangeWaits)
+            && self.lock_waits.barred.contains_key(&slot)
+        {
+            return;
+        }
         if path.len() >= CYCLE_MAX || path.iter().any(|earlier| earlier.transaction == wait.transaction) {
             return;
         }
@@ -120,6 +126,13 @@ impl Worker {
     }
 
     pub(super) fn on_cycle(&mut self, mut order: CycleOrd) {
+        #[cfg(feature = "mutations")]
+        {
+            self.record_waits();
+            if self.mutated(crate::mutation::Mutation::SkipCycleConfirmation) {
+                order.confirmed = order.cycle.len() - 1;
+            }
+        }
         while let Some(&wait) = order.cycle.get(order.confirmed) {
             if wait.worker != self.own {
                 if let Some(&link) = self.data_links.get(&wait.worker) {
@@ -137,6 +150,8 @@ impl Worker {
             let Some(slot) = self.waiting_slot(wait.transaction).filter(still_waits) else { return };
             if order.confirmed == order.cycle.len() {
                 self.counters.deadlocks += 1;
+                #[cfg(feature = "mutations")]
+                self.observed.cycles.push(order.cycle.clone());
                 let text = format!(
                     "deadlock of {} transactions while waiting for {}",
                     order.cycle.len(),

@@ -45,6 +45,12 @@ pub(super) struct LockWaits {
 }
 
 impl LockWaits {
+    /// The slots of the waiting transactions.
+    #[cfg(feature = "mutations")]
+    pub fn slots(&self) -> impl Iterator<Item = u32> {
+        self.deadlines.iter().map(|(_, slot)| *slot)
+    }
+
     pub fn next_deadline(&self) -> Option<Time> {
         self.deadlines.first().map(|(deadline, _)| *deadline)
     }

@@ -29,6 +29,7 @@
 //! | `enter` | unique indexes that come to tables with rows |
 //! | `epoch` | what the worker is done with; housekeeping |
 //! | `inspect` | what it tells people of itself |
+//! | `observe` | what the simulator's checks need to see |
 //! | `tables` | what it tells of each table in the metrics |
 
 mod ahead;
@@ -44,6 +45,8 @@ mod inspect;
 mod local;
 mod lock_wait;
 mod memory;
+#[cfg(feature = "mutations")]
+mod observe;
 mod outcome;
 mod pacing;
 mod participant;
@@ -100,6 +103,8 @@ use crate::{
 };
 use coordinator::Coordinated;
 use local::Local;
+#[cfg(feature = "mutations")]
+pub use observe::{Observed, WaitEdge};
 use outcome::{Disowned, Outcomes};
 pub use pacing::Pace;
 use partition::Partition;
@@ -363,6 +368,8 @@ pub struct Worker {
     /// For the simulator: how many write sets it has confirmed; by partition, the last one's number, and under which view.
     #[cfg(feature = "mutations")]
     confirmed: (u64, BTreeMap<PartitionId, (u64, ViewNumber)>),
+    #[cfg(feature = "mutations")]
+    observed: Observed,
     effects: Vec<Effect>,
     counters: Counters,
     #[cfg(feature = "mutations")]
@@ -452,6 +459,8 @@ impl Worker {
             table_sums: RefCell::default(),
             #[cfg(feature = "mutations")]
             confirmed: Default::default(),
+            #[cfg(feature = "mutations")]
+            observed: Observed::default(),
             effects: Vec::new(),
             counters: Counters::default(),
             #[cfg(feature = "mutations")]
@@ -485,7 +494,7 @@ impl Worker {
         self.complete
     }
 
-    /// Whether nothing is under way: no loading, transaction, write set, question, copy. For the simulator.
+    /// Whether nothing is under way: no loading, transaction, lock, write set, question, copy or snapshot. For the simulator.
     pub fn is_idle(&self) -> bool {
         self.redo.loaded
             && self.locals.is_empty()
@@ -496,6 +505,10 @@ impl Worker {
             && self.tasks.is_empty()
             && self.pacing.is_idle()
             && !self.has_backlog()
+            && self.snapshots.len() == 0
+            && self.store.versions().bytes() == 0
+            && self.locks.is_empty()
+            && self.ranges.is_empty()
     }
 
     /// Whether it serves this partition as its primary, but for the lease. For the simulator.
@@ -543,6 +556,9 @@ impl Worker {
         if self.mutated(crate::mutation::Mutation::AskUnbuiltIndex) {
             self.store.answer_by_unbuilt_indexes();
         }
+        self.store.versions_mut().skips_entries =
+            self.mutated(crate::mutation::Mutation::ForgetVersionEntries);
+        self.store.versions_mut().skips_deleted = self.mutated(crate::mutation::Mutation::ForgetVersions);
     }
 
     /// Whether a deliberate fault is at work.

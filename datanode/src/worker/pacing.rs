@@ -130,6 +130,10 @@ impl Pacing {
 impl Worker {
     /// Changes the sizes of its slices. For the simulator.
     pub fn set_pace(&mut self, pace: Pace) {
+        #[cfg(feature = "mutations")]
+        if self.mutated(crate::mutation::Mutation::SkipPacing) {
+            return;
+        }
         self.pacing.pace = pace;
     }
 

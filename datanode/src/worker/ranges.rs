@@ -250,6 +250,10 @@ impl Worker {
     /// Gives up the key that a barred write has just locked. The range's owner probably wants to change the same row, and would
     /// deadlock with the write.
     fn release_if_new(&mut self, slot: u32, lock: LockId, partition: PartitionId) {
+        #[cfg(feature = "mutations")]
+        if self.mutated(crate::mutation::Mutation::KeepBarredKey) {
+            return;
+        }
         let local = self.locals.get_mut(slot).expect("it runs");
         if std::mem::take(&mut local.statement.as_mut().expect("it runs").has_new_lock) {
             let here = local.partitions.get_mut(partition).expect("it has the lock");

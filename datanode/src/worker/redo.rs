@@ -293,11 +293,11 @@ impl Worker {
             FromDisk::Checkpoint => {
                 self.hand_over(0);
                 let newest = self.epoch.max(self.redo.restored);
-                self.redo.checkpoint = Some(Walk {
-                    newest,
-                    withheld: (!self.unapplied.is_empty()).then_some(0),
-                    ..Walk::default()
-                });
+                let withheld = (!self.unapplied.is_empty()).then_some(0);
+                #[cfg(feature = "mutations")]
+                let withheld =
+                    withheld.filter(|_| !self.mutated(crate::mutation::Mutation::CheckpointUnapplied));
+                self.redo.checkpoint = Some(Walk { newest, withheld, ..Walk::default() });
                 let message = ToDisk::Begin(self.own.worker, self.store.used_bytes());
                 self.effects.push(Effect::Disk(message));
             }

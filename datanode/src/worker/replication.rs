@@ -448,6 +448,10 @@ impl Worker {
             for image in images(header, encoded).take_while(|_| applies) {
                 if self.keeps(image.table, image.schema_version) {
                     self.store.apply(header.partition, version, &image);
+                    #[cfg(feature = "mutations")]
+                    {
+                        self.observed.work += 1;
+                    }
                 }
             }
             self.log_commit(header, epoch, encoded);

@@ -121,6 +121,9 @@ impl Worker {
             return Err(Malformed("SealReq: epoch"));
         }
         snapshot.moment = Some(Moment { epoch, time });
+        #[cfg(feature = "mutations")]
+        let epoch =
+            if self.mutated(crate::mutation::Mutation::SealKeepsEpoch) { Epoch::default() } else { epoch };
         self.epoch = self.epoch.max(epoch.next());
         if let Some(link) = self.client_link(client).filter(|_| confirm) {
             link.send(Kind::SealConf as u8, 0, |out| out.put_u64(pin));
@@ -170,6 +173,12 @@ impl Worker {
             Some(Snapshot { pin, moment: Some(moment), .. }) if self.store.versions().is_pinned(*pin) => {
                 return Ok(*moment);
             }
+            #[cfg(feature = "mutations")]
+            Some(Snapshot { moment: Some(moment), .. })
+                if self.mutated(crate::mutation::Mutation::AnswerWithoutPin) =>
+            {
+                return Ok(*moment);
+            }
             Some(Snapshot { moment: Some(_), .. }) => {
                 format!(
                     "the snapshot is too old: the rows changed since then exceeded snapshot_memory on node {node}"
@@ -196,6 +205,8 @@ impl Worker {
                 format!("the snapshot does not include table `{}`", name()),
             ));
         }
+        #[cfg(feature = "mutations")]
+        let index = index.filter(|_| !self.mutated(crate::mutation::Mutation::ReadNewIndex));
         let is_readable =
             |id: u32| self.snapshots.readable_since.get(&id).is_some_and(|since| *since <= snapshot.catalog);
         if is_readable(table.0) && index.is_none_or(|index| is_readable(index.0)) {
@@ -287,6 +298,14 @@ impl Worker {
                 .filter(|slot| self.write_sets.get(*slot).is_some_and(is_awaited))
                 .collect(),
         };
+        #[cfg(feature = "mutations")]
+        let awaited: Vec<u32> = awaited
+            .into_iter()
+            .filter(|&slot| {
+                !self.mutated(crate::mutation::Mutation::SnapshotPassesLocalWrite)
+                    || self.may_be_committed(slot)
+            })
+            .collect();
         if !awaited.is_empty() {
             self.counters.snapshot_waits += 1;
             self.observe_all(client, Kind::SnapshotReq, None, body, awaited);

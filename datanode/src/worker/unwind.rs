@@ -219,6 +219,10 @@ impl Worker {
         let Some(slot) = self.local_of(coordinator, order.transaction) else { return };
         let extra = self.locals.get_mut(slot).and_then(|local| local.extra.as_mut());
         let steps = extra.map(|extra| std::mem::take(&mut extra.steps)).unwrap_or_default();
+        #[cfg(feature = "mutations")]
+        if self.mutated(crate::mutation::Mutation::SkipYield) {
+            return self.yield_writes_only(slot, &steps, order.from);
+        }
         for step in steps.into_iter().rev().take_while(|step| step.index >= order.from) {
             let has_later = |here: &LocalPartition| here.writes.len() > step.writes;
             while self
@@ -243,6 +247,17 @@ impl Worker {
             }
         }
         self.wake();
+    }
+
+    /// [`Mutation::SkipYield`](crate::mutation::Mutation::SkipYield).
+    #[cfg(feature = "mutations")]
+    fn yield_writes_only(&mut self, slot: u32, steps: &[super::local::Step], from: u16) {
+        for step in steps.iter().rev().take_while(|step| step.index >= from) {
+            let here = self.locals.get(slot).and_then(|local| local.partitions.get(step.partition));
+            for _ in step.writes..here.map_or(0, |here| here.writes.len()) {
+                self.pop_write(slot, step.partition);
+            }
+        }
     }
 
     /// The TC has ended a transaction that it has not prepared (`EndOrd`).

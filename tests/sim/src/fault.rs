@@ -8,7 +8,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use twofold_datanode::{node::Node, worker::Worker};
+use twofold_datanode::{
+    node::Node,
+    worker::{Pace, Worker},
+};
 use twofold_mgmnode::node::ManagementNode;
 use twofold_proto::{
     ids::{Incarnation, NodeId},
@@ -44,6 +47,8 @@ pub struct Faults {
     settings: Option<Random>,
     /// Who dies in the middle of a step that is not of a transaction; nobody where a deliberate fault is to be caught.
     steps: Option<Random>,
+    /// Chooses deaths between slices, if slices are tiny.
+    slices: Option<Random>,
     /// How many have happened, by name.
     pub happened: BTreeMap<&'static str, u64>,
     /// How often there was to be one.
@@ -108,6 +113,7 @@ impl Faults {
             profile: scenario.profile,
             settings: apart(!scenario.seed),
             steps: apart(scenario.seed.rotate_left(32)),
+            slices: (scenario.speed.pace != Pace::default()).then(|| Random::new(scenario.seed ^ 0x511ce)),
             happened: BTreeMap::new(),
             tried: 0,
             peace: BTreeMap::new(),
@@ -322,7 +328,8 @@ impl Faults {
             _ => Some(*self.random.pick(&TRIGGERS)),
         };
         let step = |random: &mut Random| random.one_in(4).then(|| *random.pick(&Trigger::RARE));
-        self.steps.as_mut().and_then(step).or(usual)
+        let slice = |random: &mut Random| random.one_in(4).then(|| *random.pick(&Trigger::SLICES));
+        self.steps.as_mut().and_then(step).or(self.slices.as_mut().and_then(slice)).or(usual)
     }
 
     fn kill_data(&mut self, world: &mut World) -> Option<&'static str> {

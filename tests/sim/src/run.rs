@@ -24,7 +24,7 @@ use crate::{
     fault::{Faults, are_all_up, newest_view},
     history::SystemRestart,
     inquiry::{self, Inquiry},
-    scenario::{CLOCKS_AHEAD, FAULTS_MIN, Scenario, TRANSACTIONS_MIN},
+    scenario::{CLOCKS_AHEAD, FAULTS_MIN, Profile, Scenario, TRANSACTIONS_MIN},
     workload::{Context, Step, WINDOW, Workload, expiry},
     world::{
         Output, World,
@@ -78,6 +78,8 @@ struct User {
     asked: usize,
     /// The transaction that it has asked about.
     question: Option<TransactionId>,
+    /// The handle of the snapshot that it has opened last.
+    snapshot: Option<u64>,
     /// Counts its requests and its sleeps: answers and wakes of another number are old.
     serial: u32,
     busy: bool,
@@ -126,6 +128,7 @@ pub fn run(scenario: &Scenario, sink: Option<Sink>) -> Result<Report, Violation>
     let mutation = scenario.mutation.filter(|_| !scenario.control);
     let mut world = World::new(scenario.config.clone(), &scenario.workers, random.fork(), mutation, sink);
     world.redo_is_slow = scenario.leave_alone || scenario.strand;
+    world.speed = scenario.speed;
     if scenario.is_upgrade() {
         world.install_old_release();
     }
@@ -232,6 +235,9 @@ impl Run<'_> {
         if self.world.now() >= self.next_look {
             self.next_look = self.world.now() + LOOK_EVERY;
             self.world.check_primaries();
+            if self.scenario.profile == Profile::Calm {
+                self.world.check_deadlocks();
+            }
         }
     }
 
@@ -280,7 +286,15 @@ impl Run<'_> {
         }
         for place in 0..self.users.len() {
             self.users[place].busy = false;
+            self.close_snapshot(place);
             self.sleep(place, Duration::from_millis(1));
+        }
+    }
+
+    fn close_snapshot(&mut self, place: usize) {
+        let user = &mut self.users[place];
+        if let Some(handle) = user.snapshot.take() {
+            self.world.abandon(user.client, handle);
         }
     }
 
@@ -401,6 +415,7 @@ impl Run<'_> {
             session: process.incarnation,
             catalog,
             version: process.client_machine().map(|client| client.cluster_version()).unwrap_or_default(),
+            client: process.client_machine(),
             number: &mut self.number,
         };
         act(&mut *self.workloads[user.workload], user.number, context)
@@ -427,7 +442,14 @@ impl Run<'_> {
             _ => None,
         };
         match step {
+            Step::CloseSnapshot => {
+                self.close_snapshot(place);
+                self.go_on(place, Step::Rest);
+            }
             Step::Ask(request) => {
+                if let Request::OpenSnapshot { handle, .. } = request {
+                    user.snapshot = Some(handle);
+                }
                 user.busy = true;
                 self.world.submit(client, token, request);
             }
@@ -468,7 +490,16 @@ impl Run<'_> {
                 // No token or wake of an earlier round is one of this.
                 let serial = self.random.next_u64() as u32;
                 let (asked, question) = (client, None);
-                self.users.push(User { workload, number, client, asked, question, serial, busy: false });
+                self.users.push(User {
+                    workload,
+                    number,
+                    client,
+                    asked,
+                    question,
+                    snapshot: None,
+                    serial,
+                    busy: false,
+                });
             }
         }
         for place in 0..self.users.len() {
@@ -716,6 +747,12 @@ impl Run<'_> {
         let totals = self.world.totals();
         let counted = [
             ("locks were taken from a younger transaction", totals.wounds),
+            ("a deadlock was resolved", totals.deadlocks),
+            ("a statement yielded its later locks", totals.ordered_waits),
+            ("the rest of a request was postponed", totals.postponed),
+            ("a write set was applied in slices", totals.applied_later),
+            ("a snapshot read waited for a decision", totals.snapshot_waits),
+            ("a backup answered a snapshot read", totals.backup_reads),
             ("an operation waited for a lock", totals.lock_waits),
             ("a lock was waited for in vain", totals.lock_timeouts),
             ("a request was given up at its worker", totals.cancelled),
@@ -739,6 +776,9 @@ impl Run<'_> {
             ),
         ];
         let mut marks = std::mem::take(&mut self.client_marks);
+        let workers = self.world.processes().iter().flat_map(Process::worker_machines);
+        let expired = workers.map(|worker| worker.store().versions().expired()).sum();
+        marks.insert("a pin was dropped for lack of memory".into(), expired);
         marks.append(&mut self.inquiry.marks);
         for client in self.world.processes().iter().filter_map(Process::client_machine) {
             let counters = client.counters();

@@ -1,6 +1,6 @@
 //! Scenarios: from a seed, a cluster, what its clients do, and what goes wrong.
 
-use twofold_datanode::mutation::Mutation;
+use twofold_datanode::{mutation::Mutation, worker::Pace};
 use twofold_proto::{
     config::{Address, ApiNodeConfig, ClusterConfig, DataNodeConfig, ManagementNodeConfig},
     ids::NodeId,
@@ -11,10 +11,25 @@ use twofold_proto::{
 use crate::{
     history::Isolation,
     workload::{
-        Workload, bank::Banking, duties::Duties, expiry::Expiry, ids::Ids, lists::Lists, queries::Queries,
-        registers::Registers, remade::Remade, replies::Replies, scans::Scans, sql::Sql, uniques::Uniques,
+        Workload,
+        bank::Banking,
+        bulk::{self, Bulk},
+        duties::Duties,
+        expiry::Expiry,
+        ids::Ids,
+        lists::Lists,
+        locks::Locks,
+        queries::Queries,
+        registers::Registers,
+        remade::Remade,
+        replies::Replies,
+        scans::Scans,
+        snapshots::Snapshots,
+        sql::Sql,
+        uniques::Uniques,
         users::Users,
     },
+    world::Speed,
 };
 
 /// Transactions that are committed before a run may end.
@@ -28,6 +43,11 @@ pub const STABLE_SEEDS: u64 = 500;
 /// Whether the scenario of a seed runs query scans and SQL.
 pub fn has_queries(seed: u64) -> bool {
     seed > STABLE_SEEDS && matches!(seed % 10, 6 | 7)
+}
+
+/// Whether the scenario of a seed runs snapshots, the lock checks or large transactions.
+pub fn has_isolation_checks(seed: u64) -> bool {
+    seed > STABLE_SEEDS && matches!(seed % 10, 0 | 1 | 9)
 }
 
 /// Which faults there are.
@@ -80,6 +100,12 @@ pub enum Mix {
     Queries,
     /// [`Sql`].
     Sql,
+    /// [`Snapshots`].
+    Snapshots,
+    /// [`Locks`].
+    Locks,
+    /// [`Bulk`], which commits a batch at one in so many opportunities.
+    Bulk(u64),
 }
 
 /// A scenario.
@@ -115,6 +141,8 @@ pub struct Scenario {
     pub strand: bool,
     /// Whether most faults cut a data node off from management nodes alone.
     pub silence: bool,
+    /// How much workers do at a time, and how long it takes.
+    pub speed: Speed,
 }
 
 impl Scenario {
@@ -122,6 +150,8 @@ impl Scenario {
     pub fn generate(seed: u64) -> Scenario {
         let mut random = Random::new(seed);
         let profile = match random.below(32) {
+            // Only without faults must every lock be granted in time.
+            _ if has_isolation_checks(seed) && seed % 20 == 9 => Profile::Calm,
             0..2 => Profile::Calm,
             2..9 => Profile::Deaths,
             9..14 => Profile::Pauses,
@@ -141,8 +171,8 @@ impl Scenario {
         Scenario::with(seed, profile, &mut random).with_extras()
     }
 
-    /// Adds workloads by seed, whatever the profile: one drops and recreates a table, one checks replies, and two run
-    /// query scans and SQL.
+    /// Adds workloads by seed, whatever the profile: one drops and recreates a table, one checks replies, two run
+    /// query scans and SQL, and the others snapshots, locks and large transactions. Most seeds also get tiny slices.
     fn with_extras(mut self) -> Scenario {
         if self.seed % 4 == 2 {
             self.mix.push((Mix::Remade, 3));
@@ -153,7 +183,80 @@ impl Scenario {
         if has_queries(self.seed) {
             self.mix.extend([(Mix::Queries, 5), (Mix::Sql, 4)]);
         }
+        let mut random = Random::new(self.seed ^ 0x9ace);
+        let is_bulk = has_isolation_checks(self.seed) && self.seed.is_multiple_of(10);
+        if is_bulk || !random.one_in(4) {
+            let least = *random.pick(&[1, 20, 100, 300]);
+            self.speed.pace = Pace { slice: random.between(100, 2_000), least };
+        }
+        // These settings need the new cluster version.
+        if !self.is_upgrade() && random.one_in(3) {
+            self.config.transaction_memory = random.between(96, 256) << 10;
+            self.config.snapshot_memory = random.between(2, 40) << 10;
+        }
+        if is_bulk {
+            self.mix.push((Mix::Snapshots, 4));
+            self.add_bulk(20, 2);
+        } else if has_isolation_checks(self.seed) && self.seed % 10 == 1 {
+            self.mix.push((Mix::Snapshots, 8));
+        } else if has_isolation_checks(self.seed) {
+            self.add_locks();
+        }
         self
+    }
+
+    fn add_locks(&mut self) {
+        self.mix.push((Mix::Locks, 12));
+        if self.profile == Profile::Calm {
+            (self.config.lock_wait_timeout_ms, self.config.idle_transaction_ms) = (5000, 5000);
+        }
+    }
+
+    /// Adds large transactions, on workers that are slow and must keep their turns short.
+    fn add_bulk(&mut self, one_in: u64, users: usize) {
+        self.mix.push((Mix::Bulk(one_in), users));
+        // A partition is prepared in one step, and every kind of work has slices of its own.
+        let per_partition = bulk::LARGE_ROWS.div_ceil(self.config.partitions.into());
+        self.speed.turn_max = Some(100 + 3 * per_partition + self.speed.pace.slice / 2);
+        self.speed.unit = Duration::from_micros(30);
+    }
+
+    /// Fits the scenario to a deliberate fault in snapshots, locks or pacing.
+    fn aim_at_isolation(&mut self, mutation: Mutation) {
+        let tiny = Pace { slice: 100, least: 20 };
+        match mutation {
+            Mutation::SnapshotPassesLocalWrite
+            | Mutation::SealKeepsEpoch
+            | Mutation::AnswerWithoutPin
+            | Mutation::ForgetVersions
+            | Mutation::ForgetVersionEntries
+            | Mutation::ReadNewIndex => {
+                self.mix = vec![(Mix::Snapshots, 12)];
+                if mutation == Mutation::AnswerWithoutPin {
+                    self.config.snapshot_memory = 2 << 10;
+                }
+            }
+            Mutation::SkipYield
+            | Mutation::SkipCycleConfirmation
+            | Mutation::IgnoreRangeWaits
+            | Mutation::KeepBarredKey => {
+                self.mix.clear();
+                self.add_locks();
+            }
+            Mutation::SkipPacing
+            | Mutation::OvertakeUnapplied
+            | Mutation::CopyUnapplied
+            | Mutation::CheckpointUnapplied => {
+                self.mix.clear();
+                self.speed.pace = tiny;
+                self.add_bulk(1, 4);
+                if mutation == Mutation::CheckpointUnapplied {
+                    self.config.redo_bytes = 2 << 20;
+                }
+            }
+            _ => return,
+        }
+        (self.rest, self.fault_every) = (Duration::from_millis(20), Duration::from_millis(150));
     }
 
     /// The scenario of this seed in which a deliberate fault is most likely to show.
@@ -168,12 +271,25 @@ impl Scenario {
             }
             Mutation::FollowClockJumps => Profile::Pauses,
             Mutation::QueryAllPartitions => Profile::Deaths,
-            Mutation::QueryThroughPrepared => Profile::Slow,
+            Mutation::QueryThroughPrepared | Mutation::SkipCycleConfirmation => Profile::Slow,
+            Mutation::SnapshotPassesLocalWrite
+            | Mutation::SealKeepsEpoch
+            | Mutation::AnswerWithoutPin
+            | Mutation::ForgetVersions
+            | Mutation::ForgetVersionEntries
+            | Mutation::ReadNewIndex
+            | Mutation::SkipYield
+            | Mutation::IgnoreRangeWaits
+            | Mutation::KeepBarredKey
+            | Mutation::SkipPacing
+            | Mutation::OvertakeUnapplied => Profile::Calm,
+            Mutation::CopyUnapplied => Profile::Deaths,
             Mutation::DurableBeforeFlush
             | Mutation::RestorePastCut
             | Mutation::CheckpointTooNew
             | Mutation::AnswerBeforeDurable
             | Mutation::UpBeforeDurable
+            | Mutation::CheckpointUnapplied
             | Mutation::CommitUnheardOf => Profile::Loss,
             Mutation::NotFoundMeansAborted => *random.pick(&[Profile::Network, Profile::Pauses]),
             _ => *random.pick(&[Profile::Deaths, Profile::Everything, Profile::Pauses]),
@@ -244,7 +360,10 @@ impl Scenario {
         }
         scenario.copied = mutation == Mutation::SkipCopiesAtUpdate;
         scenario.mutation = Some(mutation);
-        scenario.faults += 6;
+        scenario.aim_at_isolation(mutation);
+        if profile != Profile::Calm {
+            scenario.faults += 6;
+        }
         scenario
     }
 
@@ -323,6 +442,7 @@ impl Scenario {
             leave_alone: false,
             strand: false,
             silence: false,
+            speed: Speed::default(),
         };
         if profile == Profile::Loss && random.one_in(4) {
             scenario.lag();
@@ -365,6 +485,12 @@ impl Scenario {
             Mix::Replies => Box::new(Users::new(users, patience(6, 2, 60), Replies::default())),
             Mix::Queries => Box::new(Users::new(users, None, Queries::new(self.config.partitions))),
             Mix::Sql => Box::new(Users::new(users, None, Sql::new(self.config.partitions))),
+            Mix::Snapshots => Box::new(Users::new(users, None, Snapshots::new(&self.config))),
+            Mix::Locks => {
+                let locks = Locks::new(!self.is_upgrade(), self.profile == Profile::Calm);
+                Box::new(Users::new(users, patience(6, 2, 60), locks))
+            }
+            Mix::Bulk(one_in) => Box::new(Users::new(users, None, Bulk::new(one_in))),
             Mix::Expiry => Box::new(Users::new(users, None, Expiry::new(CLOCKS_AHEAD))),
         }
     }

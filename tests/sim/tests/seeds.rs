@@ -18,7 +18,9 @@ use std::{
 use twofold_datanode::mutation::Mutation;
 use twofold_sim::{
     many::{find, run_many, spread, try_run},
-    scenario::{FAULTS_MIN, Profile, STABLE_SEEDS, Scenario, TRANSACTIONS_MIN, has_queries},
+    scenario::{
+        FAULTS_MIN, Profile, STABLE_SEEDS, Scenario, TRANSACTIONS_MIN, has_isolation_checks, has_queries,
+    },
 };
 
 /// The fixed set.
@@ -27,6 +29,8 @@ const SEEDS: u64 = STABLE_SEEDS;
 const FIRST_SEEDS: u64 = 100;
 /// A second fixed set has the seeds with query scans up to this one.
 const QUERY_SEEDS: u64 = SEEDS + 100;
+/// A third has those with snapshots, lock checks and large transactions up to this one.
+const ISOLATION_SEEDS: u64 = SEEDS + 60;
 /// Fresh ones, besides.
 const FRESH: u64 = 20;
 /// A deliberate fault has to be found with one of so many.
@@ -46,6 +50,13 @@ const RARELY_FOUND: &[(Mutation, u64)] = &[
 /// Rare paths: the fixed set has to take each of them.
 const RARE: &[&str] = &[
     "locks were taken from a younger transaction",
+    "a deadlock was resolved",
+    "a deadlock spanned several nodes",
+    "a statement yielded its later locks",
+    "the rest of a request was postponed",
+    "a write set was applied in slices",
+    "a node died between two slices of a request",
+    "a node died before it had applied a committed write set",
     "a lock was waited for in vain",
     "a request was given up at its worker",
     "a row was copied to a joining node",
@@ -112,6 +123,26 @@ const RARE_IN_QUERIES: &[&str] = &[
     "an SQL statement ran a plain scan",
     "an SQL statement spilled to a file",
     "an SQL statement failed for a temporary reason",
+];
+
+/// Rare paths that the seeds with snapshots, lock checks and large transactions have to take.
+const RARE_IN_ISOLATION: &[&str] = &[
+    "a snapshot was checked",
+    "a snapshot read waited for a decision",
+    "a backup answered a snapshot read",
+    "a snapshot was read after a failover",
+    "a snapshot was too old",
+    "a pin was dropped for lack of memory",
+    "an index was newer than a snapshot",
+    "a snapshot ran a join",
+    "a deadlock had more than two transactions",
+    "a locked row was skipped",
+    "a request failed instead of waiting",
+    "a request's own lock timeout expired",
+    "a transaction committed under table locks",
+    "a large transaction was committed",
+    "statements of a large transaction were undone",
+    "a transaction exceeded transaction_memory",
 ];
 
 fn threads() -> usize {
@@ -194,6 +225,12 @@ fn the_fixed_set_of_seeds() {
 #[test]
 fn the_fixed_set_of_seeds_with_queries() {
     run_all((1..=QUERY_SEEDS).filter(|&seed| has_queries(seed))).assert_passed_through(RARE_IN_QUERIES);
+}
+
+#[test]
+fn the_fixed_set_of_seeds_with_isolation_checks() {
+    let seeds = (1..=ISOLATION_SEEDS).filter(|&seed| has_isolation_checks(seed));
+    run_all(seeds).assert_passed_through(RARE_IN_ISOLATION);
 }
 
 /// `SIM_SEEDS` says how many, else there are some.

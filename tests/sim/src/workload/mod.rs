@@ -13,27 +13,36 @@
 //! | [`remade`] | drop a table, and make it anew | no row of the dropped one |
 //! | [`duties`] | look at ranges under locks, change them, and look again | how many there are |
 //! | [`uniques`] | give rows values of which a unique index has each once | what was acknowledged; who had what others were refused |
+//! | [`snapshots`] | read snapshots in every way, while rows and indexes change | the committed history at the snapshot's epoch |
+//! | [`locks`] | lock rows and ranges in order and out of order, with all lock options | no false deadlock or timeout; the total |
+//! | [`bulk`] | run transactions of many slices | atomicity; the work of each turn |
 //! | [`expiry`] | write rows that expire | none comes back |
 
 pub mod bank;
+pub mod bulk;
 pub mod cursor;
 pub mod duties;
 pub mod expiry;
 pub mod ids;
 pub mod lists;
+pub mod locks;
 pub mod queries;
 pub mod registers;
 pub mod remade;
 pub mod replies;
 pub mod rows;
 pub mod scans;
+pub mod snapshots;
 pub mod sql;
 pub mod uniques;
 pub mod users;
 
 use std::collections::BTreeMap;
 
-use twofold_apinode::request::{Answer, Request};
+use twofold_apinode::{
+    client::Client,
+    request::{Answer, Request},
+};
 use twofold_proto::{
     format::ClusterVersion,
     ids::Incarnation,
@@ -56,6 +65,8 @@ pub enum Step {
     Ask(Request),
     /// An answer to this single encoded operation.
     Operate(Vec<u8>),
+    /// To close its snapshot, and then to rest.
+    CloseSnapshot,
     /// To go on at once, or after a while: its transaction is over.
     Rest,
 }
@@ -75,6 +86,8 @@ pub struct Context<'a> {
     pub catalog: &'a Catalog,
     /// The cluster version that the client knows.
     pub version: ClusterVersion,
+    /// The client, unless it has died.
+    pub client: Option<&'a Client>,
     /// Grows; no number is used twice in a run.
     pub number: &'a mut u64,
 }

@@ -6,8 +6,9 @@ use std::{
     fmt,
 };
 
-use twofold_apinode::request::{
-    self, Answer, Begin, Durability, End, Failure, Options, Request, TransactionToken,
+use twofold_apinode::{
+    client::Client,
+    request::{self, Answer, Begin, Durability, End, Failure, Options, Request, Scope, TransactionToken},
 };
 use twofold_proto::{
     error::{ErrorClass, ErrorCode},
@@ -184,9 +185,10 @@ impl<W: Work> Users<W> {
     }
 
     fn user<'a>(&'a mut self, number: usize, context: Context<'a>) -> (&'a mut W, User<'a, W::Waits>) {
-        let Context { now, ending, random, session, catalog, version, number: last } = context;
+        let Context { now, ending, random, session, catalog, version, client, number: last } = context;
         let (record, seat, patience) = (&mut self.record, &mut self.seats[number], self.patience);
-        let user = User { now, ending, random, session, catalog, version, last, record, patience, seat };
+        let user =
+            User { now, ending, random, session, catalog, version, client, last, record, patience, seat };
         (&mut self.work, user)
     }
 }
@@ -326,6 +328,12 @@ pub fn failed_with(answer: &Answer, code: ErrorCode) -> bool {
     matches!(answer, Answer::Failed(failure) if failure.error.code == code)
 }
 
+/// Puts the request of a step into a scope.
+pub fn within(scope: Scope, step: Step) -> Step {
+    let Step::Ask(request) = step else { panic!("{step:?} is not a request") };
+    Step::Ask(Request::Within(scope, Box::new(request)))
+}
+
 /// A user that does something.
 #[derive(Debug)]
 pub struct User<'a, W> {
@@ -339,6 +347,7 @@ pub struct User<'a, W> {
     catalog: &'a Catalog,
     /// The cluster version that its client knows.
     pub version: ClusterVersion,
+    client: Option<&'a Client>,
     last: &'a mut u64,
     /// What all users saw.
     pub record: &'a mut Record,
@@ -351,6 +360,11 @@ impl<W> User<'_, W> {
     pub fn fresh(&mut self) -> u64 {
         *self.last += 1;
         *self.last
+    }
+
+    /// Its client.
+    pub fn client(&self) -> &Client {
+        self.client.expect("a user acts only while its client runs")
     }
 
     /// The table of this name, which was created at the beginning.
@@ -444,6 +458,16 @@ impl<W> User<'_, W> {
         let operations = rows::operations(operations);
         let statement = request::Statement { handle, begin, number, undo: false, operations, end, options };
         self.ask(waits, Request::Statement(statement))
+    }
+
+    /// Asks to undo the statements of its transaction from this one on.
+    pub fn undo_from(&mut self, waits: W, number: u32) -> Step {
+        self.seat.statements.1 = number;
+        let handle = self.seat.statements.0;
+        self.ask(
+            waits,
+            Request::Statement(request::Statement { handle, number, undo: true, ..Default::default() }),
+        )
     }
 
     /// Takes its transaction back.

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use twofold_datanode::worker::WaitEdge;
 use twofold_proto::{
     link::{FRAME_HEADER, FrameHeader, Hello, HelloReply},
     links::{LinkEffect, LinkId, LinkInput},
@@ -21,6 +22,11 @@ const BACKOFF_MIN: Duration = Duration::from_millis(5);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 /// The wait after a refusal that is not temporary.
 const BACKOFF_REFUSED: Duration = Duration::from_secs(5);
+
+/// Units of work that each input adds to the limit of a turn: small requests are not postponed.
+const WORK_PER_INPUT: u64 = 24;
+/// Turns with less work than this are instantaneous, which saves an event.
+const NOTICEABLE_WORK: Duration = Duration::from_micros(20);
 
 /// What an end of a connection is to the driver.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -86,6 +92,11 @@ pub struct Driver {
     unwritten: Vec<LinkId>,
     /// Of a worker: how many confirmed write sets were looked at.
     confirmations: u64,
+    /// Of a worker: its current lock waits.
+    edges: Vec<WaitEdge>,
+    /// Of a worker: the units of work and the inputs of this turn.
+    work: u64,
+    inputs: u64,
     /// When its next turn is.
     pub turn_at: Option<Time>,
     /// When what it did in the last turn leaves.
@@ -107,6 +118,9 @@ impl Driver {
             broken: VecDeque::new(),
             unwritten: Vec::new(),
             confirmations: 0,
+            edges: Vec::new(),
+            work: 0,
+            inputs: 0,
             turn_at: None,
             flush_at: None,
         })
@@ -239,6 +253,7 @@ impl World {
             1 if self.random.one_in(40) => self.random.between(1_000, 5_000_000),
             _ => 0,
         };
+        let later = later + self.charge(id, driver).as_nanos() as u64;
         if later == 0 && !self.holds_back(id) {
             self.flush(id, driver);
         } else {
@@ -246,6 +261,17 @@ impl World {
             driver.flush_at = Some(at);
             self.schedule(at, Event::Flush(id));
         }
+    }
+
+    /// Returns the time that a turn's work takes, and panics if it was too much.
+    fn charge(&self, id: MachineId, driver: &mut Driver) -> Duration {
+        let (work, inputs) = (std::mem::take(&mut driver.work), std::mem::take(&mut driver.inputs));
+        let most = self.speed.turn_max.map_or(u64::MAX, |most| most + inputs * WORK_PER_INPUT);
+        assert!(
+            work <= most,
+            "{id} does {work} units of work in one turn of {inputs} inputs, more than {most}"
+        );
+        Some(self.speed.unit * work as u32).filter(|time| *time >= NOTICEABLE_WORK).unwrap_or_default()
     }
 
     /// The turn is over: what was written leaves, unless the process dies at this moment.
@@ -314,6 +340,12 @@ impl World {
         {
             driver.confirmations = worker.confirmations();
             self.check_confirmed(id, worker);
+        }
+        if let Actor::Worker(worker) = &mut driver.actor {
+            let observed = worker.take_observed();
+            (driver.work, driver.inputs) = (driver.work + observed.work, driver.inputs + 1);
+            self.observe_waits(id, &driver.edges, &observed);
+            driver.edges = observed.edges;
         }
         self.carry_out(id, driver, effects);
         if self.trace.steps.is_multiple_of(self.check_every) {

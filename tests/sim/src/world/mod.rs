@@ -12,6 +12,7 @@ pub mod process;
 mod queue;
 mod releases;
 pub mod trace;
+mod wait_graph;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,7 +24,7 @@ use twofold_apinode::request::{Answer, Request, Statement};
 use twofold_datanode::{
     disk::Lane,
     mutation::Mutation,
-    worker::{Counters, Worker},
+    worker::{Counters, Pace, Worker},
 };
 use twofold_proto::{
     config::ClusterConfig,
@@ -143,6 +144,12 @@ impl Totals {
         sum.commits += counters.commits;
         sum.aborts += counters.aborts;
         sum.wounds += counters.wounds;
+        sum.deadlocks += counters.deadlocks;
+        sum.ordered_waits += counters.ordered_waits;
+        sum.postponed += counters.postponed;
+        sum.applied_later += counters.applied_later;
+        sum.snapshot_waits += counters.snapshot_waits;
+        sum.backup_reads += counters.backup_reads;
         sum.lock_waits += counters.lock_waits;
         sum.lock_timeouts += counters.lock_timeouts;
         sum.cancelled += counters.cancelled;
@@ -167,6 +174,23 @@ impl Totals {
     }
 }
 
+/// How much workers do at a time, and how long it takes. A unit of work is a lock table operation or an applied row.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Speed {
+    /// The sizes of their slices.
+    pub pace: Pace,
+    /// The time that a unit of work takes.
+    pub unit: Duration,
+    /// The most units in one turn, apart from a few for each input, if that is checked.
+    pub turn_max: Option<u64>,
+}
+
+impl Default for Speed {
+    fn default() -> Speed {
+        Speed { pace: Pace::default(), unit: Duration::from_nanos(500), turn_max: None }
+    }
+}
+
 /// The world.
 pub struct World {
     now: Time,
@@ -179,6 +203,9 @@ pub struct World {
     mutation: Option<Mutation>,
     /// Redo is written slowly.
     pub redo_is_slow: bool,
+    /// Applies to workers that start from now on.
+    pub speed: Speed,
+    waits: wait_graph::WaitGraph,
     check_every: u64,
     outputs: Vec<Output>,
     totals: Totals,
@@ -217,6 +244,8 @@ impl World {
             config: config.clone(),
             mutation,
             redo_is_slow: false,
+            speed: Speed::default(),
+            waits: wait_graph::WaitGraph::default(),
             check_every: 1,
             outputs: Vec::new(),
             totals: Totals::default(),
@@ -477,6 +506,11 @@ impl World {
             self.schedule(self.now + wait, Event::Abandon(id, *handle));
         }
         self.post(id, Message::Submit(token, Box::new(request)));
+    }
+
+    /// Tells a client that nobody uses the transaction or snapshot of this handle any more.
+    pub fn abandon(&mut self, place: usize, handle: u64) {
+        self.post(self.client(place), Message::Abandon(handle));
     }
 
     /// Asks a client to run one encoded operation as a transaction of its own.

@@ -233,6 +233,7 @@ impl World {
                     let memory = config.data_memory / u64::from(workers);
                     let mut worker = Worker::new(config.clone(), own, incarnation, memory);
                     worker.set_mutation(self.mutation);
+                    worker.set_pace(self.speed.pace);
                     actors.push(Actor::Worker(Box::new(worker)));
                 }
                 let settings = disk::Settings {

@@ -76,10 +76,11 @@ impl World {
     }
 
     pub(super) fn check_frame_version(&self, payload: &[u8]) {
-        use MessageKind::{CatalogOrd, CatalogReq, ConfigOrd, QueryReq, RegisterConf};
+        use MessageKind::{CatalogOrd, CatalogReq, ConfigOrd, LockingReq, QueryReq, RegisterConf};
         self.check_readable("a message", || {
             let kinds = [CatalogOrd, CatalogReq, ConfigOrd, RegisterConf].map(|kind| kind as u8);
             let version = |message: Message<'_>| match message.kind {
+                kind if kind >= LockingReq as u8 => ClusterVersion::V6,
                 kind if kind == QueryReq as u8 => ClusterVersion::V5,
                 kind if kinds.contains(&kind) => version_of(message.body),
                 _ => ClusterVersion::OLDEST,

@@ -28,6 +28,10 @@ pub enum Trigger {
     Catalog,
     /// When a worker has built an index, or entered a row in a new unique one.
     Index,
+    /// When a worker has left the rest of a large request to a later turn.
+    Postponed,
+    /// When a worker has committed a write set that it has not applied yet.
+    Unapplied,
     /// While its disk makes, replaces, renames or removes a file.
     File,
     /// While its disk flushes redo.
@@ -37,6 +41,9 @@ pub enum Trigger {
 impl Trigger {
     /// Those that come so seldom that they are waited for longer.
     pub const RARE: [Trigger; 4] = [Trigger::File, Trigger::Flush, Trigger::Catalog, Trigger::Index];
+
+    /// Those between the slices of a large transaction.
+    pub const SLICES: [Trigger; 2] = [Trigger::Postponed, Trigger::Unapplied];
 
     /// Whether it is one of [`Trigger::RARE`].
     pub fn is_rare(self) -> bool {
@@ -53,6 +60,8 @@ impl Trigger {
             Trigger::Copy => counters.rows_copied,
             Trigger::View => counters.views,
             Trigger::Replicated => counters.replicated,
+            Trigger::Postponed => counters.postponed,
+            Trigger::Unapplied => counters.applied_later,
             Trigger::Catalog => counters.catalogs,
             Trigger::Index => counters.index_builds + counters.rows_entered,
         }
@@ -82,6 +91,8 @@ impl Trigger {
             Trigger::Replicated => "a node died when it had got a write set",
             Trigger::Catalog => "a node died when it had adopted a catalog",
             Trigger::Index => "a node died when it had built an index, or entered a row",
+            Trigger::Postponed => "a node died between two slices of a request",
+            Trigger::Unapplied => "a node died before it had applied a committed write set",
             Trigger::File => "a node died while it made, replaced, renamed or removed a file",
             Trigger::Flush => "a node died while it flushed redo",
         }

@@ -1,0 +1,54 @@
+//! Facts that the simulator checks a worker by: its lock waits, its deadlock victims and the work that it has done.
+
+use twofold_proto::{ids::TransactionId, message::LockWait};
+
+use super::Worker;
+
+/// An edge of the wait-for graph.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct WaitEdge {
+    /// The transaction that waits.
+    pub waiter: TransactionId,
+    /// Identifies its wait at the worker.
+    pub number: u64,
+    /// A transaction that it waits for.
+    pub blocker: TransactionId,
+}
+
+/// What has happened since the last [`Worker::take_observed`].
+#[derive(Debug, Default)]
+pub struct Observed {
+    /// The current edges.
+    pub edges: Vec<WaitEdge>,
+    /// The edges that existed when a cycle was being confirmed. They may have gone since.
+    pub earlier_edges: Vec<WaitEdge>,
+    /// The cycles whose last member was aborted.
+    pub cycles: Vec<Vec<LockWait>>,
+    /// Lock table operations and applied rows. They are counted independently of the estimates that pace the worker.
+    pub work: u64,
+}
+
+impl Worker {
+    /// Returns the observations since the last call.
+    pub fn take_observed(&mut self) -> Observed {
+        self.observed.work += std::mem::take(&mut self.locks.operations);
+        self.observed.edges = self.wait_edges();
+        std::mem::take(&mut self.observed)
+    }
+
+    pub(super) fn record_waits(&mut self) {
+        let edges = self.wait_edges();
+        self.observed.earlier_edges.extend(edges);
+    }
+
+    fn wait_edges(&self) -> Vec<WaitEdge> {
+        let mut edges = Vec::new();
+        for slot in self.lock_waits.slots() {
+            let LockWait { transaction: waiter, number, .. } =
+                self.lock_wait(slot).expect("it has a deadline");
+            let blockers = self.blockers(slot).into_iter().filter_map(|blocker| self.locals.get(blocker));
+            edges.extend(blockers.map(|blocker| WaitEdge { waiter, number, blocker: blocker.id }));
+        }
+        edges
+    }
+}
