@@ -302,7 +302,10 @@ impl Worker {
 
     /// The TC has aborted a transaction that refused Prepare in this partition.
     fn abandon_unprepared(&mut self, id: TransactionId, partition: PartitionId) {
-        if let Some(&slot) = self.local_ids.get(&id) {
+        let Some(&slot) = self.local_ids.get(&id) else { return };
+        // A repeated decision can find the write set committed but not applied. It must keep its locks.
+        let here = self.locals.get(slot).and_then(|local| local.partitions.get(partition));
+        if here.is_none_or(|here| here.write_set.is_none()) {
             self.release_partition(slot, partition);
         }
     }
