@@ -22,7 +22,7 @@ use twofold_storage::{
 use super::{
     Peer, Worker,
     local::{LocalPartition, Origin, Wait},
-    lock_wait::Blocker,
+    lock_wait::{Blocker, Owner},
 };
 
 /// Requests and transactions that a worker has open at once; more get a temporary error.
@@ -42,7 +42,7 @@ pub(super) enum Observer {
     /// `pin` is the snapshot of a step of a query scan.
     Request { client: LinkId, kind: Kind, pin: Option<u64>, body: Vec<u8>, left: usize },
     /// A statement, until the first of its blockers has gone. That one has the ticket.
-    Statement { slot: u32, transaction: TransactionId, blockers: Vec<Blocker> },
+    Statement { slot: u32, transaction: TransactionId, blockers: Vec<(Blocker, Option<Owner>)> },
 }
 
 impl Observer {

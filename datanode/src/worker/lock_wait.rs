@@ -32,6 +32,15 @@ pub(super) enum Blocker {
     WriteSet(u32),
 }
 
+/// The transaction behind a [`Blocker`]. Slots and lock IDs are reused, so a blocker counts only while its owner is the same.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Owner {
+    slot: u32,
+    transaction: TransactionId,
+    /// The tag of the locked key, or 0.
+    tag: u32,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct LockWaits {
     /// The slots of waiting transactions, by the time at which they give up.
@@ -60,6 +69,7 @@ impl Worker {
     /// Makes a statement wait until the first of these has gone.
     pub(super) fn await_end(&mut self, slot: u32, blockers: Vec<Blocker>) -> Wait {
         let (transaction, first) = (self.locals.get(slot).expect("it runs").id, blockers[0]);
+        let blockers = blockers.into_iter().map(|blocker| (blocker, self.owner(blocker))).collect();
         let ticket = self.observe(Observer::Statement { slot, transaction, blockers });
         match first {
             Blocker::Lock(lock, _) => self.locks.observe(lock, ticket),
@@ -136,7 +146,7 @@ impl Worker {
 
     fn stop_observing(&mut self, ticket: u64) {
         let Some(Observer::Statement { blockers, .. }) = self.observers.remove(&ticket) else { return };
-        match blockers[0] {
+        match blockers[0].0 {
             Blocker::Lock(lock, _) => self.locks.forget(lock, ticket),
             Blocker::Range(range) => self.ranges.forget(range, ticket),
             Blocker::Writer(writer) => {
@@ -160,16 +170,23 @@ impl Worker {
                 let Some(Observer::Statement { blockers, .. }) = self.observers.get(&ticket) else {
                     return SmallVec::new();
                 };
-                let owner = |blocker: &Blocker| match *blocker {
-                    Blocker::Lock(lock, holder) => self.locks.is_exclusive_to(lock, holder).then_some(holder),
-                    Blocker::Range(range) => self.ranges.get(range).map(|lock| lock.owner),
-                    Blocker::Writer(writer) => self.lock_waits.barred.contains_key(&writer).then_some(writer),
-                    Blocker::WriteSet(_) => None,
-                };
-                blockers.iter().filter_map(owner).collect()
+                let current = blockers.iter().filter(|(blocker, owner)| self.owner(*blocker) == *owner);
+                current.filter_map(|(_, owner)| owner.map(|owner| owner.slot)).collect()
             }
             _ => SmallVec::new(),
         }
+    }
+
+    fn owner(&self, blocker: Blocker) -> Option<Owner> {
+        let (slot, tag) = match blocker {
+            Blocker::Lock(lock, holder) if self.locks.is_exclusive_to(lock, holder) => {
+                (holder, self.locks.key(lock).tag)
+            }
+            Blocker::Range(range) => (self.ranges.get(range)?.owner, 0),
+            Blocker::Writer(writer) if self.lock_waits.barred.contains_key(&writer) => (writer, 0),
+            Blocker::Lock(..) | Blocker::Writer(_) | Blocker::WriteSet(_) => return None,
+        };
+        Some(Owner { slot, transaction: self.locals.get(slot)?.id, tag })
     }
 
     /// Fails the statements that have waited for too long.
