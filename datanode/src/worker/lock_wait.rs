@@ -27,7 +27,18 @@ pub(super) enum Blocker {
     /// An exclusive lock, and the slot of its holder.
     Lock(LockId, u32),
     Range(RangeId),
+    /// An earlier write that waits for range locks, by the slot of its transaction.
+    Writer(u32),
     WriteSet(u32),
+}
+
+/// The transaction behind a [`Blocker`]. Slots and lock IDs are reused, so a blocker counts only while its owner is the same.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Owner {
+    slot: u32,
+    transaction: TransactionId,
+    /// The tag of the locked key, or 0.
+    tag: u32,
 }
 
 #[derive(Debug, Default)]
@@ -43,6 +54,12 @@ pub(super) struct LockWaits {
 }
 
 impl LockWaits {
+    /// The slots of the waiting transactions.
+    #[cfg(feature = "mutations")]
+    pub fn slots(&self) -> impl Iterator<Item = u32> {
+        self.deadlines.iter().map(|(_, slot)| *slot)
+    }
+
     pub fn next_deadline(&self) -> Option<Time> {
         self.deadlines.first().map(|(deadline, _)| *deadline)
     }
@@ -52,10 +69,14 @@ impl Worker {
     /// Makes a statement wait until the first of these has gone.
     pub(super) fn await_end(&mut self, slot: u32, blockers: Vec<Blocker>) -> Wait {
         let (transaction, first) = (self.locals.get(slot).expect("it runs").id, blockers[0]);
+        let blockers = blockers.into_iter().map(|blocker| (blocker, self.owner(blocker))).collect();
         let ticket = self.observe(Observer::Statement { slot, transaction, blockers });
         match first {
             Blocker::Lock(lock, _) => self.locks.observe(lock, ticket),
             Blocker::Range(range) => self.ranges.observe(range, ticket),
+            Blocker::Writer(writer) => {
+                self.lock_waits.barred.get_mut(&writer).expect("it is barred").observers.insert(ticket);
+            }
             Blocker::WriteSet(write_set) => {
                 let write_set = self.write_sets.get_mut(write_set).expect("it is open");
                 write_set.interest().observers.insert(ticket);
@@ -114,7 +135,7 @@ impl Worker {
     pub(super) fn end_statement(&mut self, slot: u32) -> Option<Statement> {
         self.locals.get(slot)?.statement.as_ref()?;
         self.ranges.cancel(slot, &mut self.woken);
-        self.lock_waits.barred.remove(&slot);
+        self.unbar(slot);
         match self.take_wait(slot).map(|waiting| waiting.wait) {
             Some(Wait::Lock(lock)) => self.locks.cancel(lock, slot, &mut self.woken),
             Some(Wait::Decision(ticket)) => self.stop_observing(ticket),
@@ -125,9 +146,12 @@ impl Worker {
 
     fn stop_observing(&mut self, ticket: u64) {
         let Some(Observer::Statement { blockers, .. }) = self.observers.remove(&ticket) else { return };
-        match blockers[0] {
+        match blockers[0].0 {
             Blocker::Lock(lock, _) => self.locks.forget(lock, ticket),
             Blocker::Range(range) => self.ranges.forget(range, ticket),
+            Blocker::Writer(writer) => {
+                self.lock_waits.barred.get_mut(&writer).map(|barred| barred.observers.remove(&ticket));
+            }
             Blocker::WriteSet(slot) => {
                 self.write_sets.get_mut(slot).into_iter().for_each(|set| set.forget(ticket))
             }
@@ -146,15 +170,23 @@ impl Worker {
                 let Some(Observer::Statement { blockers, .. }) = self.observers.get(&ticket) else {
                     return SmallVec::new();
                 };
-                let owner = |blocker: &Blocker| match *blocker {
-                    Blocker::Lock(lock, holder) => self.locks.is_exclusive_to(lock, holder).then_some(holder),
-                    Blocker::Range(range) => self.ranges.get(range).map(|lock| lock.owner),
-                    Blocker::WriteSet(_) => None,
-                };
-                blockers.iter().filter_map(owner).collect()
+                let current = blockers.iter().filter(|(blocker, owner)| self.owner(*blocker) == *owner);
+                current.filter_map(|(_, owner)| owner.map(|owner| owner.slot)).collect()
             }
             _ => SmallVec::new(),
         }
+    }
+
+    fn owner(&self, blocker: Blocker) -> Option<Owner> {
+        let (slot, tag) = match blocker {
+            Blocker::Lock(lock, holder) if self.locks.is_exclusive_to(lock, holder) => {
+                (holder, self.locks.key(lock).tag)
+            }
+            Blocker::Range(range) => (self.ranges.get(range)?.owner, 0),
+            Blocker::Writer(writer) if self.lock_waits.barred.contains_key(&writer) => (writer, 0),
+            Blocker::Lock(..) | Blocker::Writer(_) | Blocker::WriteSet(_) => return None,
+        };
+        Some(Owner { slot, transaction: self.locals.get(slot)?.id, tag })
     }
 
     /// Fails the statements that have waited for too long.
