@@ -59,9 +59,7 @@ impl Worker {
     #[inline]
     pub(super) fn applies_at_once(&self, header: &WriteSetHeader) -> bool {
         let rows = u64::from(header.images);
-        // Its transaction's other write sets are probably as large, and are decided together with it.
-        let all_rows = rows * u64::from(header.participants);
-        let is_small = all_rows <= 1 || all_rows * ROW_WORK <= 16 * self.pacing.pace.least;
+        let is_small = rows <= 1 || rows * ROW_WORK <= self.pacing.pace.least;
         let overtakes = self.unapplied.has(header.partition) && !self.serves(header.partition);
         #[cfg(feature = "mutations")]
         let overtakes = overtakes && !self.mutated(crate::mutation::Mutation::OvertakeUnapplied);

@@ -1,7 +1,7 @@
 //! Range locks: of the rows that a scan of a SERIALIZABLE transaction reads, so that nobody changes them or puts others among them until it has
 //! ended (`docs/transactions.md`). The scan itself reads committed rows as any other does.
 
-use std::collections::BTreeSet;
+use std::{cell::Cell, collections::BTreeSet};
 
 use twofold_proto::{
     error::{Error, ErrorCode},
@@ -119,9 +119,9 @@ impl Worker {
     fn writers_among(&mut self, slot: u32, schema: &Schema, id: RangeId) -> Vec<Blocker> {
         let rows = &self.ranges.get(id).expect("just asked for").rows;
         let is_in_range = |partition| rows.partition.is_none_or(|own| own == partition);
-        let mut examined = 0;
-        let mut is_among = |partition: PartitionId, image: &Image<'_>| {
-            examined += 1;
+        let examined = Cell::new(0);
+        let is_among = |partition: PartitionId, image: &Image<'_>| {
+            examined.set(examined.get() + 1);
             if image.table != schema.id || !is_in_range(partition) {
                 return false;
             }
@@ -164,8 +164,7 @@ impl Worker {
         }
         let prepared = self.write_sets.iter().filter(|(_, write_set)| {
             let partition = write_set.header.partition;
-            let is_large = write_set.header.images * u32::from(write_set.header.participants)
-                > WRITES_EXAMINED_MAX
+            let is_large = examined.get() + write_set.header.images > WRITES_EXAMINED_MAX
                 || write_set.applying().is_some();
             self.serves(partition)
                 && is_in_range(partition)
@@ -174,7 +173,9 @@ impl Worker {
         });
         // The last one usually ends last, which saves looking again after each.
         writers.extend(prepared.last().map(|(number, _)| Blocker::WriteSet(number)));
-        self.pacing.charge(examined * LOCK_WORK + (self.locals.len() + self.write_sets.len()) as u64);
+        self.pacing.charge(
+            u64::from(examined.get()) * LOCK_WORK + (self.locals.len() + self.write_sets.len()) as u64,
+        );
         writers
     }
 

@@ -7,7 +7,7 @@ use super::{
     apply::Applying,
     local::Origin,
     outcome::Doubt,
-    pacing::BYTES_PER_UNIT,
+    pacing::{BYTES_PER_UNIT, ROW_WORK},
     partition::Part,
     slab::{spare, spare_list},
     waits::Action,
@@ -398,8 +398,9 @@ impl Worker {
         let open = &mut self.partitions[usize::from(header.partition.0)].open;
         let place = open.iter().position(|&other| other == slot).expect("open write sets are listed");
         open.remove(place);
-        self.pacing.charge((body.len() / BYTES_PER_UNIT) as u64);
         let at_once = self.applies_at_once(&header);
+        let rows = if at_once { u64::from(header.images) } else { 0 };
+        self.pacing.charge(rows * ROW_WORK + (body.len() / BYTES_PER_UNIT) as u64);
         self.settle(&header, &body, reply_length, outcome, at_once);
         self.write_sets.get_mut(slot).expect("it is open").images = body;
         match outcome {
