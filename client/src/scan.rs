@@ -94,6 +94,11 @@ impl Steps {
         self.batch = rows;
     }
 
+    /// Whether a scan by index has returned its last step. Other scans report `false`.
+    pub fn is_finished(&self) -> bool {
+        self.ranges.as_ref().is_some_and(|ranges| ranges.ranges.is_empty())
+    }
+
     /// The next step, which may have no rows; `None`: there are no more. Where this is dropped while it waits, rows are
     /// lost.
     ///

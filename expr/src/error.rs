@@ -248,6 +248,16 @@ codes! {
     TRANSACTION_TOO_LARGE = 1197, "HY000";
     /// A lock was not to be had in time.
     LOCK_WAIT_TIMEOUT = 1205, "HY000";
+    /// A statement with NOWAIT would have to wait for a lock.
+    LOCK_NOWAIT = 3572, "HY000";
+    /// The table of FOR UPDATE OF is not in the query.
+    UNRESOLVED_TABLE_LOCK = 3568, "HY000";
+    /// Several locking clauses name the same table.
+    DUPLICATE_TABLE_LOCK = 3569, "HY000";
+    /// A statement changes a table that its session has locked for reading.
+    TABLE_NOT_LOCKED_FOR_WRITE = 1099, "HY000";
+    /// WITH CONSISTENT SNAPSHOT has no effect at this isolation level.
+    SNAPSHOT_IGNORED = 138, "HY000";
     /// Columns of no table.
     NO_TABLES_USED = 1096, "HY000";
     /// A table placed by columns that are not of its primary key.

@@ -26,6 +26,10 @@ pub const OWN_DATABASE: &str = "twofold";
 /// The highest value of `query_memory`, in bytes.
 pub const QUERY_MEMORY_MAX: usize = 1 << 40;
 const QUERY_MEMORY: &str = "query_memory";
+const REPEATABLE_READ: &str = "repeatable_read";
+const LOCK_WAIT_TIMEOUT: &str = "innodb_lock_wait_timeout";
+/// Its highest value in seconds, which is 49 days.
+const LOCK_WAIT_TIMEOUT_MAX: u64 = u32::MAX as u64 / 1000;
 /// Variables of a user, and bytes of them all.
 const USER_VARIABLES_MAX: usize = 1024;
 const USER_BYTES_MAX: usize = 2 << 20;
@@ -35,8 +39,10 @@ const USER_BYTES_MAX: usize = 2 << 20;
 pub enum Isolation {
     /// Plain reads take no locks. READ UNCOMMITTED is raised to it.
     ReadCommitted,
-    /// Every read is a locking read. REPEATABLE READ is raised to it.
+    /// Every read is a locking read.
     Serializable,
+    /// Reads see one snapshot, or the transaction is serializable; see [`Session::is_repeatable_read_snapshot`].
+    RepeatableRead,
 }
 
 impl Isolation {
@@ -45,6 +51,7 @@ impl Isolation {
         match self {
             Isolation::ReadCommitted => "READ-COMMITTED",
             Isolation::Serializable => "SERIALIZABLE",
+            Isolation::RepeatableRead => "REPEATABLE-READ",
         }
     }
 
@@ -52,7 +59,8 @@ impl Isolation {
     pub fn from_name(name: &str) -> Option<Isolation> {
         match name.to_uppercase().replace(' ', "-").as_str() {
             "READ-UNCOMMITTED" | "READ-COMMITTED" => Some(Isolation::ReadCommitted),
-            "REPEATABLE-READ" | "SERIALIZABLE" => Some(Isolation::Serializable),
+            "REPEATABLE-READ" => Some(Isolation::RepeatableRead),
+            "SERIALIZABLE" => Some(Isolation::Serializable),
             _ => None,
         }
     }
@@ -108,6 +116,17 @@ pub struct Timeouts {
     pub write: Duration,
 }
 
+/// The cluster settings that apply to a session.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ClusterSettings {
+    /// `lock_wait_timeout_ms`.
+    pub lock_wait_timeout: Duration,
+    /// `idle_transaction_ms`.
+    pub idle_transaction: Duration,
+    /// Whether `repeatable_read` is `snapshot`.
+    pub snapshot_repeatable_read: bool,
+}
+
 /// A connection's state.
 #[derive(Clone, Debug)]
 pub struct Session {
@@ -147,6 +166,12 @@ pub struct Session {
     pub no_auto_value_on_zero: bool,
     /// The API node's `query_memory` in bytes: the session's default, and its maximum without all privileges.
     pub node_query_memory: usize,
+    /// Set by [`Session::follow`]; `None` before cluster version 6.
+    pub cluster: Option<ClusterSettings>,
+    /// `innodb_lock_wait_timeout`, if it was set.
+    pub lock_wait_timeout: Option<Duration>,
+    /// Whether `repeatable_read` is `snapshot`. The first statement takes it from the cluster.
+    snapshot_repeatable_read: Option<bool>,
     /// Variables that were set and have no field of their own.
     variables: BTreeMap<&'static str, Datum>,
     /// Those of the user, by their names in small letters.
@@ -275,6 +300,9 @@ impl Session {
             locked_tables: false,
             no_auto_value_on_zero: false,
             node_query_memory: STATEMENT_MAX,
+            cluster: None,
+            lock_wait_timeout: None,
+            snapshot_repeatable_read: None,
             variables: BTreeMap::new(),
             user_variables: BTreeMap::new(),
         }
@@ -284,8 +312,27 @@ impl Session {
     pub fn with_defaults(&self) -> Session {
         Session {
             node_query_memory: self.node_query_memory,
+            cluster: self.cluster,
             ..Session::new(self.connection, self.identity.clone())
         }
+    }
+
+    /// Adopts the current cluster settings. A change of `repeatable_read` affects only new sessions.
+    pub fn follow(&mut self, settings: ClusterSettings) {
+        self.cluster = Some(settings);
+        self.snapshot_repeatable_read.get_or_insert(settings.snapshot_repeatable_read);
+    }
+
+    /// Whether a read-write transaction at REPEATABLE READ reads a snapshot, as in InnoDB, instead of being serializable.
+    pub fn is_repeatable_read_snapshot(&self) -> bool {
+        let default = self.cluster.is_some_and(|cluster| cluster.snapshot_repeatable_read);
+        self.snapshot_repeatable_read.unwrap_or(default)
+    }
+
+    /// Sets the level of all further transactions. Before cluster version 6, REPEATABLE READ is raised to SERIALIZABLE.
+    pub fn set_isolation(&mut self, isolation: Isolation) {
+        let is_raised = isolation == Isolation::RepeatableRead && self.cluster.is_none();
+        self.isolation = if is_raised { Isolation::Serializable } else { isolation };
     }
 
     /// By what literals compare with each other.
@@ -406,6 +453,12 @@ impl Session {
             "collation_database" => collation::name(self.database_collation).into(),
             "autocommit" => self.autocommit.into(),
             QUERY_MEMORY => Datum::UInt(self.query_memory() as u64),
+            REPEATABLE_READ if self.is_repeatable_read_snapshot() => "SNAPSHOT".into(),
+            REPEATABLE_READ => "SERIALIZABLE".into(),
+            LOCK_WAIT_TIMEOUT if let Some(cluster) = self.cluster => {
+                let timeout = self.lock_wait_timeout.unwrap_or(cluster.lock_wait_timeout);
+                Datum::Int(timeout.as_millis().div_ceil(1000) as i64)
+            }
             "transaction_isolation" | "tx_isolation" => self.isolation.name().into(),
             "transaction_read_only" | "tx_read_only" => self.read_only.into(),
             "durability" => match self.durability {
@@ -443,6 +496,7 @@ impl Session {
             "collation_connection",
             "durability",
             QUERY_MEMORY,
+            REPEATABLE_READ,
             "transaction_isolation",
             "transaction_read_only",
         ];
@@ -537,7 +591,29 @@ impl Session {
             }
             "transaction_isolation" | "tx_isolation" => {
                 let level = value.map_or("READ-COMMITTED".into(), Datum::text);
-                self.isolation = Isolation::from_name(&level).ok_or_else(|| wrong(&Datum::Text(level)))?;
+                self.set_isolation(Isolation::from_name(&level).ok_or_else(|| wrong(&Datum::Text(level)))?);
+            }
+            REPEATABLE_READ => {
+                self.snapshot_repeatable_read = match value {
+                    None => self.cluster.map(|cluster| cluster.snapshot_repeatable_read),
+                    Some(value) => match value.text().to_lowercase().as_str() {
+                        "serializable" => Some(false),
+                        "snapshot" if self.cluster.is_some() => Some(true),
+                        "snapshot" => return Err(needs_version_6(&name, value)),
+                        _ => return Err(wrong(value)),
+                    },
+                };
+            }
+            LOCK_WAIT_TIMEOUT => {
+                self.lock_wait_timeout = match value {
+                    None => None,
+                    Some(value) if self.cluster.is_some() => {
+                        let seconds = clamped(&name, value, 1, LOCK_WAIT_TIMEOUT_MAX, context)?;
+                        seconds.to_i128().map(|seconds| Duration::from_secs(seconds as u64))
+                    }
+                    Some(value) if is_same(&self.variable(&name)?, value) => None,
+                    Some(value) => return Err(needs_version_6(&name, value)),
+                };
             }
             _ => {
                 let (known, _, settable) = known(&name)?;
@@ -612,6 +688,10 @@ pub fn idle_timeout() -> SqlError {
         codes::IDLE_TIMEOUT,
         "The client was disconnected by the server because of inactivity. See wait_timeout.",
     )
+}
+
+fn needs_version_6(name: &str, value: &Datum) -> SqlError {
+    SqlError::new(codes::NOT_SUPPORTED, format!("{name} = '{}' requires cluster version 6", value.text()))
 }
 
 fn warn(context: &Context<'_>, code: Code, text: String) {

@@ -8,23 +8,24 @@ use std::{
 
 use twofold_apinode::{
     query::Query,
-    request::{Failure, Results},
+    request::{End, Failure, Results},
     sql::{
         bind::Statement,
         budget::KeptRows,
         error::SqlError,
         exec::{
-            self, Backend, ClusterState, Compiled, Entered, Execution, Halt, IndexScan, Pending, Replies,
-            Route, TempFile, Transaction,
+            self, Backend, ClusterState, Compiled, Consistency, Entered, Execution, Halt, IndexScan, Pending,
+            Replies, Route, Snapshot, TempFile, Transaction,
         },
         expression::{Context, Expr},
         plan::{query::Query as Plan, statistics::TableStatistics, tree::SystemSource},
     },
 };
-use twofold_client::{query::QueryScan, scan::Steps};
+use twofold_client::{handle::Handle, query::QueryScan, scan::Steps};
 use twofold_proto::{
     error::{Error, ErrorCode},
-    ids::TableId,
+    ids::{TableId, TableSet},
+    message::WhenLocked,
     operation::Operation,
     schema::Schema,
 };
@@ -33,6 +34,7 @@ use super::{
     SpillFile, Stop, counters,
     output::Output,
     run::{Outcome, Runner, uses_tables},
+    snapshot::{RETRY_DELAYS, is_outdated},
     transaction::encoded,
 };
 
@@ -50,6 +52,7 @@ impl Runner {
         output: &mut Output<'_>,
     ) -> Result<Outcome, Stop> {
         if uses_tables(statement) {
+            self.check_table_locks(statement)?;
             self.touch(!matches!(**statement, Statement::Select(_)))?;
         }
         let execution = Execution {
@@ -58,7 +61,19 @@ impl Runner {
             found_rows: self.found_rows,
             select_limit: self.session.select_limit(),
         };
-        match exec::execute(statement, execution, context, self, output).await {
+        let (in_transaction, mut delays) = (self.open.is_some(), RETRY_DELAYS.into_iter());
+        let result = loop {
+            let result = exec::execute(statement, execution, context, self, output).await;
+            let is_repeatable = matches!(&result, Err(Halt::Failed(error)) if is_outdated(error))
+                && self.read_consistency() != Consistency::Transaction
+                && Backend::transaction(self).is_some() == in_transaction;
+            let Some(delay) = delays.next().filter(|_| is_repeatable && output.rewind()) else {
+                break result;
+            };
+            context.warnings.take();
+            Box::pin(tokio::time::sleep(delay)).await;
+        };
+        match result {
             Ok(done) => Ok(done.map_or(Outcome::Rows, Outcome::Done)),
             Err(Halt::Failed(error)) => Err(Stop::Failed(error)),
             Err(Halt::Disconnected(error)) => Err(Stop::Gone(error)),
@@ -78,9 +93,17 @@ impl Backend for Runner {
         Some(Transaction { isolation: open.isolation, written: &open.written })
     }
 
+    fn consistency(&self) -> Consistency {
+        self.read_consistency()
+    }
+
+    fn snapshot(&mut self, tables: TableSet) -> Pending<'_, Result<Rc<dyn Snapshot>, Failure>> {
+        Box::pin(async move { Ok(self.open_snapshot(tables).await? as Rc<dyn Snapshot>) })
+    }
+
     fn enter(&mut self) -> Entered {
         self.open.take_if(|open| open.has_ended());
-        Runner::enter(self)
+        self.enter_statement()
     }
 
     fn leave(&mut self, entered: Entered, succeeded: bool) -> Pending<'_, Result<(), SqlError>> {
@@ -93,33 +116,35 @@ impl Backend for Runner {
         route: Route,
     ) -> Pending<'a, Result<Results, Failure>> {
         Box::pin(async move {
-            let (options, handle) = (self.options(), &self.thread.handle);
-            let (results, _held) = match (route, &mut self.open) {
-                (Route::Transaction(end), Some(open)) => open.run(handle, operations, end).await?,
-                (Route::Transaction(_), None) => {
+            let (end, when_locked) = match route {
+                Route::Independent => (None, WhenLocked::Wait),
+                Route::Transaction(end) => (Some(end), WhenLocked::Wait),
+                Route::WithoutWaiting(when_locked) => (Some(End::Stay), when_locked),
+            };
+            let (options, scoped) = (self.options(), self.locking_handle(when_locked));
+            let handle = scoped.as_ref().unwrap_or(&self.thread.handle);
+            let (results, _held) = match (end, &mut self.open) {
+                (Some(end), Some(open)) => open.run(handle, operations, end).await?,
+                (Some(_), None) => {
                     return Err(Error::new(ErrorCode::Internal, "there is no open transaction").into());
                 }
-                (Route::Independent, Some(open)) => {
-                    open.stay(handle).await?;
+                (None, Some(open)) => {
+                    open.stay(&self.thread.handle).await?;
                     // A transaction may hold locks, so it does not wait for admission.
                     handle.execute_admitted(encoded(operations), options, Ok(None)).await
                 }
-                (Route::Independent, None) => handle.execute(encoded(operations), options).await,
+                (None, None) => handle.execute(encoded(operations), options).await,
             };
             Ok(results)
         })
     }
 
     fn scan(&mut self, scan: IndexScan) -> Box<dyn Replies<Results>> {
-        let steps = Steps::new(self.handle(), &scan.schema, scan.program, 0, 0);
-        Box::new(Ordered(match scan.ranges {
-            Some(ranges) => steps.by_index(ranges),
-            None => steps,
-        }))
+        index_scan(self.handle(), scan)
     }
 
     fn query(&mut self, query: Query) -> Box<dyn Replies<Vec<u8>>> {
-        Box::new(Unordered(QueryScan::new(self.handle(), query)))
+        query_scan(self.handle(), query)
     }
 
     fn temp_file(&mut self) -> Result<Box<dyn TempFile>, SqlError> {
@@ -192,12 +217,28 @@ impl Backend for Runner {
     }
 }
 
+pub(super) fn index_scan(handle: &Handle, scan: IndexScan) -> Box<dyn Replies<Results>> {
+    let steps = Steps::new(handle, &scan.schema, scan.program, 0, 0);
+    Box::new(Ordered(match scan.ranges {
+        Some(ranges) => steps.by_index(ranges),
+        None => steps,
+    }))
+}
+
+pub(super) fn query_scan(handle: &Handle, query: Query) -> Box<dyn Replies<Vec<u8>>> {
+    Box::new(Unordered(QueryScan::new(handle, query)))
+}
+
 struct Ordered(Steps);
 
 impl Replies<Results> for Ordered {
     fn next(&mut self, rows: u32) -> Pending<'_, Result<Option<Results>, Failure>> {
         self.0.set_batch(rows);
         Box::pin(async move { Ok(self.0.next().await?.map(|step| step.rows)) })
+    }
+
+    fn is_finished(&self) -> bool {
+        self.0.is_finished()
     }
 }
 
@@ -206,6 +247,10 @@ struct Unordered(QueryScan);
 impl Replies<Vec<u8>> for Unordered {
     fn next(&mut self, _rows: u32) -> Pending<'_, Result<Option<Vec<u8>>, Failure>> {
         Box::pin(self.0.next())
+    }
+
+    fn is_finished(&self) -> bool {
+        self.0.is_finished()
     }
 }
 

@@ -10,11 +10,14 @@ mod output;
 mod prepared;
 mod run;
 mod serializable;
+mod settings;
 mod show;
+mod snapshot;
 mod spill;
 mod statement;
 mod statistics;
 mod system;
+mod table_locks;
 mod time_limit;
 mod tls;
 mod transaction;
@@ -22,7 +25,7 @@ mod users;
 mod views;
 
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     collections::{BTreeMap, VecDeque},
     io,
     rc::Rc,
@@ -30,7 +33,7 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use tokio::net::{TcpListener, TcpStream};
@@ -42,7 +45,7 @@ use twofold_apinode::{
         error::{SqlError, codes},
         exec::Compiled,
         plan::query::Query,
-        session::Scope,
+        session::{ClusterSettings, Scope},
         wire::{packet::Packets, result},
     },
 };
@@ -143,6 +146,7 @@ impl Server {
             handle,
             plans: RefCell::default(),
             retained_plans: RefCell::default(),
+            settings: Cell::new(None),
         })
     }
 
@@ -183,6 +187,8 @@ pub(crate) struct Thread {
     plans: RefCell<BTreeMap<(Scope, String), Plan>>,
     /// Plans that were made with statistics, in the order in which they expire.
     retained_plans: RefCell<VecDeque<(Duration, Rc<Query>)>>,
+    /// The cluster settings, and when they were read.
+    settings: Cell<Option<(Instant, ClusterSettings)>>,
 }
 
 impl Frontend for Thread {

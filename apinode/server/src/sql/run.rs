@@ -9,7 +9,7 @@ use twofold_apinode::{
         bind::{Define, Given, PlaceholderTypes, Select, Setting, Statement, Transaction},
         budget::Kept,
         error::{SqlError, codes},
-        exec::{Compiled, Entered},
+        exec::{Compiled, Entered, Written},
         expression::{Context, Level, Warnings},
         parse::Parsed,
         session::{Identity, Isolation, OWN_DATABASE, Session},
@@ -18,7 +18,10 @@ use twofold_apinode::{
     },
 };
 use twofold_client::handle::Handle;
-use twofold_proto::error::{Error, ErrorCode};
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    ids::TableSet,
+};
 
 use crate::auth::{
     limits::Share,
@@ -30,6 +33,7 @@ use super::{
     connections::Presence,
     define,
     output::Output,
+    table_locks::TableLocks,
     transaction::{Open, options, unknown_savepoint},
 };
 
@@ -52,6 +56,7 @@ pub(crate) struct Runner {
     /// What its user may take.
     pub share: Rc<Share>,
     pub open: Option<Open>,
+    pub(super) table_locks: Option<TableLocks>,
     /// Affected rows are those that were found.
     pub found_rows: bool,
     /// Version and cipher of TLS.
@@ -77,6 +82,7 @@ impl Runner {
             is_revoked: false,
             share,
             open: None,
+            table_locks: None,
             found_rows: false,
             cipher: None,
             deadline: None,
@@ -146,6 +152,7 @@ impl Runner {
             // Nobody waits for what becomes of it.
             let _ = open.end(&self.thread.handle, End::Rollback).await;
         }
+        let _ = self.unlock_tables().await;
         self.session = self.session.with_defaults();
     }
 
@@ -199,7 +206,7 @@ impl Runner {
         context.insert_id = Some(&insert_id);
         context.no_auto_value_on_zero = self.session.no_auto_value_on_zero;
         let told = matches!(&**statement, Statement::Show(show) if **show == twofold_apinode::sql::bind::Show::Warnings);
-        let entered = self.needs_transaction(statement, &context).then(|| self.enter());
+        let entered = self.needs_transaction(statement, &context).then(|| self.enter_statement());
         let mut result = match self.time_limit {
             None => self.dispatch(statement, &context, output).await,
             Some(limit) => Box::pin(self.dispatch_until(limit, statement, &context, output)).await,
@@ -254,8 +261,11 @@ impl Runner {
             | Statement::Analyze(_) => self.run_query(statement, context, output).await,
             Statement::Define(define) => {
                 self.check_writable()?;
+                self.check_table_locks(statement)?;
                 self.commit().await?;
-                let mut done = Done { affected: self.define(define, context).await?, ..Done::default() };
+                let defined = self.define(define, context).await;
+                Box::pin(self.relock_tables()).await?;
+                let mut done = Done { affected: defined?, ..Done::default() };
                 if matches!(**define, Define::AlterTable { .. }) {
                     done.info =
                         format!("Records: 0  Duplicates: 0  Warnings: {}", context.warnings.borrow().count);
@@ -320,22 +330,32 @@ impl Runner {
         };
         match transaction {
             Transaction::Begin { read_only, snapshot } => {
-                self.commit().await?;
-                self.session.locked_tables = false;
-                if *snapshot {
-                    warn("Snapshots are not supported: each statement reads the latest committed data");
+                self.commit_and_unlock().await?;
+                if *snapshot && !self.has_snapshots() {
+                    warn(
+                        "Snapshots require cluster version 6: each statement reads the latest committed data",
+                    );
                     self.session.next_isolation = Some(Isolation::ReadCommitted);
                 }
                 self.begin(*read_only);
+                if *snapshot && self.has_snapshots() {
+                    Box::pin(self.begin_snapshot(context)).await?;
+                }
             }
-            Transaction::LockTables => {
-                self.commit().await?;
+            Transaction::LockTables | Transaction::LockBaseTables(_) => {
+                self.commit_and_unlock().await?;
+                if !self.has_snapshots() {
+                    warn(
+                        "LOCK TABLES takes no locks before cluster version 6: other sessions can still write",
+                    );
+                } else if let Transaction::LockBaseTables(tables) = transaction {
+                    Box::pin(self.lock_tables(tables)).await?;
+                }
                 self.session.locked_tables = true;
-                warn("LOCK TABLES takes no locks: other sessions can still read and write");
             }
             Transaction::UnlockTables => {
-                if std::mem::take(&mut self.session.locked_tables) {
-                    self.commit().await?;
+                if self.session.locked_tables {
+                    self.commit_and_unlock().await?;
                 }
             }
             Transaction::Commit { chain } | Transaction::Rollback { chain } => {
@@ -344,21 +364,18 @@ impl Runner {
                 } else {
                     End::Rollback
                 };
-                let ended = self.open.as_ref().map(|open| (open.isolation, open.read_only));
+                if end == End::Commit && self.open.is_some() {
+                    self.check_locks_held()?;
+                }
+                let ended = self.open.as_ref().map(|open| (open.level, open.read_only));
                 if let Some(open) = self.open.take() {
                     open.end(&self.thread.handle, end).await?;
                 }
                 match ended {
                     _ if !chain => (self.session.next_isolation, self.session.next_read_only) = (None, None),
-                    Some((isolation, read_only)) => {
-                        let durability = self.session.durability;
-                        self.open = Some(Open::new(
-                            &self.thread.handle,
-                            isolation,
-                            read_only,
-                            durability,
-                            self.deadline,
-                        ));
+                    Some((level, read_only)) => {
+                        self.session.next_isolation = Some(level);
+                        self.open_transaction(read_only);
                     }
                     None => self.begin(None),
                 }
@@ -384,11 +401,30 @@ impl Runner {
         Ok(())
     }
 
-    fn isolation(&mut self) -> request::Isolation {
-        match self.session.next_isolation.take().unwrap_or(self.session.isolation) {
-            Isolation::ReadCommitted => request::Isolation::ReadCommitted,
-            Isolation::Serializable => request::Isolation::Serializable,
+    /// Commits the open transaction and releases the table locks, also if the commit fails.
+    async fn commit_and_unlock(&mut self) -> Result<(), SqlError> {
+        let held = if self.open.is_some() { self.check_locks_held() } else { Ok(()) };
+        let committed = self.commit().await;
+        let unlocked = if self.session.locked_tables { Box::pin(self.unlock_tables()).await } else { Ok(()) };
+        held.and(committed).and(unlocked)
+    }
+
+    /// WITH CONSISTENT SNAPSHOT, for the transaction that has just begun.
+    async fn begin_snapshot(&mut self, context: &Context<'_>) -> Result<(), SqlError> {
+        let Some(begun) = self.open.take_if(|open| open.read_only || open.level != Isolation::Serializable)
+        else {
+            let text = "InnoDB: WITH CONSISTENT SNAPSHOT was ignored because this phrase can only be used with \
+                        REPEATABLE READ isolation level.";
+            context.warnings.borrow_mut().push(Level::Warning, SqlError::new(codes::SNAPSHOT_IGNORED, text));
+            return Ok(());
+        };
+        self.open = Some(self.new_transaction(begun.level, begun.read_only, true));
+        begun.end(self.handle(), End::Rollback).await?;
+        if let Err(failure) = self.open_snapshot(TableSet::ALL).await {
+            self.open = None;
+            return Err(failure.into());
         }
+        Ok(())
     }
 
     fn begin(&mut self, read_only: Option<bool>) {
@@ -398,9 +434,21 @@ impl Runner {
     }
 
     fn open_transaction(&mut self, read_only: bool) {
-        let (isolation, durability) = (self.isolation(), self.session.durability);
-        let open = Open::new(&self.thread.handle, isolation, read_only, durability, self.deadline);
-        self.open = Some(open);
+        let level = self.session.next_isolation.take().unwrap_or(self.session.isolation);
+        let reads_snapshot = level == Isolation::RepeatableRead
+            && self.has_snapshots()
+            && (read_only || self.session.is_repeatable_read_snapshot());
+        self.open = Some(self.new_transaction(level, read_only, reads_snapshot));
+    }
+
+    fn new_transaction(&self, level: Isolation, read_only: bool, reads_snapshot: bool) -> Open {
+        let isolation = match reads_snapshot || level == Isolation::ReadCommitted {
+            true => request::Isolation::ReadCommitted,
+            false => request::Isolation::Serializable,
+        };
+        let mut open = Open::new(self.handle(), isolation, read_only, self.session.durability, self.deadline);
+        (open.level, open.reads_snapshot) = (level, reads_snapshot);
+        open
     }
 
     /// Commits what is open.
@@ -441,7 +489,7 @@ impl Runner {
                 self.session.set_names(charset, collation.as_deref(), context)
             }
             Setting::Transaction { isolation, read_only, session: true } => {
-                self.session.isolation = isolation.unwrap_or(self.session.isolation);
+                self.session.set_isolation(isolation.unwrap_or(self.session.isolation));
                 self.session.read_only = read_only.unwrap_or(self.session.read_only);
                 Ok(())
             }
@@ -488,6 +536,15 @@ impl Runner {
                 Entered { own: true, from: 1 }
             }
         }
+    }
+
+    /// Like [`Runner::enter`], for a single statement. Its own transaction need not remember the keys that it writes.
+    pub(super) fn enter_statement(&mut self) -> Entered {
+        let entered = self.enter();
+        if let Some(open) = self.open.as_mut().filter(|_| entered.own) {
+            open.written = Written::tables_only();
+        }
+        entered
     }
 
     /// The statement has come to its end: what is its own is committed; what has failed is undone.

@@ -1,4 +1,4 @@
-//! Which statements are transactions of their own because the session is SERIALIZABLE.
+//! Which statements are transactions of their own because the session is SERIALIZABLE or REPEATABLE READ.
 
 use twofold_apinode::sql::{
     bind::{NewRows, Rows, Select, Statement},
@@ -12,12 +12,16 @@ use super::run::{Runner, has_sources};
 impl Runner {
     /// Whether a statement has to be a transaction of its own to see one moment alone: it reads several rows, one after the other.
     pub(super) fn needs_transaction(&self, statement: &Statement, context: &Context<'_>) -> bool {
-        let isolation = self.session.next_isolation.unwrap_or(self.session.isolation);
-        if self.open.is_some() || !self.session.autocommit || isolation != Isolation::Serializable {
+        if self.open.is_some()
+            || !self.session.autocommit
+            || self.next_isolation() == Isolation::ReadCommitted
+        {
             return false;
         }
         match statement {
-            Statement::Select(select) => has_sources(select) && !reads_one(select, context),
+            Statement::Select(select) => {
+                !self.has_snapshots() && has_sources(select) && !reads_one(select, context)
+            }
             Statement::Insert(insert) => {
                 matches!(insert.source, NewRows::Select(_)) || !insert.given.is_empty()
             }

@@ -89,6 +89,7 @@ impl Runner {
             running.end = Some(Err(error.clone()));
             return Err(error.into());
         }
+        self.update_settings(running.began).await;
         let (version, in_transaction) = (self.version(), self.open.is_some());
         let mut attempt = Attempt { left: BIND_ATTEMPTS, version, in_transaction };
         let template = match &source {

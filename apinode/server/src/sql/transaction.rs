@@ -1,6 +1,9 @@
 //! A connection's transaction.
 
-use std::time::{Duration, Instant};
+use std::{
+    rc::Rc,
+    time::{Duration, Instant},
+};
 
 use twofold_apinode::{
     client::DEFAULT_DEADLINE,
@@ -10,6 +13,7 @@ use twofold_apinode::{
     sql::{
         error::{SqlError, codes},
         exec::Written,
+        session,
     },
 };
 use twofold_client::handle::{Handle, Held, Transaction};
@@ -18,6 +22,8 @@ use twofold_proto::{
     message::TransactionState,
     operation::Operation,
 };
+
+use super::snapshot::OpenSnapshot;
 
 /// How often the cluster is told that a transaction is in use.
 const STAY_EVERY: Duration = Duration::from_millis(100);
@@ -31,7 +37,14 @@ pub(crate) struct Open {
     begin: Option<Begin>,
     /// The next statement's.
     number: u32,
+    /// How the data nodes treat its reads.
     pub isolation: Isolation,
+    /// Its level in SQL, which AND CHAIN passes on.
+    pub level: session::Isolation,
+    /// Whether its queries read one snapshot.
+    pub reads_snapshot: bool,
+    /// That snapshot, once it is open.
+    pub(super) snapshot: Option<Rc<OpenSnapshot>>,
     pub read_only: bool,
     /// Their names, and the number of the first statement after each; in their order.
     savepoints: Vec<(String, u32)>,
@@ -86,6 +99,12 @@ impl Open {
             begin: Some(Begin { isolation, timestamp: None }),
             number: 1,
             isolation,
+            level: match isolation {
+                Isolation::ReadCommitted => session::Isolation::ReadCommitted,
+                Isolation::Serializable => session::Isolation::Serializable,
+            },
+            reads_snapshot: false,
+            snapshot: None,
             read_only,
             savepoints: Vec::new(),
             written: Written::default(),
@@ -100,6 +119,11 @@ impl Open {
         self.name.is_none()
     }
 
+    /// Its name in the thread's client, until it ends.
+    pub fn handle(&self) -> Option<u64> {
+        self.name.as_ref().map(Transaction::handle)
+    }
+
     /// The number that the next statement will have.
     pub fn next(&self) -> u32 {
         self.number
@@ -112,8 +136,12 @@ impl Open {
         operations: &[Operation],
         end: End,
     ) -> Result<(Results, Option<Held>), Failure> {
-        self.written.record(operations);
-        self.send(handle, encoded(operations), end, None).await
+        let number = self.number;
+        let (results, held) = self.send(handle, encoded(operations), end, None).await?;
+        if end == End::Stay {
+            self.written.record(number, operations, &results);
+        }
+        Ok((results, held))
     }
 
     /// Undoes all statements from this number on.
@@ -121,6 +149,7 @@ impl Open {
         if from >= self.number || self.begin.is_some() {
             return Ok(());
         }
+        self.written.undo(from);
         self.send(handle, Operations::default(), End::Stay, Some(from)).await.map(drop)
     }
 
@@ -129,11 +158,18 @@ impl Open {
         if self.begin.is_some() || self.has_ended() || self.heard.elapsed() < STAY_EVERY {
             return Ok(());
         }
+        self.renew(handle).await
+    }
+
+    /// Restarts its idle time, and fails if it has ended.
+    pub async fn renew(&mut self, handle: &Handle) -> Result<(), Failure> {
         self.send(handle, Operations::default(), End::Stay, None).await.map(drop)
     }
 
     /// Ends it.
     pub async fn end(mut self, handle: &Handle, end: End) -> Result<(), Failure> {
+        // The data nodes need not keep the versions that the commit replaces.
+        self.snapshot = None;
         if self.begin.is_some() || self.has_ended() {
             // The cluster has never heard of it.
             if let Some(name) = self.name.take() {

@@ -3,7 +3,7 @@
 use sqlparser::ast::{self, ShowStatementFilter};
 use twofold_proto::schema::Table;
 
-use super::{Binder, Statement, TableName, identifier, names::Names, refuse};
+use super::{Binder, Statement, TableLock, TableName, identifier, names::Names, refuse};
 use crate::{
     error::{SqlError, codes},
     expression::Expr,
@@ -39,8 +39,10 @@ pub enum Transaction {
     RollbackTo(String),
     /// RELEASE SAVEPOINT.
     Release(String),
-    /// LOCK TABLES: commits, and locks nothing.
+    /// LOCK TABLES of views that read no table: commits, and locks nothing.
     LockTables,
+    /// Any other LOCK TABLES: commits, and locks these tables.
+    LockBaseTables(Vec<TableLock>),
     /// UNLOCK TABLES: commits what has come since LOCK TABLES.
     UnlockTables,
 }
@@ -136,15 +138,7 @@ impl Binder<'_> {
             }
             Ast::Savepoint { name } => transaction(Transaction::Savepoint(name.value.clone())),
             Ast::ReleaseSavepoint { name } => transaction(Transaction::Release(name.value.clone())),
-            Ast::LockTables { tables } => {
-                for lock in tables {
-                    let name = self.table_name(&lock.table.clone().into())?;
-                    if self.stored_view(&name).is_none() {
-                        self.table_of(name, None)?;
-                    }
-                }
-                transaction(Transaction::LockTables)
-            }
+            Ast::LockTables { tables } => transaction(self.lock_tables(tables)?),
             Ast::UnlockTables => transaction(Transaction::UnlockTables),
             Ast::Use(ast::Use::Object(name)) => Ok(Some(Statement::Use(identifier(name)?))),
             Ast::Kill { modifier, id } => {
@@ -374,7 +368,8 @@ fn modes_of(modes: &[ast::TransactionMode]) -> Result<(Option<Isolation>, Option
             ast::TransactionMode::IsolationLevel(level) => {
                 isolation = Some(match level {
                     Level::ReadUncommitted | Level::ReadCommitted => Isolation::ReadCommitted,
-                    Level::RepeatableRead | Level::Serializable => Isolation::Serializable,
+                    Level::RepeatableRead => Isolation::RepeatableRead,
+                    Level::Serializable => Isolation::Serializable,
                     Level::Snapshot => {
                         return Err(SqlError::new(
                             codes::SYNTAX,

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, ops::Range};
 
 use sqlparser::ast;
-use twofold_proto::collation::Collation;
+use twofold_proto::{collation::Collation, message::WhenLocked};
 
 use super::{
     Binder, BoundTable, TableName,
@@ -11,7 +11,7 @@ use super::{
     identifiers,
     names::{Names, column_of},
     refuse,
-    select::Select,
+    select::{Lock, Select},
     subquery::Frame,
 };
 use crate::{
@@ -171,12 +171,39 @@ pub struct Source {
     pub coercibilities: Vec<Coercibility>,
     /// The view whose query produces its rows.
     pub view: Option<TableName>,
+    /// The lock of the locking clauses that apply to it.
+    pub lock: Lock,
+    /// Their NOWAIT or SKIP LOCKED.
+    pub when_locked: WhenLocked,
 }
 
 impl Source {
     /// A source without index hints.
     pub fn new(alias: String, offset: usize, rows: Rows) -> Source {
-        Source { alias, offset, rows, hints: IndexHints::default(), coercibilities: Vec::new(), view: None }
+        Source {
+            alias,
+            offset,
+            rows,
+            hints: IndexHints::default(),
+            coercibilities: Vec::new(),
+            view: None,
+            lock: Lock::None,
+            when_locked: WhenLocked::Wait,
+        }
+    }
+
+    /// Applies a locking clause. It extends into a view that MySQL would merge.
+    pub(super) fn add_lock(&mut self, lock: Lock, when_locked: WhenLocked) {
+        self.lock = self.lock.max(lock);
+        if when_locked != WhenLocked::Wait {
+            self.when_locked = when_locked;
+        }
+        if self.view.is_some()
+            && let Rows::Made(Made { what: What::Parts(parts), .. }) = &mut self.rows
+            && parts[0].select.is_mergeable()
+        {
+            parts[0].select.add_lock(lock, when_locked);
+        }
     }
 
     /// How many columns it has.

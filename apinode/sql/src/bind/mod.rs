@@ -21,6 +21,7 @@ mod hints;
 pub mod index;
 mod latin1;
 mod literal;
+mod lock;
 mod metadata;
 mod modify;
 mod names;
@@ -65,6 +66,7 @@ pub use self::{
     },
     from::{From, IndexHints, Item, Made, Part, Recursive, Rows, SetOperation, Source, What},
     literal::number,
+    lock::TableLock,
     placeholder::PlaceholderTypes,
     select::{GROUP_ANSWERS, Group, Lock, Order, Output, ROLLUP_LEVEL, Select, WINDOWS},
     subquery::{Answer, Apply, Given, Subquery},

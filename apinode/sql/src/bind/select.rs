@@ -200,16 +200,8 @@ impl Binder<'_> {
                 (self.count(Some(limit))?, self.count(Some(offset))?)
             }
         };
-        for lock in locks {
-            refuse([
-                (lock.of.is_some(), "OF in locking reads"),
-                (lock.nonblock == Some(ast::NonBlock::Nowait), "NOWAIT"),
-                (lock.nonblock == Some(ast::NonBlock::SkipLocked), "SKIP LOCKED"),
-            ])?;
-            bound.add_lock(match lock.lock_type {
-                ast::LockType::Share => LockMode::Shared,
-                ast::LockType::Update => LockMode::Exclusive,
-            });
+        for clause in locks {
+            self.locking_clause(clause, &mut bound)?;
         }
         Ok(bound)
     }

@@ -85,7 +85,6 @@ fn what_is_not_supported_is_named() {
         ("SELECT * FROM t FULL JOIN t AS u ON t.a = u.a", "FULL JOIN"),
         ("SELECT a FROM t WHERE a IN (SELECT 1 LIMIT 1)", "LIMIT & IN/ALL/ANY/SOME subquery"),
         ("SELECT 1 INTO x", "SELECT INTO"),
-        ("SELECT a FROM t FOR UPDATE SKIP LOCKED", "SKIP LOCKED"),
         ("SELECT SQL_CALC_FOUND_ROWS a FROM t", "SQL_CALC_FOUND_ROWS"),
         ("SELECT at + INTERVAL 1 MILLISECOND FROM t", "INTERVAL … MILLISECOND"),
         ("SELECT EXTRACT(WEEK FROM at) FROM t", "EXTRACT(WEEK FROM …)"),

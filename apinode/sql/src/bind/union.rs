@@ -3,6 +3,7 @@
 use std::{cell::RefCell, collections::BTreeSet};
 
 use sqlparser::ast;
+use twofold_proto::message::WhenLocked;
 
 use super::{
     Binder, BoundTable, Given, Output,
@@ -30,7 +31,7 @@ pub(super) struct Operand<'q> {
 
 impl Select {
     /// `SELECT * FROM made`.
-    fn of_made(made: Made) -> Select {
+    pub(super) fn of_made(made: Made) -> Select {
         let source = Source::new(String::new(), 0, Rows::Made(made));
         let output = |column| Output {
             name: source.name(column).to_owned(),
@@ -54,22 +55,16 @@ impl Select {
 
     /// Applies a locking clause. After a set operation it belongs to the last query; it extends into views that
     /// MySQL would merge, and never into a derived table.
-    pub(super) fn add_lock(&mut self, lock: Lock) {
+    pub(super) fn add_lock(&mut self, lock: Lock, when_locked: WhenLocked) {
         self.lock = self.lock.max(lock);
         if let [Source { alias, rows: Rows::Made(Made { what: What::Parts(parts), .. }), .. }] =
             &mut self.from.sources[..]
             && alias.is_empty()
             && let Some(last) = parts.last_mut()
         {
-            last.select.add_lock(lock);
+            last.select.add_lock(lock, when_locked);
         }
-        for source in self.from.sources.iter_mut().filter(|source| source.view.is_some()) {
-            if let Rows::Made(Made { what: What::Parts(parts), .. }) = &mut source.rows
-                && parts[0].select.is_mergeable()
-            {
-                parts[0].select.add_lock(lock);
-            }
-        }
+        self.from.sources.iter_mut().for_each(|source| source.add_lock(lock, when_locked));
     }
 
     /// Whether this query or one of its subqueries reads the table directly. A derived table is materialized first, so its

@@ -7,7 +7,14 @@ use twofold_cluster_client::{
     request::{End, Isolation, Results},
     scan::Ranges,
 };
-use twofold_proto::{failure::Failure, ids::TableId, operation::Operation, schema::Schema};
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    failure::Failure,
+    ids::{TableId, TableSet},
+    message::WhenLocked,
+    operation::Operation,
+    schema::Schema,
+};
 
 use super::{Entered, Pending, Written};
 use crate::{
@@ -26,6 +33,17 @@ pub trait Backend {
 
     /// The session's open transaction.
     fn transaction(&self) -> Option<Transaction<'_>>;
+
+    /// The rows that reads without locks see at present.
+    fn consistency(&self) -> Consistency {
+        Consistency::Latest
+    }
+
+    /// The snapshot that [`Backend::consistency`] calls for. It covers at least these tables.
+    fn snapshot(&mut self, _tables: TableSet) -> Pending<'_, Result<Rc<dyn Snapshot>, Failure>> {
+        let error = Error::new(ErrorCode::NotSupported, "snapshots require cluster version 6");
+        Box::pin(std::future::ready(Err(error.into())))
+    }
 
     /// Starts a statement of several requests. If no transaction is open, it gets one of its own.
     fn enter(&mut self) -> Entered;
@@ -94,6 +112,31 @@ pub struct ClusterState {
     pub has_query_scans: bool,
 }
 
+/// See [`Backend::consistency`]. A SERIALIZABLE transaction locks what it reads instead of using a snapshot.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Consistency {
+    /// Each request sees the latest committed rows. The cluster has neither snapshots nor lock options.
+    Latest,
+    /// A statement sees one moment, except in a short index range.
+    Statement,
+    /// An autocommit statement sees one moment, without exception.
+    StrictStatement,
+    /// Queries see the open transaction's snapshot. Writes and locking reads lock the ranges that they search.
+    Transaction,
+}
+
+/// The committed rows at one moment. Dropping it and its scans closes it.
+pub trait Snapshot {
+    /// Runs reads by key. Each one's failure is in its result.
+    fn read<'a>(&'a self, reads: &'a [Operation]) -> Pending<'a, Results>;
+
+    /// Like [`Backend::scan`].
+    fn scan(&self, scan: IndexScan) -> Box<dyn Replies<Results>>;
+
+    /// Like [`Backend::query`].
+    fn query(&self, query: Query) -> Box<dyn Replies<Vec<u8>>>;
+}
+
 /// An open transaction.
 #[derive(Clone, Copy, Debug)]
 pub struct Transaction<'t> {
@@ -110,6 +153,8 @@ pub enum Route {
     Independent,
     /// As one request of the open transaction, followed by this end.
     Transaction(End),
+    /// As one request of the open transaction that does not wait for locks. Never used with [`Consistency::Latest`].
+    WithoutWaiting(WhenLocked),
 }
 
 /// See [`Backend::scan`].
@@ -127,6 +172,11 @@ pub struct IndexScan {
 pub trait Replies<T> {
     /// The next reply, which may be empty; `None` at the end. `rows` is how many rows the caller wants, or 0 for a full reply.
     fn next(&mut self, rows: u32) -> Pending<'_, Result<Option<T>, Failure>>;
+
+    /// Whether the last reply is known to have been returned.
+    fn is_finished(&self) -> bool {
+        false
+    }
 }
 
 /// See [`Backend::temp_file`].

@@ -261,7 +261,12 @@ impl<'i, 'c> Inserter<'i, 'c> {
         let (operations, ids) = (std::mem::take(&mut self.pending), std::mem::take(&mut self.pending_ids));
         self.pending_bytes = 0;
         let route = if self.entered.is_some() { Route::Transaction(end) } else { Route::Independent };
-        let results = match self.env.backend.execute(&operations, route).await {
+        // With a unique index, the order decides which of two conflicting rows is reported.
+        let sent = match self.insert.table.schema.has_unique() {
+            true => self.env.backend.execute(&operations, route).await,
+            false => self.env.in_key_order(&operations, route).await,
+        };
+        let results = match sent {
             Ok(sent) => sent,
             Err(failure) => return Err(self.batch_failed(&operations, &ids, end, failure).await),
         };

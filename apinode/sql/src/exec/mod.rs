@@ -15,6 +15,7 @@ mod distinct;
 mod explain;
 mod hash_table;
 mod insert;
+mod isolation;
 mod join;
 mod local_join;
 mod lookup;
@@ -32,6 +33,7 @@ mod transaction;
 mod unique;
 mod window;
 mod write;
+mod written;
 
 use std::{collections::BTreeMap, io, pin::Pin, rc::Rc};
 
@@ -39,17 +41,24 @@ use twofold_expr::batch::Batch;
 use twofold_proto::{error::Error, failure::Failure};
 
 pub use self::{
-    backend::{Backend, ClusterState, IndexScan, Replies, ResultWriter, Route, TempFile, Transaction},
+    backend::{
+        Backend, ClusterState, Consistency, IndexScan, Replies, ResultWriter, Route, Snapshot, TempFile,
+        Transaction,
+    },
     read::KEYS_AT_ONCE,
     rows::row_count,
     statement::{Compiled, Execution, PLAN_LIFETIME, execute},
-    transaction::{Entered, Written},
+    transaction::Entered,
+    written::Written,
 };
 use self::{lookup::KeySet, pipeline::Pipeline, spill::Spool, trace::Trace};
 use crate::{
     error::SqlError,
     expression::Context,
-    plan::tree::{Node, Plan},
+    plan::{
+        query::Footprint,
+        tree::{Node, Plan},
+    },
 };
 
 /// The rows at which an operator passes a batch on.
@@ -114,6 +123,9 @@ struct Env<'e> {
     previous: BTreeMap<usize, Rc<Spool>>,
     /// Present for EXPLAIN.
     trace: Option<Trace>,
+    footprint: Footprint,
+    /// Set by the first read that needs it.
+    snapshot: Option<Rc<dyn Snapshot>>,
 }
 
 impl Env<'_> {

@@ -10,7 +10,7 @@ use twofold_expr::{
 };
 use twofold_proto::operation::Operation;
 
-use super::{Env, Flow, Opened, Sink, read::lock_ranges, trace::timed};
+use super::{Env, Flow, Opened, Sink, isolation::Extent, read::lock_ranges, trace::timed};
 use crate::{
     expression::{Context, Expr},
     plan::{
@@ -35,8 +35,11 @@ pub(super) struct Pipeline<'e> {
     pub top: &'e Plan,
     pub scan: &'e Scan,
     pub source: QuerySource,
-    /// The range locks that a SERIALIZABLE transaction takes first.
+    /// The range locks that the transaction takes first.
     pub locks: Vec<Operation>,
+    pub extent: Extent,
+    /// Whether the program evaluates the scan's whole filter.
+    pub is_filtered: bool,
     pub program: Program,
     pub key_filters: Vec<KeyFilter>,
     /// The columns of the top node, as expressions of the program's row.
@@ -104,6 +107,8 @@ impl<'e> Pipeline<'e> {
             scan,
             source,
             locks,
+            extent,
+            is_filtered,
             mut program,
             key_filters,
             values,
@@ -112,7 +117,7 @@ impl<'e> Pipeline<'e> {
             is_closed,
             ..
         } = *self;
-        lock_ranges(env, &locks).await?;
+        lock_ranges(env, &locks, scan.when_locked).await?;
         let width = values.len();
         if is_closed {
             index_order.clear();
@@ -123,11 +128,25 @@ impl<'e> Pipeline<'e> {
         let mut encoded = Vec::new();
         program.encode(&mut encoded);
         let limit = rows.filter(|_| !is_closed).map_or(0, |rows| rows.clamp(1, u32::MAX.into()) as u32);
-        let mut replies =
-            env.backend.query(Query { schema: scan.table.schema.clone(), source, program: encoded, limit });
+        let query = Query { schema: scan.table.schema.clone(), source, program: encoded, limit };
+        // A trial starts without a snapshot, and restarts in one unless the first reply completes it.
+        let (mut replies, mut repeat) = match env.is_consistent() {
+            false => (env.backend.query(query), None),
+            true if env.may_skip_snapshot(extent) => (env.backend.query(query.clone()), Some(query)),
+            true => (env.snapshot().await?.query(query), None),
+        };
+        let is_limited =
+            limit > 0 && is_filtered && env.footprint.has_exact_limit && scan.wish.order.is_empty();
         let mut held = (!index_order.is_empty()).then(|| Batch::new(width + index_order.len()));
         while let Some(reply) = replies.next(0).await? {
             let Reply { rows: mut batch, warnings, examined } = Reply::decode(&reply)?;
+            if let Some(query) = repeat.take()
+                && !replies.is_finished()
+                && !(is_limited && batch.len() >= limit as usize)
+            {
+                replies = env.snapshot().await?.query(query);
+                continue;
+            }
             env.context.warnings.borrow_mut().append(warnings);
             env.report(bottom).into_iter().for_each(|report| report.examined += examined);
             if let Some(all) = held.as_mut().filter(|_| !batch.is_empty()) {

@@ -3,28 +3,32 @@
 
 use std::collections::BTreeSet;
 
-use twofold_cluster_client::scan::{self, Ranges};
-use twofold_expr::{
-    batch::Batch,
-    key::{self, KeyTable},
-    program::KeyFilter,
+use twofold_cluster_client::{
+    request::Results,
+    scan::{self, Ranges},
 };
+use twofold_expr::{batch::Batch, key, program::KeyFilter};
 use twofold_proto::{
     filter::FilterBuilder,
     ids::PartitionId,
     index::EntryRange,
+    key::distribution_hash,
     limits::REQUEST_OPERATIONS_MAX,
-    operation::{Operation, ResultRef},
+    message::WhenLocked,
+    operation::{LockMode, Operation, ResultRef},
     schema::Schema,
     wire::Reader as Bytes,
 };
 
 use super::{
     Env, Flow, IndexScan, Sink,
+    isolation::{Extent, ReadMode},
     rows::{all_hold, pick},
+    transaction::{LARGE_REQUEST_ROWS, lock_failed},
 };
 use crate::{
     bind::BoundTable,
+    budget::Kept,
     error::{SqlError, codes},
     expression::Context,
     plan::{Unique, rows, tree::Scan},
@@ -33,6 +37,10 @@ use crate::{
 
 /// Rows that are read by key in one request.
 pub const KEYS_AT_ONCE: usize = 512;
+/// The least rows of a step that should complete a scan whose filter runs on the API node.
+const TRIAL_ROWS_MIN: u64 = 64;
+/// The memory of a key in a set, beside its bytes.
+const KEY_OVERHEAD: usize = 64;
 
 /// Where a scan's rows are.
 pub(super) enum Path {
@@ -51,6 +59,40 @@ impl Path {
     /// The number of ordered scans that it takes.
     pub fn requests(&self) -> usize {
         if let Path::Ranges { ranges, .. } = self { ranges.len() } else { 1 }
+    }
+
+    /// Whether all its rows are known to be in one of so many partitions.
+    pub fn has_one_partition(&self, schema: &Schema, partitions: u16) -> bool {
+        fn are_same(mut all: impl Iterator<Item = Option<PartitionId>>) -> bool {
+            all.next().is_none_or(|first| first.is_some() && all.all(|other| other == first))
+        }
+        match self {
+            Path::Keys(keys) => are_same(
+                keys.iter().map(|key| Some(distribution_hash(schema, key).ok()?.partition(partitions))),
+            ),
+            Path::Ranges { ranges, .. } => are_same(ranges.iter().map(|(_, partition)| *partition)),
+            Path::Unique(_) | Path::Table => false,
+        }
+    }
+
+    /// Its extent for a [`Reader`].
+    fn extent(&self, schema: &Schema, env: &Env<'_>) -> Extent {
+        match self {
+            Path::Keys(keys) if keys.len() <= 1 => Extent::Row,
+            Path::Keys(keys)
+                if keys.len() <= KEYS_AT_ONCE
+                    && self.has_one_partition(schema, env.backend.cluster().partitions) =>
+            {
+                Extent::Lookup
+            }
+            Path::Unique(unique) if unique.entries.len() <= 1 => Extent::Lookup,
+            Path::Ranges { ranges, .. } => match &ranges[..] {
+                [] | [(_, Some(_))] => Extent::Partition,
+                [(range, None)] if *range != EntryRange::default() => Extent::Range,
+                _ => Extent::Wide,
+            },
+            _ => Extent::Wide,
+        }
     }
 
     /// Its ordered scans; `None` reads the table partition by partition.
@@ -72,20 +114,39 @@ impl Path {
         ranges.chunk_by(|a, b| a.1 == b.1).map(of_partition).collect()
     }
 
-    /// The operations that lock its ranges against phantoms.
-    pub fn locks(&self, schema: &Schema) -> Vec<Operation> {
+    /// Ranges of primary keys that contain all its rows, ascending by their start.
+    fn key_ranges(self, schema: &Schema) -> Vec<EntryRange> {
         match self {
+            Path::Ranges { index, ranges, .. } if schema.indexes[index].columns.is_empty() => {
+                let mut ranges: Vec<EntryRange> = ranges.into_iter().map(|(range, _)| range).collect();
+                ranges.sort_unstable_by(|a, b| a.from.cmp(&b.from));
+                ranges
+            }
+            _ => vec![EntryRange::default()],
+        }
+    }
+
+    /// The operations that lock its ranges against phantoms.
+    pub fn locks(&self, schema: &Schema, lock: LockMode) -> Vec<Operation> {
+        let mut locks = match self {
+            _ if lock == LockMode::None => Vec::new(),
             Path::Ranges { .. } => {
                 self.scans(schema).iter().flat_map(|ranges| scan::locks(schema, ranges.as_ref())).collect()
             }
             _ => scan::locks(schema, None),
-        }
+        };
+        locks.iter_mut().for_each(|operation| operation.lock = lock);
+        locks
     }
 }
 
-pub(super) async fn lock_ranges(env: &mut Env<'_>, locks: &[Operation]) -> Result<(), SqlError> {
+pub(super) async fn lock_ranges(
+    env: &mut Env<'_>,
+    locks: &[Operation],
+    when_locked: WhenLocked,
+) -> Result<(), SqlError> {
     for some in locks.chunks(KEYS_AT_ONCE.min(REQUEST_OPERATIONS_MAX)) {
-        env.in_open(some).await?;
+        env.lock(some, when_locked).await.map_err(|failure| lock_failed(failure, when_locked))?;
     }
     Ok(())
 }
@@ -113,6 +174,14 @@ pub(super) fn decode(
     batch.try_push(datums.chain(extra.map(Ok))).map(|()| true)
 }
 
+/// The columns of all these lists, ascending.
+fn union_of(lists: &[&[u16]]) -> Vec<u16> {
+    let mut columns = lists.concat();
+    columns.sort_unstable();
+    columns.dedup();
+    columns
+}
+
 /// A scan that is ready to run.
 pub(super) struct Reader<'e> {
     pub scan: &'e Scan,
@@ -127,14 +196,40 @@ pub(super) struct Reader<'e> {
     pub key_filters: Vec<KeyFilter>,
     /// The rows that the consumer still expects to need.
     pub rows: Option<u64>,
+    pub mode: ReadMode,
+}
+
+/// The rows of one reply of an ordered scan.
+struct Found {
+    /// The columns that the scan reads.
+    rows: Batch,
+    /// Their keys, if they are to be locked.
+    keys: Vec<Vec<u8>>,
+    /// Their values of [`Moves::columns`], if they are to be locked.
+    positions: Batch,
+}
+
+/// Keeps a locking scan from returning a row twice. A locked row cannot move, so a scan of a secondary index can meet it again
+/// only if it moved between the scan and the lock.
+struct Moves {
+    /// The columns of the index, ascending. Empty if rows cannot move in it.
+    columns: Vec<u16>,
+    /// The keys of the rows that have moved.
+    keys: BTreeSet<Vec<u8>>,
+    memory: Kept,
 }
 
 impl<'e> Reader<'e> {
     pub async fn run(mut self, path: Path, env: &mut Env<'e>, sink: &mut dyn Sink<'e>) -> Flow {
+        let is_consistent = !self.locks && env.is_consistent();
+        let may_skip = is_consistent && env.may_skip_snapshot(path.extent(&self.scan.table.schema, env));
+        if is_consistent && !may_skip {
+            self.mode.snapshot = Some(env.snapshot().await?);
+        }
         match path {
             Path::Keys(keys) => self.by_keys(&keys, None, env, sink).await,
             Path::Unique(unique) => Box::pin(self.by_entries(unique, env, sink)).await,
-            path => Box::pin(self.by_scan(path, env, sink)).await,
+            path => Box::pin(self.by_scan(path, may_skip, env, sink)).await,
         }
     }
 
@@ -162,34 +257,53 @@ impl<'e> Reader<'e> {
         sink.push(env, pick(batch, &self.scan.output)).await
     }
 
-    /// Reads rows by key. `seen` has the rows as an ordered scan found them; one that has moved since then is skipped.
+    /// Reads rows by key. `seen` has the rows as an ordered scan found them; in a sorted scan, one that has moved since is skipped.
     async fn by_keys(
         &mut self,
         keys: &[Vec<u8>],
-        seen: Option<&Batch>,
+        mut seen: Option<(&Found, &mut Moves)>,
         env: &mut Env<'e>,
         sink: &mut dyn Sink<'e>,
     ) -> Flow {
-        let Scan { table, read, lock, .. } = self.scan;
-        let mut done = 0;
+        let Scan { table, read, .. } = self.scan;
+        let extended = seen.as_ref().map(|(_, moves)| union_of(&[read, &moves.columns]));
+        let columns = extended.as_ref().unwrap_or(read);
+        let (mut done, mut most) = (0, if seen.is_some() { LARGE_REQUEST_ROWS } else { KEYS_AT_ONCE });
         while done < keys.len() {
             // Lock no more rows than a LIMIT will return.
-            let wanted = self
-                .rows
-                .filter(|_| self.locks)
-                .map_or(KEYS_AT_ONCE, |rows| rows.min(KEYS_AT_ONCE as u64) as usize);
+            let wanted = self.rows.filter(|_| self.locks).map_or(most, |rows| rows.min(most as u64) as usize);
             let some = &keys[done..keys.len().min(done + wanted.max(1))];
-            let results = env.read_keys(&table.schema, some, read, *lock).await?;
+            let in_transaction = env.in_transaction();
+            let results = match env.read_keys(&table.schema, some, columns, &self.mode).await {
+                // The rows may be too large for one reply.
+                Err(error)
+                    if error.code == codes::TRANSACTION_TOO_LARGE
+                        && some.len() > 1
+                        && env.in_transaction() == in_transaction =>
+                {
+                    most = some.len().div_ceil(4);
+                    continue;
+                }
+                results => results?,
+            };
             let mut batch = self.new_batch(some.len());
             for (index, key) in some.iter().enumerate() {
-                let exists =
-                    decode(table, [read, read], results.get(index)?, self.key_value(key), &mut batch)?;
-                if exists
-                    && seen.is_some_and(|seen| {
-                        self.has_moved(seen.row(done + index), batch.row(batch.len() - 1))
-                    })
+                let result = results.get(index)?;
+                if decode(table, [columns, read], result, self.key_value(key), &mut batch)?
+                    && let Some((found, moves)) = &mut seen
                 {
-                    batch.truncate(batch.len() - 1);
+                    if !moves.columns.is_empty() {
+                        let mut position = Batch::new(moves.columns.len());
+                        decode(table, [columns, &moves.columns], result, None, &mut position)?;
+                        if position.row(0) != found.positions.row(done + index) {
+                            moves.memory.more(key.len() + KEY_OVERHEAD)?;
+                            moves.keys.insert(key.clone());
+                        }
+                    }
+                    if self.sorted && self.has_moved(found.rows.row(done + index), batch.row(batch.len() - 1))
+                    {
+                        batch.truncate(batch.len() - 1);
+                    }
                 }
             }
             done += some.len();
@@ -212,10 +326,12 @@ impl<'e> Reader<'e> {
     }
 
     async fn by_entries(&mut self, unique: Unique, env: &mut Env<'e>, sink: &mut dyn Sink<'e>) -> Flow {
-        let Scan { table, read, lock, .. } = self.scan;
+        let Scan { table, read, .. } = self.scan;
         for entries in unique.entries.chunks(KEYS_AT_ONCE) {
             let mut batch = self.new_batch(entries.len());
-            for (key, mut row) in env.read_unique(table, unique.index, entries.to_vec(), read, *lock).await? {
+            for (key, mut row) in
+                env.read_unique(table, unique.index, entries.to_vec(), read, &self.mode).await?
+            {
                 batch.push(
                     read.iter()
                         .map(|column| std::mem::take(&mut row[usize::from(*column)]))
@@ -242,56 +358,133 @@ impl<'e> Reader<'e> {
         matches
     }
 
-    async fn by_scan(&mut self, path: Path, env: &mut Env<'e>, sink: &mut dyn Sink<'e>) -> Flow {
+    /// Decodes a reply that has these columns, without the rows that the transaction has written or that are not worth locking.
+    fn found(
+        &self,
+        results: &Results,
+        columns: &[u16],
+        has_written: bool,
+        moves: &Moves,
+        env: &Env<'_>,
+    ) -> Result<Found, SqlError> {
         let Scan { table, read, .. } = self.scan;
-        let schema = &table.schema;
-        if env.is_serializable() {
-            lock_ranges(env, &path.locks(schema)).await?;
+        let written = env.backend.transaction().filter(|_| has_written).map(|open| open.written);
+        let mut batch = Batch::with_capacity(read.len(), results.len());
+        let (mut keys, mut positions) = (Vec::new(), Batch::new(moves.columns.len()));
+        for result in results.iter() {
+            let result = result?;
+            let key = if self.locks || has_written { rows::key(table, columns, result)? } else { Vec::new() };
+            if written.is_some_and(|written| written.contains(table.schema.id, &key))
+                || !decode(table, [columns, read], result, None, &mut batch)?
+                || !self.locks
+            {
+                continue;
+            }
+            if moves.keys.contains(&key) || !self.may_match(batch.row(batch.len() - 1), &env.context) {
+                batch.truncate(batch.len() - 1);
+                continue;
+            }
+            keys.push(key);
+            if !moves.columns.is_empty() {
+                decode(table, [columns, &moves.columns], result, None, &mut positions)?;
+            }
         }
-        let written =
-            env.backend.transaction().map_or(Ok(BTreeSet::new()), |open| open.written.of(schema.id))?;
-        let needs_keys = self.locks || !written.is_empty();
-        let mut columns: Vec<u16> =
-            read.iter().chain(schema.primary_key.iter().filter(|_| needs_keys)).copied().collect();
-        columns.sort_unstable();
-        columns.dedup();
+        Ok(Found { rows: batch, keys, positions })
+    }
+
+    /// Whether the consumer will certainly stop within these rows.
+    fn satisfies_limit(&self, rows: &Batch, env: &Env<'_>) -> bool {
+        let is_limited = env.footprint.has_exact_limit && (self.sorted || self.scan.wish.order.is_empty());
+        let counts = |row: &&[Datum]| {
+            // MIN and MAX go on past NULLs.
+            !(env.footprint.has_aggregate && row.iter().any(Datum::is_null))
+                && self.may_match(row, &env.context)
+        };
+        is_limited && self.rows.is_some_and(|wanted| rows.rows().filter(counts).count() as u64 >= wanted)
+    }
+
+    /// With `is_trial`, the scan starts without a snapshot, and restarts in one unless the first reply completes it.
+    async fn by_scan(
+        &mut self,
+        path: Path,
+        mut is_trial: bool,
+        env: &mut Env<'e>,
+        sink: &mut dyn Sink<'e>,
+    ) -> Flow {
+        let Scan { table, read, when_locked, .. } = self.scan;
+        let schema = &table.schema;
+        lock_ranges(env, &path.locks(schema, env.range_lock(self.scan)), *when_locked).await?;
+        let written = env.backend.transaction().map(|open| open.written);
+        let written = written.filter(|written| written.may_include(schema.id, None));
+        let mark =
+            written.map(|written| written.check_complete(schema).map(|()| written.mark())).transpose()?;
+        let key: &[u16] = if self.locks || mark.is_some() { &schema.primary_key } else { &[] };
+        let moving: &[u16] = match &path {
+            Path::Ranges { index, .. } if self.locks => &schema.indexes[*index].columns,
+            _ => &[],
+        };
+        let columns = union_of(&[read, key, moving]);
+        let mut moves =
+            Moves { columns: union_of(&[moving]), keys: BTreeSet::new(), memory: env.context.keep() };
         let program = scan::program(&columns, &self.conditions, None);
-        // A row that moves in a secondary index can be found twice, and must not be changed twice.
-        let can_move =
-            matches!(&path, Path::Ranges { index, .. } if !schema.indexes[*index].columns.is_empty());
-        let (mut found, mut memory) = (KeyTable::new(1), env.context.keep());
         let mut step = 0;
         for ranges in path.scans(schema) {
-            let mut replies =
-                env.backend.scan(IndexScan { schema: schema.clone(), program: program.clone(), ranges });
+            let scan = IndexScan { schema: schema.clone(), program: program.clone(), ranges };
+            let mut repeat = std::mem::take(&mut is_trial).then(|| scan.clone());
+            let mut replies = match &self.mode.snapshot {
+                Some(snapshot) => snapshot.scan(scan),
+                None => env.backend.scan(scan),
+            };
             loop {
                 // Steps grow while the filter keeps a LIMIT from being reached.
-                step = self.rows.map_or(0, |rows| rows.max(4 * step).clamp(1, u32::MAX.into()));
+                let least = if repeat.is_some() && !self.is_filtered { TRIAL_ROWS_MIN } else { 1 };
+                step = self.rows.map_or(0, |rows| rows.max(4 * step).clamp(least, u32::MAX.into()));
                 let Some(results) = replies.next(step as u32).await? else { break };
-                let (mut batch, mut keys) = (Batch::with_capacity(read.len(), results.len()), Vec::new());
-                for result in results.iter() {
-                    let result = result?;
-                    let key = if needs_keys { rows::key(table, &columns, result)? } else { Vec::new() };
-                    if written.contains(&key)
-                        || !decode(table, [&columns, read], result, None, &mut batch)?
-                        || !self.locks
-                    {
-                        continue;
-                    }
-                    let is_wanted = self.may_match(batch.row(batch.len() - 1), &env.context);
-                    match is_wanted && (!can_move || found.insert(&[Datum::Binary(key.clone())]).1) {
-                        true => keys.push(key),
-                        false => batch.truncate(batch.len() - 1),
-                    }
+                let found = self.found(&results, &columns, mark.is_some(), &moves, env)?;
+                if let Some(scan) = repeat.take()
+                    && !replies.is_finished()
+                    && !self.satisfies_limit(&found.rows, env)
+                {
+                    replies = self.mode.snapshot.insert(env.snapshot().await?).scan(scan);
+                    continue;
                 }
-                memory.more(found.bytes().saturating_sub(memory.bytes()))?;
                 match self.locks {
-                    true => self.by_keys(&keys, self.sorted.then_some(&batch), env, sink).await?,
-                    false => self.emit(batch, self.is_filtered, env, sink).await?,
+                    true => self.by_keys(&found.keys, Some((&found, &mut moves)), env, sink).await?,
+                    false => self.emit(found.rows, self.is_filtered, env, sink).await?,
                 }
                 env.pause().await?;
             }
         }
-        self.by_keys(&Vec::from_iter(written), None, env, sink).await
+        match mark {
+            Some(mark) => self.by_written_keys(&path.key_ranges(schema), mark, env, sink).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Reads the rows in these ranges of primary keys that the transaction wrote before `mark`.
+    async fn by_written_keys(
+        &mut self,
+        ranges: &[EntryRange],
+        mark: usize,
+        env: &mut Env<'e>,
+        sink: &mut dyn Sink<'e>,
+    ) -> Flow {
+        let (table, mut ranges, mut last) = (self.scan.table.schema.id, ranges, None::<Vec<u8>>);
+        while let Some(open) = env.backend.transaction().filter(|_| !ranges.is_empty()) {
+            let mut keys: Vec<Vec<u8>> = Vec::new();
+            while let [range, rest @ ..] = ranges
+                && keys.len() < KEYS_AT_ONCE
+            {
+                let more = open.written.in_range(table, range, last.as_deref(), mark);
+                keys.extend(more.take(KEYS_AT_ONCE - keys.len()).map(<[u8]>::to_vec));
+                last = keys.last().cloned().or(last);
+                if keys.len() < KEYS_AT_ONCE {
+                    ranges = rest;
+                }
+            }
+            self.by_keys(&keys, None, env, sink).await?;
+            env.pause().await?;
+        }
+        Ok(())
     }
 }

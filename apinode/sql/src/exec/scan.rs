@@ -10,6 +10,7 @@ use twofold_proto::{
 
 use super::{
     Demand, Env, Halt, Opened, Source,
+    isolation::Extent,
     lookup::{self, Chosen},
     pipeline::{KEY_FILTERS_MAX, Pipeline, is_acceptable},
     read::{Path, Reader},
@@ -74,7 +75,7 @@ pub(super) fn open<'e>(
     };
     let is_query = can_query
         && match &way.path {
-            Path::Keys(keys) => keys.len() > FEW_KEYS && !env.is_serializable(),
+            Path::Keys(keys) => keys.len() > FEW_KEYS && !env.locks_plain_reads(),
             Path::Unique(_) => false,
             _ if way.sorted => false,
             // LIMIT without ORDER BY should return the same rows each time.
@@ -117,6 +118,7 @@ pub(super) fn open<'e>(
         is_filtered: pushed == Pushed::All,
         key_filters,
         rows: demand.rows,
+        mode: env.latest(scan),
     };
     Ok(Opened::new(async move |env, sink| reader.run(path, env, sink).await).sorted(sorted))
 }
@@ -283,7 +285,8 @@ fn query<'e>(plan: &'e Plan, scan: &'e Scan, way: Way, demand: &Demand, env: &mu
         };
         access.extra.splice(..0, scan.filter.as_ref().map(|_| where_clause(pushed).to_owned()));
     }
-    let locks = if env.is_serializable() { way.path.locks(&table.schema) } else { Vec::new() };
+    let locks = way.path.locks(&table.schema, env.range_lock(scan));
+    let has_one_partition = way.path.has_one_partition(&table.schema, env.backend.cluster().partitions);
     let source = match way.path {
         Path::Keys(keys) => QuerySource::Keys(keys),
         Path::Ranges { index, ranges, .. } => {
@@ -300,6 +303,8 @@ fn query<'e>(plan: &'e Plan, scan: &'e Scan, way: Way, demand: &Demand, env: &mu
         scan,
         source,
         locks,
+        extent: if has_one_partition { Extent::Partition } else { Extent::Wide },
+        is_filtered: residual.is_empty(),
         program,
         key_filters,
         values,

@@ -8,17 +8,21 @@ use std::{
     time::Duration,
 };
 
-use twofold_cluster_client::request::Isolation;
 use twofold_proto::collation::Collation;
 
 use super::{
-    Backend, Demand, Env, Flow, Halt, ResultWriter, apply, explain, insert, open, rows::first_rows, sample,
-    trace::Trace, write,
+    Backend, Consistency, Demand, Env, Flow, Halt, ResultWriter, apply, explain, insert,
+    isolation::{locks_plain_reads, needs_transaction},
+    open,
+    rows::first_rows,
+    sample,
+    trace::Trace,
+    write,
 };
 use crate::{
     bind::{BoundTable, Conflict, NewRows, Statement, TableName},
     budget::Kept,
-    error::SqlError,
+    error::{SqlError, codes},
     expression::{Context, GivenValue},
     plan::{optimize::Facts, query::Query},
     types::SqlType,
@@ -95,17 +99,30 @@ pub async fn execute(
             None => Box::pin(plan(compiled, statement, execution, joins_sets, context, backend)).await?,
         };
         let inner = context.within(vec![GivenValue::Value(Datum::Null); query.slots])?;
-        let mut env =
-            Env { backend, context: inner, previous: BTreeMap::new(), trace: is_dry.map(Trace::new) };
+        let footprint = query.footprint;
+        if footprint.avoids_waits && backend.consistency() == Consistency::Latest {
+            let text = "NOWAIT and SKIP LOCKED require cluster version 6";
+            return Err(SqlError::new(codes::NOT_SUPPORTED, text).into());
+        }
+        let entered =
+            (is_dry != Some(true) && needs_transaction(backend, &footprint)).then(|| backend.enter());
+        let (previous, trace) = (BTreeMap::new(), is_dry.map(Trace::new));
+        let mut env = Env { backend, context: inner, previous, trace, footprint, snapshot: None };
         let mut memory = env.context.keep();
-        let result = match run_subqueries(&query, !joins_sets, &mut memory, &mut env).await {
+        let mut result = match run_subqueries(&query, !joins_sets, &mut memory, &mut env).await {
             Ok(true) => run(compiled, statement, &query, execution, &mut env, writer).await,
             Ok(false) => {
+                if let Some(entered) = entered {
+                    env.backend.leave(entered, true).await?;
+                }
                 joins_sets = true;
                 continue;
             }
             Err(halt) => Err(halt),
         };
+        if let Some(entered) = entered {
+            result = env.backend.leave(entered, result.is_ok()).await.map_err(Halt::from).and(result);
+        }
         context.warnings.borrow_mut().append(env.context.warnings.take());
         return result;
     }
@@ -156,17 +173,19 @@ async fn plan(
             return Ok(compiled.query.get_or_init(|| Rc::new(simple)).clone());
         }
     }
+    let footprint = query.footprint;
+    // The transaction that such a statement is about to begin may be SERIALIZABLE.
+    let locks_all = locks_plain_reads(backend, footprint.is_write) || needs_transaction(backend, &footprint);
     let mut facts = Facts::default();
     for table in &tables {
         let id = table.schema.id;
         facts.statistics.insert(id, sample::current(table, backend).await?);
-        let is_hidden = backend.transaction().is_some_and(|open| {
-            open.isolation == Isolation::Serializable || open.written.may_include(id, None)
-        });
+        let is_hidden =
+            locks_all || backend.transaction().is_some_and(|open| open.written.may_include(id, None));
         facts.remote.extend((backend.cluster().has_query_scans && !is_hidden).then_some(id));
     }
     let query = Rc::new(query.optimized(&facts, &scratch)?.0);
-    if is_reusable {
+    if is_reusable && !footprint.has_locking_reads {
         // The first execution retains nothing, because most texts never come again.
         if !expires.is_zero() {
             backend.retain_plan(&query);

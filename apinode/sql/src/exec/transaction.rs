@@ -1,12 +1,12 @@
 //! The executor's view of a transaction, and its requests by key.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use twofold_cluster_client::request::{End, Isolation, Results};
+use twofold_cluster_client::request::{End, Results};
 use twofold_proto::{
     error::{Error, ErrorCode},
     failure::Failure,
     ids::TableId,
+    limits::TRANSACTION_BYTES_MAX,
+    message::WhenLocked,
     operation::{
         Change, Columns, LockMode, Operation, OperationKind, OperationRef, Refusal, ResultCode, ResultRef,
     },
@@ -14,7 +14,7 @@ use twofold_proto::{
     wire::Reader,
 };
 
-use super::{Env, Flow, Halt, Route};
+use super::{Consistency, Env, Flow, Halt, Route, Snapshot, Written, isolation::ReadMode};
 use crate::{
     bind::BoundTable,
     error::{SqlError, codes},
@@ -23,50 +23,9 @@ use crate::{
     value::Datum,
 };
 
-/// Keys that a transaction remembers to have written, and their bytes.
-const WRITTEN_MAX: usize = 65_536;
-const WRITTEN_BYTES_MAX: usize = 8 << 20;
-
-/// The keys that a transaction has written. A scan sees only committed rows, so these rows are read by key instead.
-#[derive(Debug, Default)]
-pub struct Written {
-    keys: BTreeMap<TableId, BTreeSet<Vec<u8>>>,
-    count: usize,
-    bytes: usize,
-}
-
-impl Written {
-    fn has_overflowed(&self) -> bool {
-        self.count > WRITTEN_MAX || self.bytes > WRITTEN_BYTES_MAX
-    }
-
-    /// Records the writes among these operations.
-    pub fn record(&mut self, operations: &[Operation]) {
-        for operation in operations.iter().filter(|operation| operation.kind.writes()) {
-            if self.has_overflowed() {
-                return self.keys.clear();
-            }
-            if self.keys.entry(operation.table).or_default().insert(operation.key.clone()) {
-                (self.count, self.bytes) = (self.count + 1, self.bytes + operation.key.len());
-            }
-        }
-    }
-
-    /// The written keys of a table. Fails with 1235 if the transaction has written too many to remember.
-    pub(super) fn of(&self, table: TableId) -> Result<BTreeSet<Vec<u8>>, SqlError> {
-        if self.has_overflowed() {
-            let what = format!("a scan in a transaction that has written more than {WRITTEN_MAX} rows");
-            return Err(SqlError::not_supported(what));
-        }
-        Ok(self.keys.get(&table).cloned().unwrap_or_default())
-    }
-
-    /// Whether the row of this key, or any row of the table, may have been written.
-    pub(super) fn may_include(&self, table: TableId, key: Option<&[u8]>) -> bool {
-        self.has_overflowed()
-            || self.keys.get(&table).is_some_and(|keys| key.is_none_or(|key| keys.contains(key)))
-    }
-}
+/// The most rows and bytes of a request in a statement that locks or changes many rows.
+pub(super) const LARGE_REQUEST_ROWS: usize = 2048;
+const REQUEST_BYTES: usize = TRANSACTION_BYTES_MAX / 4;
 
 /// A statement of several requests; see [`super::Backend::enter`].
 #[derive(Clone, Copy, Debug)]
@@ -80,10 +39,6 @@ pub struct Entered {
 impl Env<'_> {
     pub(super) fn in_transaction(&self) -> bool {
         self.backend.transaction().is_some()
-    }
-
-    pub(super) fn is_serializable(&self) -> bool {
-        self.backend.transaction().is_some_and(|open| open.isolation == Isolation::Serializable)
     }
 
     pub(super) fn may_have_written(&self, table: TableId) -> bool {
@@ -100,29 +55,110 @@ impl Env<'_> {
         self.backend.execute(operations, Route::Transaction(End::Stay)).await
     }
 
-    /// Writes in the open transaction.
-    pub(super) async fn put(&mut self, table: &BoundTable, operations: &[Operation]) -> Result<(), SqlError> {
-        self.in_open(operations).await.map(drop).map_err(|failure| failed(table, operations, failure))
+    /// Likewise, with the NOWAIT or SKIP LOCKED of a locking clause.
+    pub(super) async fn lock(
+        &mut self,
+        locks: &[Operation],
+        when_locked: WhenLocked,
+    ) -> Result<Results, Failure> {
+        self.backend.execute(locks, locking_route(when_locked)).await
     }
 
-    /// Runs reads by key. They go through the transaction if they lock, if it may have `written` their rows, or if its
-    /// coordinator has a copy of the table. Otherwise they go directly to the rows' primaries.
+    /// Runs operations in ascending order of their keys, so that two such requests cannot deadlock. Results and failures refer to
+    /// the given order.
+    pub(super) async fn in_key_order(
+        &mut self,
+        operations: &[Operation],
+        route: Route,
+    ) -> Result<Results, Failure> {
+        if operations.is_sorted_by_key(|operation| &operation.key)
+            || self.backend.consistency() == Consistency::Latest
+        {
+            return self.backend.execute(operations, route).await;
+        }
+        let mut order: Vec<usize> = (0..operations.len()).collect();
+        order.sort_by_key(|index| &operations[*index].key);
+        let sorted: Vec<Operation> = order.iter().map(|index| operations[*index].clone()).collect();
+        let results = self.backend.execute(&sorted, route).await.map_err(|failure| {
+            let operation = failure.operation.and_then(|at| Some(*order.get(usize::from(at))? as u16));
+            Failure { operation, ..failure }
+        })?;
+        let mut restored = Results::new(order.len());
+        scatter(&results, &order, &mut restored);
+        Ok(restored)
+    }
+
+    /// Writes in the open transaction, in as many requests as their size requires.
+    pub(super) async fn put(&mut self, table: &BoundTable, operations: &[Operation]) -> Result<(), SqlError> {
+        let (mut start, mut bytes, mut encoded) = (0, 0, Vec::new());
+        for end in 1..=operations.len() {
+            if end < operations.len() {
+                encoded.clear();
+                operations[end - 1].encode(&mut encoded);
+                bytes += encoded.len();
+                if bytes < REQUEST_BYTES && end - start < LARGE_REQUEST_ROWS {
+                    continue;
+                }
+            }
+            let some = &operations[start..end];
+            self.in_open(some).await.map_err(|failure| failed(table, some, failure))?;
+            (start, bytes) = (end, 0);
+        }
+        Ok(())
+    }
+
+    /// Reads the latest rows by key. The reads go through the transaction if they lock, if it may have `written` their rows, or if
+    /// its coordinator has a copy of the table. Otherwise they go directly to the rows' primaries.
     pub(super) async fn look_up(
         &mut self,
         table: &Schema,
         reads: &mut [Operation],
-        lock: LockMode,
+        mode: &ReadMode,
         written: impl FnOnce(&Written) -> bool,
-    ) -> Result<Results, Failure> {
-        let in_transaction = self.backend.transaction().is_some_and(|open| {
-            let locks = lock != LockMode::None || open.isolation == Isolation::Serializable;
-            locks || table.copies.is_some() || written(open.written)
-        });
-        if !in_transaction {
-            return self.backend.execute(reads, Route::Independent).await;
+    ) -> Result<Results, SqlError> {
+        let locks = mode.lock != LockMode::None;
+        if !self
+            .backend
+            .transaction()
+            .is_some_and(|open| locks || table.copies.is_some() || written(open.written))
+        {
+            return Ok(self.backend.execute(reads, Route::Independent).await?);
         }
-        reads.iter_mut().for_each(|read| read.lock = lock);
-        self.in_open(reads).await
+        reads.iter_mut().for_each(|read| read.lock = mode.lock);
+        let results = self.in_key_order(reads, locking_route(mode.when_locked)).await;
+        results.map_err(|failure| lock_failed(failure, mode.when_locked))
+    }
+
+    /// Reads rows from a snapshot, except those that the transaction has written.
+    async fn read_snapshot(
+        &mut self,
+        snapshot: &dyn Snapshot,
+        table: &Schema,
+        reads: Vec<Operation>,
+    ) -> Result<Results, SqlError> {
+        let written = self.backend.transaction().map(|open| open.written);
+        let Some(written) = written.filter(|written| written.may_include(table.id, None)) else {
+            return Ok(snapshot.read(&reads).await);
+        };
+        // Without all keys, a row that another transaction has changed since the snapshot could pass for an own write.
+        if self.backend.consistency() == Consistency::Transaction
+            && !reads.iter().all(|read| written.contains(table.id, &read.key))
+        {
+            written.check_complete(table)?;
+        }
+        let mut results = Results::new(reads.len());
+        let (own, others): (Vec<_>, Vec<_>) = reads
+            .into_iter()
+            .enumerate()
+            .partition(|(_, read)| written.may_include(table.id, Some(&read.key)));
+        for (part, is_own) in [(own, true), (others, false)] {
+            let (positions, reads): (Vec<usize>, Vec<Operation>) = part.into_iter().unzip();
+            if !reads.is_empty() {
+                let found = if is_own { self.in_open(&reads).await? } else { snapshot.read(&reads).await };
+                scatter(&found, &positions, &mut results);
+            }
+        }
+        Ok(results)
     }
 
     /// Reads these columns of the rows with these keys. Returns one result for each key.
@@ -131,7 +167,7 @@ impl Env<'_> {
         table: &Schema,
         keys: &[Vec<u8>],
         columns: &[u16],
-        lock: LockMode,
+        mode: &ReadMode,
     ) -> Result<Results, SqlError> {
         let mut reads = Vec::with_capacity(keys.len());
         for key in keys {
@@ -140,7 +176,14 @@ impl Env<'_> {
             reads.push(read);
         }
         let written = |written: &Written| keys.iter().any(|key| written.may_include(table.id, Some(key)));
-        Ok(self.look_up(table, &mut reads, lock, written).await?)
+        let results = match &mode.snapshot {
+            Some(snapshot) => Box::pin(self.read_snapshot(&**snapshot, table, reads)).await?,
+            None => self.look_up(table, &mut reads, mode, written).await?,
+        };
+        if let Some(failure) = results.iter().find_map(Result::err) {
+            return Err(failure.into());
+        }
+        Ok(results)
     }
 
     /// Likewise, as the keys that exist with rows of the table's full width.
@@ -149,9 +192,9 @@ impl Env<'_> {
         table: &BoundTable,
         keys: &[Vec<u8>],
         columns: &[u16],
-        lock: LockMode,
+        mode: &ReadMode,
     ) -> Result<Vec<(Vec<u8>, Vec<Datum>)>, SqlError> {
-        let results = self.read_keys(&table.schema, keys, columns, lock).await?;
+        let results = self.read_keys(&table.schema, keys, columns, mode).await?;
         let mut found = Vec::new();
         for (index, key) in keys.iter().enumerate() {
             found.extend(rows::row(table, columns, results.get(index)?)?.map(|row| (key.clone(), row)));
@@ -177,6 +220,32 @@ impl Env<'_> {
             Err(failure) => Err(failure.into()),
         }
     }
+}
+
+fn locking_route(when_locked: WhenLocked) -> Route {
+    match when_locked {
+        WhenLocked::Wait => Route::Transaction(End::Stay),
+        other => Route::WithoutWaiting(other),
+    }
+}
+
+/// Copies each result to its position in `all`.
+fn scatter(results: &Results, positions: &[usize], all: &mut Results) {
+    for (result, &position) in results.iter().zip(positions) {
+        match result {
+            Ok(result) => all.set(position, result),
+            Err(failure) => all.fail(position, failure.clone()),
+        }
+    }
+}
+
+/// The error of a request that takes the locks of a locking clause.
+pub(super) fn lock_failed(failure: Failure, when_locked: WhenLocked) -> SqlError {
+    if when_locked != WhenLocked::Fail || failure.error.code != ErrorCode::LockWaitTimeout {
+        return failure.into();
+    }
+    let text = "Statement aborted because lock(s) could not be acquired immediately and NOWAIT is set.";
+    SqlError { failure: Some(failure.into()), ..SqlError::new(codes::LOCK_NOWAIT, text) }
 }
 
 /// How an operation ended, whether there was a row, and whether it has become another one.

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use twofold_cluster_client::request::Results;
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::TableId,
+    message::WhenLocked,
     operation::{Columns, LockMode, Operation, OperationKind, ResultRef},
     row::encode_row,
     schema::{Index, Schema},
@@ -15,6 +17,7 @@ use twofold_proto::{
 
 use super::{
     Env, Written,
+    isolation::ReadMode,
     transaction::{duplicate, failed},
 };
 use crate::{
@@ -90,7 +93,7 @@ impl Env<'_> {
         index: usize,
         mut entries: Vec<Vec<u8>>,
         columns: &[u16],
-        lock: LockMode,
+        mode: &ReadMode,
     ) -> Result<Vec<(Vec<u8>, Vec<Datum>)>, SqlError> {
         let mut all = columns.to_vec();
         all.extend(&table.schema.indexes[index].columns);
@@ -99,15 +102,13 @@ impl Env<'_> {
         let schema = entries_of(table, index)?;
         let mut found = Vec::with_capacity(entries.len());
         for _ in 0..LOOKUPS_MAX {
-            let mut keys = Vec::with_capacity(entries.len());
-            for (entry, key) in
-                entries.iter().zip(self.keys_of(table.schema.id, &schema, &entries, lock).await?)
-            {
-                keys.extend(key.map(|key| (key, entry.clone())));
-            }
+            let mut keys = self.keys_of(table.schema.id, &schema, &entries, mode).await?;
             keys.sort_unstable();
-            let list: Vec<Vec<u8>> = keys.iter().map(|(key, _)| key.clone()).collect();
-            for (key, row) in self.read(table, &list, &all, lock).await? {
+            keys.dedup();
+            let mut list: Vec<Vec<u8>> = keys.iter().map(|(key, _)| key.clone()).collect();
+            list.dedup();
+            let rows = if list.is_empty() { Vec::new() } else { self.read(table, &list, &all, mode).await? };
+            for (key, row) in rows {
                 let place = keys.iter().position(|(known, entry)| {
                     *known == key && entry_of(table, index, &row).as_ref() == Some(entry)
                 });
@@ -117,7 +118,8 @@ impl Env<'_> {
                 }
             }
             entries = keys.into_iter().map(|(_, entry)| entry).collect();
-            if entries.is_empty() {
+            // A row may also be missing because it is locked, or because the transaction has changed it since the snapshot.
+            if entries.is_empty() || mode.when_locked == WhenLocked::Skip || mode.snapshot.is_some() {
                 return Ok(found);
             }
         }
@@ -127,22 +129,39 @@ impl Env<'_> {
         Err(Error::new(ErrorCode::Overloaded, text).into())
     }
 
-    /// The primary keys that entries of a unique index of this table name.
+    /// The primary keys that entries of a unique index of this table name, each with its entry. An entry can name one row in a
+    /// snapshot, and another that the transaction has written.
     async fn keys_of(
         &mut self,
         table: TableId,
         schema: &Schema,
         entries: &[Vec<u8>],
-        lock: LockMode,
-    ) -> Result<Vec<Option<Vec<u8>>>, SqlError> {
+        mode: &ReadMode,
+    ) -> Result<Vec<(Vec<u8>, Vec<u8>)>, SqlError> {
         let mut reads: Vec<Operation> = entries
             .iter()
             .map(|entry| entry_read(schema, entry, LockMode::None))
             .collect::<Result<_, _>>()?;
-        let written = |written: &Written| written.may_include(table, None);
-        let results = self.look_up(schema, &mut reads, lock, written).await?;
-        let result = |index| named(results.get(index)?);
-        (0..reads.len()).map(result).collect()
+        let keys_in = |results: Results| {
+            let mut keys = Vec::with_capacity(entries.len());
+            for (entry, result) in entries.iter().zip(results.iter()) {
+                keys.extend(named(result?)?.map(|key| (key, entry.clone())));
+            }
+            Ok::<_, SqlError>(keys)
+        };
+        let Some(snapshot) = &mode.snapshot else {
+            let written = |written: &Written| written.may_include(table, None);
+            return keys_in(self.look_up(schema, &mut reads, mode, written).await?);
+        };
+        let mut keys = keys_in(snapshot.read(&reads).await)?;
+        if self.may_have_written(table) {
+            let latest = keys_in(self.in_open(&reads).await?)?;
+            let is_own = |key: &[u8]| {
+                self.backend.transaction().is_some_and(|open| open.written.may_include(table, Some(key)))
+            };
+            keys.extend(latest.into_iter().filter(|(key, _)| is_own(key)));
+        }
+        Ok(keys)
     }
 
     /// A row of an INSERT that may meet others, by its primary key and by unique indexes: these are locked first, missing ones too.
@@ -206,7 +225,7 @@ impl Env<'_> {
             }
             (Conflict::Update(assignments), Some(row), _) => Ok(Placement::Update { key, row, assignments }),
             (Conflict::Update(assignments), None, Some((other, ..))) => {
-                let found = self.read(table, std::slice::from_ref(other), &all, LockMode::Exclusive).await?;
+                let found = self.read(table, std::slice::from_ref(other), &all, &ReadMode::EXCLUSIVE).await?;
                 let gone = || SqlError::new(codes::INTERNAL, "a unique index entry does not reference a row");
                 let (key, row) = found.into_iter().next().ok_or_else(gone)?;
                 Ok(Placement::Update { key, row, assignments })

@@ -9,7 +9,7 @@ use twofold_proto::{
 };
 
 use super::{
-    Demand, Env, Execution, Flow, Halt, KEYS_AT_ONCE, open,
+    Demand, Env, Execution, Flow, Halt, open,
     spill::{Spool, replay},
     transaction::refused,
 };
@@ -153,10 +153,7 @@ async fn write_rows(
         }
     }
     counts.changed += operations.len() as u64;
-    for some in operations.chunks(KEYS_AT_ONCE) {
-        env.put(table, some).await?;
-    }
-    Ok(())
+    env.put(table, &operations).await
 }
 
 /// What assignments make of a row; `None` if it stays as it is.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use twofold_expr::{group::Grouping, key::Folding};
-use twofold_proto::{collation::Collation, operation::LockMode};
+use twofold_proto::{collation::Collation, message::WhenLocked, operation::LockMode};
 
 use super::{
     Wish,
@@ -312,7 +312,10 @@ impl Lowering<'_> {
     ) -> Result<(), SqlError> {
         let source = &sources.from.sources[position];
         let Lowered { mut plan, mut output } = match &source.rows {
-            Rows::Table(table) => self.table(table, (sources.locks)(position), source.hints.clone())?,
+            Rows::Table(table) => {
+                let lock = source.lock.max((sources.locks)(position));
+                self.table(table, lock, source.when_locked, source.hints.clone())?
+            }
             Rows::Made(made) => self.derived(made, scope, block, sources.purpose)?,
         };
         // An outer join replaces a computed value by NULL, so the value must be computed below the join.
@@ -340,6 +343,7 @@ impl Lowering<'_> {
         &mut self,
         table: &BoundTable,
         lock: LockMode,
+        when_locked: WhenLocked,
         hints: IndexHints,
     ) -> Result<Lowered, SqlError> {
         let columns = self.new_columns(table.columns.len() + 1)?;
@@ -354,6 +358,7 @@ impl Lowering<'_> {
             filter: None,
             preconditions: Vec::new(),
             lock,
+            when_locked,
             hints,
             wish: Wish::default(),
             statistics: None,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use twofold_expr::key::Folding;
-use twofold_proto::{collation::Collation, operation::LockMode};
+use twofold_proto::{collation::Collation, ids::TableSet, message::WhenLocked, operation::LockMode};
 
 use super::{
     conditions::{column, integer},
@@ -41,6 +41,27 @@ pub struct Query {
     pub targets: Vec<Target>,
     /// Whether the root reads just one table, once. Its rows can then be changed while it runs.
     pub is_single_scan: bool,
+    /// What it reads and locks.
+    pub footprint: Footprint,
+}
+
+/// The properties of a plan that decide on its snapshot and its locks.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Footprint {
+    /// The tables that it reads, with those of their unique indexes.
+    pub tables: TableSet,
+    /// Whether the statement changes rows.
+    pub is_write: bool,
+    /// Whether it locks rows of other tables than its targets.
+    pub has_locking_reads: bool,
+    /// Whether it has NOWAIT or SKIP LOCKED.
+    pub avoids_waits: bool,
+    /// Whether it has one scan, which runs once. Set by [`Query::optimized`], as are the next two.
+    pub is_single_read: bool,
+    /// Whether it has groups or aggregates.
+    pub has_aggregate: bool,
+    /// Whether each row of that scan counts towards a LIMIT above it.
+    pub has_exact_limit: bool,
 }
 
 /// A table whose rows are changed.
@@ -111,13 +132,14 @@ impl Query {
         let mut scans = 0;
         root.each_node(&mut |plan| scans += usize::from(matches!(plan.node, Node::Scan(_))));
         let Lowering { subqueries, slots, .. } = lowering;
-        let query = Query {
+        let mut query = Query {
             subqueries,
             root,
             columns,
             slots,
             targets,
             is_single_scan: scans == 1 && !matches!(statement, Statement::Modify(_)),
+            footprint: Footprint::default(),
         };
         if query.plans().any(|plan| depth(plan) > DEPTH_MAX) {
             let text = format!(
@@ -125,6 +147,19 @@ impl Query {
             );
             return Err(SqlError::new(codes::STACK_OVERRUN, text));
         }
+        let scans = query.scans();
+        let tables = scans.iter().flat_map(|scan| {
+            let schema = &scan.table.schema;
+            schema.indexes.iter().filter_map(|index| index.entries).chain([schema.id])
+        });
+        query.footprint = Footprint {
+            tables: tables.collect(),
+            is_write: !matches!(statement, Statement::Select(_)),
+            has_locking_reads: scans.iter().filter(|scan| scan.lock != LockMode::None).count()
+                > query.targets.len(),
+            avoids_waits: scans.iter().any(|scan| scan.when_locked != WhenLocked::Wait),
+            ..Footprint::default()
+        };
         Ok(query)
     }
 
@@ -164,6 +199,17 @@ impl Query {
         }
         finish(&mut self.root, &self.columns, None)?;
         self.slots = optimizer.slots;
+        let (mut scans, mut repeats, mut discards) = (0, false, false);
+        self.root.each_node(&mut |plan| match plan.node {
+            Node::Scan(_) => scans += 1,
+            Node::Join(_) | Node::Apply(_) | Node::Recursive(_) => repeats = true,
+            Node::Filter { .. } | Node::Distinct { .. } => discards = true,
+            Node::Aggregate(_) => self.footprint.has_aggregate = true,
+            _ => {}
+        });
+        self.is_single_scan &= !repeats;
+        self.footprint.is_single_read = scans == 1 && !repeats && self.subqueries.is_empty();
+        self.footprint.has_exact_limit = !discards;
         Ok((self, optimizer.uses_statistics))
     }
 }
@@ -190,7 +236,8 @@ impl Lowering<'_> {
         assignments: Option<&Assignments>,
         targets: &mut Vec<Target>,
     ) -> Result<Lowered, SqlError> {
-        let Lowered { plan, output } = self.table(table, LockMode::Exclusive, IndexHints::default())?;
+        let Lowered { plan, output } =
+            self.table(table, LockMode::Exclusive, WhenLocked::Wait, IndexHints::default())?;
         scope.columns = output;
         let mut block = Block::of(plan, false);
         block.conditions = self.conditions(filter.as_slice(), &mut scope, &mut block)?;

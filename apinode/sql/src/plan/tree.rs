@@ -6,7 +6,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use twofold_expr::{group::Grouping, key::Folding};
-use twofold_proto::{collation::Collation, operation::LockMode};
+use twofold_proto::{collation::Collation, message::WhenLocked, operation::LockMode};
 
 use super::{Wish, statistics::TableStatistics};
 use crate::{
@@ -136,6 +136,8 @@ pub struct Scan {
     pub preconditions: Vec<Expr>,
     /// The lock on each returned row.
     pub lock: LockMode,
+    /// What happens if another transaction has that lock.
+    pub when_locked: WhenLocked,
     /// The indexes that must not be used.
     pub hints: IndexHints,
     /// The order that would save a sort.

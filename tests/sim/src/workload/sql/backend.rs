@@ -118,15 +118,20 @@ impl SimulatedBackend {
         let number = undo.unwrap_or(open.next_statement);
         let begin = (!open.has_begun).then_some(Begin { isolation: open.isolation, timestamp: None });
         (open.has_begun, open.next_statement) = (true, number + 1);
-        open.written.record(operations);
-        let (operations, options, undo) = (rows::operations(operations), Options::default(), undo.is_some());
-        let statement = Statement { handle: self.id, begin, number, undo, operations, end, options };
+        if let Some(from) = undo {
+            open.written.undo(from);
+        }
+        let (encoded, options, undo) = (rows::operations(operations), Options::default(), undo.is_some());
+        let statement = Statement { handle: self.id, begin, number, undo, operations: encoded, end, options };
         let (state, result) = match self.port.ask(Request::Statement(statement)).await {
             Ok(Answer::Statement { state, results, .. }) => (state, Ok(results)),
             Ok(other) => panic!("{other:?} answers no statement"),
             Err(failure) => (failure.state, Err(failure)),
         };
         self.open.take_if(|_| state != TransactionState::Open);
+        if let (Some(open), Ok(results)) = (&mut self.open, &result) {
+            open.written.record(number, operations, results);
+        }
         result
     }
 }
@@ -171,8 +176,10 @@ impl Backend for SimulatedBackend {
         route: Route,
     ) -> Pending<'a, Result<Results, Failure>> {
         Box::pin(async move {
-            if let Route::Transaction(end) = route {
-                return self.send(operations, end, None).await;
+            match route {
+                Route::Transaction(end) => return self.send(operations, end, None).await,
+                Route::WithoutWaiting(_) => unreachable!("this backend reports `Consistency::Latest`"),
+                Route::Independent => {}
             }
             let request = Request::Independent {
                 operations: rows::operations(operations),

@@ -1,0 +1,41 @@
+//! The cluster settings that sessions follow.
+
+use std::time::{Duration, Instant};
+
+use twofold_apinode::{
+    request::{Answer, Request},
+    sql::session::ClusterSettings,
+};
+
+use super::run::Runner;
+
+/// How long a thread's running sessions use the settings before one of them reads them again.
+const LIFETIME: Duration = Duration::from_millis(100);
+
+impl Runner {
+    /// Updates the session's copy of the cluster settings before a statement that begins at `now`.
+    pub(super) async fn update_settings(&mut self, now: Instant) {
+        if !self.has_snapshots() {
+            return;
+        }
+        let is_fresh = self.thread.settings.get().is_some_and(|(read_at, _)| now < read_at + LIFETIME);
+        if !is_fresh || self.session.cluster.is_none() {
+            Box::pin(self.read_settings(now)).await;
+        }
+        if let Some((_, settings)) = self.thread.settings.get() {
+            self.session.follow(settings);
+        }
+    }
+
+    /// The thread's own client answers this. If it has lost the cluster, the earlier settings remain.
+    async fn read_settings(&self, now: Instant) {
+        if let Answer::Inspected(inspected) = self.handle().submit(Request::Inspect(None)).await {
+            let settings = ClusterSettings {
+                lock_wait_timeout: Duration::from_millis(inspected.config.lock_wait_timeout_ms.into()),
+                idle_transaction: Duration::from_millis(inspected.config.idle_transaction_ms.into()),
+                snapshot_repeatable_read: inspected.config.snapshot_repeatable_read,
+            };
+            self.thread.settings.set(Some((now, settings)));
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! The snapshots of statements and transactions.
+
+use std::{
+    rc::Rc,
+    time::{Duration, Instant},
+};
+
+use twofold_apinode::{
+    query::Query,
+    request::{Durability, Failure, Results},
+    sql::{
+        error::SqlError,
+        exec::{Consistency, IndexScan, Pending, Replies, Snapshot},
+        session::Isolation,
+    },
+};
+use twofold_client::handle::Handle;
+use twofold_proto::{error::ErrorCode, format::ClusterVersion, ids::TableSet, operation::Operation};
+
+use super::{
+    backend::{index_scan, query_scan},
+    run::Runner,
+    transaction::{encoded, options},
+};
+
+/// The pause before each repetition of a statement whose snapshot has failed. A data node may be about to learn of a new table.
+pub(super) const RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(10), Duration::from_millis(100)];
+
+/// An open snapshot. It is closed when this and its scans are dropped.
+#[derive(Debug)]
+pub(super) struct OpenSnapshot {
+    handle: Handle,
+    deadline: Option<Instant>,
+    /// A transaction may hold locks, so its reads do not wait for admission.
+    is_admitted: bool,
+}
+
+impl Snapshot for OpenSnapshot {
+    fn read<'a>(&'a self, reads: &'a [Operation]) -> Pending<'a, Results> {
+        Box::pin(async move {
+            let options = options(Durability::Memory, self.deadline);
+            let (results, _held) = match self.is_admitted {
+                true => self.handle.execute_admitted(encoded(reads), options, Ok(None)).await,
+                false => self.handle.execute(encoded(reads), options).await,
+            };
+            results
+        })
+    }
+
+    fn scan(&self, scan: IndexScan) -> Box<dyn Replies<Results>> {
+        index_scan(&self.handle, scan)
+    }
+
+    fn query(&self, query: Query) -> Box<dyn Replies<Vec<u8>>> {
+        query_scan(&self.handle, query)
+    }
+}
+
+/// Whether a statement could succeed in a newer snapshot.
+pub(super) fn is_outdated(error: &SqlError) -> bool {
+    let code = error.failure.as_ref().map(|failure| failure.error.code);
+    matches!(code, Some(ErrorCode::SnapshotTooOld | ErrorCode::TableChanged))
+}
+
+impl Runner {
+    /// Whether the cluster version allows snapshots and lock options.
+    pub(super) fn has_snapshots(&self) -> bool {
+        self.handle().cluster_version() >= ClusterVersion::V6
+    }
+
+    /// The level of the next transaction.
+    pub(super) fn next_isolation(&self) -> Isolation {
+        self.session.next_isolation.unwrap_or(self.session.isolation)
+    }
+
+    pub(super) fn read_consistency(&self) -> Consistency {
+        match &self.open {
+            _ if !self.has_snapshots() => Consistency::Latest,
+            Some(open) if open.reads_snapshot => Consistency::Transaction,
+            None if self.next_isolation() != Isolation::ReadCommitted => Consistency::StrictStatement,
+            _ => Consistency::Statement,
+        }
+    }
+
+    /// The transaction's snapshot if it reads one, or else a new one of these tables.
+    pub(super) async fn open_snapshot(&mut self, tables: TableSet) -> Result<Rc<OpenSnapshot>, Failure> {
+        if let Some(open) = &mut self.open {
+            open.stay(&self.thread.handle).await?;
+            if let Some(snapshot) = &open.snapshot {
+                return Ok(snapshot.clone());
+            }
+        }
+        let consistency = self.read_consistency();
+        let tables = if consistency == Consistency::Transaction { TableSet::ALL } else { tables };
+        let (handle, _) = self.handle().open_snapshot(tables, consistency != Consistency::Statement).await?;
+        let snapshot =
+            Rc::new(OpenSnapshot { handle, deadline: self.deadline, is_admitted: self.open.is_some() });
+        if let Some(open) = self.open.as_mut().filter(|open| open.reads_snapshot) {
+            open.snapshot = Some(snapshot.clone());
+        }
+        Ok(snapshot)
+    }
+}

@@ -1,0 +1,225 @@
+//! LOCK TABLES. A separate transaction holds a range lock on each whole table, and the session's requests may pass those locks.
+
+use std::{cell::Cell, collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
+
+use tokio::{sync::oneshot, task::JoinHandle};
+use twofold_apinode::{
+    request::{CatalogVersion, Durability, End, Isolation, Locking, Scope},
+    sql::{
+        bind::{Define, Statement, TableLock, TableName},
+        error::{SqlError, codes},
+    },
+};
+use twofold_client::{handle::Handle, scan};
+use twofold_proto::{
+    ids::TableId,
+    message::WhenLocked,
+    operation::{LockMode, Operation},
+    schema::Schema,
+};
+
+use super::{run::Runner, transaction::Open};
+
+/// The longest time between two requests that keep the holder alive, and so notice its end.
+const RENEWAL_MAX: Duration = Duration::from_millis(500);
+/// Tables that are locked by one request.
+const TABLES_AT_ONCE: usize = 512;
+
+/// The table locks of a session. Dropping them releases them.
+pub(super) struct TableLocks {
+    tables: BTreeMap<TableId, TableLock>,
+    /// The catalog version in which the tables last had these IDs.
+    version: CatalogVersion,
+    /// `None` once the session has been told that the locks are lost.
+    holder: Option<Holder>,
+}
+
+/// The transaction that holds the locks, and the task that keeps it alive.
+struct Holder {
+    handle: u64,
+    is_lost: Rc<Cell<bool>>,
+    release: oneshot::Sender<()>,
+    /// Returns whether the locks were held until their release.
+    task: JoinHandle<bool>,
+}
+
+impl Holder {
+    fn new(mut open: Open, client: Handle, renewal: Duration) -> Holder {
+        let handle = open.handle().expect("the transaction has just taken its locks");
+        let (is_lost, (release, mut released)) = (Rc::new(Cell::new(false)), oneshot::channel::<()>());
+        let report = is_lost.clone();
+        let task = tokio::task::spawn_local(async move {
+            while tokio::time::timeout(renewal, &mut released).await.is_err() {
+                if open.renew(&client).await.is_err() && open.has_ended() {
+                    report.set(true);
+                    return false;
+                }
+            }
+            // A commit fails if any data node has lost its locks.
+            open.end(&client, End::Commit).await.is_ok()
+        });
+        Holder { handle, is_lost, release, task }
+    }
+
+    /// Returns whether the locks were held until now.
+    async fn release(self) -> bool {
+        drop(self.release);
+        self.task.await.unwrap_or(false)
+    }
+}
+
+fn lost() -> SqlError {
+    let text = "The locks of LOCK TABLES were lost, because a data node failed or a locked table was dropped or \
+                truncated; run UNLOCK TABLES or lock the tables again";
+    SqlError::new(codes::DEADLOCK, text)
+}
+
+/// The operation that locks a whole table.
+fn lock_of(schema: &Schema, lock: LockMode) -> Operation {
+    let mut operation = scan::locks(schema, None).pop().expect("a table is one range");
+    operation.lock = lock;
+    operation
+}
+
+/// The tables whose rows a statement changes.
+fn changed_tables(statement: &Statement) -> Vec<&TableName> {
+    match statement {
+        Statement::Insert(insert) => vec![&insert.table.name],
+        Statement::Update(update) => vec![&update.table.name],
+        Statement::Delete(delete) => vec![&delete.table.name],
+        Statement::Modify(modify) => {
+            let sources = modify.targets.iter().map(|target| &modify.select.from.sources[target.source]);
+            sources.filter_map(|source| Some(&source.table()?.name)).collect()
+        }
+        Statement::Define(define) => match &**define {
+            Define::Truncate(name) => vec![name],
+            _ => Vec::new(),
+        },
+        _ => Vec::new(),
+    }
+}
+
+impl Runner {
+    /// The handle for requests that take locks, if they need other options than the default ones.
+    pub(super) fn locking_handle(&self, when_locked: WhenLocked) -> Option<Handle> {
+        let table_locks = self.table_locks.as_ref().and_then(|locks| Some(locks.holder.as_ref()?.handle));
+        let locking = Locking { when_locked, timeout: self.session.lock_wait_timeout, table_locks };
+        (locking != Locking::default()).then(|| self.handle().within(Scope::Locking(locking)))
+    }
+
+    /// Whether LOCK TABLES has locked this table.
+    pub(super) fn has_locked(&self, table: TableId) -> bool {
+        self.table_locks.as_ref().is_some_and(|locks| locks.tables.contains_key(&table))
+    }
+
+    /// Locks tables in the order of their IDs. The session must hold no table locks.
+    pub(super) async fn lock_tables(&mut self, wanted: &[TableLock]) -> Result<(), SqlError> {
+        let catalog = self.handle().tables().newest();
+        let mut tables: BTreeMap<TableId, (&Arc<Schema>, TableLock)> = BTreeMap::new();
+        for lock in wanted {
+            let schema = catalog.table(&lock.name.catalog())?;
+            tables.entry(schema.id).or_insert_with(|| (schema, lock.clone())).1.is_write |= lock.is_write;
+        }
+        if tables.is_empty() {
+            return Ok(());
+        }
+        // A shared range lock does not conflict with a WRITE lock. A READ lock waits for those by briefly taking one itself.
+        let read = tables.values().filter(|(_, lock)| !lock.is_write);
+        let gate: Vec<Operation> = read.map(|(schema, _)| lock_of(schema, LockMode::Exclusive)).collect();
+        self.take_locks(&gate).await?.end(self.handle(), End::Rollback).await?;
+        let mode = |lock: &TableLock| if lock.is_write { LockMode::Exclusive } else { LockMode::Shared };
+        let locks: Vec<Operation> =
+            tables.values().map(|(schema, lock)| lock_of(schema, mode(lock))).collect();
+        let open = self.take_locks(&locks).await?;
+        let renewal = self.session.cluster.map_or(RENEWAL_MAX, |cluster| cluster.idle_transaction / 4);
+        self.table_locks = Some(TableLocks {
+            tables: tables.into_iter().map(|(id, (_, lock))| (id, lock)).collect(),
+            version: catalog.version,
+            holder: Some(Holder::new(open, self.handle().clone(), renewal.min(RENEWAL_MAX))),
+        });
+        Ok(())
+    }
+
+    /// A new transaction that has taken these locks.
+    async fn take_locks(&self, locks: &[Operation]) -> Result<Open, SqlError> {
+        let mut open = Open::new(self.handle(), Isolation::ReadCommitted, true, Durability::Memory, None);
+        let scoped = self.locking_handle(WhenLocked::Wait);
+        for some in locks.chunks(TABLES_AT_ONCE) {
+            open.run(scoped.as_ref().unwrap_or(self.handle()), some, End::Stay).await?;
+        }
+        Ok(open)
+    }
+
+    /// Releases the table locks.
+    ///
+    /// # Errors
+    /// 1213 if they were lost and the session has not been told.
+    pub(super) async fn unlock_tables(&mut self) -> Result<(), SqlError> {
+        self.session.locked_tables = false;
+        let Some(mut locks) = self.table_locks.take() else { return Ok(()) };
+        let is_intact = self.are_current(&mut locks);
+        let Some(holder) = locks.holder else { return Ok(()) };
+        if holder.release().await && is_intact { Ok(()) } else { Err(lost()) }
+    }
+
+    /// Whether the locked tables still have the IDs that were locked.
+    fn are_current(&self, locks: &mut TableLocks) -> bool {
+        let catalog = self.handle().tables().newest();
+        let is_current = |(id, lock): (&TableId, &TableLock)| {
+            catalog.table(&lock.name.catalog()).is_ok_and(|schema| schema.id == *id)
+        };
+        let are_current = catalog.version == locks.version || locks.tables.iter().all(is_current);
+        if are_current {
+            locks.version = catalog.version;
+        }
+        are_current
+    }
+
+    /// Checks that the session still has its table locks, if it took any. Their loss rolls back the open transaction.
+    ///
+    /// # Errors
+    /// 1213 from the loss until UNLOCK TABLES, so that a client that retries does not go on without locks.
+    pub(super) fn check_locks_held(&mut self) -> Result<(), SqlError> {
+        let Some(mut locks) = self.table_locks.take() else { return Ok(()) };
+        let are_held =
+            self.are_current(&mut locks) && locks.holder.as_ref().is_some_and(|holder| !holder.is_lost.get());
+        if !are_held {
+            (locks.holder, self.open) = (None, None);
+        }
+        self.table_locks = Some(locks);
+        if are_held { Ok(()) } else { Err(lost()) }
+    }
+
+    /// Checks that the table locks are held and allow this statement.
+    ///
+    /// # Errors
+    /// 1099 if it changes a table that is locked for reading.
+    pub(super) fn check_table_locks(&mut self, statement: &Statement) -> Result<(), SqlError> {
+        self.check_locks_held()?;
+        let Some(locks) = &self.table_locks else { return Ok(()) };
+        let is_read_locked =
+            |name: &&TableName| locks.tables.values().any(|lock| !lock.is_write && lock.name == **name);
+        let Some(name) = changed_tables(statement).into_iter().find(is_read_locked) else { return Ok(()) };
+        let text = format!("Table '{}' was locked with a READ lock and can't be updated", name.table);
+        Err(SqlError::new(codes::TABLE_NOT_LOCKED_FOR_WRITE, text))
+    }
+
+    /// After the session's own schema change. Dropping a locked table ends the holder, so the remaining tables are locked again.
+    pub(super) async fn relock_tables(&mut self) -> Result<(), SqlError> {
+        let Some(mut locks) = self.table_locks.take() else { return Ok(()) };
+        if self.are_current(&mut locks) {
+            self.table_locks = Some(locks);
+            return Ok(());
+        }
+        if let Some(holder) = locks.holder.take() {
+            holder.release().await;
+        }
+        let catalog = self.handle().tables().newest();
+        let remaining = locks.tables.values().filter(|lock| catalog.table(&lock.name.catalog()).is_ok());
+        let relocked = self.lock_tables(&remaining.cloned().collect::<Vec<_>>()).await;
+        if relocked.is_err() {
+            self.table_locks = Some(locks);
+        }
+        relocked.map_err(|_| lost())
+    }
+}

@@ -1,0 +1,72 @@
+//! Locking clauses and LOCK TABLES.
+
+use sqlparser::ast;
+use twofold_proto::message::WhenLocked;
+
+use super::{Binder, Lock, Select, Statement, TableName, Transaction, identifiers};
+use crate::{
+    error::{SqlError, codes},
+    plan::query::Query,
+};
+
+/// A table of LOCK TABLES.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct TableLock {
+    /// A base table.
+    pub name: TableName,
+    /// WRITE, as opposed to READ.
+    pub is_write: bool,
+}
+
+impl Binder<'_> {
+    /// Applies FOR UPDATE or FOR SHARE to a query.
+    pub(super) fn locking_clause(
+        &self,
+        clause: &ast::LockClause,
+        select: &mut Select,
+    ) -> Result<(), SqlError> {
+        let lock = match clause.lock_type {
+            ast::LockType::Share => Lock::Shared,
+            ast::LockType::Update => Lock::Exclusive,
+        };
+        let when_locked = match clause.nonblock {
+            None => WhenLocked::Wait,
+            Some(ast::NonBlock::Nowait) => WhenLocked::Fail,
+            Some(ast::NonBlock::SkipLocked) => WhenLocked::Skip,
+        };
+        let Some(name) = &clause.of else {
+            select.add_lock(lock, when_locked);
+            return Ok(());
+        };
+        let parts = identifiers(name)?;
+        let Some(source) = select.from.sources.iter_mut().find(|source| source.is_meant(&parts)) else {
+            let text = format!("Unresolved table name `{}` in locking clause.", parts.join("`.`"));
+            return Err(SqlError::new(codes::UNRESOLVED_TABLE_LOCK, text));
+        };
+        if source.lock != Lock::None {
+            let text = format!("Table `{}` appears in multiple locking clauses.", source.alias);
+            return Err(SqlError::new(codes::DUPLICATE_TABLE_LOCK, text));
+        }
+        source.add_lock(lock, when_locked);
+        Ok(())
+    }
+
+    /// LOCK TABLES. A view stands for all tables that it reads.
+    pub(super) fn lock_tables(&self, tables: &[ast::LockTable]) -> Result<Transaction, SqlError> {
+        let mut locks = Vec::new();
+        for table in tables {
+            let name = self.table_name(&table.table.clone().into())?;
+            let is_write = matches!(table.lock_type, ast::LockTableType::Write { .. });
+            let Some(view) = self.expand_view(&name)? else {
+                locks.push(TableLock { name: self.table_of(name, None)?.name, is_write });
+                continue;
+            };
+            let select = Statement::Select(Box::new(Select::of_made(view)));
+            let query = Query::new(&select, &[], self.session.collation(), false)?;
+            locks.extend(
+                query.scans().iter().map(|scan| TableLock { name: scan.table.name.clone(), is_write }),
+            );
+        }
+        Ok(if locks.is_empty() { Transaction::LockTables } else { Transaction::LockBaseTables(locks) })
+    }
+}

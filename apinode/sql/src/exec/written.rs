@@ -1,0 +1,173 @@
+//! The keys that a transaction has written. Scans and snapshots see only committed rows, so these rows are read by key instead.
+
+use std::{collections::BTreeMap, ops::Bound, rc::Rc};
+
+use twofold_cluster_client::request::Results;
+use twofold_proto::{ids::TableId, index::EntryRange, operation::Operation, schema::Schema};
+
+use super::transaction::head;
+use crate::error::{SqlError, codes};
+
+/// The memory of one transaction's keys.
+const BYTES_MAX: usize = 256 << 20;
+/// The memory of one key beside its bytes.
+const KEY_OVERHEAD: usize = 96;
+
+/// The keys that a transaction has written.
+#[derive(Debug)]
+pub struct Written {
+    /// The position of each key in `log`.
+    keys: BTreeMap<TableId, BTreeMap<Rc<[u8]>, usize>>,
+    /// Each key with the number of the request that first wrote it, in that order.
+    log: Vec<(u32, TableId, Rc<[u8]>)>,
+    /// The tables with keys that did not fit, each with the number of the first request that wrote such a key.
+    incomplete: BTreeMap<TableId, u32>,
+    free_bytes: usize,
+}
+
+impl Default for Written {
+    fn default() -> Written {
+        Written::with_capacity(BYTES_MAX)
+    }
+}
+
+impl Written {
+    fn with_capacity(free_bytes: usize) -> Written {
+        Written { keys: BTreeMap::new(), log: Vec::new(), incomplete: BTreeMap::new(), free_bytes }
+    }
+
+    /// Records only which tables are written. This suffices for a transaction of one statement, which starts no scan after a write.
+    pub fn tables_only() -> Written {
+        Written::with_capacity(0)
+    }
+
+    /// Records the rows that a successful request has changed. Requests are numbered in ascending order.
+    pub fn record(&mut self, request: u32, operations: &[Operation], results: &Results) {
+        for (operation, result) in operations.iter().zip(results.iter()) {
+            let is_unchanged = || result.is_ok_and(|result| matches!(head(result), Ok((_, _, false))));
+            if operation.kind.writes() && !is_unchanged() {
+                self.insert(request, operation.table, &operation.key);
+            }
+        }
+    }
+
+    fn insert(&mut self, request: u32, table: TableId, key: &[u8]) {
+        if self.contains(table, key) {
+            return;
+        }
+        let Some(free_bytes) = self.free_bytes.checked_sub(key.len() + KEY_OVERHEAD) else {
+            self.incomplete.entry(table).or_insert(request);
+            return;
+        };
+        self.free_bytes = free_bytes;
+        let key: Rc<[u8]> = key.into();
+        self.keys.entry(table).or_default().insert(key.clone(), self.log.len());
+        self.log.push((request, table, key));
+    }
+
+    /// Forgets the writes of this request and all later ones.
+    pub fn undo(&mut self, from: u32) {
+        self.incomplete.retain(|_, request| *request < from);
+        let kept = self.log.partition_point(|(request, ..)| *request < from);
+        for (_, table, key) in self.log.drain(kept..) {
+            self.keys.entry(table).or_default().remove(&key);
+            self.free_bytes += key.len() + KEY_OVERHEAD;
+        }
+    }
+
+    /// Fails with 1197 unless all written keys of the table are known.
+    pub(super) fn check_complete(&self, table: &Schema) -> Result<(), SqlError> {
+        if !self.incomplete.contains_key(&table.id) {
+            return Ok(());
+        }
+        let text = format!(
+            "cannot search table `{}`: the keys written by this transaction exceed {} MiB; commit it first",
+            table.name,
+            BYTES_MAX >> 20
+        );
+        Err(SqlError::new(codes::TRANSACTION_TOO_LARGE, text))
+    }
+
+    /// Whether this key is known to be written.
+    pub(super) fn contains(&self, table: TableId, key: &[u8]) -> bool {
+        self.keys.get(&table).is_some_and(|keys| keys.contains_key(key))
+    }
+
+    /// Whether the row of this key, or any row of the table, may have been written.
+    pub(super) fn may_include(&self, table: TableId, key: Option<&[u8]>) -> bool {
+        self.incomplete.contains_key(&table)
+            || self
+                .keys
+                .get(&table)
+                .is_some_and(|keys| key.map_or(!keys.is_empty(), |key| keys.contains_key(key)))
+    }
+
+    /// A mark that separates the keys written so far from later ones.
+    pub(super) fn mark(&self) -> usize {
+        self.log.len()
+    }
+
+    /// The keys of a range that were written before `mark` and are greater than `after`, ascending.
+    pub(super) fn in_range<'w>(
+        &'w self,
+        table: TableId,
+        range: &'w EntryRange,
+        after: Option<&'w [u8]>,
+        mark: usize,
+    ) -> impl Iterator<Item = &'w [u8]> {
+        let start = match after {
+            Some(after) if *after >= *range.from => Bound::Excluded(after),
+            _ => Bound::Included(&range.from[..]),
+        };
+        let keys = self.keys.get(&table).map(|keys| keys.range::<[u8], _>((start, Bound::Unbounded)));
+        keys.into_iter()
+            .flatten()
+            .take_while(|(key, _)| range.contains(key))
+            .filter(move |(_, position)| **position < mark)
+            .map(|(key, _)| &**key)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const T: TableId = TableId(1);
+    const U: TableId = TableId(2);
+
+    #[test]
+    fn undo_forgets_only_keys_that_were_first_written_later() {
+        let mut written = Written::default();
+        written.insert(1, T, b"a");
+        written.insert(2, T, b"a");
+        written.insert(2, U, b"b");
+        written.undo(2);
+        assert!(written.contains(T, b"a") && !written.may_include(U, None));
+        written.undo(1);
+        assert_eq!((written.may_include(T, None), written.free_bytes), (false, BYTES_MAX));
+    }
+
+    #[test]
+    fn overflow_affects_one_table_until_it_is_undone() {
+        let mut written = Written::with_capacity(KEY_OVERHEAD + 1);
+        written.insert(1, T, b"a");
+        written.insert(2, U, b"b");
+        written.insert(2, T, b"a");
+        assert!(written.may_include(U, Some(b"z")) && !written.may_include(T, Some(b"z")));
+        written.undo(2);
+        assert!(!written.may_include(U, None));
+    }
+
+    #[test]
+    fn a_range_yields_its_keys_before_the_mark() {
+        let mut written = Written::default();
+        [b"d", b"a", b"b", b"e"].into_iter().for_each(|key| written.insert(1, T, key));
+        let (mark, range) = (written.mark(), EntryRange { from: b"b".into(), to: Some(b"e".into()) });
+        written.insert(2, T, b"c");
+        let keys = |after| written.in_range(T, &range, after, mark).collect::<Vec<_>>().concat();
+        assert_eq!(keys(None), b"bd");
+        assert_eq!(keys(Some(b"a")), b"bd");
+        assert_eq!(keys(Some(b"b")), b"d");
+        assert_eq!(keys(Some(b"z")), b"");
+    }
+}
