@@ -815,6 +815,32 @@ mod tests {
     }
 
     #[test]
+    fn transaction_variables_follow_the_cluster() {
+        let mut session = Session::new(7, Identity::root());
+        let set = |session: &mut Session, name: &str, value: &str| {
+            session.set(name, Some(&value.into()), &Context::default()).map_err(|error| error.number())
+        };
+        assert_eq!(set(&mut session, "repeatable_read", "snapshot"), Err(1235));
+        assert_eq!(set(&mut session, "innodb_lock_wait_timeout", "3"), Err(1235));
+        assert_eq!(set(&mut session, "innodb_lock_wait_timeout", "50"), Ok(()));
+        let mut settings = ClusterSettings {
+            lock_wait_timeout: Duration::from_millis(1500),
+            idle_transaction: Duration::from_secs(60),
+            snapshot_repeatable_read: false,
+        };
+        session.follow(settings);
+        assert_eq!(session.variable("innodb_lock_wait_timeout"), Ok(Datum::Int(2)));
+        assert_eq!(set(&mut session, "innodb_lock_wait_timeout", "3"), Ok(()));
+        assert_eq!(session.lock_wait_timeout, Some(Duration::from_secs(3)));
+        assert_eq!(set(&mut session, "transaction_isolation", "REPEATABLE-READ"), Ok(()));
+        assert_eq!(session.variable("transaction_isolation"), Ok("REPEATABLE-READ".into()));
+        settings.snapshot_repeatable_read = true;
+        session.follow(settings);
+        assert_eq!(session.variable("repeatable_read"), Ok("SERIALIZABLE".into()));
+        assert_eq!(session.variable("global.repeatable_read"), Ok("SNAPSHOT".into()));
+    }
+
+    #[test]
     fn raising_query_memory_needs_all_privileges() {
         let mut session = Session { node_query_memory: 1 << 20, ..Session::new(7, Identity::root()) };
         let set = |session: &mut Session, bytes: i64| {

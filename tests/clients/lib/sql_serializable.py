@@ -29,9 +29,12 @@ def test_of_two_that_looked_one_may_leave():
     c = duties(1, 1, 2)
     older, younger = serializable(), serializable()
     assert run(older, ON_DUTY) == run(younger, ON_DUTY) == ((2,),)
-    run(older, "UPDATE t SET shift = 2 WHERE id = 1")
-    older.commit()
+    # Each write waits for the other's range lock. The younger transaction is the victim of this deadlock.
+    thread = threading.Thread(target=lambda: run(older, "UPDATE t SET shift = 2 WHERE id = 1"))
+    thread.start()
     assert number(lambda: run(younger, "UPDATE t SET shift = 2 WHERE id = 2")) == 1213
+    thread.join()
+    older.commit()
     assert run(c, ON_DUTY) == ((1,),)
 
 

@@ -522,6 +522,24 @@ fn a_transaction_sees_itself_and_goes_back() {
 }
 
 #[test]
+fn snapshots_and_lock_options_need_cluster_version_6() {
+    let (mut client, _) = client();
+    for statement in [
+        "SELECT * FROM t FOR UPDATE NOWAIT",
+        "SELECT * FROM t FOR SHARE SKIP LOCKED",
+        "SET repeatable_read = 'snapshot'",
+        "SET innodb_lock_wait_timeout = 1",
+    ] {
+        let heard = client.query(statement);
+        assert!(heard.number() == 1235 && format!("{heard:?}").contains("cluster version 6"), "{heard:?}");
+    }
+    for statement in ["LOCK TABLES t WRITE", "START TRANSACTION WITH CONSISTENT SNAPSHOT"] {
+        client.done(statement);
+        assert!(rows(&mut client, "SHOW WARNINGS").contains("cluster version 6"), "{statement}");
+    }
+}
+
+#[test]
 fn what_the_cluster_says_has_numbers_that_drivers_know() {
     let (mut client, faults) = client();
     let cases = [
