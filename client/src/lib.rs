@@ -73,6 +73,7 @@ mod snapshot;
 #[cfg(test)]
 mod tests;
 mod transaction;
+mod truncation;
 
 pub use cluster::{Builder, Cluster, TransactionOutcome};
 pub use error::{Error, Token};

@@ -7,6 +7,7 @@ mod query;
 mod results;
 mod scan;
 mod session;
+mod snapshot;
 pub mod status;
 mod unwritten;
 
@@ -229,7 +230,10 @@ impl Twofold {
                 let results = results::each(&converted.shapes, &results);
                 Ok((pb::ExecuteResponse { results, epoch: epoch.0, token: token_bytes(token) }, held))
             }
-            (Answer::Failed(failure), _) => Err(failure),
+            (Answer::Failed(failure), _) => {
+                let used = converted.shapes.iter().map(|shape| &shape.schema);
+                Err(self.handle.tables().newest().explain(failure, used))
+            }
             (other, _) => Err(unexpected(&other)),
         }
     }
@@ -245,9 +249,9 @@ impl Twofold {
         let (done, held) = match converted.shapes.is_empty() {
             true => Default::default(),
             false => {
-                let (results, held) =
-                    self.handle.execute_admitted(converted.operations, options, Ok(admitted)).await;
-                (results::each(&converted.shapes, &results), held)
+                let (shapes, results, held) =
+                    self.handle.execute_assembled(converted, options, Ok(admitted)).await;
+                (results::each(&shapes, &results), held)
             }
         };
         let mut done = done.into_iter();
@@ -356,6 +360,16 @@ impl twofold_server::Twofold for Twofold {
         known.share.take(1).await.map_err(error_status)?;
         let scan = scan::Scan::new(&self.handle, &known, request.get_ref()).map_err(error_status)?;
         Ok(Response::new(scan.run(call, peer)))
+    }
+
+    type SnapshotStream = Unwritten<pb::SnapshotResponse>;
+
+    async fn snapshot(
+        &self,
+        request: Request<Streaming<pb::SnapshotRequest>>,
+    ) -> Reply<Self::SnapshotStream> {
+        let (call, known) = (call_deadline(request.metadata()), known(&request));
+        Ok(Response::new(snapshot::open(self.clone(), known, request.into_inner(), call)))
     }
 
     type QueryStream = Unwritten<pb::SqlResponse>;

@@ -33,10 +33,10 @@ use crate::{
 };
 
 /// Responses that wait for the client to read them.
-const RESPONSES: usize = 2;
+pub(super) const RESPONSES: usize = 2;
 
 /// Runs a scan, for no longer than this.
-async fn within(
+pub(super) async fn within(
     limit: Option<Duration>,
     scan: impl Future<Output = Result<(), Status>>,
 ) -> Result<(), Status> {
@@ -92,14 +92,8 @@ impl Scan {
     ) -> Unwritten<pb::ScanResponse> {
         let (sender, receiver) = mpsc::channel(RESPONSES);
         tokio::spawn(async move {
-            let names =
-                self.columns.iter().map(|&index| self.schema.columns[usize::from(index)].name.clone());
-            let head = pb::ScanResponse { columns: names.collect(), rows: Vec::new() };
-            if sender.send((Ok(head), None)).await.is_err() {
-                return;
-            }
             let (began, schema, mut sent) = (Instant::now(), self.schema.clone(), 0);
-            let ended = within(limit, self.rows(&sender, &mut sent)).await;
+            let ended = within(limit, self.send(&sender, |response| response, &mut sent)).await;
             durations::GRPC.ended(began, || {
                 let error = ended.as_ref().err().map(|status| status.message().into());
                 Slow {
@@ -118,13 +112,20 @@ impl Scan {
         Unwritten::new(ReceiverStream::new(receiver))
     }
 
-    async fn rows(
+    /// Sends the names of the columns and then the rows, each response as `wrap` makes it. Counts the rows in `sent`.
+    pub(super) async fn send<T>(
         mut self,
-        sender: &mpsc::Sender<Item<pb::ScanResponse>>,
+        sender: &mpsc::Sender<Item<T>>,
+        wrap: impl Fn(pb::ScanResponse) -> T,
         sent: &mut u64,
     ) -> Result<(), Status> {
+        let names = self.columns.iter().map(|&index| self.schema.columns[usize::from(index)].name.clone());
+        let head = pb::ScanResponse { columns: names.collect(), rows: Vec::new() };
+        if sender.send((Ok(wrap(head)), None)).await.is_err() {
+            return Ok(());
+        }
         while let Some(Step { rows, count, held }) =
-            self.steps.next().await.map_err(|failure| status(&failure))?
+            self.steps.next_following().await.map_err(|failure| status(&failure))?
         {
             if sender.is_closed() {
                 break;
@@ -139,7 +140,7 @@ impl Scan {
             rows.truncate(count);
             *sent += rows.len() as u64;
             let response = pb::ScanResponse { columns: Vec::new(), rows };
-            if sender.send((Ok(response), held)).await.is_err() {
+            if sender.send((Ok(wrap(response)), held)).await.is_err() {
                 break;
             }
         }

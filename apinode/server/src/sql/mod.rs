@@ -21,6 +21,7 @@ mod table_locks;
 mod time_limit;
 mod tls;
 mod transaction;
+mod user_locks;
 mod users;
 mod views;
 
@@ -94,6 +95,8 @@ pub struct Server {
     auth: Arc<Authenticator>,
     pub(crate) connections: Connections,
     counters: Counters,
+    /// Distinguishes this process from other API nodes in the rows of user locks.
+    process: u64,
     statistics: statistics::Statistics,
     query_memory: usize,
     pub(crate) spill: Spill,
@@ -121,6 +124,7 @@ impl Server {
             auth,
             connections: Connections::default(),
             counters: Counters::new(),
+            process: user_locks::random_id(),
             statistics: statistics::Statistics::default(),
             statements: AtomicU64::new(0),
             errors: AtomicU64::new(0),

@@ -3,6 +3,8 @@
 mod dump;
 mod protocol;
 mod resources;
+mod truncate;
+mod user_locks;
 mod views;
 
 use std::{

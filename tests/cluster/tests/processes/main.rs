@@ -21,7 +21,10 @@ mod sql_session;
 mod sql_snapshots;
 mod tls;
 mod told;
+mod transactions;
+mod truncate;
 mod upgrade;
+mod user_locks;
 
 use std::thread;
 
