@@ -62,7 +62,7 @@ async fn serve(
                 known.share.take(operations.len()).await.map_err(error_status)?;
                 let request =
                     pb::ExecuteRequest { operations, mode: pb::Mode::Independent.into(), options: None };
-                let executed = service.try_execute(&request, &identity(known)?, None).await;
+                let executed = service.try_execute(&request, &*identity(known)?, None).await;
                 let (executed, held) = executed.map_err(|failure| status(&failure))?;
                 (pb::SnapshotResponse { results: executed.results, ..last.clone() }, held)
             }
