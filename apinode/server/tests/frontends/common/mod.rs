@@ -198,6 +198,8 @@ impl Fake {
                             Request::Independent { operations, .. }
                             | Request::Transaction { operations, .. }
                             | Request::Statement(Statement { operations, .. }) => operations.count.into(),
+                            // The client answers this itself.
+                            Request::Inspect(None) => 0,
                             _ => 1,
                         };
                         let answer = self.answer(request);
@@ -336,6 +338,9 @@ impl Fake {
             }
             Request::Inspect(_) => Answer::Inspected(Box::new(self.inspected())),
             Request::Change(other) => panic!("the fake cluster does not do {other:?}"),
+            Request::OpenSnapshot { .. } | Request::Within(..) => {
+                panic!("the fake cluster has neither snapshots nor lock options")
+            }
         }
     }
 
