@@ -38,7 +38,9 @@ PURE_CRATES = {
 
 # Cargo test targets that form a layer of their own. All others belong to `unit`.
 TARGET_LAYERS = {
+    ("tests/model", "deadlock"): "model",
     ("tests/model", "protocol"): "model",
+    ("tests/model", "snapshot"): "model",
     ("tests/sim", "seeds"): "sim",
     ("tests/cluster", "processes"): "processes",
 }
