@@ -1,8 +1,8 @@
-//! Checks `data_memory` against this process's memory limit.
+//! Checks the memory settings against this process's memory limit.
 //!
-//! A node cannot simply use less than is configured, because it must store every row that its buddies accept.
+//! A node cannot simply use less `data_memory` than is configured, because it must store every row that its buddies accept.
 
-use twofold_proto::figure::Figure;
+use twofold_proto::{config::ClusterConfig, figure::Figure};
 use twofold_runtime::memory::{
     self,
     sizing::{self, MIB},
@@ -23,6 +23,25 @@ pub fn check(data_memory: u64, workers: u16) -> Result<(), String> {
         data_memory / MIB,
         needed.div_ceil(MIB),
     ))
+}
+
+/// Returns `config` with `transaction_memory` and `snapshot_memory` lowered to fit in the current limit, or `None` if they fit.
+pub fn lower_budgets(config: &ClusterConfig, data_memory: u64, workers: u16) -> Option<ClusterConfig> {
+    let limit = memory::limit().ok()??;
+    let (transactions, snapshots) =
+        sizing::transaction_and_snapshot_memory_max(limit.bytes, data_memory, workers);
+    if config.transaction_memory <= transactions && config.snapshot_memory <= snapshots {
+        return None;
+    }
+    let mut lowered = config.clone();
+    lowered.transaction_memory = config.transaction_memory.min(transactions);
+    lowered.snapshot_memory = config.snapshot_memory.min(snapshots);
+    tracing::warn!(
+        "using a transaction_memory of {} MiB and a snapshot_memory of {} MiB, because this node's memory limit is {limit}",
+        lowered.transaction_memory / MIB,
+        lowered.snapshot_memory / MIB,
+    );
+    Some(lowered)
 }
 
 /// Reports the largest possible `data_memory`. Management nodes read it before they change the setting.

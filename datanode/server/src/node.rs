@@ -200,7 +200,7 @@ fn start(
     let data_memory = config.data_memory;
     thread::spawn("node", move || {
         let machine = Node::new(Clock.now(), settings);
-        let owner = NodeOwner { workers: mailboxes, disk, exit, data_memory };
+        let owner = NodeOwner { workers: mailboxes, disk, exit, data_memory, lowered: None };
         Driver::new(machine, owner, mailbox, directory, metrics).run()
     })?;
     spawn_local(listener.serve(port));
@@ -213,6 +213,8 @@ struct NodeOwner {
     exit: mpsc::UnboundedSender<Exit>,
     /// The `data_memory` in effect on this node.
     data_memory: u64,
+    /// The workers' configuration, if the memory limit is too low for the published one.
+    lowered: Option<Arc<ClusterConfig>>,
 }
 
 impl NodeOwner {
@@ -252,6 +254,11 @@ impl Owner<Node> for NodeOwner {
                     // All workers get the same config, in order.
                     if worker == WorkerId(0) {
                         self.adopt_data_memory(config.data_memory);
+                        let workers = self.workers.len() as u16;
+                        self.lowered = memory::lower_budgets(config, self.data_memory, workers).map(Arc::new);
+                    }
+                    if let Some(lowered) = &self.lowered {
+                        *config = lowered.clone();
                     }
                     *data_memory = self.data_memory / self.workers.len() as u64;
                 }

@@ -26,6 +26,15 @@ pub fn data_memory_max(limit: u64, workers: u16) -> u64 {
     small.max(large) / MIB * MIB
 }
 
+/// The largest `transaction_memory` and `snapshot_memory` that fit in `limit` beside a full [`data_node`].
+///
+/// A commit needs about twice its transaction's memory, because of the buddy's write sets and the redo. The minimums are covered
+/// by the node's fixed allowance.
+pub fn transaction_and_snapshot_memory_max(limit: u64, data_memory: u64, workers: u16) -> (u64, u64) {
+    let spare = limit.saturating_sub(data_node(data_memory, workers));
+    ((spare / 3).max(32 * MIB), (spare / 4).max(16 * MIB))
+}
+
 /// How an API node divides its limit. The remainder is for the program, connections and allocator overhead.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ApiBudgets {
@@ -54,6 +63,13 @@ impl ApiBudgets {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn transactions_and_snapshots_get_only_what_the_data_leaves() {
+        let most = |limit| transaction_and_snapshot_memory_max(limit * MIB, 1024 * MIB, 4);
+        assert_eq!(most(1408), (32 * MIB, 16 * MIB));
+        assert_eq!(most(1408 + 1536), (512 * MIB, 384 * MIB));
+    }
 
     #[test]
     fn many_threads_still_have_room_for_a_large_request() {

@@ -252,6 +252,13 @@ def test_memory_limits_are_honoured_or_refused():
         eventually(lambda: in_effect(71))
         assert "at most 71MiB" in cluster.run("config", "unset", "data_memory", code=1)
 
+        # The rows would fit in data_memory, but their transaction would exceed the limit of data2.
+        cluster.await_log("data2", "using a transaction_memory of 32 MiB")
+        with pymysql.connect(host="127.0.0.1", port=cluster.ports["api1"]["sql_port"], user="root") as connection:
+            copy = "INSERT INTO d.t SELECT 400 + x.a * 1600 + y.a * 4 + z.a FROM d.t x, d.t y, d.t z WHERE z.a < 3"
+            error = suite.raises(pymysql.Error, lambda: connection.cursor().execute(copy))
+            assert "exceed transaction_memory" in str(error)
+
 
 if __name__ == "__main__":
     suite.run(sys.modules[__name__])
