@@ -151,7 +151,7 @@ impl Scenario {
         let mut random = Random::new(seed);
         let profile = match random.below(32) {
             // Only without faults must every lock be granted in time.
-            _ if has_isolation_checks(seed) && seed % 20 == 9 => Profile::Calm,
+            _ if has_isolation_checks(seed) && seed % 20 == 19 => Profile::Calm,
             0..2 => Profile::Calm,
             2..9 => Profile::Deaths,
             9..14 => Profile::Pauses,
@@ -209,6 +209,7 @@ impl Scenario {
         self.mix.push((Mix::Locks, 12));
         if self.profile == Profile::Calm {
             (self.config.lock_wait_timeout_ms, self.config.idle_transaction_ms) = (5000, 5000);
+            self.config.flush_ms = 10;
         }
     }
 
@@ -250,12 +251,13 @@ impl Scenario {
                 self.mix.clear();
                 self.speed.pace = tiny;
                 self.add_bulk(1, 4);
-                if mutation == Mutation::CheckpointUnapplied {
-                    self.config.redo_bytes = 2 << 20;
-                }
+                self.workers.fill(1);
+                self.config.redo_bytes = 2 << 20;
             }
             _ => return,
         }
+        // Users that wait for the disk would leave the cluster idle.
+        self.config.flush_ms = 10;
         (self.rest, self.fault_every) = (Duration::from_millis(20), Duration::from_millis(150));
     }
 
