@@ -328,7 +328,7 @@ impl Faults {
             _ => Some(*self.random.pick(&TRIGGERS)),
         };
         let step = |random: &mut Random| random.one_in(4).then(|| *random.pick(&Trigger::RARE));
-        let slice = |random: &mut Random| random.one_in(4).then(|| *random.pick(&Trigger::SLICES));
+        let slice = |random: &mut Random| random.one_in(3).then(|| *random.pick(&Trigger::SLICES));
         self.steps.as_mut().and_then(step).or(self.slices.as_mut().and_then(slice)).or(usual)
     }
 

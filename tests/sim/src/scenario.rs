@@ -252,6 +252,10 @@ impl Scenario {
                 self.speed.pace = tiny;
                 self.add_bulk(1, 4);
                 self.workers.fill(1);
+                if matches!(mutation, Mutation::CopyUnapplied | Mutation::CheckpointUnapplied) {
+                    // Write sets then stay unapplied for most of the time.
+                    self.speed.unit = Duration::from_micros(200);
+                }
                 self.config.redo_bytes = 2 << 20;
             }
             _ => return,

@@ -45,6 +45,9 @@ const RARELY_FOUND: &[(Mutation, u64)] = &[
     (Mutation::CommitUnheardOf, 17),
     (Mutation::ForgetReplies, 8),
     (Mutation::GuessReplies, 8),
+    (Mutation::ReadNewIndex, 2),
+    (Mutation::SkipCycleConfirmation, 2),
+    (Mutation::SkipPacing, 2),
 ];
 
 /// Rare paths: the fixed set has to take each of them.

@@ -29,6 +29,8 @@ const STATEMENT_ROWS: u64 = 150;
 const LARGE_MAX: u64 = 3;
 /// The most rows of any other transaction.
 const BATCH_ROWS: u64 = 40;
+/// Long enough to fill the redo, so that there are checkpoints.
+const VALUE: &[u8] = &[7; 200];
 const EXPECTED: &[ErrorCode] = &[ErrorCode::TooLarge];
 
 /// The rows of one transaction.
@@ -73,7 +75,8 @@ impl Bulk {
     fn insert(&mut self, batch: usize, from: u64, user: &mut User<'_, Waits>) -> Step {
         let (schema, rows) = (user.schema(TABLE), &mut self.batches[batch].rows);
         let to = rows.end.min(from + STATEMENT_ROWS);
-        let inserts: Vec<_> = (from..to).map(|row| rows::insert(&schema, row, ValueRef::UInt(row))).collect();
+        let inserts: Vec<_> =
+            (from..to).map(|row| rows::insert(&schema, row, ValueRef::Binary(VALUE.into()))).collect();
         if rows.end - rows.start <= BATCH_ROWS {
             return user.ask_whole(Waits::Commit(batch), &inserts);
         }
@@ -100,14 +103,14 @@ impl Work for Bulk {
     type Waits = Waits;
 
     fn tables(&self) -> Vec<Table> {
-        vec![Table { indexes: Vec::new(), ..rows::table(TABLE, ColumnType::U64) }]
+        vec![rows::table(TABLE, ColumnType::Binary { max_bytes: 1 << 20 })]
     }
 
     fn next(&mut self, user: &mut User<'_, Waits>) -> Step {
         if !user.random.one_in(self.one_in) {
             return Step::Rest;
         }
-        let is_large = self.large < LARGE_MAX && user.random.one_in(12);
+        let is_large = self.large < LARGE_MAX && self.batches.len() % 4 == 1;
         self.large += u64::from(is_large);
         let from = self.next_row;
         self.next_row += if is_large { LARGE_ROWS } else { user.random.between(2, BATCH_ROWS) };
