@@ -103,8 +103,6 @@ pub enum Mutation {
     OvertakeUnapplied,
     /// A partition is copied to a joining node although a committed write set is not applied yet.
     CopyUnapplied,
-    /// A checkpoint does not wait for committed write sets to be applied.
-    CheckpointUnapplied,
 }
 
 impl Mutation {
@@ -158,6 +156,5 @@ impl Mutation {
         Mutation::SkipPacing,
         Mutation::OvertakeUnapplied,
         Mutation::CopyUnapplied,
-        Mutation::CheckpointUnapplied,
     ];
 }

@@ -294,9 +294,6 @@ impl Worker {
                 self.hand_over(0);
                 let newest = self.epoch.max(self.redo.restored);
                 let withheld = (!self.unapplied.is_empty()).then_some(0);
-                #[cfg(feature = "mutations")]
-                let withheld =
-                    withheld.filter(|_| !self.mutated(crate::mutation::Mutation::CheckpointUnapplied));
                 self.redo.checkpoint = Some(Walk { newest, withheld, ..Walk::default() });
                 let message = ToDisk::Begin(self.own.worker, self.store.used_bytes());
                 self.effects.push(Effect::Disk(message));

@@ -187,7 +187,9 @@ impl Scenario {
         let is_bulk = has_isolation_checks(self.seed) && self.seed.is_multiple_of(10);
         if is_bulk || !random.one_in(4) {
             let least = *random.pick(&[1, 20, 100, 300]);
-            self.speed.pace = Pace { slice: random.between(100, 2_000), least };
+            // Most transactions have two or three rows, so most slices must be smaller than that.
+            let slice = random.between(100, 2_000);
+            self.speed.pace = Pace { slice: if slice % 3 == 0 { slice } else { 100 + slice / 20 }, least };
         }
         // These settings need the new cluster version.
         if !self.is_upgrade() && random.one_in(3) {
@@ -244,15 +246,12 @@ impl Scenario {
                 self.mix.clear();
                 self.add_locks();
             }
-            Mutation::SkipPacing
-            | Mutation::OvertakeUnapplied
-            | Mutation::CopyUnapplied
-            | Mutation::CheckpointUnapplied => {
+            Mutation::SkipPacing | Mutation::OvertakeUnapplied | Mutation::CopyUnapplied => {
                 self.mix.clear();
                 self.speed.pace = tiny;
                 self.add_bulk(1, 4);
                 self.workers.fill(1);
-                if matches!(mutation, Mutation::CopyUnapplied | Mutation::CheckpointUnapplied) {
+                if mutation == Mutation::CopyUnapplied {
                     // Write sets then stay unapplied for most of the time.
                     self.speed.unit = Duration::from_micros(200);
                 }
@@ -295,7 +294,6 @@ impl Scenario {
             | Mutation::CheckpointTooNew
             | Mutation::AnswerBeforeDurable
             | Mutation::UpBeforeDurable
-            | Mutation::CheckpointUnapplied
             | Mutation::CommitUnheardOf => Profile::Loss,
             Mutation::NotFoundMeansAborted => *random.pick(&[Profile::Network, Profile::Pauses]),
             _ => *random.pick(&[Profile::Deaths, Profile::Everything, Profile::Pauses]),

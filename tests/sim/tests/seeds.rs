@@ -47,7 +47,7 @@ const RARELY_FOUND: &[(Mutation, u64)] = &[
     (Mutation::GuessReplies, 8),
     (Mutation::ReadNewIndex, 2),
     (Mutation::SkipCycleConfirmation, 2),
-    (Mutation::SkipPacing, 2),
+    (Mutation::CopyUnapplied, 2),
 ];
 
 /// Rare paths: the fixed set has to take each of them.
