@@ -151,7 +151,7 @@ impl Scenario {
         let mut random = Random::new(seed);
         let profile = match random.below(32) {
             // Only without faults must every lock be granted in time.
-            _ if has_isolation_checks(seed) && seed % 20 == 9 => Profile::Calm,
+            _ if has_isolation_checks(seed) && seed % 20 == 19 => Profile::Calm,
             0..2 => Profile::Calm,
             2..9 => Profile::Deaths,
             9..14 => Profile::Pauses,
@@ -187,7 +187,9 @@ impl Scenario {
         let is_bulk = has_isolation_checks(self.seed) && self.seed.is_multiple_of(10);
         if is_bulk || !random.one_in(4) {
             let least = *random.pick(&[1, 20, 100, 300]);
-            self.speed.pace = Pace { slice: random.between(100, 2_000), least };
+            // Most transactions have two or three rows, so most slices must be smaller than that.
+            let slice = random.between(100, 2_000);
+            self.speed.pace = Pace { slice: if slice % 3 == 0 { slice } else { 100 + slice / 20 }, least };
         }
         // These settings need the new cluster version.
         if !self.is_upgrade() && random.one_in(3) {
@@ -209,6 +211,7 @@ impl Scenario {
         self.mix.push((Mix::Locks, 12));
         if self.profile == Profile::Calm {
             (self.config.lock_wait_timeout_ms, self.config.idle_transaction_ms) = (5000, 5000);
+            self.config.flush_ms = 10;
         }
     }
 
@@ -243,19 +246,21 @@ impl Scenario {
                 self.mix.clear();
                 self.add_locks();
             }
-            Mutation::SkipPacing
-            | Mutation::OvertakeUnapplied
-            | Mutation::CopyUnapplied
-            | Mutation::CheckpointUnapplied => {
+            Mutation::SkipPacing | Mutation::OvertakeUnapplied | Mutation::CopyUnapplied => {
                 self.mix.clear();
                 self.speed.pace = tiny;
                 self.add_bulk(1, 4);
-                if mutation == Mutation::CheckpointUnapplied {
-                    self.config.redo_bytes = 2 << 20;
+                self.workers.fill(1);
+                if mutation == Mutation::CopyUnapplied {
+                    // Write sets then stay unapplied for most of the time.
+                    self.speed.unit = Duration::from_micros(200);
                 }
+                self.config.redo_bytes = 2 << 20;
             }
             _ => return,
         }
+        // Users that wait for the disk would leave the cluster idle.
+        self.config.flush_ms = 10;
         (self.rest, self.fault_every) = (Duration::from_millis(20), Duration::from_millis(150));
     }
 
@@ -289,7 +294,6 @@ impl Scenario {
             | Mutation::CheckpointTooNew
             | Mutation::AnswerBeforeDurable
             | Mutation::UpBeforeDurable
-            | Mutation::CheckpointUnapplied
             | Mutation::CommitUnheardOf => Profile::Loss,
             Mutation::NotFoundMeansAborted => *random.pick(&[Profile::Network, Profile::Pauses]),
             _ => *random.pick(&[Profile::Deaths, Profile::Everything, Profile::Pauses]),
