@@ -34,7 +34,6 @@ use super::{
     SpillFile, Stop, counters,
     output::Output,
     run::{Outcome, Runner, uses_tables},
-    snapshot::{RETRY_DELAYS, is_outdated},
     transaction::encoded,
 };
 
@@ -42,6 +41,8 @@ use super::{
 const TIME_SLICE: Duration = Duration::from_micros(500);
 /// The plans that a thread keeps for statements that are repeated.
 const RETAINED_PLANS_MAX: usize = 256;
+/// The pause before each repetition of a statement; see [`Runner::can_repeat`].
+const RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(10), Duration::from_millis(100)];
 
 impl Runner {
     /// Runs a statement through the executor.
@@ -64,9 +65,8 @@ impl Runner {
         let (in_transaction, mut delays) = (self.open.is_some(), RETRY_DELAYS.into_iter());
         let result = loop {
             let result = exec::execute(statement, execution, context, self, output).await;
-            let is_repeatable = matches!(&result, Err(Halt::Failed(error)) if is_outdated(error))
-                && self.read_consistency() != Consistency::Transaction
-                && Backend::transaction(self).is_some() == in_transaction;
+            let is_repeatable =
+                matches!(&result, Err(Halt::Failed(error)) if self.can_repeat(error, in_transaction));
             let Some(delay) = delays.next().filter(|_| is_repeatable && output.rewind()) else {
                 break result;
             };
@@ -79,6 +79,21 @@ impl Runner {
             Err(Halt::Disconnected(error)) => Err(Stop::Gone(error)),
             Err(Halt::Enough) => Err(Error::new(ErrorCode::Internal, "the statement stopped early").into()),
         }
+    }
+
+    /// Whether a failed statement has left no trace and could succeed if it ran again. `in_transaction` is the state before it.
+    fn can_repeat(&self, error: &SqlError, in_transaction: bool) -> bool {
+        let Some(failure) = error.failure.as_ref().filter(|_| self.has_snapshots()) else { return false };
+        Backend::transaction(self).is_some() == in_transaction
+            && match failure.error.code {
+                // It would open a newer snapshot.
+                ErrorCode::SnapshotTooOld | ErrorCode::TableChanged => {
+                    self.read_consistency() != Consistency::Transaction
+                }
+                // Only its own transaction was rolled back. It may have met a LOCK TABLES, whatever the order of its rows.
+                ErrorCode::Deadlock => !in_transaction,
+                _ => false,
+            }
     }
 }
 

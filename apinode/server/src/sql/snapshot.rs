@@ -1,30 +1,23 @@
 //! The snapshots of statements and transactions.
 
-use std::{
-    rc::Rc,
-    time::{Duration, Instant},
-};
+use std::{rc::Rc, time::Instant};
 
 use twofold_apinode::{
     query::Query,
     request::{Durability, Failure, Results},
     sql::{
-        error::SqlError,
         exec::{Consistency, IndexScan, Pending, Replies, Snapshot},
         session::Isolation,
     },
 };
 use twofold_client::handle::Handle;
-use twofold_proto::{error::ErrorCode, format::ClusterVersion, ids::TableSet, operation::Operation};
+use twofold_proto::{format::ClusterVersion, ids::TableSet, operation::Operation};
 
 use super::{
     backend::{index_scan, query_scan},
     run::Runner,
     transaction::{encoded, options},
 };
-
-/// The pause before each repetition of a statement whose snapshot has failed. A data node may be about to learn of a new table.
-pub(super) const RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(10), Duration::from_millis(100)];
 
 /// An open snapshot. It is closed when this and its scans are dropped.
 #[derive(Debug)]
@@ -54,12 +47,6 @@ impl Snapshot for OpenSnapshot {
     fn query(&self, query: Query) -> Box<dyn Replies<Vec<u8>>> {
         query_scan(&self.handle, query)
     }
-}
-
-/// Whether a statement could succeed in a newer snapshot.
-pub(super) fn is_outdated(error: &SqlError) -> bool {
-    let code = error.failure.as_ref().map(|failure| failure.error.code);
-    matches!(code, Some(ErrorCode::SnapshotTooOld | ErrorCode::TableChanged))
 }
 
 impl Runner {

@@ -1,6 +1,12 @@
 //! LOCK TABLES. A separate transaction holds a range lock on each whole table, and the session's requests may pass those locks.
 
-use std::{cell::Cell, collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
+use std::{
+    cell::Cell,
+    collections::BTreeMap,
+    rc::Rc,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use tokio::{sync::oneshot, task::JoinHandle};
 use twofold_apinode::{
@@ -12,6 +18,7 @@ use twofold_apinode::{
 };
 use twofold_client::{handle::Handle, scan};
 use twofold_proto::{
+    error::ErrorCode,
     ids::TableId,
     message::WhenLocked,
     operation::{LockMode, Operation},
@@ -141,13 +148,30 @@ impl Runner {
     }
 
     /// A new transaction that has taken these locks.
+    ///
+    /// A table is locked at each worker separately, so this can deadlock with a writer that has rows at one worker and needs
+    /// another. It then starts again as the youngest transaction, until the lock timeout has passed.
     async fn take_locks(&self, locks: &[Operation]) -> Result<Open, SqlError> {
-        let mut open = Open::new(self.handle(), Isolation::ReadCommitted, true, Durability::Memory, None);
-        let scoped = self.locking_handle(WhenLocked::Wait);
-        for some in locks.chunks(TABLES_AT_ONCE) {
-            open.run(scoped.as_ref().unwrap_or(self.handle()), some, End::Stay).await?;
+        let timeout =
+            self.session.lock_wait_timeout.or(self.session.cluster.map(|cluster| cluster.lock_wait_timeout));
+        let (began, scoped) = (Instant::now(), self.locking_handle(WhenLocked::Wait));
+        'attempts: loop {
+            let mut open = Open::new(self.handle(), Isolation::ReadCommitted, true, Durability::Memory, None);
+            for some in locks.chunks(TABLES_AT_ONCE) {
+                let Err(failure) = open.run(scoped.as_ref().unwrap_or(self.handle()), some, End::Stay).await
+                else {
+                    continue;
+                };
+                if failure.error.code != ErrorCode::Deadlock
+                    || timeout.is_none_or(|timeout| began.elapsed() >= timeout)
+                {
+                    return Err(failure.into());
+                }
+                self.presence.check()?;
+                continue 'attempts;
+            }
+            return Ok(open);
         }
-        Ok(open)
     }
 
     /// Releases the table locks.
