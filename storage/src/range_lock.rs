@@ -91,6 +91,11 @@ impl RangeLock {
     pub fn is_granted(&self) -> bool {
         self.granted
     }
+
+    /// Whether it is for update and covers all rows. It then also conflicts with exclusive locks on keys that are not yet written.
+    pub fn is_table_lock(&self) -> bool {
+        self.for_update && self.rows.partition.is_none() && self.rows.of_index.is_none()
+    }
 }
 
 /// The ranges that are locked at one worker.
@@ -222,7 +227,7 @@ impl RangeLocks {
         })
     }
 
-    /// The ranges that pass a test and contain one of these versions of a row.
+    /// The ranges that pass a test and contain one of these versions of a row. A [table lock](RangeLock::is_table_lock) needs none.
     pub fn containing(
         &self,
         schema: &Schema,
@@ -231,7 +236,9 @@ impl RangeLocks {
         test: impl Fn(RangeId, &RangeLock) -> bool,
     ) -> Vec<RangeId> {
         let of_table = self.locks.range((schema.id, 0)..=(schema.id, u64::MAX));
-        let contains = |lock: &RangeLock| versions.iter().any(|row| lock.rows.have(schema, partition, row));
+        let contains = |lock: &RangeLock| {
+            lock.is_table_lock() || versions.iter().any(|row| lock.rows.have(schema, partition, row))
+        };
         of_table.filter(|(id, lock)| test(**id, lock) && contains(lock)).map(|(&id, _)| id).collect()
     }
 

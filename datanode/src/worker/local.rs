@@ -275,7 +275,7 @@ pub(super) struct Local {
     pub releasing: u16,
     /// Whether those locks are all that is left of it.
     pub has_ended: bool,
-    /// The tables that it has written, unless it is independent.
+    /// The tables in which it has locked keys exclusively, unless it is independent.
     pub tables: SmallVec<[TableId; 4]>,
     pub extra: Option<Box<Extra>>,
     pub statement: Option<Statement>,

@@ -360,6 +360,9 @@ impl Worker {
                     current.iter().map(|current| current.row).chain(after).collect();
                 self.barring(slot, &schema, partition, &versions)
             }
+            _ if !self.ranges.is_empty() && mode == Some(Mode::Exclusive) && !enters => {
+                self.barring(slot, &schema, partition, &[])
+            }
             _ => Vec::new(),
         };
         let entries = match &action {
@@ -397,6 +400,9 @@ impl Worker {
         results[frame + 2..start].copy_from_slice(&length.to_le_bytes());
         let local = self.locals.get_mut(slot).expect("it runs");
         let independent = local.is_independent();
+        if !independent && mode == Some(Mode::Exclusive) && !local.tables.contains(&key.table) {
+            local.tables.push(key.table);
+        }
         let statement = local.statement.as_mut().expect("it runs");
         statement.results = results;
         let answers_refusals = statement.alone || independent;
@@ -476,9 +482,6 @@ impl Worker {
             }
         }
         let local = self.locals.get_mut(slot).expect("it runs");
-        if !local.is_independent() && !local.tables.contains(&key.table) {
-            local.tables.push(key.table);
-        }
         let here = local.partitions.get_mut(key.partition).expect("it has the lock");
         if here.images.capacity() == 0 {
             here.images = self.spare_images.take();

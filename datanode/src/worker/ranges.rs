@@ -117,7 +117,8 @@ impl Worker {
     /// The undecided writes of others among the rows of a range: what was there before, or comes. Undone statements do not count, but
     /// those do that a later one has overwritten, as it may be undone. Prepared ones come last.
     fn writers_among(&mut self, slot: u32, schema: &Schema, id: RangeId) -> Vec<Blocker> {
-        let rows = &self.ranges.get(id).expect("just asked for").rows;
+        let range = self.ranges.get(id).expect("just asked for");
+        let (rows, is_table_lock) = (&range.rows, range.is_table_lock());
         let is_in_range = |partition| rows.partition.is_none_or(|own| own == partition);
         let examined = Cell::new(0);
         let is_among = |partition: PartitionId, image: &Image<'_>| {
@@ -142,9 +143,20 @@ impl Worker {
                 let is_large = local.writes > WRITES_EXAMINED_MAX;
                 let write =
                     here.writes.iter().find(|write| is_large || is_among(here.partition, &here.image(write)));
-                writers.extend(write.map(|write| Blocker::Lock(write.lock, other)));
+                let is_about_to_write = |lock: &LockId| {
+                    examined.set(examined.get() + 1);
+                    self.locks.exclusive(*lock).is_some_and(|(holder, _)| holder == other)
+                        && (examined.get() > WRITES_EXAMINED_MAX || self.locks.key(*lock).table == schema.id)
+                };
+                let lock = match write {
+                    None if is_table_lock && !local.prepared => {
+                        here.locks.iter().copied().find(is_about_to_write)
+                    }
+                    write => write.map(|write| write.lock),
+                };
+                writers.extend(lock.map(|lock| Blocker::Lock(lock, other)));
                 // A wound reaches only one partition of a transaction that is prepared in others.
-                if write.is_some() && !local.prepared {
+                if lock.is_some() && !local.prepared {
                     break;
                 }
             }

@@ -105,6 +105,8 @@ impl Worker {
             || self.version < ClusterVersion::V6
         {
             (ErrorCode::NotServing, format!("node {node} is not serving"))
+        } else if self.catalog_version < request.catalog {
+            (ErrorCode::NotServing, format!("node {node} has not received the latest schema change"))
         } else if self.snapshots.open.len() >= SNAPSHOTS_MAX {
             (ErrorCode::TooMany, format!("{SNAPSHOTS_MAX} snapshots are already open on node {node}"))
         } else {

@@ -18,6 +18,8 @@ pub struct PinReq {
     pub pin: u64,
     /// The view whose workers the client asks.
     pub view: ViewNumber,
+    /// The version of the client's catalog. A worker with an older one would take the client's newest tables for later ones.
+    pub catalog: u64,
     /// The tables that the snapshot may read.
     pub tables: TableSet,
 }

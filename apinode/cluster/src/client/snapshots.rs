@@ -163,7 +163,12 @@ impl Client {
         snapshot.links = self.peers.iter().filter(|(_, peer)| is_up(peer)).map(|(link, _)| *link).collect();
         snapshot.missing.clone_from(&snapshot.links);
         (snapshot.pin, snapshot.stage) = (snapshot.pin + 1, Stage::Pinning(Vec::new()));
-        let request = PinReq { pin: snapshot.pin, view: self.view.number, tables: snapshot.tables };
+        let request = PinReq {
+            pin: snapshot.pin,
+            view: self.view.number,
+            catalog: self.catalog.version,
+            tables: snapshot.tables,
+        };
         for &link in &snapshot.links {
             self.links.get_mut(link).expect("peers have links").send_control(Kind::PinReq, &request);
         }
