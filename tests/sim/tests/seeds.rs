@@ -58,8 +58,6 @@ const RARE: &[&str] = &[
     "a statement yielded its later locks",
     "the rest of a request was postponed",
     "a write set was applied in slices",
-    "a node died between two slices of a request",
-    "a node died before it had applied a committed write set",
     "a lock was waited for in vain",
     "a request was given up at its worker",
     "a row was copied to a joining node",
@@ -146,6 +144,8 @@ const RARE_IN_ISOLATION: &[&str] = &[
     "a large transaction was committed",
     "statements of a large transaction were undone",
     "a transaction exceeded transaction_memory",
+    "a node died between two slices of a request",
+    "a node died before it had applied a committed write set",
 ];
 
 fn threads() -> usize {
