@@ -468,7 +468,7 @@ impl Store {
     pub fn build_indexes(&mut self, rows: u32) -> BuildProgress {
         let mut left = rows;
         let has_room = self.arena.has_room(BUILT_BYTES_MAX * rows as usize);
-        let is_freeing = !self.doomed.is_empty() || self.indexes.is_freeing();
+        let is_freeing = self.is_freeing();
         for table in self.indexes.unbuilt() {
             for index in self.indexes.of_mut(table) {
                 while let Some((partition, tag)) = index.building {
@@ -541,6 +541,11 @@ impl Store {
             let units = rows.fold(0u32, |sum, entry| sum.wrapping_add(self.arena.units(entry.row())));
             assert_eq!(of.units, units, "memory of the rows of {:?} in partition {partition}", of.table);
         }
+    }
+
+    /// Whether dropped tables or indexes still take memory.
+    pub fn is_freeing(&self) -> bool {
+        !self.doomed.is_empty() || self.indexes.is_freeing()
     }
 
     /// Frees so many rows of dropped tables at most.

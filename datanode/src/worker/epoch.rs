@@ -22,10 +22,13 @@ const CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
 const LOOKED_AT_ROWS: u32 = 512;
 const PURGED_ROWS: u32 = 2048;
 
-/// Rows of dropped tables freed at each tick.
-const FREED_ROWS: usize = 10_000;
-/// Rows entered at each tick into indexes that are being built.
-const INDEXED_ROWS: u32 = 2048;
+/// Slices of [`Worker::maintain`] per tick. Only the first runs in the tick itself, so ticks that queue up behind a busy worker
+/// stay cheap.
+const MAINTENANCE_SLICES: u8 = 8;
+/// Rows of dropped tables that a slice frees.
+const FREED_ROWS: usize = 1250;
+/// Rows that a slice enters into indexes that are being built.
+const INDEXED_ROWS: u32 = 256;
 
 /// The newest epoch that is being marked: all of it is decided, and the replicas are yet to confirm.
 #[derive(Debug, Default)]
@@ -79,8 +82,8 @@ impl Worker {
         self.outcomes.complete(self.complete, self.now);
         self.forget_old_disowned();
         self.query_scans.tick(self.now);
-        self.store.free_doomed(FREED_ROWS);
-        self.build_indexes(INDEXED_ROWS);
+        self.pacing.maintenance_slices = MAINTENANCE_SLICES;
+        self.maintain();
         self.enter_rows();
         self.on_timer();
         self.end_idle_transactions();
@@ -96,8 +99,17 @@ impl Worker {
         self.seal_all = true;
     }
 
+    /// Runs one slice of freeing dropped tables and building indexes, if this tick has one left.
+    pub(super) fn maintain(&mut self) {
+        let Some(left) = self.pacing.maintenance_slices.checked_sub(1) else { return };
+        self.store.free_doomed(FREED_ROWS);
+        let has_more =
+            self.build_indexes(INDEXED_ROWS) == BuildProgress::Unfinished || self.store.is_freeing();
+        self.pacing.maintenance_slices = if has_more { left } else { 0 };
+    }
+
     /// Goes on building indexes, and tells the node how far that is.
-    pub(super) fn build_indexes(&mut self, rows: u32) {
+    pub(super) fn build_indexes(&mut self, rows: u32) -> BuildProgress {
         let progress = self.store.build_indexes(rows);
         let is_built = progress == BuildProgress::Done;
         if is_built && self.indexes_told.0 < self.catalog_version && rows > 0 {
@@ -111,6 +123,7 @@ impl Worker {
         if std::mem::replace(&mut self.indexes_told, told) != told {
             self.tell_node(Word::Indexes { built, full: told.1 });
         }
+        progress
     }
 
     /// While commits wait for the disks: goes on with what their epoch waits for, as soon as it can.

@@ -77,6 +77,8 @@ pub(super) struct Pacing {
     throttled: Vec<Job>,
     /// Whether a takeover has been postponed.
     pub has_takeovers: bool,
+    /// How many more slices of [`Worker::maintain`] may run before the next tick.
+    pub maintenance_slices: u8,
     /// Since when clients have not been told of the commit in progress.
     busy_since: Option<Time>,
 }
@@ -171,6 +173,7 @@ impl Worker {
     pub(super) fn has_backlog(&self) -> bool {
         !self.pacing.jobs.is_empty()
             || self.pacing.has_takeovers
+            || self.pacing.maintenance_slices > 0
             || !self.unapplied.is_empty()
             || !self.releasing.is_empty()
             || self.store.versions().has_garbage()
@@ -191,6 +194,7 @@ impl Worker {
         }
         self.apply_slice();
         self.release_slice();
+        self.maintain();
         if std::mem::take(&mut self.pacing.has_takeovers) {
             self.pacing.used = 0;
             self.try_serve_all();
