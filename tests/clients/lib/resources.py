@@ -236,6 +236,7 @@ def test_memory_limits_are_honoured_or_refused():
             wide = "SELECT REPEAT('x', 14000000), REPEAT('y', 14000000) FROM d.t ORDER BY -a LIMIT 1"
             assert "allows 24 MiB" in str(suite.raises(pymysql.Error, lambda: sql(wide)))
             assert sql("SELECT a FROM d.t ORDER BY CAST(CONCAT(a, REPEAT('x', 100000)) AS BINARY)") == 400
+            connection.commit()
 
         def in_effect(mib):
             with urllib.request.urlopen(f"http://127.0.0.1:{cluster.ports['data2']['port']}/metrics") as page:

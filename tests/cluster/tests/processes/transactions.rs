@@ -186,7 +186,7 @@ fn a_large_transaction_is_atomic_and_limited_by_its_setting() {
         let check = "SELECT COUNT(*), MIN(balance), MAX(balance) FROM copy";
         assert_eq!(session.done(check).await, total);
 
-        assert!(cluster.twofold(&["config", "set", "transaction_memory", "2MiB"]).status.success());
+        assert!(cluster.twofold(&["config", "set", "transaction_memory", "1MiB"]).status.success());
         let copy = client.table("copy").unwrap();
         // The setting reaches the data nodes a moment after the command returns.
         let error = loop {
