@@ -138,6 +138,16 @@ fn data_and_views_of_cluster_version_5_keep_their_meaning() {
     assert_eq!(views, read(fixture("version-5", "expected-views.txt")));
 }
 
+#[test]
+fn truncated_tables_and_settings_of_cluster_version_6_are_kept() {
+    let cluster = open("version-6");
+    assert_eq!(versions(&cluster), [6, NEWEST]);
+    check(&cluster, "version-6");
+    let read = |path| fs::read_to_string(path).unwrap();
+    let rows = sql(&cluster, &read(fixture("sql", "check-transactions.sql")));
+    assert_eq!(rows, read(fixture("version-6", "expected-transactions.txt")));
+}
+
 fn contents(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     match fs::read_dir(path) {
         Ok(entries) => entries.flat_map(|entry| contents(&entry.unwrap().path())).collect(),
