@@ -189,7 +189,8 @@ impl Scenario {
             let least = *random.pick(&[1, 20, 100, 300]);
             // Most transactions have two or three rows, so most slices must be smaller than that.
             let slice = random.between(100, 2_000);
-            self.speed.pace = Pace { slice: if slice % 3 == 0 { slice } else { 100 + slice / 20 }, least };
+            self.speed.pace =
+                Pace { slice: if slice.is_multiple_of(3) { slice } else { 100 + slice / 20 }, least };
         }
         // These settings need the new cluster version.
         if !self.is_upgrade() && random.one_in(3) {
