@@ -28,10 +28,12 @@ fn upgraded_from(version: ClusterVersion) -> (Driver, ClusterConfig, usize) {
     let next = ClusterVersion(version.0 + 1);
     (1..=3).for_each(|id| driver.limit_version(driver.find(NodeId(id)).unwrap(), next));
     let old = connect(&mut driver, "21a", WorkerId(0), version);
-    let [node, _] = ["11a", "12a"].map(|name| driver.data_node(life(name), 1..=3));
+    let data @ [node, _] = ["11a", "12a"].map(|name| driver.data_node(life(name), 1..=3));
+    data.into_iter().for_each(|process| driver.limit_version(process, next));
     driver.until("a view", |driver| driver.probe_ref(node).view().is_some_and(|view| view.number.0 == 1));
     driver.end(old);
     if next < NEW {
+        data.into_iter().for_each(|process| driver.limit_version(process, NEW));
         (1..=3).for_each(|id| restart(&mut driver, &config, id, NEW));
         driver.run(2000);
     }
