@@ -37,8 +37,8 @@ const FRESH: u64 = 20;
 const MUTATION_SEEDS: u64 = 100;
 /// Those that take many seeds, and the first that found them: it is tried first, and the others if it does so no more.
 const RARELY_FOUND: &[(Mutation, u64)] = &[
-    (Mutation::CommitAtFirstReplica, 7),
-    (Mutation::SkipFence, 8),
+    (Mutation::CommitAtFirstReplica, 19),
+    (Mutation::SkipFence, 32),
     (Mutation::SkipOperationCount, 2),
     (Mutation::ConfirmBySlotAlone, 6),
     (Mutation::UpBeforeDurable, 4),

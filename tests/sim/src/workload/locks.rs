@@ -71,7 +71,7 @@ pub struct Script {
 pub enum Waits {
     /// A statement of a script; with no parts left, its commit.
     Script(Script),
-    /// The lock on [`GUARDED`], by the handle of the transaction that holds it.
+    /// The lock on `GUARDED`, by the handle of the transaction that holds it.
     TableLock(u64),
     /// The balances under that lock.
     GuardedRead(u64),

@@ -1,5 +1,5 @@
 //! Snapshots, read by key, by partition, by index and by query scan in tiny steps, while rows, indexes and columns change.
-//! Some are held for seconds, across failovers and rejoins. [`check`] compares them with the committed history.
+//! Some are held for seconds, across failovers and rejoins. `check` compares them with the committed history.
 //!
 //! Every write of an account increments a counter in its value, which orders the writes. Each account may have a note under
 //! the same key, which changes only together with the account.
@@ -50,7 +50,7 @@ pub enum Waits {
     Write {
         /// The accounts, in the order of the first operations.
         rows: Vec<u64>,
-        /// See [`Write::note`].
+        /// See `Write::note`.
         note: Option<Option<i64>>,
         /// When it began.
         invoked: Time,
