@@ -272,9 +272,10 @@ impl Scenario {
             Mutation::SkipFence => Profile::Network,
             Mutation::IgnoreLease => *random.pick(&[Profile::Pauses, Profile::Network]),
             Mutation::ConfirmBySlotAlone => Profile::Slow,
-            Mutation::CommitAtFirstReplica | Mutation::ForgetReplies | Mutation::GuessReplies => {
-                Profile::Deaths
-            }
+            Mutation::CommitAtFirstReplica
+            | Mutation::SkipOperationCount
+            | Mutation::ForgetReplies
+            | Mutation::GuessReplies => Profile::Deaths,
             Mutation::FollowClockJumps => Profile::Pauses,
             Mutation::QueryAllPartitions => Profile::Deaths,
             Mutation::QueryThroughPrepared | Mutation::SkipCycleConfirmation => Profile::Slow,
@@ -333,6 +334,15 @@ impl Scenario {
             // With many rows, a later write rarely hides the difference.
             scenario.mix = vec![(Mix::Registers(100_000), 24)];
             (scenario.rest, scenario.fault_every) = (Duration::from_millis(20), Duration::from_millis(150));
+        }
+        if mutation == Mutation::SkipOperationCount {
+            // A primary has to die before Prepare, and its successor must have other operations of the transaction.
+            while scenario.config.replicas != 2 || scenario.config.groups() > 1 {
+                scenario = Scenario::with(seed, profile, &mut random);
+            }
+            scenario.workers.fill(1);
+            scenario.mix = vec![(Mix::Bank(200), 32)];
+            (scenario.rest, scenario.fault_every) = (Duration::from_millis(10), Duration::from_millis(150));
         }
         if mutation == Mutation::SkipCopiesAtUpdate {
             while scenario.config.groups() == 1 {

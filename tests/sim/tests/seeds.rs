@@ -39,7 +39,6 @@ const MUTATION_SEEDS: u64 = 100;
 const RARELY_FOUND: &[(Mutation, u64)] = &[
     (Mutation::CommitAtFirstReplica, 19),
     (Mutation::SkipFence, 32),
-    (Mutation::SkipOperationCount, 2),
     (Mutation::ConfirmBySlotAlone, 6),
     (Mutation::UpBeforeDurable, 4),
     (Mutation::CommitUnheardOf, 17),
