@@ -341,7 +341,7 @@ impl Scenario {
                 scenario = Scenario::with(seed, profile, &mut random);
             }
             scenario.workers.fill(1);
-            scenario.mix = vec![(Mix::Bank(200), 32)];
+            scenario.mix = vec![(Mix::Lists(300), 16), (Mix::ListsReadCommitted(300), 16)];
             (scenario.rest, scenario.fault_every) = (Duration::from_millis(10), Duration::from_millis(150));
         }
         if mutation == Mutation::SkipCopiesAtUpdate {
