@@ -129,7 +129,7 @@ pub fn run(scenario: &Scenario, sink: Option<Sink>) -> Result<Report, Violation>
     let mut world = World::new(scenario.config.clone(), &scenario.workers, random.fork(), mutation, sink);
     world.redo_is_slow = scenario.leave_alone || scenario.strand;
     world.speed = scenario.speed;
-    if scenario.is_upgrade() {
+    if scenario.starts_with_old_release() {
         world.install_old_release();
     }
     let mut run = Run {

@@ -465,6 +465,12 @@ impl Scenario {
         scenario
     }
 
+    /// Whether some nodes start with the previous release. One mutation needs aborts during Prepare, which are frequent only
+    /// under that release's wound-wait rule.
+    pub fn starts_with_old_release(&self) -> bool {
+        self.is_upgrade() || self.mutation == Some(Mutation::ConfirmBySlotAlone)
+    }
+
     /// Whether the cluster starts with mixed releases and is upgraded during the faults. A rolling restart needs buddies.
     pub fn is_upgrade(&self) -> bool {
         match self.mutation {

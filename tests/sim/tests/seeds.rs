@@ -40,12 +40,14 @@ const RARELY_FOUND: &[(Mutation, u64)] = &[
     (Mutation::CommitAtFirstReplica, 19),
     (Mutation::SkipFence, 32),
     (Mutation::ConfirmBySlotAlone, 6),
+    (Mutation::LoseRangeLocks, 6),
+    (Mutation::RestorePastCut, 4),
     (Mutation::UpBeforeDurable, 4),
-    (Mutation::CommitUnheardOf, 17),
-    (Mutation::ForgetReplies, 8),
-    (Mutation::GuessReplies, 8),
+    (Mutation::CommitUnheardOf, 2),
+    (Mutation::ForgetReplies, 5),
+    (Mutation::GuessReplies, 5),
     (Mutation::ReadNewIndex, 2),
-    (Mutation::SkipCycleConfirmation, 2),
+    (Mutation::SkipCycleConfirmation, 5),
     (Mutation::CopyUnapplied, 2),
 ];
 
