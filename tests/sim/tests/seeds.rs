@@ -39,7 +39,7 @@ const MUTATION_SEEDS: u64 = 100;
 const RARELY_FOUND: &[(Mutation, u64)] = &[
     (Mutation::CommitAtFirstReplica, 19),
     (Mutation::SkipFence, 32),
-    (Mutation::ConfirmBySlotAlone, 6),
+    (Mutation::ConfirmBySlotAlone, 10),
     (Mutation::LoseRangeLocks, 6),
     (Mutation::RestorePastCut, 4),
     (Mutation::UpBeforeDurable, 4),
