@@ -42,6 +42,7 @@ const RARELY_FOUND: &[(Mutation, u64)] = &[
     (Mutation::ConfirmBySlotAlone, 10),
     (Mutation::LoseRangeLocks, 6),
     (Mutation::RestorePastCut, 4),
+    (Mutation::CheckpointTooNew, 92),
     (Mutation::UpBeforeDurable, 4),
     (Mutation::CommitUnheardOf, 2),
     (Mutation::ForgetReplies, 5),
