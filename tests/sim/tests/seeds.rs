@@ -41,6 +41,8 @@ const RARELY_FOUND: &[(Mutation, u64)] = &[
     (Mutation::SkipFence, 32),
     (Mutation::ConfirmBySlotAlone, 10),
     (Mutation::LoseRangeLocks, 6),
+    (Mutation::ReadThroughPrepared, 22),
+    (Mutation::ScanUnderAnyView, 6),
     (Mutation::RestorePastCut, 4),
     (Mutation::CheckpointTooNew, 92),
     (Mutation::UpBeforeDurable, 4),
