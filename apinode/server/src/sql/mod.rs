@@ -124,7 +124,7 @@ impl Server {
             auth,
             connections: Connections::default(),
             counters: Counters::new(),
-            process: user_locks::random_id(),
+            process: twofold_runtime::clock::random_seed(),
             statistics: statistics::Statistics::default(),
             statements: AtomicU64::new(0),
             errors: AtomicU64::new(0),

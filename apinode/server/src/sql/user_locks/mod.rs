@@ -6,11 +6,7 @@
 mod leases;
 mod rows;
 
-use std::{
-    hash::{BuildHasher, RandomState},
-    rc::Rc,
-    time::Duration,
-};
+use std::{rc::Rc, time::Duration};
 
 use tokio::time::{Instant, sleep};
 use twofold_apinode::sql::{
@@ -23,6 +19,7 @@ use twofold_apinode::sql::{
     value::Datum,
 };
 use twofold_proto::error::{Error, ErrorClass, ErrorCode};
+use twofold_runtime::clock::random_seed;
 
 use self::{
     leases::Leases,
@@ -41,12 +38,6 @@ const DEADLOCK_AFTER: Duration = Duration::from_millis(20);
 const CYCLE_MAX: usize = 32;
 /// Added to the ID of a connection to another API node, which could otherwise equal the caller's CONNECTION_ID().
 const REMOTE_CONNECTION: u64 = 1 << 32;
-
-/// A number that is unique with high probability.
-pub(super) fn random_id() -> u64 {
-    // Every `RandomState` has different keys, which each thread seeds from the operating system.
-    RandomState::new().hash_one(0u8)
-}
 
 /// A session's user locks. Dropping this releases them.
 #[derive(Debug, Default)]
@@ -156,7 +147,7 @@ impl Runner {
             let text = format!("A session can hold at most {LOCKS_MAX} user-level locks");
             return Err(SqlError::new(codes::UNKNOWN_ERROR, text));
         }
-        let token = random_id();
+        let token = random_seed();
         leases.begin(rows, name, token);
         let result = self.wait_for_lock(rows, leases, name, token, timeout).await;
         if result != Ok(true) {
