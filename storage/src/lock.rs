@@ -1,9 +1,9 @@
-//! Locks on keys, missing keys too, of one worker. They are shared or exclusive.
+//! A worker's shared and exclusive key locks. A key can be locked whether or not its row exists.
 //!
 //! After [`LockTable::grant_in_arrival_order`], requests are granted first come, first served, and the caller must detect
-//! deadlocks. Until then the rule is wound-wait (Rosenkrantz, Stearns and Lewis, «System level concurrency control for
-//! distributed database systems», 1978): an older requester takes the lock away from younger holders unless they are prepared,
-//! and waiters stand in the order of age. That needs no detection, but aborts transactions that are in no deadlock.
+//! deadlocks. Before that call, the table uses wound-wait (Rosenkrantz, Stearns and Lewis, "System level concurrency control
+//! for distributed database systems", 1978): an older requester aborts younger holders that are not prepared, and waiters are
+//! queued oldest first. Wound-wait needs no deadlock detection, but it can abort transactions that are not deadlocked.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ mod slots;
 
 use slots::Slots;
 
-/// Memory of one lock with its index entry, about.
+/// The approximate size of one lock and its index entry, in bytes.
 pub const LOCK_BYTES: usize = size_of::<Lock>() + 24;
 
 /// How a key is locked.

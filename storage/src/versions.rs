@@ -23,7 +23,7 @@ mod merge;
 pub(crate) use merge::OldEntry;
 pub use merge::{AsOf, Merger};
 
-/// Memory of a version beyond its bytes, and of each of its entries beyond the key, about.
+/// The approximate overhead of a version and of each of its entries, in bytes.
 const ROW_OVERHEAD: usize = 96;
 const ENTRY_OVERHEAD: usize = 96;
 /// Versions that are examined for each new one while the memory limit is exceeded.
@@ -155,7 +155,7 @@ impl Versions {
         self.bytes_max = bytes;
     }
 
-    /// Memory of the retained versions, about.
+    /// The approximate size of the retained versions, in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
