@@ -38,8 +38,10 @@ impl ClusterVersion {
     pub const V4: ClusterVersion = ClusterVersion(4);
     /// Adds query scans and SQL views.
     pub const V5: ClusterVersion = ClusterVersion(5);
-    /// Adds the settings `transaction_memory`, `snapshot_memory` and `repeatable_read`, and TRUNCATE as a catalog change.
+    /// Adds snapshots, deadlock detection, large transactions and their settings, and TRUNCATE as a catalog change.
     pub const V6: ClusterVersion = ClusterVersion(6);
+    /// Adds large values.
+    pub const V7: ClusterVersion = ClusterVersion(7);
     /// The oldest version that this build supports.
     pub const OLDEST: ClusterVersion = ClusterVersion::V3;
     /// The newest version that this build supports. It announces this number in its handshakes.

@@ -172,7 +172,7 @@ mod tests {
             view: View::default(),
             catalog: Catalog::default(),
         };
-        for version in [ClusterVersion::V3, ClusterVersion::V4, ClusterVersion::V5, ClusterVersion::V6] {
+        for version in (ClusterVersion::OLDEST.0..=ClusterVersion::NEWEST.0).map(ClusterVersion) {
             let bytes = manifest.encode_for(version);
             assert_eq!(Manifest::read(&bytes), Ok((manifest.clone(), version)));
             for at in 0..bytes.len() {
