@@ -461,6 +461,8 @@ impl Timer {
                 // Unlike a plain wake-up, this lets the runtime look at the sockets first. A machine that works through
                 // a queue by asking for the timer would otherwise see new requests only after many iterations.
                 let _ = std::pin::pin!(tokio::task::yield_now()).poll(context);
+                // Where threads outnumber cores, one that has just woken would otherwise wait for this one's time slice.
+                std::thread::yield_now();
                 return;
             }
             let sleep = self.sleep.get_or_insert_with(|| Box::pin(sleep(Duration::MAX)));

@@ -39,7 +39,7 @@ pub struct Pace {
 
 impl Default for Pace {
     fn default() -> Pace {
-        Pace { slice: 100_000, least: 64 * ROW_WORK }
+        Pace { slice: 25_000, least: 64 * ROW_WORK }
     }
 }
 
