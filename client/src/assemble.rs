@@ -3,15 +3,16 @@
 
 use std::{sync::Arc, time::Duration};
 
-use twofold_cluster_client::request::{Failure, Operations};
+use twofold_cluster_client::{
+    client::LARGE_REQUEST_BYTES_MAX,
+    request::{Failure, Operations},
+};
 use twofold_proto::{
     error::{Error, ErrorCode, counted},
     filter::{Comparison, FilterBuilder},
     key::{encode_key, hash_distribution_key},
-    limits::{REQUEST_OPERATIONS_MAX, TRANSACTION_BYTES_MAX},
-    operation::{
-        Change, Columns, LockMode, OPERATION_BODY_MAX, Operation, OperationKind, Refusal, ResultCode,
-    },
+    limits::{REQUEST_OPERATIONS_MAX, ROW_BYTES_MAX, TRANSACTION_BYTES_MAX},
+    operation::{Change, Columns, LockMode, Operation, OperationKind, Refusal, ResultCode},
     placement::KeyHash,
     row::encode_row,
     schema::{Column, Index, Schema, Table},
@@ -333,11 +334,9 @@ impl Assembly {
     pub fn fits(&self) -> Result<(), Error> {
         let columns = 2 * (self.shape.before.len() + self.shape.after.len());
         // Room for lengths and the like.
-        if self.bytes + columns + 256 > OPERATION_BODY_MAX {
-            let text = format!(
-                "an operation on table `{}` exceeds {OPERATION_BODY_MAX} bytes",
-                self.shape.schema.name
-            );
+        let most = self.shape.schema.written_bytes_max() + ROW_BYTES_MAX;
+        if self.bytes + columns + 256 > most {
+            let text = format!("an operation on table `{}` exceeds {most} bytes", self.shape.schema.name);
             return error(ErrorCode::TooLarge, text);
         }
         Ok(())
@@ -392,7 +391,7 @@ impl Assembled {
                 format!("the request has {} operations; the limit is {REQUEST_OPERATIONS_MAX}", given.len());
             return Err(Error::new(ErrorCode::TooLarge, text).into());
         }
-        let mut assembled = Assembled::default();
+        let (mut assembled, mut most) = (Assembled::default(), TRANSACTION_BYTES_MAX);
         for (index, assembly) in given.enumerate() {
             let assembly = match assembly.and_then(|assembly| assembly.fits().map(|()| assembly)) {
                 Ok(assembly) => assembly,
@@ -402,12 +401,15 @@ impl Assembled {
                 }
             };
             assembled.locks |= assembly.locks();
-            let Assembly { operation, shape, .. } = assembly;
+            let Assembly { operation, shape, bytes, .. } = assembly;
+            if bytes > ROW_BYTES_MAX {
+                most = LARGE_REQUEST_BYTES_MAX;
+            }
             operation.encode(&mut assembled.operations.bytes);
             assembled.operations.count += 1;
             assembled.shapes.push(shape);
-            if assembled.operations.bytes.len() > TRANSACTION_BYTES_MAX {
-                let text = format!("the request's operations exceed {TRANSACTION_BYTES_MAX} bytes");
+            if assembled.operations.bytes.len() > most {
+                let text = format!("the request's operations exceed {most} bytes");
                 return Err(failure_of(index, Error::new(ErrorCode::TooLarge, text)));
             }
         }

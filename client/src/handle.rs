@@ -135,7 +135,8 @@ impl Tables {
         for table in &catalog.tables {
             let schema =
                 Schema::new(table.clone()).map_err(|invalid| Error::new(ErrorCode::BadTable, invalid.0))?;
-            by_name.insert(table.name.clone(), Arc::new(schema));
+            let parts = catalog.parts.get(&table.id).copied();
+            by_name.insert(table.name.clone(), Arc::new(schema.with_parts(parts)));
         }
         let version = CatalogVersion { begun, number: catalog.version };
         let failed_builds = catalog.failed_builds.clone();

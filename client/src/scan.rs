@@ -1,5 +1,7 @@
 //! Scans: partition after partition, some at a time, or range after range of an ordered index; no faster than they are read.
 
+mod deferred;
+
 use std::{
     collections::VecDeque,
     ops::{Bound, Range},
@@ -55,6 +57,8 @@ pub struct Steps {
     ranges: Option<Ranges>,
     /// Whether [`Steps::next_following`] has returned a step.
     has_started: bool,
+    /// What is left of a reply with deferred rows.
+    rest: Option<deferred::Rest>,
 }
 
 /// Rows that a scan has found.
@@ -84,6 +88,7 @@ impl Steps {
             ahead: VecDeque::new(),
             ranges: None,
             has_started: false,
+            rest: None,
         }
     }
 
@@ -100,7 +105,7 @@ impl Steps {
 
     /// Whether a scan by index has returned its last step. Other scans report `false`.
     pub fn is_finished(&self) -> bool {
-        self.ranges.as_ref().is_some_and(|ranges| ranges.ranges.is_empty())
+        self.rest.is_none() && self.ranges.as_ref().is_some_and(|ranges| ranges.ranges.is_empty())
     }
 
     /// The next step, which may have no rows; `None`: there are no more. Where this is dropped while it waits, rows are
@@ -112,6 +117,25 @@ impl Steps {
         if self.left == 0 {
             return Ok(None);
         }
+        let rest = match self.rest.take() {
+            Some(rest) => Ok(rest),
+            None => {
+                let Some(step) = self.next_reply().await? else { return Ok(None) };
+                deferred::Rest::new(step)
+            }
+        };
+        let mut step = match rest {
+            Ok(rest) => Box::pin(self.next_of_rest(rest)).await?,
+            Err(step) => step,
+        };
+        // Steps that are under way together do not know of each other's rows.
+        step.count = self.left.min(step.count as u64) as usize;
+        self.left -= step.count as u64;
+        Ok(Some(step))
+    }
+
+    /// The next rows as the data nodes return them.
+    async fn next_reply(&mut self) -> Result<Option<Step>, Failure> {
         if let Some(ranges) = self.ranges.take() {
             return self.next_of(ranges).await;
         }
@@ -134,10 +158,7 @@ impl Steps {
                     let pending = self.ask(partition, cursor).await;
                     self.ahead.push_back((partition, pending));
                 }
-                // Steps that are under way together do not know of each other's rows.
-                let count = self.left.min(rows.len() as u64);
-                self.left -= count;
-                Ok(Some(Step { rows, count: count as usize, held }))
+                Ok(Some(Step { count: rows.len(), rows, held }))
             }
             (Answer::Failed(failure), _) => Err(failure),
             (other, _) => {
@@ -192,12 +213,9 @@ impl Steps {
         else {
             return None;
         };
-        if rest.is_some() && (rows.len() as u64) < self.left {
-            return None;
-        }
-        let count = self.left.min(rows.len() as u64);
-        self.left -= count;
-        Some(Step { rows, count: count as usize, held })
+        // A deferred row may yet fail the conditions.
+        let certain = rows.iter().filter(|row| !deferred::is_deferred(*row)).count();
+        (rest.is_none() || certain as u64 >= self.left).then(|| Step { count: rows.len(), rows, held })
     }
 
     fn range_step(
@@ -243,9 +261,7 @@ impl Steps {
             None => drop(ranges.ranges.remove(0)),
         }
         self.ranges = Some(ranges);
-        let count = self.left.min(rows.len() as u64);
-        self.left -= count;
-        Ok(Some(Step { rows, count: count as usize, held }))
+        Ok(Some(Step { count: rows.len(), rows, held }))
     }
 
     /// How many rows to ask for.

@@ -103,6 +103,16 @@ pub enum Mutation {
     OvertakeUnapplied,
     /// A partition is copied to a joining node although a committed write set is not applied yet.
     CopyUnapplied,
+    /// The parts of a large value stay when its reference leaves the row.
+    KeepParts,
+    /// A range that is locked for update is only locked in shared mode.
+    ShareRanges,
+    /// Workers do not tell their node of the epochs that seals have begun.
+    HideSealedEpochs,
+    /// The decision of a large transaction waits until the redo has room.
+    WaitForCongestion,
+    /// An SQL scan takes its own statement's writes for those of earlier statements. The simulator's backend has this fault.
+    RevisitOwnWrites,
 }
 
 impl Mutation {
@@ -156,5 +166,10 @@ impl Mutation {
         Mutation::SkipPacing,
         Mutation::OvertakeUnapplied,
         Mutation::CopyUnapplied,
+        Mutation::KeepParts,
+        Mutation::ShareRanges,
+        Mutation::HideSealedEpochs,
+        Mutation::WaitForCongestion,
+        Mutation::RevisitOwnWrites,
     ];
 }

@@ -16,6 +16,9 @@ pub const STATEMENT_MIN: usize = 256 << 10;
 /// Bytes that every statement may keep, and by which it is granted more.
 const STEP: usize = 64 << 10;
 
+/// A statement has room for so many copies of its largest value or row, unless its limit is below the default.
+const LARGE_COPIES: usize = 4;
+
 /// What the statements of a user may keep together, whichever threads run them. Statements ask for it in steps, and small ones not at
 /// all.
 pub trait Allowance: fmt::Debug {
@@ -40,6 +43,8 @@ struct Budget {
     granted: Cell<usize>,
     /// The statement's `query_memory`, in bytes.
     limit: usize,
+    /// What it may take beyond that, for values that cannot go to disk; see [`Kept::allow_for`].
+    excess: Cell<usize>,
     allowance: Option<Rc<dyn Allowance>>,
 }
 
@@ -51,7 +56,7 @@ impl Default for Budget {
 
 impl Budget {
     fn new(allowance: Option<Rc<dyn Allowance>>, limit: usize) -> Budget {
-        Budget { kept: Cell::new(0), granted: Cell::new(STEP), limit, allowance }
+        Budget { kept: Cell::new(0), granted: Cell::new(STEP), limit, excess: Cell::new(0), allowance }
     }
 
     fn take(&self, bytes: usize) -> Result<(), SqlError> {
@@ -65,7 +70,7 @@ impl Budget {
 
     #[cold]
     fn ask(&self, kept: usize) -> Result<(), SqlError> {
-        if kept > self.limit {
+        if kept > self.limit.saturating_add(self.excess.get()) {
             let limit = self.limit;
             let text =
                 format!("Out of sort memory: a statement can use at most {limit} bytes (query_memory)");
@@ -107,7 +112,7 @@ impl Budget {
         let granted = self.granted.get() - self.kept.get();
         // Grants come in whole steps.
         let more = self.allowance.as_ref().map_or(usize::MAX, |allowance| allowance.free() / STEP * STEP);
-        granted.saturating_add(more).min(self.limit - self.kept.get())
+        granted.saturating_add(more).min(self.limit.saturating_sub(self.kept.get()))
     }
 }
 
@@ -172,6 +177,23 @@ impl Kept {
         self.budget.take(bytes)?;
         self.bytes += bytes;
         Ok(())
+    }
+
+    /// Lets the statement exceed its limit for a value or row of this size, if the default limit is too small for that.
+    /// Operators still spill at the limit, and the user's quota still applies.
+    pub fn allow_for(&self, bytes: usize) {
+        // Whole MiB, so that a value's overhead does not count.
+        let excess = (LARGE_COPIES * (bytes >> 20 << 20)).saturating_sub(STATEMENT_MAX);
+        self.budget.excess.set(self.budget.excess.get().max(excess));
+    }
+
+    /// Like [`Kept::more`], for one value.
+    ///
+    /// # Errors
+    /// As [`Kept::more`].
+    pub fn more_for(&mut self, value: &Datum) -> Result<(), SqlError> {
+        self.allow_for(value.bytes());
+        self.more(value.bytes())
     }
 
     /// Keeps so many bytes more of what the statement can do without, if as many as this part has then are left for the rest. Whether it

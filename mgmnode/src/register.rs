@@ -1,5 +1,6 @@
 //! The replicated state: config, views, catalog, the cluster's log. Commands are applied in the log's order and give the same everywhere.
 
+mod large;
 mod sql_views;
 mod truncate;
 
@@ -342,6 +343,7 @@ impl Register {
                     CatalogChange::CreateView { view, replace } => self.create_view(view, replace),
                     CatalogChange::DropView(name) => self.drop_view(&name),
                     CatalogChange::TruncateTable(name) => self.truncate(&name),
+                    CatalogChange::AddParts(table) => self.add_parts(table),
                 };
                 Applied::Catalog(origin, result)
             }
@@ -579,6 +581,7 @@ impl Register {
         let place = self.place(name)?;
         let dropped = self.catalog.tables.remove(place);
         self.catalog.first_ids.remove(&dropped.id);
+        self.catalog.parts.remove(&dropped.id);
         Ok(self.changed())
     }
 }

@@ -19,7 +19,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;
     let mut config = tonic_prost_build::Config::new();
-    config.btree_map(["."]).bytes(["."]);
-    tonic_prost_build::configure().compile_fds_with_config(descriptors, config)?;
+    config.btree_map(["."]).bytes(["."]).enable_type_names();
+    tonic_prost_build::configure()
+        .codec_path("crate::codec::Checked")
+        .compile_fds_with_config(descriptors, config)?;
     Ok(())
 }

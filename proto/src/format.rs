@@ -85,6 +85,10 @@ impl ClusterVersion {
                 return (self < ClusterVersion::V6)
                     .then(|| ("truncating a table".into(), ClusterVersion::V6));
             }
+            CatalogChange::AddParts(_) => {
+                return (self < ClusterVersion::V7)
+                    .then(|| ("a row of more than 1 MiB".into(), ClusterVersion::V7));
+            }
             CatalogChange::DropTable(_)
             | CatalogChange::CreateIndex { .. }
             | CatalogChange::DropIndex { .. }

@@ -1136,6 +1136,11 @@ pub struct Catalog {
     #[cbor(n(5), default)]
     #[serde(skip)]
     pub first_ids: std::collections::BTreeMap<TableId, TableId>,
+    /// For each table that has needed one, the table of the parts of its [large values](crate::large). Requires cluster
+    /// version 7.
+    #[cbor(n(6), default)]
+    #[serde(skip)]
+    pub parts: std::collections::BTreeMap<TableId, TableId>,
 }
 
 /// An index that could not be built, and was dropped.
@@ -1153,11 +1158,13 @@ pub struct FailedBuild {
 }
 
 impl Catalog {
-    /// All tables of which there are rows: those of unique indexes' entries, too, and those of copies.
+    /// All tables that have rows, including the internal ones for unique indexes, copies and large values.
     pub fn stored(&self) -> impl Iterator<Item = Cow<'_, Table>> {
         self.tables.iter().flat_map(|table| {
             let entries = table.indexes.iter().filter_map(entries_table);
-            std::iter::once(Cow::Borrowed(table)).chain(entries.chain(copies_table(table)).map(Cow::Owned))
+            let parts = self.parts.get(&table.id).copied().map(crate::large::parts_table);
+            let internal = entries.chain(copies_table(table)).chain(parts);
+            std::iter::once(Cow::Borrowed(table)).chain(internal.map(Cow::Owned))
         })
     }
 
@@ -1280,6 +1287,9 @@ pub enum CatalogChange {
     /// Replace the table of this name by an empty one with the same definition and new IDs. Requires cluster version 6.
     #[n(9)]
     TruncateTable(#[n(0)] String),
+    /// Give this table a table for the parts of large values, unless it has one. Requires cluster version 7.
+    #[n(10)]
+    AddParts(#[n(0)] TableId),
 }
 
 /// Whether it was done. By then every `up` data node knows the new catalog.

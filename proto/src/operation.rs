@@ -25,7 +25,7 @@ use crate::{
     filter::{Filter, FilterBuilder},
     ids::TableId,
     key::distribution_hash,
-    limits::{COLUMNS_MAX, KEY_BYTES_MAX, ROW_BYTES_MAX},
+    limits::{COLUMNS_MAX, KEY_BYTES_MAX, LARGE_ROW_BYTES_MAX, ROW_BYTES_MAX},
     placement::KeyHash,
     range_lock::LockedRange,
     schema::Schema,
@@ -40,6 +40,8 @@ pub use crate::result::{Refusal, ResultCode, ResultHead, ResultRef, ReturnedRow}
 pub const OPERATION_HEADER: usize = 32;
 /// Bytes of an operation's body: a row, and as much again of conditions and assignments.
 pub const OPERATION_BODY_MAX: usize = 2 * ROW_BYTES_MAX;
+/// Bytes of the body of an operation that is submitted to the cluster client, which sends [large values](crate::large) in parts.
+pub const LARGE_OPERATION_BODY_MAX: usize = LARGE_ROW_BYTES_MAX + ROW_BYTES_MAX;
 
 const LOCK_MASK: u8 = 3;
 const ALL_COLUMNS: u16 = u16::MAX;
@@ -128,7 +130,18 @@ pub struct OperationRef<'a> {
 impl<'a> OperationRef<'a> {
     /// Reads one operation. Its key and body are only delimited: [`crate::key::check_key`] and [`BodyRef::parse`]
     /// look into them.
+    #[inline]
     pub fn parse(reader: &mut Reader<'a>) -> Result<OperationRef<'a>, Malformed> {
+        OperationRef::parse_up_to(reader, OPERATION_BODY_MAX)
+    }
+
+    /// Like [`OperationRef::parse`], for a body of up to [`LARGE_OPERATION_BODY_MAX`].
+    pub fn parse_large(reader: &mut Reader<'a>) -> Result<OperationRef<'a>, Malformed> {
+        OperationRef::parse_up_to(reader, LARGE_OPERATION_BODY_MAX)
+    }
+
+    #[inline]
+    fn parse_up_to(reader: &mut Reader<'a>, body_max: usize) -> Result<OperationRef<'a>, Malformed> {
         let kind = OperationKind::from_wire(reader.u8()?).ok_or(Malformed("operation: unknown kind"))?;
         let flags = reader.u8()?;
         let lock = match flags {
@@ -145,7 +158,7 @@ impl<'a> OperationRef<'a> {
         let schema_version = reader.u32()?;
         let hash = KeyHash(reader.array()?);
         let body_length = reader.u32()? as usize;
-        if key_length > KEY_BYTES_MAX || body_length > OPERATION_BODY_MAX {
+        if key_length > KEY_BYTES_MAX || body_length > body_max {
             return Err(Malformed("operation: too long"));
         }
         let key = reader.bytes(key_length)?;
@@ -166,7 +179,7 @@ impl<'a> OperationRef<'a> {
 
     fn encode_head(&self, body_length: usize, out: &mut Vec<u8>) {
         assert!(self.key.len() <= KEY_BYTES_MAX, "a key of {} bytes", self.key.len());
-        assert!(body_length <= OPERATION_BODY_MAX, "an operation with a body of {body_length} bytes");
+        assert!(body_length <= LARGE_OPERATION_BODY_MAX, "an operation with a body of {body_length} bytes");
         out.put_u8(self.kind as u8);
         out.put_u8(self.lock as u8);
         out.put_u16(self.key.len() as u16);
@@ -535,7 +548,11 @@ impl Operation {
                 Columns::List(_) => Projection::Columns(list),
             }
         }
-        let mut body = Vec::new();
+        let (kind, lock, table, schema_version, hash) =
+            (self.kind, self.lock, self.table, self.schema_version, self.hash);
+        OperationRef { kind, lock, table, schema_version, hash, key: &self.key, body: &[] }
+            .encode_head(0, out);
+        let start = out.len();
         BodyRef {
             conditions: self.conditions.filter(),
             expiry: self.expiry,
@@ -546,17 +563,20 @@ impl Operation {
             assignments: self.assignments.as_deref().map(Assignments),
             aggregates: None,
         }
-        .encode(&mut body);
-        OperationRef {
-            kind: self.kind,
-            lock: self.lock,
-            table: self.table,
-            schema_version: self.schema_version,
-            hash: self.hash,
-            key: &self.key,
-            body: &body,
-        }
         .encode(out);
+        let length = out.len() - start;
+        assert!(length <= LARGE_OPERATION_BODY_MAX, "an operation with a body of {length} bytes");
+        let field = start - self.key.len() - size_of::<u32>();
+        out[field..][..size_of::<u32>()].copy_from_slice(&(length as u32).to_le_bytes());
+    }
+
+    /// The bytes of its body, or slightly more.
+    pub fn body_bytes(&self) -> usize {
+        // The parts' lengths, the expiry time and the counts of columns.
+        const FRAMING: usize = 32;
+        let listed = |columns: &Columns| if let Columns::List(list) = columns { 2 * list.len() } else { 0 };
+        let blocks: usize = self.row.iter().chain(&self.assignments).map(Vec::len).sum();
+        FRAMING + self.conditions.filter().0.len() + listed(&self.before) + listed(&self.after) + blocks
     }
 
     /// Its bytes.

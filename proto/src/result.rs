@@ -13,6 +13,7 @@ use crate::{
     error::{Error, ErrorCode, counted},
     ids::{Epoch, Version},
     key::key_text,
+    large::IN_PARTS,
     schema::Schema,
     time::ClusterTime,
     value::ValueRef,
@@ -43,7 +44,8 @@ pub enum ResultCode {
     WrongType = 8,
     /// The operation's bytes make no sense.
     Malformed = 9,
-    /// The row would exceed [`crate::limits::ROW_BYTES_MAX`], or its key [`crate::limits::KEY_BYTES_MAX`].
+    /// The row would exceed [`crate::limits::ROW_BYTES_MAX`], or its key [`crate::limits::KEY_BYTES_MAX`]; or the
+    /// operation needs a value that is [stored in parts](crate::large). The cluster client then completes it, if it can.
     RowTooBig = 10,
     /// The operation was made for another version of the schema; refresh and retry.
     SchemaChanged = 11,
@@ -157,8 +159,8 @@ impl From<ResultCode> for Refusal {
 }
 
 impl From<Malformed> for Refusal {
-    fn from(_: Malformed) -> Refusal {
-        ResultCode::Malformed.into()
+    fn from(malformed: Malformed) -> Refusal {
+        if malformed == IN_PARTS { ResultCode::RowTooBig.into() } else { ResultCode::Malformed.into() }
     }
 }
 

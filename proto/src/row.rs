@@ -5,20 +5,22 @@
 //! body   null bitmap of the other columns, in column order, lowest bit first; unused bits 0; columns of the key of which it has a
 //!        sort key alone (crate::collation) are among these others
 //!        the fixed-width ones, in column order, little-endian, 0 if NULL
-//!        the variable-width ones, in column order: LEB128 length and the bytes, length 0 if NULL
+//!        the variable-width ones, in column order: LEB128 length and the bytes, length 0 if NULL;
+//!        with the null bit set, other bytes are a reference to a large value (crate::large)
 //! ```
 //!
 //! A row has exactly one encoding, so equal rows have equal bytes. One that was written under an older version of
 //! the schema lacks the columns added since: they read as [`Column::initial_value`](crate::schema::Column::initial_value).
 
 mod accessor;
+mod references;
 
 use std::{borrow::Cow, ops::Range};
 
 pub use self::accessor::Accessor;
 use crate::{
     key::{check_key, encode_key, key_column},
-    limits::ROW_BYTES_MAX,
+    large::{IN_PARTS, Reference},
     result::{Refusal, ResultCode},
     schema::{ColumnType, Family, Layout, Place, Schema},
     value::{Value, ValueRef},
@@ -74,7 +76,7 @@ impl<'a> RowRef<'a> {
     /// The value of a column.
     ///
     /// # Errors
-    /// If the bytes, or the index, make no sense.
+    /// If the bytes, or the index, make no sense; [`IN_PARTS`] if the column holds a reference.
     #[inline]
     pub fn get(&self, column: u16) -> Result<ValueRef<'a>, Malformed> {
         let Some(&place) = self.layout.places.get(usize::from(column)) else {
@@ -83,6 +85,9 @@ impl<'a> RowRef<'a> {
         };
         match place {
             Place::Key(position) => key_column(self.schema, self.key, position),
+            Place::Variable { bit, is_large: true, .. } if is_null(self.body, bit) => {
+                self.reference(column).map_or(Ok(ValueRef::Null), |_| Err(IN_PARTS))
+            }
             Place::Fixed { bit, .. } | Place::Variable { bit, .. } if is_null(self.body, bit) => {
                 Ok(ValueRef::Null)
             }
@@ -113,7 +118,26 @@ impl<'a> RowRef<'a> {
         if self.layout.places.len() == other.layout.places.len() {
             return Ok(self.body == other.body);
         }
-        Ok(self.values()? == other.values()?)
+        // A row in an older layout is rewritten with its references, so the same value has the same reference.
+        for column in 0..self.schema.columns.len() as u16 {
+            let is_equal = match (self.reference(column), other.reference(column)) {
+                (None, None) => self.get(column)? == other.get(column)?,
+                (own, others) => own == others,
+            };
+            if !is_equal {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Like [`RowRef::get`]. A reference is refused as [`ResultCode::RowTooBig`], which tells the client to fetch the value.
+    ///
+    /// # Errors
+    /// The refusal names the column.
+    #[inline]
+    pub fn value(&self, column: u16) -> Result<ValueRef<'a>, Refusal> {
+        self.get(column).map_err(|malformed| Refusal { column: Some(column), ..malformed.into() })
     }
 
     /// Appends its body as an older version of the schema lays rows out: without what was added since.
@@ -122,7 +146,7 @@ impl<'a> RowRef<'a> {
     /// If there is no such version, or the row is malformed.
     pub fn encode_as_of(&self, version: u32, out: &mut Vec<u8>) -> Result<(), Refusal> {
         let layout = self.schema.layout(version).ok_or(Malformed("row: unknown version of the schema"))?;
-        encode_layout(self.schema, layout, |column| self.get(column).map_err(Refusal::from), out)
+        encode_layout(self.schema, layout, |column| self.value(column), out)
     }
 
     /// The values of all columns.
@@ -207,7 +231,7 @@ pub fn check_row<'a>(
 }
 
 fn check_body(schema: &Schema, layout: &Layout, key_length: usize, body: &[u8]) -> Result<(), Refusal> {
-    if key_length + body.len() > ROW_BYTES_MAX {
+    if key_length + body.len() > schema.row_bytes_max() {
         return Err(ResultCode::RowTooBig.into());
     }
     let fixed = body.get(..layout.variable_start).ok_or(Malformed("row: too short"))?;
@@ -251,12 +275,15 @@ fn check_column(
             column.column_type.read_fixed(bytes).map_err(|_| refuse(ResultCode::Malformed))?;
             null
         }
-        Place::Variable { bit, .. } => {
+        Place::Variable { bit, is_large, .. } => {
             let before = variable.rest().len();
             let length = variable.varint()? as usize;
             let canonical = before - variable.rest().len() == varint_length(length);
             let bytes = variable.bytes(length)?;
             let null = is_null(fixed, bit);
+            if null && is_large && canonical && length != 0 {
+                return Reference::parse(bytes).map(drop).map_err(|_| refuse(ResultCode::Malformed));
+            }
             let text = column.column_type.family() == Family::Text;
             if !canonical || null && length != 0 || text && std::str::from_utf8(bytes).is_err() {
                 return Err(refuse(ResultCode::Malformed));
@@ -282,7 +309,7 @@ pub fn encode_row(schema: &Schema, values: &[ValueRef<'_>]) -> Result<(Vec<u8>, 
     let columns = schema.primary_key.iter();
     let key_values: Vec<ValueRef<'_>> = columns.map(|&index| values[usize::from(index)].borrowed()).collect();
     encode_key(schema, &key_values, &mut key)?;
-    if key.len() + body.len() > ROW_BYTES_MAX {
+    if key.len() + body.len() > schema.written_bytes_max() {
         return Err(ResultCode::RowTooBig.into());
     }
     Ok((key, body))
@@ -351,6 +378,18 @@ fn encode_layout<'v>(
     Ok(())
 }
 
+/// Replaces a range by two slices. Unlike `Vec::splice`, this copies them in bulk.
+fn replace(body: &mut Vec<u8>, range: Range<usize>, [first, second]: [&[u8]; 2]) {
+    let (middle, old_length) = (range.start + first.len(), body.len());
+    let end = middle + second.len();
+    let new_length = end + old_length - range.end;
+    body.resize(old_length.max(new_length), 0);
+    body.copy_within(range.end..old_length, end);
+    body[range.start..middle].copy_from_slice(first);
+    body[middle..end].copy_from_slice(second);
+    body.truncate(new_length);
+}
+
 /// Changes the columns of a row, one after the other, in a buffer of the caller.
 #[derive(Debug)]
 pub struct RowEditor<'a> {
@@ -369,7 +408,7 @@ impl<'a> RowEditor<'a> {
         if row.later_columns().is_empty() {
             body.extend_from_slice(row.body);
         } else {
-            encode_body_with(row.schema, |column| row.get(column).map_err(Refusal::from), body)?;
+            encode_body_with(row.schema, |column| row.value(column), body)?;
         }
         Ok(RowEditor { schema: row.schema, key: row.key, body })
     }
@@ -405,17 +444,17 @@ impl<'a> RowEditor<'a> {
                     column.column_type.write_fixed(&value, bytes);
                 }
             }
-            Place::Variable { bit, rank } => {
+            Place::Variable { bit, rank, .. } => {
                 let bytes = value.as_bytes().unwrap_or_default();
                 let range = variable_range(layout, self.body, rank)?;
                 let mut length = Vec::with_capacity(5);
                 length.put_varint(u32::try_from(bytes.len()).expect("lengths of values fit 32 bits"));
                 // Editing in several steps must not grow a row without bound before its size is checked.
                 let size = self.body.len() - (range.content.end - range.start) + length.len() + bytes.len();
-                if self.key.len() + size > ROW_BYTES_MAX {
+                if self.key.len() + size > schema.row_bytes_max() {
                     return Err(refuse(ResultCode::RowTooBig));
                 }
-                self.body.splice(range.start..range.content.end, length.iter().chain(bytes).copied());
+                replace(self.body, range.start..range.content.end, [&length, bytes]);
                 set_null(self.body, bit, value.is_null());
             }
         }

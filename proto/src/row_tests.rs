@@ -3,6 +3,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::{
     ids::TableId,
+    limits::ROW_BYTES_MAX,
     schema::{
         Column, Table,
         tests::{FOLDED, column, fitting_value},
@@ -207,7 +208,10 @@ fn rows_are_bounded() {
     // Beside the bytes: 2 of key, 1 of bitmap, 5 fixed, 1 and 3 of lengths.
     let (key, body) = row(ROW_BYTES_MAX - 12).unwrap();
     check_row(&schema, 1, &key, &body).unwrap();
-    assert_eq!(row(ROW_BYTES_MAX - 11).unwrap_err().code, ResultCode::RowTooBig);
+    // A client can encode a longer row, but must store its value in parts.
+    let (_, longer) = row(ROW_BYTES_MAX - 11).unwrap();
+    assert_eq!(check_row(&schema, 1, &key, &longer).unwrap_err().code, ResultCode::RowTooBig);
+    assert_eq!(row(crate::limits::VALUE_BYTES_MAX + 1).unwrap_err().code, ResultCode::ValueTooLong);
     let mut edited = Vec::new();
     let row = RowRef::new(&schema, 1, &key, &body).unwrap();
     let mut editor = RowEditor::new(&row, &mut edited).unwrap();

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     collation::Collation,
     ids::{IndexId, TableId},
-    limits::{COLUMNS_MAX, INDEXES_MAX, KEY_BYTES_MAX},
+    limits::{COLUMNS_MAX, INDEXES_MAX, KEY_BYTES_MAX, LARGE_ROW_BYTES_MAX, ROW_BYTES_MAX, VALUE_BYTES_MAX},
     result::ResultCode,
     value::{Value, ValueRef},
     wire::Malformed,
@@ -131,6 +131,22 @@ impl ColumnType {
         }
     }
 
+    /// Whether values can be [stored in parts](crate::large). Such a column is too long for any key or index.
+    pub fn is_large(self) -> bool {
+        self.bytes_max() > KEY_BYTES_MAX
+    }
+
+    /// The most bytes or characters of a value. SQL stores its longest types with a length of [`ROW_BYTES_MAX`], which stands for
+    /// no limit of their own.
+    pub fn length_max(self) -> usize {
+        if self.bytes_max() < ROW_BYTES_MAX
+            || (ROW_BYTES_MAX + 1..VALUE_BYTES_MAX).contains(&self.bytes_max())
+        {
+            return self.bytes_max();
+        }
+        VALUE_BYTES_MAX
+    }
+
     /// What values may take in an index: of text four bytes a character. Unlike a key's length that is not looked at when a row is put.
     pub fn index_bytes_max(self) -> usize {
         match self {
@@ -145,8 +161,11 @@ impl ColumnType {
             ColumnType::Bool => "true or false".into(),
             ColumnType::F32 => format!("numbers from {:e} to {:e}", f32::MIN, f32::MAX),
             ColumnType::F64 => "finite numbers".into(),
+            ColumnType::Text { .. } if self.length_max() == VALUE_BYTES_MAX => {
+                format!("text of at most {VALUE_BYTES_MAX} bytes")
+            }
             ColumnType::Text { max_chars } => format!("text of at most {max_chars} characters"),
-            ColumnType::Binary { max_bytes } => format!("at most {max_bytes} bytes"),
+            ColumnType::Binary { .. } => format!("at most {} bytes", self.length_max()),
             integer => {
                 let values = 1i128 << integer.width().map_or(0, |width| width * 8);
                 let least = if integer.family() == Family::Int { -values / 2 } else { 0 };
@@ -212,12 +231,18 @@ impl ColumnType {
     /// bytes than characters allowed.
     pub(crate) fn fit_length(self, bytes: &[u8]) -> Result<(), ResultCode> {
         let fits = match self {
-            ColumnType::Text { max_chars } => {
-                let max = max_chars as usize;
-                let starts_character = |byte: &&u8| **byte & 0xc0 != 0x80;
-                bytes.len() <= max || bytes.iter().filter(starts_character).count() <= max
+            ColumnType::Text { max_chars: max } | ColumnType::Binary { max_bytes: max }
+                if bytes.len() <= (max as usize).min(VALUE_BYTES_MAX) =>
+            {
+                true
             }
-            ColumnType::Binary { max_bytes } => bytes.len() <= max_bytes as usize,
+            ColumnType::Text { .. } => {
+                let starts_character = |byte: &&u8| **byte & 0xc0 != 0x80;
+                let max = self.length_max();
+                bytes.len() <= max
+                    || bytes.len() <= VALUE_BYTES_MAX && bytes.iter().filter(starts_character).count() <= max
+            }
+            ColumnType::Binary { .. } => bytes.len() <= self.length_max(),
             _ => return Err(ResultCode::WrongType),
         };
         if fits { Ok(()) } else { Err(ResultCode::ValueTooLong) }
@@ -709,8 +734,8 @@ pub(crate) enum Place {
     Key(usize),
     /// In the body, at this offset, with this width; NULL if this bit of the bitmap is set.
     Fixed { bit: usize, offset: usize, width: usize },
-    /// In the body, behind so many other variable-width columns.
-    Variable { bit: usize, rank: usize },
+    /// In the body, behind so many other variable-width columns. `is_large` is [`ColumnType::is_large`].
+    Variable { bit: usize, rank: usize, is_large: bool },
 }
 
 /// How rows of one or more versions of the schema are laid out.
@@ -730,6 +755,8 @@ pub(crate) struct Layout {
     pub variables: usize,
     /// The columns outside the key whose bytes may be wrong though they are no NULL: not those of integers.
     pub restricted: Vec<u16>,
+    /// The columns that can hold references.
+    pub large: Vec<u16>,
 }
 
 impl Layout {
@@ -747,6 +774,7 @@ impl Layout {
             variable_start: bitmap,
             variables: 0,
             restricted: vec![],
+            large: vec![],
         };
         let mut bit = 0;
         for (index, column) in columns.enumerate() {
@@ -766,7 +794,9 @@ impl Layout {
                 }
                 None => {
                     layout.variables += 1;
-                    Place::Variable { bit, rank: layout.variables - 1 }
+                    let is_large = column.column_type.is_large();
+                    layout.large.extend(is_large.then_some(index as u16));
+                    Place::Variable { bit, rank: layout.variables - 1, is_large }
                 }
             });
             bit += 1;
@@ -795,6 +825,10 @@ pub struct Schema {
     /// By ascending `since`.
     layouts: Vec<Layout>,
     has_unique: bool,
+    parts: Option<TableId>,
+    /// Whether rows own the parts that they refer to. The copies of a fully replicated table do not.
+    owns_parts: bool,
+    row_bytes_max: usize,
     pub(crate) distribution: Distribution,
 }
 
@@ -816,7 +850,54 @@ impl Schema {
         let layouts = versions.into_iter().map(|version| Layout::new(&table, version)).collect();
         let distribution = distribution(&table);
         let has_unique = table.indexes.iter().any(Index::is_unique);
-        Ok(Schema { table, next, layouts, has_unique, distribution })
+        let owns_parts = table.columns.iter().any(|column| column.column_type.is_large());
+        let (parts, row_bytes_max) = (None, ROW_BYTES_MAX);
+        Ok(Schema { table, next, layouts, has_unique, parts, owns_parts, row_bytes_max, distribution })
+    }
+
+    /// Changes this version and the next.
+    fn changed(mut self, change: impl Fn(&mut Schema)) -> Schema {
+        change(&mut self);
+        self.next.iter_mut().for_each(|next| change(Arc::make_mut(next)));
+        self
+    }
+
+    /// The same schema with the table that [`Catalog::parts`](crate::message::Catalog::parts) has for it.
+    #[must_use]
+    pub fn with_parts(self, parts: Option<TableId>) -> Schema {
+        self.changed(|schema| schema.parts = parts)
+    }
+
+    /// The same schema for a table of [copies](crate::copies).
+    #[must_use]
+    pub fn of_copies(self) -> Schema {
+        self.changed(|schema| schema.owns_parts = false)
+    }
+
+    /// The same schema for rows with their large values in place, which a client [evaluates](crate::evaluate) itself.
+    #[must_use]
+    pub fn expanded(self) -> Schema {
+        self.changed(|schema| schema.row_bytes_max = schema.written_bytes_max())
+    }
+
+    /// The table of the parts of its [large values](crate::large), once a row has needed one.
+    pub fn parts(&self) -> Option<TableId> {
+        self.parts
+    }
+
+    /// Whether rows can hold references whose parts must be deleted with them.
+    pub fn owns_parts(&self) -> bool {
+        self.owns_parts
+    }
+
+    /// The most bytes of a row that an operation builds.
+    pub(crate) fn row_bytes_max(&self) -> usize {
+        self.row_bytes_max
+    }
+
+    /// The most bytes of a row that an application can write.
+    pub fn written_bytes_max(&self) -> usize {
+        if self.newest_layout().large.is_empty() { ROW_BYTES_MAX } else { LARGE_ROW_BYTES_MAX }
     }
 
     /// The next version, if it is to come: once one row is written by it all are.

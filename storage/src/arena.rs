@@ -73,12 +73,7 @@ impl RowId {
     }
 }
 
-/// How versions of a key compare where one of them may come from an arena, which keeps the low 32 bits of the
-/// number alone. Within an epoch a partition commits fewer than 2^31 write sets, so their wrapping difference tells.
-pub fn compare_versions(a: Version, b: Version) -> Ordering {
-    let number = (a.number as u32).wrapping_sub(b.number as u32) as i32;
-    a.epoch.cmp(&b.epoch).then(number.cmp(&0))
-}
+pub use twofold_proto::evaluate::compare_versions;
 
 /// A row to store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -13,7 +13,7 @@ use twofold_proto::{
 };
 
 use crate::{
-    evaluate::{CurrentRow, append_scanned, holds},
+    evaluate::{CurrentRow, append_deferred, append_scanned, holds},
     store::ScanLimit,
 };
 
@@ -88,14 +88,26 @@ impl<'a, 'o> Taken<'a, 'o> {
         if self.bytes() > self.limit.bytes + BEYOND_LIMIT_MAX {
             return Err(ResultCode::RowTooBig.into());
         }
-        if !current.is_live(now) || !holds(&self.body.conditions, Some(current))? {
+        if !current.is_live(now) {
+            return Ok(());
+        }
+        let holds = holds(&self.body.conditions, Some(current));
+        if holds == Ok(false) {
             return Ok(());
         }
         if let Some(groups) = &mut self.groups {
-            return groups.add(&current.row);
+            return holds.and_then(|_| groups.add(&current.row));
         }
         before(self.out);
-        put_block_with(self.out, |out| append_scanned(current, self.schema_version, &self.body, out))?;
+        put_block_with(self.out, |out| {
+            match holds.and_then(|_| append_scanned(current, self.schema_version, &self.body, out)) {
+                Err(refusal) if refusal.code == ResultCode::RowTooBig && current.row.has_references() => {
+                    append_deferred(current, out);
+                    Ok(())
+                }
+                appended => appended,
+            }
+        })?;
         self.rows += 1;
         Ok(())
     }
@@ -170,7 +182,7 @@ fn check_length(bytes: usize) -> Result<(), Refusal> {
 }
 
 fn value<'a>(row: &RowRef<'a>, column: u16) -> Result<ValueRef<'a>, Refusal> {
-    row.get(column).map_err(|_| Refusal::of_column(column)(ResultCode::Malformed))
+    row.value(column)
 }
 
 /// What an aggregate has come to.

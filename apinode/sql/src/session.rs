@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use twofold_proto::collation::Collation;
+use twofold_proto::{collation::Collation, limits::VALUE_BYTES_MAX};
 
 use super::{
     account::{Account, Grants, LOCALHOST, ROOT},
@@ -19,8 +19,8 @@ use twofold_cluster_client::request::Durability;
 
 /// The version that clients are told. They take what begins with 8 for a server of MySQL's dialect with all that is new in it.
 pub const VERSION: &str = concat!("8.0.36-twofold-", env!("CARGO_PKG_VERSION"));
-/// Bytes of a packet.
-pub const PACKET_MAX: usize = 16 << 20;
+/// Bytes of a packet. The largest value fits as a hexadecimal or escaped literal.
+pub const PACKET_MAX: usize = 2 * VALUE_BYTES_MAX + (16 << 20);
 /// The database of tables whose names in the catalog have no database.
 pub const OWN_DATABASE: &str = "twofold";
 /// The highest value of `query_memory`, in bytes.
@@ -398,7 +398,7 @@ impl Session {
 
     /// `group_concat_max_len`: the most bytes that GROUP_CONCAT returns. A longer value would not fit a packet.
     pub fn group_concat_bytes_max(&self) -> usize {
-        self.number("group_concat_max_len").unwrap_or(GROUP_CONCAT_BYTES).min(PACKET_MAX as u64) as usize
+        self.number("group_concat_max_len").unwrap_or(GROUP_CONCAT_BYTES).min(VALUE_BYTES_MAX as u64) as usize
     }
 
     /// `sql_notes`: whether notes are recorded among the warnings.

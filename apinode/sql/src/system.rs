@@ -374,6 +374,8 @@ enum Part<'s> {
     Entries(&'s Index),
     /// Copies for other node groups.
     Copies,
+    /// The parts of large values.
+    Values,
 }
 
 /// By tables of the data nodes: the place of the one of the catalog that it belongs to, and what it has of this.
@@ -382,7 +384,11 @@ fn owners(tables: &[(TableName, Arc<Schema>)]) -> BTreeMap<TableId, (usize, Part
     let rows = tables.iter().enumerate().map(of).map(|(place, id)| (id, (place, Part::Rows)));
     let others = tables.iter().enumerate().flat_map(|(place, (_, schema))| {
         let entries = schema.indexes.iter().filter_map(|index| Some((index.entries?, Part::Entries(index))));
-        entries.chain(schema.copies.map(|id| (id, Part::Copies))).map(move |(id, part)| (id, (place, part)))
+        let values = schema.parts().map(|id| (id, Part::Values));
+        entries
+            .chain(schema.copies.map(|id| (id, Part::Copies)))
+            .chain(values)
+            .map(move |(id, part)| (id, (place, part)))
     });
     rows.chain(others).collect()
 }
@@ -468,7 +474,7 @@ fn lock_row(
     worker: Endpoint,
 ) -> Vec<Datum> {
     let (index, key) = match (part, &lock.key) {
-        (_, None) => (Datum::Null, Datum::Null),
+        (_, None) | (Part::Values, _) => (Datum::Null, Datum::Null),
         (Part::Entries(index), Some(key)) => {
             (index.name.as_str().into(), Datum::Text(entry_text(schema, index, key)))
         }

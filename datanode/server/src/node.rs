@@ -41,6 +41,10 @@ const WALL_CLOCK_EVERY: Duration = Duration::from_secs(1);
 
 /// What the node's machine is told by this process.
 #[derive(Debug)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "only the variant with a catalog is large, and few messages are queued"
+)]
 enum ToNode {
     Worker(FromWorker),
     Disk(disk::Word),

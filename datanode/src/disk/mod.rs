@@ -254,6 +254,10 @@ pub enum Input {
 
 /// What a disk wants done.
 #[derive(Clone, PartialEq, Debug)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "only the variant with a catalog is large, and few messages are queued"
+)]
 pub enum Effect {
     /// A request, behind those of its lane.
     Io(Lane, Request),

@@ -7,6 +7,7 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     filter::{Comparison, Condition},
     ids::{GroupId, IndexId, TableId, TransactionId},
+    large::{PARTS_CHANGE, Reference},
     limits::{REQUEST_OPERATIONS_MAX, TRANSACTION_BYTES_MAX},
     message::ExecuteRef,
     operation::{BodyRef, Columns, Operation, OperationKind, OperationRef, Refusal, ResultCode, ResultRef},
@@ -125,6 +126,14 @@ impl Entries {
                 && let Some((mut entry, (_, operation))) = due.next()
             {
                 let schema = schemas.get(&entry.table).ok_or_else(|| missing(entry.table))?;
+                if entry.version == PARTS_CHANGE {
+                    let reference = Reference::parse(&std::mem::take(&mut entry.key))?;
+                    for index in 0..reference.parts() {
+                        reference.delete(schema, index).encode(&mut bytes);
+                        self.asked.push(Asked { operation, comes, entry: entry.clone() });
+                    }
+                    continue;
+                }
                 let mut change = entry.operation(comes, schema)?;
                 if entry.version == 0 {
                     change.encode(&mut bytes);
@@ -165,6 +174,10 @@ impl Entries {
         let code = result.head.code;
         if code == ResultCode::Ok {
             self.have_changed = true;
+            return Ok(());
+        }
+        if entry.version == PARTS_CHANGE && code == ResultCode::NotFound {
+            // A row that has lost its parts can still be deleted.
             return Ok(());
         }
         if entry.version > 0 {
@@ -218,8 +231,9 @@ fn index_of(schemas: &BTreeMap<TableId, Arc<Schema>>, entries: TableId) -> Optio
 
 /// The index has gone, or the table, or it is not known everywhere yet.
 fn missing(table: TableId) -> Error {
-    let text =
-        format!("internal table number {table} (unique index entries or row copies) is unknown on this node");
+    let text = format!(
+        "internal table number {table} (unique index entries, row copies or large values) is unknown on this node"
+    );
     Error::new(ErrorCode::StaleSchema, text)
 }
 

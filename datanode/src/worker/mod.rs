@@ -42,6 +42,7 @@ mod enter;
 mod entries;
 mod epoch;
 mod inspect;
+mod large;
 mod local;
 mod lock_wait;
 mod memory;

@@ -218,6 +218,12 @@ impl Worker {
             }
             Job::Prepare(coordinator, ..) | Job::Decide(coordinator, _)
                 if !self.is_coordinator_alive(&coordinator) => {}
+            #[cfg(feature = "mutations")]
+            job @ Job::Decide(..)
+                if self.redo.congested && self.mutated(crate::mutation::Mutation::WaitForCongestion) =>
+            {
+                self.pacing.throttled.push(job)
+            }
             Job::Prepare(coordinator, request, reply) => self.on_prepare(coordinator, request, &reply),
             Job::Decide(coordinator, request) => self.on_decide(coordinator, request),
             Job::Outcome(link, request) => self.on_outcome_req(link, request),

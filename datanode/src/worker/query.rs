@@ -32,6 +32,7 @@ use twofold_storage::{
 
 use super::{
     Task, Worker,
+    large::follow_references,
     local::{LOCKED_KEY_BYTES, Local, Origin, PendingWrite, Statement, Taken, Wait},
     lock_wait::Blocker,
     pacing::{BYTES_PER_UNIT, ROW_WORK},
@@ -365,7 +366,7 @@ impl Worker {
             }
             _ => Vec::new(),
         };
-        let entries = match &action {
+        let mut entries = match &action {
             Ok(Action::Nothing) if enters => {
                 let mut entries = Vec::new();
                 let row = current.as_ref().map(|current| &current.row);
@@ -386,6 +387,22 @@ impl Worker {
             }
             _ => Ok(Vec::new()),
         };
+        if schema.owns_parts()
+            && let (Ok(action @ (Action::Put { .. } | Action::Delete)), Ok(changes)) = (action, &mut entries)
+        {
+            let after = RowRef::new(&schema, schema.version, operation.key, &new_body);
+            let after = if let Action::Put { expiry } = action {
+                after.as_ref().ok().zip(Some(expiry))
+            } else {
+                None
+            };
+            let before = current.as_ref().map(|current| &current.row);
+            #[cfg(feature = "mutations")]
+            let before = before.filter(|_| self.mutation != Some(crate::mutation::Mutation::KeepParts));
+            if let Err(error) = follow_references(&schema, index, before, after, changes) {
+                entries = Err(error);
+            }
+        }
         if let Some(lock) = lock.filter(|_| !self.ranges.is_empty() || !self.lock_waits.barred.is_empty()) {
             let after = matches!(action, Ok(Action::Put { .. })).then_some(&new_body[..]);
             if let Some(progress) = self.make_way(slot, &schema, &barring, (lock, after)) {
@@ -693,10 +710,13 @@ impl Worker {
         }
     }
 
-    /// Whether who writes a row of this table has to change others elsewhere: entries of unique indexes, built or not, or copies.
+    /// Whether who writes a row of this table has to change others elsewhere: entries of unique indexes, built or not, copies, or
+    /// the parts of large values.
     pub(super) fn is_followed(&self, table: TableId) -> bool {
         let is_copied = |schema: &Schema| schema.copies.is_some() && self.groups.are_several();
-        self.schemas.get(&table).is_some_and(|schema| schema.has_unique() || is_copied(schema))
+        self.schemas
+            .get(&table)
+            .is_some_and(|schema| schema.has_unique() || schema.parts().is_some() || is_copied(schema))
     }
 
     /// The table's schema, of which the client may know an older version.

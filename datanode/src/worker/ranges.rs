@@ -67,6 +67,8 @@ impl Worker {
         let for_update = operation.lock == LockMode::Exclusive
             && self.locks.is_in_arrival_order()
             && options.table_locks == 0;
+        #[cfg(feature = "mutations")]
+        let for_update = for_update && !self.mutated(crate::mutation::Mutation::ShareRanges);
         let (id, had) = self.ranges.request_with(schema.id, (slot, age), partition, rows, for_update);
         if had {
             return Ok(self.plain_result(slot, index, ResultCode::Ok));

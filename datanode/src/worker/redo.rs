@@ -95,7 +95,7 @@ pub(super) struct Redo {
     /// Commits up to this epoch wait for the disks; those of clients that have asked here, up to this one.
     wanted: Epoch,
     asked: Epoch,
-    congested: bool,
+    pub congested: bool,
 }
 
 /// How far a checkpoint is.

@@ -64,6 +64,8 @@ pub(super) struct Snapshots {
     pub newest: Epoch,
     /// By the ID of a table or index, the first catalog version whose snapshots can read it.
     readable_since: BTreeMap<u32, u64>,
+    /// By table, the table of its large values. A snapshot of the first includes the second.
+    pub parts: BTreeMap<TableId, TableId>,
     /// The newest epoch that the node is known to have seen.
     pub node_epoch: Epoch,
 }
@@ -78,9 +80,10 @@ impl Worker {
     pub(super) fn on_pin(&mut self, client: LinkId, request: PinReq) {
         let result = self.check_pin(&request).map(|()| {
             let newest = self.snapshots.newest.max(self.redo.restored);
-            let pin = self.store.versions_mut().pin(request.tables, newest);
-            let snapshot =
-                Snapshot { pin, tables: request.tables, catalog: self.catalog_version, moment: None };
+            let owned = self.snapshots.parts.iter().filter(|(table, _)| request.tables.may_contain(**table));
+            let tables = request.tables.union(owned.map(|(_, parts)| *parts).collect());
+            let pin = self.store.versions_mut().pin(tables, newest);
+            let snapshot = Snapshot { pin, tables, catalog: self.catalog_version, moment: None };
             self.unpin(client, request.pin);
             self.snapshots.open.insert((client, request.pin), snapshot);
             self.counters.pins += 1;
@@ -148,6 +151,10 @@ impl Worker {
     /// Seals advance epochs without the president. The node must learn of them, or epochs would complete late, and an orderly
     /// shutdown could end before the latest commits.
     pub(super) fn report_epoch(&mut self) {
+        #[cfg(feature = "mutations")]
+        if self.mutated(crate::mutation::Mutation::HideSealedEpochs) {
+            return;
+        }
         if self.version >= ClusterVersion::V6 && self.epoch > self.snapshots.node_epoch {
             self.snapshots.node_epoch = self.epoch;
             self.tell_node(Word::Epoch(self.epoch));

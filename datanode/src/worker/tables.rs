@@ -47,7 +47,7 @@ impl Worker {
         let parts_of = |table: TableId| {
             let schema = &self.schemas[&table];
             let entries = schema.indexes.iter().filter_map(|index| index.entries);
-            entries.chain(schema.copies).map(move |part| (part, table))
+            entries.chain(schema.copies).chain(schema.parts()).map(move |part| (part, table))
         };
         let mut parts: Vec<(TableId, TableId)> = tables().flat_map(|schema| parts_of(schema.id)).collect();
         parts.sort_unstable();

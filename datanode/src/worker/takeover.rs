@@ -614,11 +614,14 @@ impl Worker {
         for &table in &dropped {
             self.fail_users_of(table, &known);
         }
+        let copies: BTreeSet<TableId> = catalog.tables.iter().filter_map(|table| table.copies).collect();
         for table in catalog.stored() {
-            let known = self.schemas.get(&table.id);
-            if known.is_none_or(|schema| *schema.table() != *table) {
+            let (known, parts) = (self.schemas.get(&table.id), catalog.parts.get(&table.id).copied());
+            if known.is_none_or(|schema| *schema.table() != *table || schema.parts() != parts) {
                 let version = known.map_or(0, |schema| schema.version);
                 let schema = Schema::new(table.into_owned()).expect("the register checks tables");
+                let schema =
+                    if copies.contains(&schema.id) { schema.of_copies() } else { schema.with_parts(parts) };
                 let next = schema.next().filter(|_| version > schema.version).cloned();
                 self.define(next.unwrap_or_else(|| Arc::new(schema)));
             }
@@ -633,6 +636,7 @@ impl Worker {
             self.store.drop_table(table);
         }
         self.find_unentered();
+        self.snapshots.parts.clone_from(&catalog.parts);
         self.note_readable();
         self.tell_node(Word::Catalog(catalog.version));
         // What there is to build is built at the ticks.

@@ -315,7 +315,7 @@ impl<'a> Context<'a> {
         for given in &given {
             // Sets count for themselves.
             if let GivenValue::Value(value) = given {
-                kept.more(value.bytes())?;
+                kept.more_for(&value)?;
             }
         }
         Ok(Context {

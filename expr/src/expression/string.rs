@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// Bytes of a string that a function returns.
-const STRING_MAX: usize = 16 << 20;
+const STRING_MAX: usize = twofold_proto::limits::VALUE_BYTES_MAX;
 
 pub(super) fn check_length(bytes: usize) -> Result<(), SqlError> {
     if bytes <= STRING_MAX {

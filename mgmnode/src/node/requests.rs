@@ -117,7 +117,7 @@ fn catalog_event(change: &CatalogChange) -> Option<Event> {
         CatalogChange::CreateView { view, .. } => format!("view `{}` was defined", view.name),
         CatalogChange::DropView(view) => format!("view `{view}` was dropped"),
         // Applications truncate tables routinely, which would push important events out of the bounded log.
-        CatalogChange::TruncateTable(_) => return None,
+        CatalogChange::TruncateTable(_) | CatalogChange::AddParts(_) => return None,
         CatalogChange::EndBuild { .. } | CatalogChange::Advance { .. } => return None,
     };
     Some(Event::news(text))

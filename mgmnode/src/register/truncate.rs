@@ -33,6 +33,7 @@ impl Register {
         for failed in self.catalog.failed_builds.iter_mut().filter(|failed| failed.table == old.id) {
             failed.table = id;
         }
+        self.catalog.parts.remove(&old.id);
         self.catalog.next_table = next;
         Ok(self.changed())
     }

@@ -1,5 +1,6 @@
 //! The gRPC interfaces, compiled from the `.proto` files beside this crate.
 
+pub mod codec;
 pub mod show;
 pub mod transport;
 

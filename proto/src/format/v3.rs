@@ -124,7 +124,7 @@ v3_structs! {
     Index { id, name, columns, state, entries };
     Table { id, name, version, columns, primary_key, distribution_key, copies, indexes, comment };
     FailedBuild { table, index, error };
-    Catalog { version, tables, next_table, failed_builds } later { views, first_ids };
+    Catalog { version, tables, next_table, failed_builds } later { views, first_ids, parts };
     // Never stored at version 3. A client that has not learned the cluster version yet may send it so.
     SqlView { name, query, columns, lists_columns, collation, algorithm, definer_user, definer_host, invoker };
     CatalogReq { request, change };
@@ -144,7 +144,7 @@ v3_enums! {
     CatalogChange {
         0 CreateTable(table), 1 DropTable(name), 2 CreateIndex { table, index }, 3 DropIndex { table, index },
         4 EndBuild { index, view, failure }, 5 AddColumns { table, columns }, 6 Advance { view, catalog },
-        7 CreateView { view, replace }, 8 DropView(name), 9 TruncateTable(name)
+        7 CreateView { view, replace }, 8 DropView(name), 9 TruncateTable(name), 10 AddParts(table)
     };
     ErrorCode {
         0 Malformed, 1 NoSuchTable, 2 StaleSchema, 3 TooLarge, 4 RowTooLarge, 5 KeyTooLarge, 6 BadColumn,

@@ -418,10 +418,11 @@ def test_large_rows():
         values = {"id": number(1), "data": tf.Value(bytes_value=b"z" * size)}
         return execute(tf.Operation(table="large", write=tf.Write(row=values)))
 
-    put(1 << 20)
-    result = execute(tf.Operation(table="large", read=tf.Read(key=[number(1)]))).results[0]
-    assert result.row.columns["data"].bytes_value == b"z" * (1 << 20)
-    refused(lambda: put(2 << 20), grpc.StatusCode.INVALID_ARGUMENT, "TF-1005")
+    for size in [1 << 20, 2 << 20]:
+        put(size)
+        result = execute(tf.Operation(table="large", read=tf.Read(key=[number(1)]))).results[0]
+        assert result.row.columns["data"].bytes_value == b"z" * size
+    refused(lambda: put((2 << 20) + 1), grpc.StatusCode.INVALID_ARGUMENT, "TF-1008")
 
 
 def test_memcached_items_are_rows():

@@ -119,10 +119,10 @@ def test_numbers_count_by_themselves():
 
 def test_large_values_and_many_rows():
     c = fresh("id INT PRIMARY KEY, b LONGBLOB")
-    large = os.urandom(1 << 20)
+    large = os.urandom(5 << 20)
     run(c, "INSERT INTO t VALUES (1, %s)", (large,))
     assert run(c, "SELECT b FROM t WHERE id = 1") == ((large,),)
-    assert number(lambda: run(c, "SELECT '" + "x" * (17 << 20) + "'")) == 1153
+    assert number(lambda: run(c, "SELECT '" + "x" * (145 << 20) + "'")) == 1153
     c = connect(database="py", autocommit=True)
     with c.cursor() as cursor:
         cursor.executemany("INSERT INTO t (id) VALUES (%s)", [(id,) for id in range(2, 5002)])

@@ -225,8 +225,9 @@ fn was_done(catalog: &twofold_proto::message::Catalog, change: &CatalogChange, c
             code == ErrorCode::TableExists && catalog.view(&view.name) == Some(view)
         }
         CatalogChange::DropView(name) => code == ErrorCode::NoSuchTable && catalog.view(name).is_none(),
-        CatalogChange::TruncateTable(_) | CatalogChange::EndBuild { .. } | CatalogChange::Advance { .. } => {
-            false
-        }
+        CatalogChange::TruncateTable(_)
+        | CatalogChange::AddParts(_)
+        | CatalogChange::EndBuild { .. }
+        | CatalogChange::Advance { .. } => false,
     }
 }

@@ -311,6 +311,9 @@ impl Client {
             *self.retried.entry(error.code).or_default() += 1;
             return self.wait(slot, Some(error));
         }
+        if error.code == ErrorCode::RowTooLarge && self.repeat_as_job(slot, state) {
+            return;
+        }
         self.conclude_failed(slot, error, operation, state);
     }
 

@@ -11,6 +11,7 @@
 //! | `queries` | steps of query scans |
 //! | `snapshots` | opening snapshots, and the routes of their reads |
 //! | `transactions` | transactions in one request, and interactive ones |
+//! | `large` | requests with large values, which take several requests of their own |
 //! | `outcome` | what became of a commit whose answer was lost |
 //! | `durable` | commits that are answered once they are on all disks |
 //! | `session` | numbers of transactions and commits, and the mark |
@@ -38,6 +39,7 @@ mod cluster;
 mod dispatch;
 mod durable;
 mod inspect;
+mod large;
 mod operations;
 mod outcome;
 mod queries;
@@ -78,12 +80,14 @@ use catalog::Change;
 use cluster::{Peer, Routes};
 use durable::Held;
 use inspect::Inspections;
+use large::Jobs;
 use operations::{Batches, UnsentReads};
 use ranges::Ranges;
 use session::Session;
 use snapshots::Snapshots;
 use transactions::Interactive;
 
+pub use large::LARGE_REQUEST_BYTES_MAX;
 pub use replies::Replies;
 
 /// How long a request is tried if it does not say.
@@ -155,7 +159,7 @@ pub enum Input<'a> {
     Link(LinkInput<'a>),
     /// A frontend asks; answered with one [`Effect::Answer`].
     Submit {
-        /// Comes back with the answer.
+        /// Comes back with the answer. Tokens and handles from 2^63 to 2^63 + 2^48 are the client's own.
         token: u64,
         /// What it asks.
         request: Request,
@@ -242,6 +246,10 @@ counters! {
     results_lost;
     /// Snapshots opened; requests that arrive together share one
     snapshots;
+    /// Requests that read or wrote values stored in parts, or tried to
+    large_requests;
+    /// Reads that were repeated in a snapshot, because their large value was replaced meanwhile
+    large_rereads;
     /// Membership views adopted
     views;
     /// Links re-established after a worker dropped them
@@ -284,6 +292,7 @@ pub struct Client {
     held: Held,
     /// By the frontend's handle.
     transactions: BTreeMap<u64, Interactive>,
+    jobs: Jobs,
     changes: BTreeMap<u32, Change>,
     next_change: u32,
     inspections: Inspections,
@@ -343,6 +352,7 @@ impl Client {
             unsent_reads: UnsentReads::default(),
             held: Held::default(),
             transactions: BTreeMap::new(),
+            jobs: Jobs::default(),
             changes: BTreeMap::new(),
             next_change: 0,
             inspections: Inspections::default(),
@@ -431,6 +441,7 @@ impl Client {
             && self.changes.is_empty()
             && self.transactions.is_empty()
             && self.snapshots.len() == 0
+            && self.jobs.is_empty()
     }
 
     /// Microseconds since 1970.
@@ -480,6 +491,9 @@ impl Client {
     }
 
     fn answer(&mut self, token: u64, answer: Answer) {
+        if self.jobs.has_asked(token) {
+            return self.jobs.deliver(token, answer);
+        }
         self.counters.answered += 1;
         self.effects.push(Effect::Answer { token, answer });
     }
@@ -503,6 +517,11 @@ impl Client {
             },
             request => (Within::Nothing, request),
         };
+        self.submit_within(token, request, within);
+    }
+
+    #[inline]
+    fn submit_within(&mut self, token: u64, request: Request, within: Within) {
         match request {
             Request::Within(..) => unreachable!("`resolve` refuses nested scopes"),
             Request::OpenSnapshot { handle, tables, is_exact } => {
@@ -547,6 +566,7 @@ impl Client {
         if self.idle_at <= self.now {
             self.forget_idle();
         }
+        self.jobs.wake(self.now);
         self.tick_snapshots();
         self.tick_mark();
         self.ask_durable();
@@ -561,6 +581,7 @@ impl Client {
             || !self.changes.is_empty()
             || !self.inspections.is_empty()
             || self.snapshots.is_opening()
+            || !self.jobs.is_empty()
         {
             return;
         }
@@ -590,6 +611,7 @@ impl Machine for Client {
                 self.submit_single(token, durability, &operation)
             }
             Input::Abandon { handle } => {
+                self.jobs.abandon(handle);
                 self.abandon(handle);
                 self.close_snapshot(handle);
             }
@@ -599,6 +621,7 @@ impl Machine for Client {
                 self.tell_serves();
             }
         }
+        self.run_jobs();
         if !self.replies.is_empty() {
             let empty = Replies::like(&self.replies);
             let replies = std::mem::replace(&mut self.replies, empty);
@@ -619,6 +642,7 @@ impl Machine for Client {
         let due =
             waiting.min(changes).min(self.next_sweep).min(self.idle_at).min(self.mark_at).min(self.flush_at);
         let due = due.min(self.held.due()).min(self.inspections.due()).min(self.snapshots.due());
+        let due = due.min(self.jobs.due());
         (due != NEVER).then_some(due)
     }
 

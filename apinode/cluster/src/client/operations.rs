@@ -11,7 +11,7 @@ use twofold_proto::{
     limits::{KEY_BYTES_MAX, REQUEST_OPERATIONS_MAX, TRANSACTION_BYTES_MAX},
     links::LinkId,
     message::{self, ScanConf, TransactionState},
-    operation::{BodyRef, LockMode, OPERATION_BODY_MAX, OperationKind, OperationRef},
+    operation::{BodyRef, LockMode, OPERATION_BODY_MAX, OperationKind, OperationRef, ResultCode},
     wire::{Malformed, Reader, Writer},
 };
 
@@ -31,6 +31,9 @@ struct Batch {
     /// What the results may have in bytes.
     bytes_max: usize,
     left: u16,
+    /// The encoded operations that involve large values, by position. A job completes them after the others.
+    deferred: Vec<(u16, Vec<u8>)>,
+    terms: (Terms, Durability),
 }
 
 /// Independent requests by slot.
@@ -69,9 +72,9 @@ impl Batches {
     }
 
     /// Fills in a result. Returns the batch when it was the last.
-    fn fill(&mut self, slot: u32, operation: u16, result: Result<&[u8], Failure>) -> Option<(u64, Results)> {
-        let place = &mut self.slots[slot as usize];
-        let batch = place.as_mut().expect("a batch stays until its last operation is answered");
+    fn fill(&mut self, slot: u32, operation: u16, result: Result<&[u8], Failure>) -> Option<Batch> {
+        let batch = self.slots[slot as usize].as_mut();
+        let batch = batch.expect("a batch stays until its last operation is answered");
         match result {
             Ok(bytes) => {
                 self.bytes += bytes.len();
@@ -79,11 +82,20 @@ impl Batches {
             }
             Err(failure) => batch.results.fail(operation.into(), failure),
         }
-        batch.left -= 1;
-        let done = place.take_if(|batch| batch.left == 0)?;
+        self.count_down(slot)
+    }
+
+    fn get_mut(&mut self, slot: u32) -> &mut Batch {
+        self.slots[slot as usize].as_mut().expect("a batch stays until its last operation is answered")
+    }
+
+    #[inline]
+    fn count_down(&mut self, slot: u32) -> Option<Batch> {
+        self.get_mut(slot).left -= 1;
+        let done = self.slots[slot as usize].take_if(|batch| batch.left == 0)?;
         self.free.push(slot);
         self.bytes -= done.results.bytes();
-        Some((done.token, done.results))
+        Some(done)
     }
 
     /// Whether a result of so many bytes fits its batch.
@@ -240,7 +252,7 @@ impl Client {
         options: &Options,
         within: Within,
     ) {
-        if let Err(error) = check_operations(operations) {
+        if let Err(error) = self.check_request(operations) {
             return self.answer_error(token, error);
         }
         let results = Results::new(operations.count.into());
@@ -249,10 +261,16 @@ impl Client {
         }
         let terms = self.terms(options.deadline, within);
         let bytes_max = options.result_bytes.unwrap_or(TRANSACTION_BYTES_MAX);
-        let batch = self.batches.insert(Batch { token, results, bytes_max, left: operations.count });
-        for (index, operation) in read_operations(operations).enumerate() {
-            let owner = Owner::Part { batch, operation: index as u16 };
-            let operation = operation.expect("checked above");
+        let (left, deferred, for_job) = (operations.count, Vec::new(), (terms, options.durability));
+        let batch = self.batches.insert(Batch { token, results, bytes_max, left, deferred, terms: for_job });
+        let mut reader = Reader::new(&operations.bytes, "operations");
+        for index in 0..operations.count {
+            let (owner, before) = (Owner::Part { batch, operation: index }, reader.rest());
+            let operation = OperationRef::parse_large(&mut reader).expect("checked above");
+            if operation.body.len() > OPERATION_BODY_MAX && !matches!(within, Within::Snapshot(_)) {
+                self.defer(batch, index, before[..size(&operation)].to_vec());
+                continue;
+            }
             let begun = match operation.writes() {
                 true => self.operate(owner, terms, options.durability, &operation).map(drop),
                 false => self.read(owner, terms, &operation),
@@ -261,6 +279,22 @@ impl Client {
                 self.tell_operation(owner, Err(error.into()));
             }
         }
+    }
+
+    /// Leaves an encoded operation of a batch to a job.
+    fn defer(&mut self, batch: u32, operation: u16, bytes: Vec<u8>) {
+        self.batches.get_mut(batch).deferred.push((operation, bytes));
+        if let Some(done) = self.batches.count_down(batch) {
+            self.end_batch(done);
+        }
+    }
+
+    fn end_batch(&mut self, Batch { token, results, mut deferred, terms, .. }: Batch) {
+        if deferred.is_empty() {
+            return self.answer(token, Answer::Operations(results));
+        }
+        deferred.sort_unstable_by_key(|(operation, _)| *operation);
+        self.start_independent_job(token, terms, deferred, results);
     }
 
     /// Tells who submitted an operation.
@@ -273,8 +307,8 @@ impl Client {
                 self.replies.push(token, result);
             }
             Owner::Part { batch, operation } => {
-                if let Some((token, results)) = self.batches.fill(batch, operation, result) {
-                    self.answer(token, Answer::Operations(results));
+                if let Some(done) = self.batches.fill(batch, operation, result) {
+                    self.end_batch(done);
                 }
             }
             Owner::Request(token) => panic!("request {token} is no single operation"),
@@ -300,10 +334,10 @@ impl Client {
         }
         let (owner, sharers) = self.calls.take_owners(request);
         for &owner in &sharers {
-            self.tell_done(owner, result);
+            self.tell_done(request, owner, result);
         }
         self.calls.put_back(request, sharers);
-        self.tell_done(owner, result);
+        self.tell_done(request, owner, result);
         self.release(request);
         Ok(())
     }
@@ -360,7 +394,14 @@ impl Client {
 
     /// Answers an operation that has written nothing. It fails if there is no room for its result.
     #[inline]
-    fn tell_done(&mut self, owner: Owner, result: &[u8]) {
+    fn tell_done(&mut self, slot: u32, owner: Owner, result: &[u8]) {
+        if result.first() == Some(&(ResultCode::RowTooBig as u8))
+            && let Owner::Part { batch, operation } = owner
+            && let token = self.batches.get_mut(batch).token
+            && self.may_start_job(token)
+        {
+            return self.defer(batch, operation, self.calls.get(slot).body.clone());
+        }
         let result = self.room_in_batch(owner, result).map(|()| result).map_err(Failure::from);
         self.tell_operation(owner, result);
     }

@@ -25,7 +25,8 @@ use crate::request::{
 use super::{
     Client, DEFAULT_DEADLINE, LOCK_ANSWER_TIME, NEVER,
     calls::{Owner, Stage, Statement, Terms, Within, Work},
-    operations::{SMALL_RESULT, check_operations, read_operations},
+    large::needs_job,
+    operations::{SMALL_RESULT, read_operations},
 };
 
 /// How far an attempt may lie back to which a retry refers.
@@ -117,11 +118,20 @@ impl Client {
         options: &Options,
         within: Within,
     ) {
-        let checked = check_operations(&operations).and_then(|()| self.partitions());
+        let checked = self.check_request(&operations).and_then(|()| self.partitions());
         let partitions = match checked {
             Ok(partitions) => partitions,
             Err(error) => return self.answer_error(token, error),
         };
+        if needs_job(&operations) {
+            let terms = (self.terms(options.deadline, within), options.durability);
+            return self.start_transaction_job(
+                token,
+                terms,
+                operations,
+                Begin { isolation, timestamp: None },
+            );
+        }
         let hint = options.hint.map(|hash| hash.partition(partitions));
         let Some(partition) = coordinating(&operations, hint, partitions) else {
             return self.answer_empty(token, TransactionState::Committed, self.timestamp());
@@ -175,14 +185,20 @@ impl Client {
     }
 
     /// Answers a statement that needed nobody.
-    fn answer_empty(&mut self, token: u64, state: TransactionState, timestamp: u64) {
+    pub(super) fn answer_empty(&mut self, token: u64, state: TransactionState, timestamp: u64) {
         let (epoch, results) = (self.epoch, Results::new(0));
         self.answer(token, Answer::Statement { state, epoch, token: None, timestamp, results });
     }
 
     pub(super) fn submit_statement(&mut self, token: u64, statement: request::Statement, within: Within) {
+        let statement = match self.jobs.is_empty() {
+            true => Some(statement),
+            false => self.queue_behind_job(token, within, statement),
+        };
+        let Some(statement) = statement else { return };
         let handle = statement.handle;
-        let checked = check_operations(&statement.operations)
+        let checked = self
+            .check_request(&statement.operations)
             .and_then(|()| self.begin_interactive(handle, statement.begin, &statement.options));
         if let Err(error) = checked {
             return self.refuse_statement(token, &statement, error);
@@ -332,8 +348,28 @@ impl Client {
         };
     }
 
+    /// Takes the statements that wait for the one under way.
+    pub(super) fn take_queue(&mut self, handle: u64) -> VecDeque<(u64, Terms, request::Statement)> {
+        std::mem::take(&mut self.transactions.get_mut(&handle).expect("it has a statement").queue)
+    }
+
+    /// Hands a statement with large values to a job. That begins the transaction anew if no coordinator knows it yet.
+    fn start_large_statement(&mut self, token: u64, terms: Terms, statement: request::Statement) {
+        let later = self.take_queue(statement.handle);
+        let Interactive { token: known, serializable, timestamp, .. } = self.transactions[&statement.handle];
+        let isolation = if serializable { Isolation::Serializable } else { Isolation::ReadCommitted };
+        let begin = known.is_none().then_some(Begin { isolation, timestamp: Some(timestamp) });
+        if begin.is_some() {
+            self.transactions.remove(&statement.handle);
+        }
+        self.start_statement_job(token, terms, request::Statement { begin, ..statement }, later);
+    }
+
     /// Sends a statement, or answers it if there is nothing to send.
     fn start_statement(&mut self, token: u64, terms: Terms, statement: request::Statement) {
+        if needs_job(&statement.operations) && statement.end != End::Rollback {
+            return self.start_large_statement(token, terms, statement);
+        }
         let request::Statement { handle, number, undo, mut operations, end, options, .. } = statement;
         let partitions = self.partitions().expect("known since the transaction began");
         let interactive = self.transactions.get(&handle).expect("it has a statement");

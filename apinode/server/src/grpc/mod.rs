@@ -30,7 +30,6 @@ use twofold_apinode::{
 use twofold_grpc::v1::{self as pb, twofold_server};
 use twofold_proto::{
     error::{Error, ErrorCode},
-    limits::MESSAGE_BYTES_MAX,
     message::{CatalogChange, Outcome, Status as TransactionStatus, TransactionState},
 };
 
@@ -85,7 +84,7 @@ pub async fn services(
     let (queries, calls) = (Queries::new(statements, handle.clone()), Calls::default());
     let service =
         twofold_server::TwofoldServer::new(Twofold { handle: handle.clone(), queries, calls: calls.clone() })
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_decoding_message_size(twofold_grpc::codec::REQUEST_BYTES_MAX)
             .max_encoding_message_size(usize::MAX);
     let reflection = || {
         tonic_reflection::server::Builder::configure()

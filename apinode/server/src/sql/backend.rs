@@ -25,8 +25,9 @@ use twofold_client::{handle::Handle, query::QueryScan, scan::Steps};
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{TableId, TableSet},
+    limits::LARGE_ROW_BYTES_MAX,
     message::WhenLocked,
-    operation::Operation,
+    operation::{LARGE_OPERATION_BODY_MAX, Operation},
     schema::Schema,
 };
 
@@ -131,6 +132,10 @@ impl Backend for Runner {
         route: Route,
     ) -> Pending<'a, Result<Results, Failure>> {
         Box::pin(async move {
+            if operations.iter().any(|operation| operation.body_bytes() > LARGE_OPERATION_BODY_MAX) {
+                let text = format!("the values of a row exceed {LARGE_ROW_BYTES_MAX} bytes");
+                return Err(Error::new(ErrorCode::RowTooLarge, text).into());
+            }
             let (end, when_locked) = match route {
                 Route::Independent => (None, WhenLocked::Wait),
                 Route::Transaction(end) => (Some(end), WhenLocked::Wait),

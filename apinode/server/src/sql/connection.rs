@@ -44,7 +44,7 @@ use super::{
 const LOGIN_TIME: Duration = Duration::from_secs(10);
 /// How long, and how much, is read of a client that was told that it cannot go on.
 const DRAIN_TIME: Duration = Duration::from_secs(2);
-const DRAIN_BYTES: usize = 64 << 20;
+const DRAIN_BYTES: usize = 2 * PACKET_MAX;
 
 /// What is to be run: a text, or the prepared statement of a number.
 enum Asked<'q> {

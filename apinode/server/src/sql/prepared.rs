@@ -18,7 +18,7 @@ use super::cursor::Cursor;
 
 /// Prepared statements of a connection, and bytes of their texts and of values that were sent ahead.
 const STATEMENTS_MAX: usize = 16_382;
-const BYTES_MAX: usize = 2 * PACKET_MAX;
+const BYTES_MAX: usize = PACKET_MAX;
 
 /// A prepared statement.
 #[derive(Debug)]

@@ -69,7 +69,11 @@ impl Binder<'_> {
         }
         let schema =
             Schema::new(renamed).map_err(|invalid| SqlError::new(codes::UNKNOWN_ERROR, invalid.0))?;
-        let table = BoundTable::new(view.table.name.clone(), alias.or(Some(name.table)), Arc::new(schema));
+        let table = BoundTable::new(
+            view.table.name.clone(),
+            alias.or(Some(name.table)),
+            Arc::new(schema.with_parts(view.table.schema.parts())),
+        );
         self.written_view.replace(Some(view));
         Ok(table)
     }

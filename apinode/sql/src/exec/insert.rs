@@ -369,7 +369,7 @@ fn evaluate(row: &[Option<Expr>], kept: &mut Kept, context: &Context<'_>) -> Res
     let value = |expr: &Option<Expr>| {
         let Some(expr) = expr else { return Ok(None) };
         let value = expr.evaluate(&[], context)?;
-        kept.more(value.bytes())?;
+        kept.more_for(&value)?;
         Ok(Some(value))
     };
     row.iter().map(value).collect()

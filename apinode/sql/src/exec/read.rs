@@ -24,6 +24,7 @@ use super::{
     Env, Flow, IndexScan, Sink,
     isolation::{Extent, ReadMode},
     rows::{all_hold, pick},
+    scan::may_read_parts,
     transaction::{LARGE_REQUEST_ROWS, lock_failed},
 };
 use crate::{
@@ -174,6 +175,11 @@ pub(super) fn decode(
     batch.try_push(datums.chain(extra.map(Ok))).map(|()| true)
 }
 
+/// Whether a read has failed only because its rows are too large for one reply. `in_transaction` is the state before it.
+fn needs_fewer_rows(error: &SqlError, in_transaction: bool, env: &Env<'_>) -> bool {
+    error.code == codes::TRANSACTION_TOO_LARGE && env.in_transaction() == in_transaction
+}
+
 /// The columns of all these lists, ascending.
 fn union_of(lists: &[&[u16]]) -> Vec<u16> {
     let mut columns = lists.concat();
@@ -222,7 +228,12 @@ struct Moves {
 impl<'e> Reader<'e> {
     pub async fn run(mut self, path: Path, env: &mut Env<'e>, sink: &mut dyn Sink<'e>) -> Flow {
         let is_consistent = !self.locks && env.is_consistent();
-        let may_skip = is_consistent && env.may_skip_snapshot(path.extent(&self.scan.table.schema, env));
+        // A scan reads each large value after the reply that has its row.
+        let is_one_reply = matches!(path, Path::Unique(_))
+            || matches!(&path, Path::Keys(keys) if keys.len() <= 1)
+            || !may_read_parts(self.scan);
+        let may_skip =
+            is_consistent && is_one_reply && env.may_skip_snapshot(path.extent(&self.scan.table.schema, env));
         if is_consistent && !may_skip {
             self.mode.snapshot = Some(env.snapshot().await?);
         }
@@ -275,12 +286,7 @@ impl<'e> Reader<'e> {
             let some = &keys[done..keys.len().min(done + wanted.max(1))];
             let in_transaction = env.in_transaction();
             let results = match env.read_keys(&table.schema, some, columns, &self.mode).await {
-                // The rows may be too large for one reply.
-                Err(error)
-                    if error.code == codes::TRANSACTION_TOO_LARGE
-                        && some.len() > 1
-                        && env.in_transaction() == in_transaction =>
-                {
+                Err(error) if some.len() > 1 && needs_fewer_rows(&error, in_transaction, env) => {
                     most = some.len().div_ceil(4);
                     continue;
                 }
@@ -327,11 +333,19 @@ impl<'e> Reader<'e> {
 
     async fn by_entries(&mut self, unique: Unique, env: &mut Env<'e>, sink: &mut dyn Sink<'e>) -> Flow {
         let Scan { table, read, .. } = self.scan;
-        for entries in unique.entries.chunks(KEYS_AT_ONCE) {
+        let (mut left, mut most) = (&unique.entries[..], KEYS_AT_ONCE);
+        while !left.is_empty() {
+            let (entries, in_transaction) = (&left[..most.min(left.len())], env.in_transaction());
+            let rows = match env.read_unique(table, unique.index, entries.to_vec(), read, &self.mode).await {
+                Err(error) if entries.len() > 1 && needs_fewer_rows(&error, in_transaction, env) => {
+                    most = entries.len().div_ceil(4);
+                    continue;
+                }
+                rows => rows?,
+            };
+            left = &left[entries.len()..];
             let mut batch = self.new_batch(entries.len());
-            for (key, mut row) in
-                env.read_unique(table, unique.index, entries.to_vec(), read, &self.mode).await?
-            {
+            for (key, mut row) in rows {
                 batch.push(
                     read.iter()
                         .map(|column| std::mem::take(&mut row[usize::from(*column)]))
@@ -440,6 +454,7 @@ impl<'e> Reader<'e> {
                 let least = if repeat.is_some() && !self.is_filtered { TRIAL_ROWS_MIN } else { 1 };
                 step = self.rows.map_or(0, |rows| rows.max(4 * step).clamp(least, u32::MAX.into()));
                 let Some(results) = replies.next(step as u32).await? else { break };
+                env.allow_for(&results);
                 let found = self.found(&results, &columns, mark.is_some(), &moves, env)?;
                 if let Some(scan) = repeat.take()
                     && !replies.is_finished()

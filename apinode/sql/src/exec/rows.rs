@@ -39,7 +39,7 @@ pub(super) fn evaluate_into<'x>(
             other => other.evaluate(row, context)?,
         };
         if value.as_bytes().is_some_and(|bytes| bytes.len() >= LARGE_VALUE_BYTES) {
-            memory.get_or_insert_with(|| context.keep()).more(value.bytes())?;
+            memory.get_or_insert_with(|| context.keep()).more_for(&value)?;
         }
         values.push(value);
     }

@@ -66,6 +66,7 @@ pub(super) fn open<'e>(
     let can_query = !locks
         && env.backend.cluster().has_query_scans
         && !env.may_have_written(scan.table.schema.id)
+        && !may_read_parts(scan)
         && Program::can_return(scan.read.iter().map(|column| scan.table.sql_type((*column).into())));
     let way = find_way(scan, env, &demand, can_query, locks)?;
     let mut conditions = FilterBuilder::new();
@@ -121,6 +122,13 @@ pub(super) fn open<'e>(
         mode: env.latest(scan),
     };
     Ok(Opened::new(async move |env, sink| reader.run(path, env, sink).await).sorted(sorted))
+}
+
+/// Whether a scan may meet values that are stored in parts, which a query scan cannot read.
+pub(super) fn may_read_parts(scan: &Scan) -> bool {
+    let schema = &scan.table.schema;
+    schema.parts().is_some()
+        && scan.read.iter().any(|column| schema.columns[usize::from(*column)].column_type.is_large())
 }
 
 fn find_way(

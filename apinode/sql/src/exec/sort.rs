@@ -103,6 +103,8 @@ pub(super) struct Sorter {
     threshold: Option<Vec<Datum>>,
     unsorted: Batch,
     unsorted_bytes: usize,
+    /// The bytes of the largest row. A merge holds a row of each run, so it takes fewer runs if rows are large.
+    row_bytes_max: usize,
     /// The size at which `unsorted` becomes a run. Only runs are charged to the statement.
     run_bytes: usize,
     /// The runs on disk hold earlier rows than those in memory.
@@ -120,6 +122,7 @@ impl Sorter {
             threshold: None,
             unsorted: Batch::new(width),
             unsorted_bytes: 0,
+            row_bytes_max: 1,
             run_bytes: (4 * BATCH_BYTES).min(env.context.keep().limit() / 4),
             on_disk: Vec::new(),
             in_memory: Vec::new(),
@@ -138,7 +141,9 @@ impl Sorter {
             self.unsorted.truncate(self.unsorted.len() - 1);
             return false;
         }
-        self.unsorted_bytes += row.iter().map(Datum::bytes).sum::<usize>();
+        let bytes = row.iter().map(Datum::bytes).sum::<usize>();
+        (self.unsorted_bytes, self.row_bytes_max) =
+            (self.unsorted_bytes + bytes, self.row_bytes_max.max(bytes));
         self.unsorted.len() >= RUN_ROWS || self.unsorted_bytes >= self.run_bytes
     }
 
@@ -195,11 +200,12 @@ impl Sorter {
         }
         let last = self.take_sorted(self.unsorted.width());
         let mut runs = std::mem::take(&mut self.on_disk);
-        while runs.len() > MERGE_WIDTH {
+        let merge_width = (self.memory.limit() / self.row_bytes_max).clamp(2, MERGE_WIDTH);
+        while runs.len() > merge_width {
             let mut shorter = std::mem::take(&mut runs).into_iter().peekable();
             while shorter.peek().is_some() {
                 runs.push(
-                    Box::pin(self.merge_to_disk(shorter.by_ref().take(MERGE_WIDTH).collect(), env)).await?,
+                    Box::pin(self.merge_to_disk(shorter.by_ref().take(merge_width).collect(), env)).await?,
                 );
             }
         }

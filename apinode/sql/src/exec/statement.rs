@@ -140,7 +140,7 @@ async fn run_subqueries<'e>(
             return Ok(false);
         };
         if let GivenValue::Value(value) = &answer {
-            memory.more(value.bytes())?;
+            memory.more_for(&value)?;
         }
         env.context.given[subquery.slot] = answer;
     }
@@ -182,7 +182,8 @@ async fn plan(
         facts.statistics.insert(id, sample::current(table, backend).await?);
         let is_hidden =
             locks_all || backend.transaction().is_some_and(|open| open.written.may_include(id, None));
-        facts.remote.extend((backend.cluster().has_query_scans && !is_hidden).then_some(id));
+        let can_query = backend.cluster().has_query_scans && table.schema.parts().is_none();
+        facts.remote.extend((can_query && !is_hidden).then_some(id));
     }
     let query = Rc::new(query.optimized(&facts, &scratch)?.0);
     if is_reusable && !footprint.has_locking_reads {

@@ -5,7 +5,7 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     failure::Failure,
     ids::TableId,
-    limits::TRANSACTION_BYTES_MAX,
+    limits::{ROW_BYTES_MAX, TRANSACTION_BYTES_MAX},
     message::WhenLocked,
     operation::{
         Change, Columns, LockMode, Operation, OperationKind, OperationRef, Refusal, ResultCode, ResultRef,
@@ -90,12 +90,10 @@ impl Env<'_> {
 
     /// Writes in the open transaction, in as many requests as their size requires.
     pub(super) async fn put(&mut self, table: &BoundTable, operations: &[Operation]) -> Result<(), SqlError> {
-        let (mut start, mut bytes, mut encoded) = (0, 0, Vec::new());
+        let (mut start, mut bytes) = (0, 0);
         for end in 1..=operations.len() {
             if end < operations.len() {
-                encoded.clear();
-                operations[end - 1].encode(&mut encoded);
-                bytes += encoded.len();
+                bytes += operations[end - 1].key.len() + operations[end - 1].body_bytes();
                 if bytes < REQUEST_BYTES && end - start < LARGE_REQUEST_ROWS {
                     continue;
                 }
@@ -183,7 +181,16 @@ impl Env<'_> {
         if let Some(failure) = results.iter().find_map(Result::err) {
             return Err(failure.into());
         }
+        self.allow_for(&results);
         Ok(results)
+    }
+
+    /// Makes room in the statement's memory for the largest of these rows.
+    #[inline]
+    pub(super) fn allow_for(&self, rows: &Results) {
+        if rows.bytes() > ROW_BYTES_MAX {
+            self.context.keep().allow_for(rows.iter().flatten().map(<[u8]>::len).max().unwrap_or(0));
+        }
     }
 
     /// Likewise, as the keys that exist with rows of the table's full width.
@@ -266,7 +273,7 @@ pub(super) fn refused(table: &BoundTable, operation: &Operation, code: ResultCod
 /// A sum does not fit its column: as MySQL has it, either it does not fit the type that sums have, or not the column.
 fn out_of_range(table: &BoundTable, operation: &Operation) -> SqlError {
     let bytes = operation.to_bytes();
-    let parsed = OperationRef::parse(&mut Reader::new(&bytes, "operation"));
+    let parsed = OperationRef::parse_large(&mut Reader::new(&bytes, "operation"));
     let body = parsed.as_ref().ok().and_then(|parsed| parsed.parse_body().ok());
     let mut changes = body.and_then(|body| body.assignments).unwrap_or_default().iter().flatten();
     let sum = changes.find_map(|assignment| match assignment.change {

@@ -73,7 +73,7 @@ impl<'e> Windows<'e> {
         let mut memory = env.context.keep();
         for function in &mut self.functions {
             let value = function.value(env, &mut self.partition).await?;
-            memory.more(value.bytes())?;
+            memory.more_for(&value)?;
             values.push(value);
         }
         Ok(())

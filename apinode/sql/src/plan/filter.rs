@@ -41,10 +41,14 @@ pub fn push(
     context: &Context<'_>,
     builder: &mut FilterBuilder,
 ) -> Result<Pushed, SqlError> {
-    match filter {
-        None => Ok(Pushed::All),
-        Some(filter) => conjunction(table, filter.conjuncts(), context, builder, DEPTH_MAX),
+    let Some(filter) = filter else { return Ok(Pushed::All) };
+    let pushed = conjunction(table, filter.conjuncts(), context, builder, DEPTH_MAX)?;
+    // Comparisons with large values would not fit a request.
+    if builder.filter().0.len() > twofold_proto::limits::ROW_BYTES_MAX {
+        *builder = FilterBuilder::new();
+        return Ok(Pushed::Nothing);
     }
+    Ok(pushed)
 }
 
 fn conjunction(

@@ -5,7 +5,9 @@
 
 use twofold_expr::program::{Limits, Pushed, Runner};
 use twofold_proto::{
+    error::{Error, ErrorCode},
     ids::PartitionId,
+    large::IN_PARTS,
     limits::{QUERY_EFFORT_MAX, QUERY_REPLY_BYTES},
     message::{QueryConf, QueryReq},
     schema::Schema,
@@ -102,7 +104,15 @@ impl Worker {
         // A step that has used up its allowance is the last of this iteration.
         self.query_scans.work +=
             if runner.work() >= limits.work { QUERY_EFFORT_MAX.into() } else { runner.work() };
-        let (finished, cursor) = match pushed.map_err(malformed)? {
+        // Clients read large values by plain scans, once they know that the table has any.
+        let unreadable = |error: Malformed| match error {
+            IN_PARTS => Refusal(
+                request.target,
+                Error::new(ErrorCode::StaleSchema, "a table has received its first large value"),
+            ),
+            other => malformed(other),
+        };
+        let (finished, cursor) = match pushed.map_err(unreadable)? {
             Pushed::Done => (stop.finished, cursor(&stop.position, &[])),
             Pushed::Paused(paused) => (stop.finished, cursor(&stop.position, &paused)),
             Pushed::Failed => (request.source.items(), Vec::new()),

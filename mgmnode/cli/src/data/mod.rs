@@ -19,7 +19,7 @@ use crate::{
 pub type Client = TwofoldClient<Channel>;
 
 /// Rows may be large, and a scan's answer holds many.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+const ANSWER_BYTES_MAX: usize = 512 << 20;
 /// An API node answers sooner than that, if need be that it could not do it in time.
 const PATIENCE: Duration = Duration::from_secs(60);
 

@@ -9,6 +9,7 @@ mod disk;
 mod failover;
 mod grpc;
 mod kills;
+mod large_values;
 mod many;
 mod metrics;
 mod network;

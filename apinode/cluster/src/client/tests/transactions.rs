@@ -618,3 +618,51 @@ fn an_age_that_no_attempt_can_have_is_brought_into_bounds() {
         assert_eq!(age / 60_000_000, minutes, "{given}");
     }
 }
+
+/// Statement 2 of an open transaction is refused for a large value, while statement 3 waits.
+fn refused_for_a_large_value() -> Net {
+    let mut net = open();
+    net.client.cluster_version = ClusterVersion::V7;
+    net.submit(2, Request::Statement(statement(2, &[write(0)], End::Stay)));
+    net.submit(3, Request::Statement(statement(3, &[read(0)], End::Stay)));
+    let sent = net.one_statement(11);
+    refuse(&mut net, 11, sent.request, Open, ErrorCode::RowTooLarge);
+    assert_eq!(net.answers(), []);
+    net
+}
+
+#[test]
+fn later_statements_wait_for_a_job_even_if_it_fails() {
+    let mut net = refused_for_a_large_value();
+    net.submit(4, Request::Statement(statement(4, &[], End::Commit)));
+    let again = net.one_statement(11);
+    assert_eq!((again.statement, again.flags), (2, 0));
+    refuse(&mut net, 11, again.request, Open, ErrorCode::RowTooLarge);
+    let undo = net.one_statement(11);
+    assert_eq!((undo.statement, undo.flags, undo.operations), (2, UNDO, 0));
+    conf(&mut net, 11, undo.request, Open, &[]);
+    let failure = net.failure();
+    assert_eq!((failure.error.code, failure.state), (ErrorCode::RowTooLarge, Open));
+
+    let third = net.one_statement(11);
+    assert_eq!(third.statement, 3);
+    conf(&mut net, 11, third.request, Open, &[b"three"]);
+    assert_eq!(net.one_statement(11).flags, COMMIT);
+}
+
+#[test]
+fn abandoning_a_transaction_ends_its_job() {
+    let mut net = refused_for_a_large_value();
+    let again = net.one_statement(11);
+    net.step(Input::Abandon { handle: 50 });
+    let answers = net.answers();
+    assert_eq!(answers.iter().map(|(token, _)| *token).collect::<Vec<_>>(), [2, 3]);
+    assert!(
+        answers
+            .iter()
+            .all(|(_, answer)| matches!(answer, Answer::Failed(failure) if failure.state == Aborted))
+    );
+    net.one(11, Kind::CancelOrd);
+    refuse(&mut net, 11, again.request, Aborted, ErrorCode::Timeout);
+    assert!(net.client.is_idle());
+}

@@ -1,5 +1,4 @@
-use proptest::prelude::*;
-use twofold_proto::{
+use crate::{
     filter::{Comparison, FilterBuilder},
     ids::{Epoch, TableId},
     operation::{Columns, Operation, ResultRef},
@@ -8,6 +7,7 @@ use twofold_proto::{
     value::Value,
     wire::Reader,
 };
+use proptest::prelude::*;
 
 use super::*;
 
