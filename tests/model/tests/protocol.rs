@@ -195,3 +195,20 @@ fn a_query_scan_returns_each_row_once_and_needs_every_rule() {
         assert!(check(Some(rule)).discovery(property).is_some(), "{rule:?}");
     }
 }
+
+#[test]
+fn a_large_value_is_read_whole_and_needs_every_rule() {
+    use stateright::{Checker, Model};
+    use twofold_model::large_value::{LargeValue, Rule};
+
+    let check = |rule| LargeValue(rule).checker().spawn_bfs().join();
+    check(None).assert_properties();
+    for (rule, property) in [
+        (Rule::NewReference, "a value is read whole"),
+        (Rule::RereadInSnapshot, "a value is read whole"),
+        (Rule::DeleteReplacedParts, "exactly the parts of the row's reference exist"),
+        (Rule::UndoParts, "exactly the parts of the row's reference exist"),
+    ] {
+        assert!(check(Some(rule)).discovery(property).is_some(), "{rule:?}");
+    }
+}

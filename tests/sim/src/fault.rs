@@ -8,10 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use twofold_datanode::{
-    node::Node,
-    worker::{Pace, Worker},
-};
+use twofold_datanode::{node::Node, worker::Worker};
 use twofold_mgmnode::node::ManagementNode;
 use twofold_proto::{
     ids::{Incarnation, NodeId},
@@ -66,6 +63,8 @@ pub struct Faults {
     clocks_set: u64,
     /// Above all, the register is lost with the last of a group.
     strand: bool,
+    /// Whether the first faults are orderly shutdowns.
+    stops: bool,
     /// Above all, data nodes are cut off from management nodes alone.
     silence: bool,
     /// An operator upgrades the cluster between faults.
@@ -113,7 +112,8 @@ impl Faults {
             profile: scenario.profile,
             settings: apart(!scenario.seed),
             steps: apart(scenario.seed.rotate_left(32)),
-            slices: (scenario.speed.pace != Pace::default()).then(|| Random::new(scenario.seed ^ 0x511ce)),
+            slices: (scenario.speed.pace != crate::world::Speed::default().pace)
+                .then(|| Random::new(scenario.seed ^ 0x511ce)),
             happened: BTreeMap::new(),
             tried: 0,
             peace: BTreeMap::new(),
@@ -123,6 +123,7 @@ impl Faults {
             all_to_die: false,
             clocks_set: 0,
             strand: scenario.strand,
+            stops: scenario.mutation == Some(twofold_datanode::mutation::Mutation::HideSealedEpochs),
             silence: scenario.silence,
             upgrade: scenario.is_upgrade(),
             last: None,
@@ -172,6 +173,7 @@ impl Faults {
             Profile::Loss if self.leave_alone && choice < 90 => self
                 .lose_sources(world)
                 .or_else(|| are_all_up(world).then(|| self.kill_data(world)).flatten()),
+            Profile::Loss if self.stops && self.losses < LOSSES_MAX => self.stop_all(world),
             Profile::Loss if self.strand && choice < 90 => self.strand(world),
             Profile::Loss if choice >= 98 => self.strand(world),
             Profile::Loss if choice < 52 && self.losses == LOSSES_MAX => self.kill_data(world),

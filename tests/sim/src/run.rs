@@ -128,9 +128,11 @@ pub fn run(scenario: &Scenario, sink: Option<Sink>) -> Result<Report, Violation>
     let mutation = scenario.mutation.filter(|_| !scenario.control);
     let mut world = World::new(scenario.config.clone(), &scenario.workers, random.fork(), mutation, sink);
     world.redo_is_slow = scenario.leave_alone || scenario.strand;
+    world.has_large_values =
+        scenario.mix.iter().any(|(mix, _)| matches!(mix, crate::scenario::Mix::Large(_)));
     world.speed = scenario.speed;
     if scenario.starts_with_old_release() {
-        world.install_old_release();
+        world.install_old_release(scenario.upgraded_version());
     }
     let mut run = Run {
         scenario,
@@ -670,6 +672,7 @@ impl Run<'_> {
             workload.judge(&rows, now)?;
         }
         self.check_copies();
+        self.check_parts();
         self.check_reports();
         self.check_time()?;
         self.await_migration();
@@ -790,6 +793,7 @@ impl Run<'_> {
                 ("an outcome was learned late", counters.learned),
                 ("a reply was recovered with its outcome", counters.recovered),
                 ("a read was sent again", counters.resent),
+                ("a large value was replaced while it was read", counters.large_rereads),
                 ("a link was given up by a worker", counters.links_renewed),
                 ("a transaction was tried again after a deadlock", retried(ErrorCode::Deadlock)),
                 (

@@ -3,6 +3,7 @@
 use twofold_datanode::{mutation::Mutation, worker::Pace};
 use twofold_proto::{
     config::{Address, ApiNodeConfig, ClusterConfig, DataNodeConfig, ManagementNodeConfig},
+    format::ClusterVersion,
     ids::NodeId,
     random::Random,
     time::Duration,
@@ -20,6 +21,7 @@ use crate::{
         lists::Lists,
         locks::Locks,
         queries::Queries,
+        range_updates::RangeUpdates,
         registers::Registers,
         remade::Remade,
         replies::Replies,
@@ -50,6 +52,11 @@ pub fn has_isolation_checks(seed: u64) -> bool {
     seed > STABLE_SEEDS && matches!(seed % 10, 0 | 1 | 9)
 }
 
+/// Whether the scenario of a seed reads and writes large values.
+pub fn has_large_values(seed: u64) -> bool {
+    seed > STABLE_SEEDS && matches!(seed % 10, 2 | 3) && seed % 8 != 5
+}
+
 /// Which faults there are.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, clap::ValueEnum)]
 pub enum Profile {
@@ -76,6 +83,8 @@ pub enum Profile {
 pub enum Mix {
     /// [`Registers`] on so many rows.
     Registers(u64),
+    /// [`Registers`] with large values, in a table that is fully replicated or not.
+    Large(bool),
     /// [`Lists`], SERIALIZABLE.
     Lists(u64),
     /// [`Lists`], READ COMMITTED.
@@ -104,6 +113,8 @@ pub enum Mix {
     Snapshots,
     /// [`Locks`].
     Locks,
+    /// [`RangeUpdates`].
+    RangeUpdates,
     /// [`Bulk`], which commits a batch at one in so many opportunities.
     Bulk(u64),
 }
@@ -197,15 +208,25 @@ impl Scenario {
             self.config.transaction_memory = random.between(96, 256) << 10;
             self.config.snapshot_memory = random.between(2, 40) << 10;
         }
-        if is_bulk {
+        if has_large_values(self.seed) {
+            self.add_large_values(random.one_in(3));
+        } else if is_bulk {
             self.mix.push((Mix::Snapshots, 4));
             self.add_bulk(20, 2);
         } else if has_isolation_checks(self.seed) && self.seed % 10 == 1 {
             self.mix.push((Mix::Snapshots, 8));
         } else if has_isolation_checks(self.seed) {
             self.add_locks();
+            self.mix.extend((!self.is_upgrade()).then_some((Mix::RangeUpdates, 3)));
         }
         self
+    }
+
+    fn add_large_values(&mut self, copied: bool) {
+        self.mix.push((Mix::Large(copied), 5));
+        let ClusterConfig { transaction_memory, snapshot_memory, .. } = ClusterConfig::default();
+        self.config = ClusterConfig { transaction_memory, snapshot_memory, ..self.config.clone() };
+        (self.config.data_memory, self.config.redo_bytes) = (256 << 20, 32 << 20);
     }
 
     fn add_locks(&mut self) {
@@ -258,6 +279,17 @@ impl Scenario {
                 }
                 self.config.redo_bytes = 2 << 20;
             }
+            Mutation::KeepParts => self.add_large_values(false),
+            Mutation::WaitForCongestion => {
+                self.add_large_values(false);
+                (self.speed.pace, self.config.redo_bytes) = (tiny, 2 << 20);
+            }
+            Mutation::ShareRanges => self.mix = vec![(Mix::RangeUpdates, 3), (Mix::Registers(1000), 24)],
+            Mutation::HideSealedEpochs => {
+                self.mix = vec![(Mix::Snapshots, 12), (Mix::Registers(1000), 16)];
+                self.config.epoch_ms = 50;
+            }
+            Mutation::RevisitOwnWrites => self.mix = vec![(Mix::Sql, 4), (Mix::Registers(1000), 24)],
             _ => return,
         }
         // Users that wait for the disk would leave the cluster idle.
@@ -289,6 +321,10 @@ impl Scenario {
             | Mutation::IgnoreRangeWaits
             | Mutation::KeepBarredKey
             | Mutation::SkipPacing
+            | Mutation::KeepParts
+            | Mutation::ShareRanges
+            | Mutation::WaitForCongestion
+            | Mutation::RevisitOwnWrites
             | Mutation::OvertakeUnapplied => Profile::Calm,
             Mutation::CopyUnapplied => Profile::Deaths,
             Mutation::DurableBeforeFlush
@@ -296,6 +332,7 @@ impl Scenario {
             | Mutation::CheckpointTooNew
             | Mutation::AnswerBeforeDurable
             | Mutation::UpBeforeDurable
+            | Mutation::HideSealedEpochs
             | Mutation::CommitUnheardOf => Profile::Loss,
             Mutation::NotFoundMeansAborted => *random.pick(&[Profile::Network, Profile::Pauses]),
             _ => *random.pick(&[Profile::Deaths, Profile::Everything, Profile::Pauses]),
@@ -471,6 +508,13 @@ impl Scenario {
         self.is_upgrade() || self.mutation == Some(Mutation::ConfirmBySlotAlone)
     }
 
+    /// The newest cluster version of the release to which such a scenario upgrades. The step to version 6 changes the lock protocol,
+    /// and so is simulated most often.
+    pub fn upgraded_version(&self) -> ClusterVersion {
+        let is_newest = self.mutation.is_none() && self.seed > STABLE_SEEDS && self.seed % 16 == 5;
+        if is_newest { ClusterVersion::NEWEST } else { ClusterVersion::V6 }
+    }
+
     /// Whether the cluster starts with mixed releases and is upgraded during the faults. A rolling restart needs buddies.
     pub fn is_upgrade(&self) -> bool {
         match self.mutation {
@@ -486,6 +530,10 @@ impl Scenario {
             Mix::Registers(rows) => {
                 let registers = Registers::new(rows, self.profile == Profile::Loss, self.copied);
                 Box::new(Users::new(users, patience(2, 1, 40), registers))
+            }
+            Mix::Large(copied) => {
+                let registers = Registers::new(3, self.profile == Profile::Loss, copied).with_large_values();
+                Box::new(Users::new(users, patience(4, 1, 80), registers))
             }
             Mix::Lists(lists) => {
                 Box::new(Users::new(users, patience(3, 2, 60), Lists::new(lists, Isolation::Serializable)))
@@ -505,12 +553,16 @@ impl Scenario {
             Mix::Remade => Box::new(Users::new(users, None, Remade::new(self.config.partitions))),
             Mix::Replies => Box::new(Users::new(users, patience(6, 2, 60), Replies::default())),
             Mix::Queries => Box::new(Users::new(users, None, Queries::new(self.config.partitions))),
-            Mix::Sql => Box::new(Users::new(users, None, Sql::new(self.config.partitions))),
+            Mix::Sql => {
+                let revisits = self.mutation == Some(Mutation::RevisitOwnWrites) && !self.control;
+                Box::new(Users::new(users, None, Sql::new(self.config.partitions, revisits)))
+            }
             Mix::Snapshots => Box::new(Users::new(users, None, Snapshots::new(&self.config))),
             Mix::Locks => {
                 let locks = Locks::new(!self.is_upgrade(), self.profile == Profile::Calm);
                 Box::new(Users::new(users, patience(6, 2, 60), locks))
             }
+            Mix::RangeUpdates => Box::new(Users::new(users, None, RangeUpdates)),
             Mix::Bulk(one_in) => Box::new(Users::new(users, None, Bulk::new(one_in))),
             Mix::Expiry => Box::new(Users::new(users, None, Expiry::new(CLOCKS_AHEAD))),
         }

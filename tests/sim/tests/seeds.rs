@@ -19,7 +19,8 @@ use twofold_datanode::mutation::Mutation;
 use twofold_sim::{
     many::{find, run_many, spread, try_run},
     scenario::{
-        FAULTS_MIN, Profile, STABLE_SEEDS, Scenario, TRANSACTIONS_MIN, has_isolation_checks, has_queries,
+        FAULTS_MIN, Profile, STABLE_SEEDS, Scenario, TRANSACTIONS_MIN, has_isolation_checks,
+        has_large_values, has_queries,
     },
 };
 
@@ -31,6 +32,8 @@ const FIRST_SEEDS: u64 = 100;
 const QUERY_SEEDS: u64 = SEEDS + 100;
 /// A third has those with snapshots, lock checks and large transactions up to this one.
 const ISOLATION_SEEDS: u64 = SEEDS + 60;
+/// A fourth has those with large values up to this one.
+const LARGE_VALUE_SEEDS: u64 = SEEDS + 40;
 /// Fresh ones, besides.
 const FRESH: u64 = 20;
 /// A deliberate fault has to be found with one of so many.
@@ -142,6 +145,7 @@ const RARE_IN_ISOLATION: &[&str] = &[
     "a snapshot ran a join",
     "a deadlock had more than two transactions",
     "a locked row was skipped",
+    "a range was locked for update",
     "a request failed instead of waiting",
     "a request's own lock timeout expired",
     "a transaction committed under table locks",
@@ -238,6 +242,16 @@ fn the_fixed_set_of_seeds_with_queries() {
 fn the_fixed_set_of_seeds_with_isolation_checks() {
     let seeds = (1..=ISOLATION_SEEDS).filter(|&seed| has_isolation_checks(seed));
     run_all(seeds).assert_passed_through(RARE_IN_ISOLATION);
+}
+
+#[test]
+fn the_fixed_set_of_seeds_with_large_values() {
+    let rare = [
+        "the parts of large values were checked",
+        "a large value was replaced while it was read",
+        "a statement with large values was undone",
+    ];
+    run_all((1..=LARGE_VALUE_SEEDS).filter(|&seed| has_large_values(seed))).assert_passed_through(&rare);
 }
 
 /// `SIM_SEEDS` says how many, else there are some.

@@ -2,15 +2,16 @@
 
 use std::{collections::BTreeMap, ops::Range};
 
-use twofold_apinode::request::{Answer, Inspected, Request};
+use twofold_apinode::request::{Answer, Inspected, Options, Request};
 use twofold_datanode::worker::Worker;
 use twofold_proto::{
     copies::copies_table,
     ids::{Endpoint, PartitionId, TableId, WorkerId},
     index::EntryRange,
-    key::distribution_hash,
+    key::{decode_key, distribution_hash},
+    large::parts_table,
     message::Subject,
-    operation::{ResultRef, ReturnedRow},
+    operation::{LockMode, ResultCode, ResultRef, ReturnedRow},
     placement::{Groups, PartitionMap},
     row::{RowRef, encode_row},
     schema::{Index, Schema, Table},
@@ -102,13 +103,63 @@ impl Run<'_> {
     }
 
     fn read_by(&mut self, client: usize, schema: &Schema, cursor: Cursor) -> BTreeMap<u64, rows::Row> {
-        let mut found = BTreeMap::new();
+        let (mut found, mut deferred) = (BTreeMap::new(), Vec::new());
         self.scan(client, schema, cursor.clone(), |bytes| {
+            let head = ResultRef::parse(&mut Reader::new(bytes, "row")).expect("workers answer results").head;
+            if head.code == ResultCode::RowTooBig {
+                return deferred.push(rows::number(
+                    &decode_key(schema, head.key.expect("rows have keys")).expect("it is whole")[0],
+                ));
+            }
             let (row, read) = rows::found(schema, bytes);
             let twice = found.insert(row, read);
             assert!(twice.is_none(), "row {row} of {} came twice, by {cursor:?}", schema.table().name);
         });
+        for row in deferred {
+            let operations = rows::operations(&[rows::read(schema, row, LockMode::None)]);
+            let answer = self.ask(client, Request::Independent { operations, options: Options::default() });
+            let Answer::Operations(results) = answer else { panic!("{answer:?}") };
+            let read = rows::result(schema, results.get(0).expect("a large row can be read"));
+            found.insert(
+                row,
+                rows::Row {
+                    value: read.before.expect("it exists"),
+                    later: read.later,
+                    version: read.version,
+                },
+            );
+        }
         found
+    }
+
+    /// A table of parts has those of its table's references, and no others.
+    pub(super) fn check_parts(&mut self) {
+        let client = self.world.places(Kind::Client)[0];
+        let catalog = self.world.processes()[client].client_machine().expect("it runs").catalog().clone();
+        let partitions = self.scenario.config.partitions;
+        for table in &catalog.tables {
+            let Some(&parts) = catalog.parts.get(&table.id) else { continue };
+            let [schema, parts] =
+                [table.clone(), parts_table(parts)].map(|table| Schema::new(table).expect("it is valid"));
+            let mut expected = Vec::new();
+            for (key, body) in self.read_bodies(client, &schema, 0..partitions) {
+                for (_, reference) in
+                    RowRef::new(&schema, schema.version, &key, &body).expect("rows are whole").references()
+                {
+                    expected.extend((0..reference.parts()).map(|index| reference.read(&parts, index).key));
+                }
+            }
+            expected.sort();
+            let found: Vec<_> = self.read_bodies(client, &parts, 0..partitions).into_keys().collect();
+            assert!(
+                found == expected,
+                "{} has {} parts instead of {}",
+                table.name,
+                found.len(),
+                expected.len()
+            );
+            self.world.mark("the parts of large values were checked");
+        }
     }
 
     /// A unique index has the entries of all rows, and no others; no two rows have the same.

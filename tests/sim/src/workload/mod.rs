@@ -3,7 +3,7 @@
 //!
 //! | module | what its users do | judged by |
 //! |---|---|---|
-//! | [`registers`] | read, write, delete, compare-and-set few rows, alone and in transactions | linearizability |
+//! | [`registers`] | read, write, delete, compare-and-set few rows, alone and in transactions; the values can be [`large`] | linearizability |
 //! | [`lists`] | append to and read lists over many partitions, with savepoints and failing statements | serializability |
 //! | [`bank`] | move money under locks | the total |
 //! | [`ids`] | draw ids from a counter and store them | uniqueness |
@@ -15,6 +15,7 @@
 //! | [`uniques`] | give rows values of which a unique index has each once | what was acknowledged; who had what others were refused |
 //! | [`snapshots`] | read snapshots in every way, while rows and indexes change | the committed history at the snapshot's epoch |
 //! | [`locks`] | lock rows and ranges in order and out of order, with all lock options | no false deadlock or timeout; the total |
+//! | [`range_updates`] | lock one range for update, and change its rows | no deadlock |
 //! | [`bulk`] | run transactions of many slices | atomicity; the work of each turn |
 //! | [`expiry`] | write rows that expire | none comes back |
 
@@ -24,9 +25,11 @@ pub mod cursor;
 pub mod duties;
 pub mod expiry;
 pub mod ids;
+pub mod large;
 pub mod lists;
 pub mod locks;
 pub mod queries;
+pub mod range_updates;
 pub mod registers;
 pub mod remade;
 pub mod replies;

@@ -1,24 +1,23 @@
 //! Few rows, read, written, deleted and compared-and-set: alone, in batches of independent operations, and in
 //! transactions. The table may be fully replicated: then transactions read copies.
 
-use twofold_apinode::request::{Answer, Request};
+use twofold_apinode::request::{Answer, End, Request};
 use twofold_proto::{
     filter::Comparison,
+    message::TransactionState,
     operation::{Change, LockMode, Operation as Wire},
     schema::{ColumnType, Schema, Table},
-    value::{Value, ValueRef},
+    value::Value,
 };
 
 use super::{
-    Step, rows,
+    Step, large, rows,
     users::{Evidence, User, Work},
 };
 use crate::{
     checkers::{self, Verdict},
     history::{Condition, FinalContent, Isolation, Operation},
 };
-
-const TABLE: &str = "registers";
 
 /// What a user waits for.
 #[derive(Debug)]
@@ -27,6 +26,8 @@ pub enum Waits {
     Independent,
     /// All operations are one.
     Transaction,
+    /// All operations are the first statement of an interactive transaction.
+    Statement,
 }
 
 /// The workload.
@@ -37,17 +38,33 @@ pub struct Registers {
     lone: u64,
     /// Whether the table is fully replicated.
     copied: bool,
+    /// Set if the values are binary, and some of them large.
+    large: Option<large::Values>,
 }
 
 impl Registers {
     /// On so many rows; `restarts`: the cluster may lose what was committed last; `copied`: the table is fully replicated.
     pub fn new(rows: u64, restarts: bool, copied: bool) -> Registers {
-        Registers { rows, lone: if restarts { 12 } else { 1 }, copied }
+        Registers { rows, lone: if restarts { 12 } else { 1 }, copied, large: None }
+    }
+
+    /// The same with large values.
+    #[must_use]
+    pub fn with_large_values(self) -> Registers {
+        Registers { large: Some(large::Values::default()), ..self }
+    }
+
+    fn name(&self) -> &'static str {
+        if self.large.is_some() { "large registers" } else { "registers" }
+    }
+
+    fn encoded(&self, number: u64) -> Value {
+        self.large.as_ref().map_or(Value::UInt(number), |values| values.encode(number).into())
     }
 
     /// One operation, for the wire and for the record. `lone`: it is a transaction of its own.
     fn operation(
-        &self,
+        &mut self,
         row: u64,
         lone: bool,
         schema: &Schema,
@@ -56,7 +73,13 @@ impl Registers {
         let key = rows::key(schema, row);
         let value = user.fresh();
         let random = &mut *user.random;
-        match random.below(if lone { 10 } else { 6 }) {
+        let (kind, recent) =
+            (random.below(if lone { 10 } else { 6 }), self.large.as_ref().and_then(large::Values::latest));
+        if let Some(values) = self.large.as_mut().filter(|_| kind >= 3 && kind != 7) {
+            values.choose(value, user.now, random);
+        }
+        let encoded = self.encoded(value);
+        match kind {
             0..3 => {
                 let lock = match random.below(3) {
                     _ if lone => LockMode::None,
@@ -71,17 +94,22 @@ impl Registers {
                 wire.version = lone || !self.copied;
                 (wire, read)
             }
-            3..6 => (rows::write(schema, row, ValueRef::UInt(value)), Operation::write(key, value)),
+            3..6 => (rows::write(schema, row, encoded), Operation::write(key, value)),
             6 => {
                 let recorded = Operation::write_if(key, Condition::Absent, Some(value));
-                (rows::insert(schema, row, ValueRef::UInt(value)), recorded)
+                (rows::insert(schema, row, encoded), recorded)
             }
             7 => (rows::delete(schema, row), Operation::delete(key)),
             _ => {
                 // A value that may be there: one of the last that were handed out.
-                let expected = value.saturating_sub(random.below(40));
-                let change = Change::Set(ValueRef::UInt(value));
-                let wire = rows::update_if(schema, row, Comparison::Equal, ValueRef::UInt(expected), change);
+                let expected = recent.unwrap_or(value.saturating_sub(random.below(40)));
+                let wire = rows::update_if(
+                    schema,
+                    row,
+                    Comparison::Equal,
+                    self.encoded(expected),
+                    Change::Set(encoded),
+                );
                 (wire, Operation::write_if(key, Condition::Is(expected), Some(value)))
             }
         }
@@ -97,7 +125,7 @@ impl Registers {
             user.record.history.push(handle, operation);
             wires.push(wire);
         }
-        if wires.len() == 1 && user.random.one_in(2) {
+        if wires.len() == 1 && self.large.is_none() && user.random.one_in(2) {
             return user.operate(Waits::Independent, &wires[0]);
         }
         let (operations, options) = (rows::operations(&wires), user.options());
@@ -115,20 +143,32 @@ impl Registers {
             user.record.history.push(handle, operation);
             wires.push(wire);
         }
+        if self.large.is_some() && user.random.one_in(2) {
+            let options = user.options();
+            return user.statement(Waits::Statement, &wires, End::Stay, options);
+        }
         user.ask_whole(Waits::Transaction, &wires)
     }
+}
+
+fn commit(user: &mut User<'_, Waits>) -> Step {
+    let options = user.options();
+    user.statement(Waits::Transaction, &[], End::Commit, options)
 }
 
 impl Work for Registers {
     type Waits = Waits;
 
     fn tables(&self) -> Vec<Table> {
-        let table = rows::table(TABLE, ColumnType::U64);
+        let table = rows::table(
+            self.name(),
+            if self.large.is_some() { ColumnType::Binary { max_bytes: u32::MAX } } else { ColumnType::U64 },
+        );
         vec![if self.copied { table.fully_replicated() } else { table }]
     }
 
     fn next(&mut self, user: &mut User<'_, Waits>) -> Step {
-        let schema = user.schema(TABLE);
+        let schema = user.schema(self.name());
         match user.random.below(3) {
             1.. if user.random.one_in(self.lone) => self.independent(&schema, user),
             _ => self.transaction(&schema, user),
@@ -136,11 +176,26 @@ impl Work for Registers {
     }
 
     fn answered(&mut self, waits: Waits, answer: &Answer, user: &mut User<'_, Waits>) -> Step {
-        let schema = user.schema(TABLE);
+        let schema = user.schema(self.name());
         match waits {
             Waits::Independent => _ = user.ended_alone(answer, &[], &schema),
             Waits::Transaction => {
                 user.note(0, answer, &schema);
+                user.ended(answer, &[]);
+            }
+            Waits::Statement => {
+                user.note(0, answer, &schema);
+                match answer {
+                    Answer::Failed(failure) if failure.state != TransactionState::Open => {}
+                    // The commit shows whether the statement has left anything behind.
+                    Answer::Failed(failure) => {
+                        user.undo(0, failure, &[]);
+                        user.record.mark("a statement with large values was undone");
+                        return commit(user);
+                    }
+                    _ if user.random.one_in(5) => return user.roll_back(),
+                    _ => return commit(user),
+                }
                 user.ended(answer, &[]);
             }
         }

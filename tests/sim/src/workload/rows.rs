@@ -223,10 +223,11 @@ pub fn note(operation: &mut history::Operation, result: &Read) {
     }
 }
 
-/// An unsigned value.
+/// An unsigned value, or a [large](super::large) one.
 pub fn number(value: &Value) -> u64 {
     match value {
         Value::UInt(number) => *number,
+        Value::Binary(bytes) => super::large::decode(bytes),
         other => panic!("{other:?} is no unsigned number"),
     }
 }

@@ -44,6 +44,10 @@ pub enum Actor {
 
 /// What comes to a machine other than over links.
 #[derive(Clone, PartialEq, Debug)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "only the variant with a catalog is large, and few messages are queued"
+)]
 pub enum Message {
     /// To a worker from its node.
     ToWorker(ToWorker),

@@ -187,7 +187,11 @@ pub struct Speed {
 
 impl Default for Speed {
     fn default() -> Speed {
-        Speed { pace: Pace::default(), unit: Duration::from_nanos(500), turn_max: None }
+        Speed {
+            pace: Pace { slice: 100_000, ..Pace::default() },
+            unit: Duration::from_nanos(500),
+            turn_max: None,
+        }
     }
 }
 
@@ -203,6 +207,8 @@ pub struct World {
     mutation: Option<Mutation>,
     /// Redo is written slowly.
     pub redo_is_slow: bool,
+    /// Whether redo segments must hold the records of large values.
+    pub has_large_values: bool,
     /// Applies to workers that start from now on.
     pub speed: Speed,
     waits: wait_graph::WaitGraph,
@@ -244,6 +250,7 @@ impl World {
             config: config.clone(),
             mutation,
             redo_is_slow: false,
+            has_large_values: false,
             speed: Speed::default(),
             waits: wait_graph::WaitGraph::default(),
             check_every: 1,
@@ -306,7 +313,7 @@ impl World {
     }
 
     /// A rare path was taken.
-    pub(super) fn mark(&mut self, name: &'static str) {
+    pub(crate) fn mark(&mut self, name: &'static str) {
         *self.marks.entry(name).or_default() += 1;
     }
 

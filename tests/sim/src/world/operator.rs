@@ -4,10 +4,7 @@
 use std::time::Duration;
 
 use twofold_mgmnode::node::{AdminCommand, AdminReply};
-use twofold_proto::{
-    format::ClusterVersion,
-    ids::{NodeId, ViewNumber},
-};
+use twofold_proto::ids::{NodeId, ViewNumber};
 
 use super::{
     Event, MachineId, World,
@@ -94,7 +91,9 @@ impl World {
                 self.lost_view = None;
             }
             AdminReply::Text(_) => self.mark("a setting was changed"),
-            AdminReply::Finalized(ClusterVersion::NEWEST) => self.mark("an upgrade was finalized"),
+            AdminReply::Finalized(version) if *version == self.new_version() => {
+                self.mark("an upgrade was finalized")
+            }
             AdminReply::Refused(error) if error.text.contains("runs an older release") => {
                 self.mark("an old node blocked an upgrade");
             }

@@ -242,7 +242,11 @@ impl World {
                     life: incarnation,
                     key: incarnation.0,
                     workers,
-                    segment_bytes: SEGMENT_BYTES,
+                    segment_bytes: if self.has_large_values {
+                        2 * SEGMENT_BYTES + (64 << 10)
+                    } else {
+                        SEGMENT_BYTES
+                    },
                     redo_bytes: config.redo_bytes,
                     flush: config.flush(),
                 };

@@ -19,25 +19,34 @@ use super::{
     process::{Kind, Process},
 };
 
-const OLD: ClusterVersion = ClusterVersion(ClusterVersion::NEWEST.0 - 1);
-
 /// The hosts that have the old release. There are none unless the scenario is an upgrade.
 #[derive(Debug, Default)]
 pub(super) struct Releases {
     old: BTreeSet<usize>,
     /// Upgraded last. The operator rolls nodes back only while it is old, and so never during a finalization.
     last: usize,
+    /// The newest version of the other hosts, if that is not this build's.
+    new: Option<ClusterVersion>,
 }
 
 impl World {
     /// Installs the old release on some hosts, before any starts. One is a data node, which keeps the new cluster at
     /// the old version.
-    pub fn install_old_release(&mut self) {
+    pub fn install_old_release(&mut self, new: ClusterVersion) {
         let hosts = [Kind::Management, Kind::Data, Kind::Client].map(|kind| self.places(kind));
         let kind = self.random.pick(&hosts);
         let last = *self.random.pick(kind);
         let some = hosts.concat().into_iter().filter(|_| self.random.one_in(4));
-        self.releases = Releases { old: some.chain([hosts[1][0], last]).collect(), last };
+        self.releases = Releases { old: some.chain([hosts[1][0], last]).collect(), last, new: Some(new) };
+    }
+
+    /// The newest version that the new release supports.
+    pub(super) fn new_version(&self) -> ClusterVersion {
+        self.releases.new.unwrap_or(ClusterVersion::NEWEST)
+    }
+
+    fn old_version(&self) -> ClusterVersion {
+        ClusterVersion(self.new_version().0 - 1)
     }
 
     /// The process that the operator restarts next.
@@ -54,7 +63,7 @@ impl World {
 
     /// Chooses the release of a starting process, and returns the newest version that it supports.
     pub(super) fn choose_release(&mut self, place: usize) -> ClusterVersion {
-        let Releases { old, last } = &mut self.releases;
+        let Releases { old, last, .. } = &mut self.releases;
         let has_formed = self.processes.iter().filter_map(Process::node_machine).any(|node| node.took_part());
         if !old.is_empty() && self.processes[place].life > 1 && has_formed {
             if !old.contains(&place) && self.random.one_in(4) {
@@ -64,13 +73,13 @@ impl World {
                 old.remove(&place);
             }
         }
-        if self.releases.old.contains(&place) { OLD } else { ClusterVersion::NEWEST }
+        if self.releases.old.contains(&place) { self.old_version() } else { self.new_version() }
     }
 
     fn check_readable(&self, what: &str, version: impl FnOnce() -> ClusterVersion) {
         let old = &self.releases.old;
         assert!(
-            old.is_empty() || version() <= OLD,
+            old.is_empty() || version() <= self.old_version(),
             "{what} has the new format while processes {old:?} are old"
         );
     }

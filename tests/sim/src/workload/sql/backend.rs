@@ -72,11 +72,15 @@ struct Open {
     has_begun: bool,
     next_statement: u32,
     written: Written,
+    /// The requests that have written, if [`SimulatedBackend::revisits`] is set.
+    writes: Vec<(Vec<Operation>, Results)>,
 }
 
 /// One session's view of the cluster.
 pub struct SimulatedBackend {
     pub port: Rc<Port>,
+    /// The deliberate fault `RevisitOwnWrites`.
+    pub revisits: bool,
     cluster: ClusterState,
     limits: StepLimits,
     statistics: Statistics,
@@ -88,12 +92,26 @@ pub struct SimulatedBackend {
 
 impl SimulatedBackend {
     pub fn new(id: u64, cluster: ClusterState, limits: StepLimits, statistics: Statistics) -> Self {
-        SimulatedBackend { port: Rc::default(), cluster, limits, statistics, id, scans: 0, open: None }
+        SimulatedBackend {
+            port: Rc::default(),
+            revisits: false,
+            cluster,
+            limits,
+            statistics,
+            id,
+            scans: 0,
+            open: None,
+        }
     }
 
     pub fn begin(&mut self, isolation: Isolation) {
-        self.open =
-            Some(Open { isolation, has_begun: false, next_statement: 1, written: Written::default() });
+        self.open = Some(Open {
+            isolation,
+            has_begun: false,
+            next_statement: 1,
+            written: Written::default(),
+            writes: Vec::new(),
+        });
     }
 
     /// Ends the open transaction. To commit one that has already failed is an error.
@@ -130,6 +148,14 @@ impl SimulatedBackend {
         };
         self.open.take_if(|_| state != TransactionState::Open);
         if let (Some(open), Ok(results)) = (&mut self.open, &result) {
+            if self.revisits && operations.iter().any(|operation| operation.kind.writes()) {
+                // The new keys come first, as if they had been written before the scan began.
+                open.written.undo(0);
+                open.writes.insert(0, (operations.to_vec(), results.clone()));
+                open.writes
+                    .iter()
+                    .for_each(|(operations, results)| open.written.record(number, operations, results));
+            }
             open.written.record(number, operations, results);
         }
         result

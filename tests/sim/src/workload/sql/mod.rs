@@ -169,12 +169,13 @@ impl Waits {
 pub struct Sql {
     partitions: u16,
     statistics: Statistics,
+    revisits: bool,
 }
 
 impl Sql {
-    /// For a cluster with so many partitions.
-    pub fn new(partitions: u16) -> Sql {
-        Sql { partitions, statistics: Statistics::default() }
+    /// For a cluster with so many partitions. `revisits` puts in the deliberate fault `RevisitOwnWrites`.
+    pub fn new(partitions: u16, revisits: bool) -> Sql {
+        Sql { partitions, statistics: Statistics::default(), revisits }
     }
 }
 
@@ -208,7 +209,8 @@ impl Work for Sql {
             true => StepLimits { effort: 300, items: 10 },
             false => StepLimits::default(),
         };
-        let backend = SimulatedBackend::new(user.fresh(), cluster, limits, self.statistics.clone());
+        let mut backend = SimulatedBackend::new(user.fresh(), cluster, limits, self.statistics.clone());
+        backend.revisits = self.revisits;
         let (port, schemas) =
             (backend.port.clone(), TABLES.map(|(name, _)| Arc::new(user.schema(name))).into());
         Waits { port, script: Box::pin(script(Connection { backend, schemas }, user.random.fork())) }
