@@ -26,6 +26,7 @@ use crate::{
         remade::Remade,
         replies::Replies,
         scans::Scans,
+        seals::Seals,
         snapshots::Snapshots,
         sql::Sql,
         uniques::Uniques,
@@ -111,6 +112,8 @@ pub enum Mix {
     Sql,
     /// [`Snapshots`].
     Snapshots,
+    /// [`Seals`].
+    Seals,
     /// [`Locks`].
     Locks,
     /// [`RangeUpdates`].
@@ -286,7 +289,7 @@ impl Scenario {
             }
             Mutation::ShareRanges => self.mix = vec![(Mix::RangeUpdates, 3), (Mix::Registers(1000), 24)],
             Mutation::HideSealedEpochs => {
-                self.mix = vec![(Mix::Snapshots, 12), (Mix::Registers(1000), 16)];
+                self.mix = vec![(Mix::Seals, 4), (Mix::Registers(1000), 8)];
                 self.config.epoch_ms = 50;
             }
             Mutation::RevisitOwnWrites => self.mix = vec![(Mix::Sql, 4), (Mix::Registers(1000), 24)],
@@ -402,6 +405,10 @@ impl Scenario {
                 scenario = Scenario::with(seed, profile, &mut random);
             }
             scenario.strand = true;
+        }
+        // Other nodes would pass the epochs on to the president.
+        while mutation == Mutation::HideSealedEpochs && scenario.workers.len() > 1 {
+            scenario = Scenario::with(seed, profile, &mut random);
         }
         if mutation == Mutation::SkipFence {
             // A primary has to be replaced and go on for as long as its buddy should have waited.
@@ -562,6 +569,7 @@ impl Scenario {
                 let locks = Locks::new(!self.is_upgrade(), self.profile == Profile::Calm);
                 Box::new(Users::new(users, patience(6, 2, 60), locks))
             }
+            Mix::Seals => Box::new(Users::new(users, None, Seals)),
             Mix::RangeUpdates => Box::new(Users::new(users, None, RangeUpdates)),
             Mix::Bulk(one_in) => Box::new(Users::new(users, None, Bulk::new(one_in))),
             Mix::Expiry => Box::new(Users::new(users, None, Expiry::new(CLOCKS_AHEAD))),

@@ -14,6 +14,7 @@
 //! | [`duties`] | look at ranges under locks, change them, and look again | how many there are |
 //! | [`uniques`] | give rows values of which a unique index has each once | what was acknowledged; who had what others were refused |
 //! | [`snapshots`] | read snapshots in every way, while rows and indexes change | the committed history at the snapshot's epoch |
+//! | [`seals`] | open and close snapshots, so that epochs advance quickly | the other workloads |
 //! | [`locks`] | lock rows and ranges in order and out of order, with all lock options | no false deadlock or timeout; the total |
 //! | [`range_updates`] | lock one range for update, and change its rows | no deadlock |
 //! | [`bulk`] | run transactions of many slices | atomicity; the work of each turn |
@@ -35,6 +36,7 @@ pub mod remade;
 pub mod replies;
 pub mod rows;
 pub mod scans;
+pub mod seals;
 pub mod snapshots;
 pub mod sql;
 pub mod uniques;
