@@ -342,6 +342,48 @@ codes! {
     TIME_OVERFLOW = 1441, "22008";
     /// Text that is no JSON.
     INVALID_JSON = 3140, "22032";
+    /// The value of `time_zone` is not a known zone or a valid offset.
+    UNKNOWN_TIME_ZONE = 1298, "HY000";
+    /// UNCOMPRESS cannot read its argument.
+    ZLIB_DATA = 1259, "HY000";
+    /// An argument is outside the values that a function accepts.
+    WRONG_PARAMETERS = 1583, "42000";
+    /// An argument has no effect in this mode.
+    OPTION_IGNORED = 1618, "HY000";
+    /// The name of a locale is not known.
+    UNKNOWN_LOCALE = 1649, "HY000";
+    /// The logarithm of a number that is not positive.
+    INVALID_LOGARITHM = 3020, "2201E";
+    /// An argument has a type that the function does not accept.
+    INCORRECT_TYPE = 3064, "HY000";
+    /// An argument of a function is not valid JSON.
+    INVALID_JSON_ARGUMENT = 3141, "22032";
+    /// A JSON path is malformed.
+    INVALID_JSON_PATH = 3143, "42000";
+    /// A binary string is used as JSON text.
+    JSON_CHARSET = 3144, "22032";
+    /// A value that is neither JSON nor a string is used as a document.
+    JSON_ARGUMENT_TYPE = 3146, "22032";
+    /// A JSON path has a wildcard where it must select one value.
+    JSON_WILDCARD = 3149, "42000";
+    /// JSON_REMOVE cannot remove the whole document.
+    JSON_ROOT_PATH = 3153, "42000";
+    /// An argument is neither `'one'` nor `'all'`.
+    JSON_ONE_OR_ALL = 3154, "42000";
+    /// A JSON document is nested too deeply.
+    JSON_TOO_DEEP = 3157, "22032";
+    /// The name of a JSON object's member is NULL.
+    JSON_NULL_NAME = 3158, "22032";
+    /// The path of JSON_ARRAY_INSERT does not end with an index.
+    JSON_NOT_A_CELL = 3165, "42000";
+    /// A position or a group is outside a regular expression or its text.
+    REGEXP_INDEX = 3686, "HY000";
+    /// A replacement refers to a group by an invalid name.
+    REGEXP_GROUP_NAME = 3887, "HY000";
+    /// The path of JSON_VALUE selects nothing.
+    JSON_VALUE_MISSING = 3966, "22035";
+    /// The path of JSON_VALUE selects several values.
+    JSON_VALUES_SEVERAL = 3967, "22034";
     /// The same text twice among those of an ENUM.
     DUPLICATE_MEMBER = 1291, "HY000";
     /// A pattern that makes no sense.

@@ -1,6 +1,9 @@
 //! Spans of time: what is so much later, how far two times lie apart, and the parts of a time.
 
-use super::temporal::{self, DAY, date_time, split};
+use super::{
+    temporal::{self, DAY, date_time, split},
+    temporal_input::Fields,
+};
 
 /// What a span is counted in.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -37,6 +40,66 @@ impl Unit {
             Unit::Months(_) => true,
             Unit::Micros(micros) => micros >= DAY,
         }
+    }
+}
+
+/// The fields of a compound unit: the name, how many make one of the field before, and the digits in EXTRACT.
+const FIELDS: [(&str, i64, u32); 7] = [
+    ("year", 1, 4),
+    ("month", 12, 2),
+    ("day", 1, 2),
+    ("hour", 24, 2),
+    ("minute", 60, 2),
+    ("second", 60, 2),
+    ("microsecond", 1_000_000, 6),
+];
+
+/// A unit of several fields, such as DAY_MINUTE.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Compound {
+    /// Indexes into `FIELDS`.
+    first: usize,
+    last: usize,
+}
+
+impl Compound {
+    /// By its name, in lower case.
+    pub fn from_name(name: &str) -> Option<Compound> {
+        let index = |name: &str| FIELDS.iter().position(|field| field.0 == name);
+        let (first, last) = name.split_once('_')?;
+        let (first, last) = (index(first)?, index(last)?);
+        (first < last && (first >= 2 || last == 1)).then_some(Compound { first, last })
+    }
+
+    /// The name of its last field.
+    pub fn smallest(self) -> &'static str {
+        FIELDS[self.last].0
+    }
+
+    /// Reads an interval as a count of the last field. Any characters separate the numbers, and leading fields can be omitted.
+    pub fn count(self, text: &[u8]) -> Option<i64> {
+        let fields = &FIELDS[self.first..=self.last];
+        let numbers = text.split(|byte| !byte.is_ascii_digit()).filter(|digits| !digits.is_empty());
+        let numbers: Vec<&[u8]> = numbers.take(fields.len() + 1).collect();
+        let mut count = 0i64;
+        for (digits, (name, factor, _)) in
+            numbers.iter().zip(&fields[fields.len().checked_sub(numbers.len())?..])
+        {
+            // Microseconds are a fraction: `1.5` has 500,000.
+            let missing = if *name == "microsecond" { 6usize.saturating_sub(digits.len()) } else { 0 };
+            let number = str::from_utf8(digits).ok()?.parse::<i64>().ok()? * 10i64.pow(missing as u32);
+            count = count.checked_mul(*factor)?.checked_add(number)?;
+        }
+        Some(if text.trim_ascii_start().starts_with(b"-") { -count } else { count })
+    }
+
+    /// The digits of its fields, for a day of the month and the microseconds of a time.
+    pub fn digits(self, day: i64, micros: i64) -> i64 {
+        let seconds = micros / 1_000_000;
+        let values = [0, 0, day, seconds / 3600, seconds / 60 % 60, seconds % 60, micros % 1_000_000];
+        let append =
+            |sum: i64, at: usize| sum.saturating_mul(10i64.pow(FIELDS[at].2)).saturating_add(values[at]);
+        (self.first..=self.last).fold(0, append)
     }
 }
 
@@ -79,7 +142,7 @@ pub fn between(from: i64, to: i64, unit: Unit) -> i64 {
 pub fn part(name: &str, at: i64) -> Option<i64> {
     let (days, micros) = split(at);
     let (year, month, day) = temporal::civil(days);
-    let since_monday = (i64::from(days) + 3).rem_euclid(7);
+    let since_monday = temporal::weekday(days) as i64;
     Some(match name {
         "year" => year,
         "quarter" => (month + 2) / 3,
@@ -96,81 +159,12 @@ pub fn part(name: &str, at: i64) -> Option<i64> {
     })
 }
 
-const MONTHS: [&str; 12] = [
-    "January",
-    "February",
-    "March",
-    "April",
-    "May",
-    "June",
-    "July",
-    "August",
-    "September",
-    "October",
-    "November",
-    "December",
-];
-const WEEKDAYS: [&str; 7] = ["Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday"];
-
 /// The time as DATE_FORMAT writes it.
 ///
 /// # Errors
-/// The letter behind a `%` that is not known: those of weeks.
+/// `%` if the time is outside the years 1 to 9999 and the format cannot express it.
 pub fn format(at: i64, format: &str) -> Result<String, char> {
-    let of = |name: &str| part(name, at).unwrap_or(0);
-    let (hour, day) = (of("hour"), of("day"));
-    let half = (hour + 11) % 12 + 1;
-    let month = MONTHS[(of("month") - 1) as usize % 12];
-    let weekday = WEEKDAYS[of("weekday") as usize % 7];
-    let noon = if hour < 12 { "AM" } else { "PM" };
-    let clock = |hour: i64| format!("{hour:02}:{:02}:{:02}", of("minute"), of("second"));
-    let mut text = String::new();
-    let mut chars = format.chars();
-    while let Some(char) = chars.next() {
-        let letter = match char {
-            '%' => chars.next().unwrap_or('%'),
-            other => {
-                text.push(other);
-                continue;
-            }
-        };
-        text += &match letter {
-            'Y' => format!("{:04}", of("year")),
-            'y' => format!("{:02}", of("year") % 100),
-            'm' => format!("{:02}", of("month")),
-            'c' => of("month").to_string(),
-            'M' => month.to_owned(),
-            'b' => month[..3].to_owned(),
-            'd' => format!("{day:02}"),
-            'e' => day.to_string(),
-            'D' => {
-                let suffix = match (day % 10, day / 10) {
-                    (1, 0 | 2 | 3) => "st",
-                    (2, 0 | 2) => "nd",
-                    (3, 0 | 2) => "rd",
-                    _ => "th",
-                };
-                format!("{day}{suffix}")
-            }
-            'j' => format!("{:03}", of("dayofyear")),
-            'W' => weekday.to_owned(),
-            'a' => weekday[..3].to_owned(),
-            'w' => (of("dayofweek") - 1).to_string(),
-            'H' => format!("{hour:02}"),
-            'k' => hour.to_string(),
-            'h' | 'I' => format!("{half:02}"),
-            'l' => half.to_string(),
-            'i' => format!("{:02}", of("minute")),
-            's' | 'S' => format!("{:02}", of("second")),
-            'f' => format!("{:06}", of("microsecond")),
-            'p' => noon.to_owned(),
-            'T' => clock(hour),
-            'r' => format!("{} {noon}", clock(half)),
-            'U' | 'u' | 'V' | 'v' | 'X' | 'x' => return Err(letter),
-            other => other.to_string(),
-        };
-    }
-    Ok(text)
+    super::date_format::date(Fields::of(at, true), format).ok_or('%')
 }
 
 #[cfg(test)]
@@ -222,7 +216,7 @@ mod tests {
             text("%W the %D of %M %y, %r %% %q").unwrap(),
             "Thursday the 1st of February 24, 01:05:09 PM % q"
         );
-        assert_eq!(text("%u"), Err('u'));
+        assert_eq!(text("%U %u %x-%v").unwrap(), "04 05 2024-05");
     }
 
     proptest! {

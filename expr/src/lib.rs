@@ -8,6 +8,7 @@ pub mod budget;
 pub mod charset;
 pub mod codec;
 pub mod collation;
+pub mod date_format;
 pub mod decimal;
 pub mod error;
 pub mod expression;
@@ -21,6 +22,7 @@ pub mod temporal;
 pub mod temporal_input;
 #[cfg(test)]
 mod testing;
+pub mod time_zone;
 pub mod types;
 pub mod value;
 pub mod wide;

@@ -44,6 +44,11 @@ pub fn civil(days: i32) -> (i64, i64, i64) {
     (year, month, of_year - (153 * march_month + 2) / 5 + 1)
 }
 
+/// The days since Monday of a day's number.
+pub fn weekday(days: i32) -> usize {
+    (i64::from(days) + 3).rem_euclid(7) as usize
+}
+
 /// Microseconds since midnight; `None` if there is no such time of day.
 pub fn micros_of_day(hour: i64, minute: i64, second: i64, micros: u32) -> Option<i64> {
     let good = (0..24).contains(&hour) && (0..60).contains(&minute) && (0..60).contains(&second);

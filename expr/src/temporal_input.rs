@@ -1,6 +1,9 @@
 //! Reads dates and times from strings and numbers, in the forms that MySQL accepts.
 
-use super::temporal::{self, SPAN_MAX};
+use super::{
+    temporal::{self, SPAN_MAX},
+    time_zone::TimeZone,
+};
 
 const SECOND: i64 = 1_000_000;
 
@@ -19,6 +22,8 @@ pub struct Fields {
     pub has_time: bool,
     /// Fractional digits that were written, at most 6.
     pub precision: u8,
+    /// Whether a zone offset was written. The other fields are then in UTC.
+    pub has_offset: bool,
 }
 
 /// A value that was read from the start of the input.
@@ -35,7 +40,7 @@ impl Fields {
     pub fn of(at: i64, has_time: bool) -> Fields {
         let (days, micros) = temporal::split(at);
         let (year, month, day) = temporal::civil(days);
-        Fields { year, month, day, micros, has_time, precision: 0 }
+        Fields { year, month, day, micros, has_time, precision: 0, has_offset: false }
     }
 
     fn new([year, month, day, hour, minute, second]: [i64; 6], has_time: bool) -> Option<Fields> {
@@ -47,6 +52,7 @@ impl Fields {
             micros,
             has_time,
             precision: 0,
+            has_offset: false,
         })
     }
 
@@ -58,6 +64,11 @@ impl Fields {
             year => temporal::days(year, self.month, self.day)?,
         };
         Some(temporal::date_time(days, self.micros)).filter(|at| *at < temporal::END)
+    }
+
+    /// Like [`Fields::instant`], on a clock in this zone. Only a time with an offset depends on the zone.
+    pub fn local(self, zone: &TimeZone) -> Option<i64> {
+        self.instant().map(|at| if self.has_offset { zone.local(at) } else { at })
     }
 
     /// Whether the date is `0000-00-00`.
@@ -116,7 +127,8 @@ fn integer(digits: &[u8]) -> i64 {
     digits.iter().fold(0, |value, digit| (value * 10 + i64::from(digit - b'0')).min(1 << 40))
 }
 
-fn two_digit_year(year: i64) -> i64 {
+/// The year from 1970 to 2069 that ends with these digits.
+pub fn two_digit_year(year: i64) -> i64 {
     if year < 70 { 2000 + year } else { 1900 + year }
 }
 
@@ -149,7 +161,9 @@ pub fn date_from_text(text: &[u8]) -> Option<Read<Fields>> {
     let mut value = Fields::new(parts, found > 3).filter(|_| found >= 3)?;
     if found == 6 {
         let (micros, precision) = cursor.fraction();
-        value = Fields { micros: value.micros + micros - cursor.zone_offset()?, precision, ..value };
+        let has_offset = matches!(cursor.0, [b'+' | b'-', ..]);
+        value =
+            Fields { micros: value.micros + micros - cursor.zone_offset()?, precision, has_offset, ..value };
     }
     Some(Read { value, complete: cursor.0.is_empty() })
 }

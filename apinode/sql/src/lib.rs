@@ -18,6 +18,6 @@ pub mod system;
 pub mod wire;
 
 pub use twofold_expr::{
-    budget, charset, collation, decimal, error, expression, interval, temporal, temporal_input, types, value,
-    wide,
+    budget, charset, collation, decimal, error, expression, interval, temporal, temporal_input, time_zone,
+    types, value, wide,
 };

@@ -13,6 +13,7 @@ use super::{
     expression::{Context, Level, Warnings},
     information,
     parse::rewrite,
+    time_zone::TimeZone,
     value::Datum,
 };
 use twofold_cluster_client::request::Durability;
@@ -87,6 +88,9 @@ impl Identity {
 
 /// What decides how a text is bound, beside the catalog: the database that is used, by what literals compare, and what may be used.
 pub type Scope = (Option<String>, Collation, Arc<Grants>);
+
+/// What a plan holds for, beside the catalog.
+pub type PlanScope = (Scope, TimeZone);
 
 /// The three character sets that SET NAMES sets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -172,6 +176,8 @@ pub struct Session {
     pub lock_wait_timeout: Option<Duration>,
     /// Whether `repeatable_read` is `snapshot`. The first statement takes it from the cluster.
     snapshot_repeatable_read: Option<bool>,
+    /// `time_zone`, whose text is in `variables`.
+    time_zone: TimeZone,
     /// Variables that were set and have no field of their own.
     variables: BTreeMap<&'static str, Datum>,
     /// Those of the user, by their names in small letters.
@@ -191,8 +197,6 @@ enum Settable {
     Range(u64, u64),
     /// To anything, with a warning that it keeps its value. Dump tools set these, and no row depends on them.
     Inert,
-    /// To one of these words.
-    Words(&'static [&'static str]),
 }
 
 #[derive(Clone, Copy)]
@@ -203,7 +207,7 @@ enum Initial {
 }
 
 use Initial::{Number, Text, Unlimited};
-use Settable::{Inert, No, Range, Same, Switch, Words};
+use Settable::{Inert, No, Range, Same, Switch};
 
 /// The longest timeout and the defaults, in seconds.
 const YEAR: u64 = 31_536_000;
@@ -266,7 +270,7 @@ const VARIABLES: &[(&str, Initial, Settable)] = &[
     ("sql_select_limit", Unlimited, Range(0, u64::MAX)),
     ("sql_warnings", Number(0), Inert),
     ("system_time_zone", Text("UTC"), No),
-    ("time_zone", Text("SYSTEM"), Words(&["system", "utc", "+00:00", "-00:00", "+0:00"])),
+    ("time_zone", Text("SYSTEM"), Same),
     // These two permit a shortcut and do not require it.
     ("transaction_allow_batching", Number(0), Switch),
     ("unique_checks", Number(1), Switch),
@@ -303,6 +307,7 @@ impl Session {
             cluster: None,
             lock_wait_timeout: None,
             snapshot_repeatable_read: None,
+            time_zone: TimeZone::default(),
             variables: BTreeMap::new(),
             user_variables: BTreeMap::new(),
         }
@@ -409,6 +414,34 @@ impl Session {
     /// What plans of its statements hold for.
     pub fn scope(&self) -> Scope {
         (self.database.clone(), self.collation(), self.identity.grants.clone())
+    }
+
+    /// The sessions that can share plans with this one have the same.
+    pub fn plan_scope(&self) -> PlanScope {
+        (self.scope(), self.time_zone.clone())
+    }
+
+    /// The zone of NOW() and of the TIMESTAMP values that the client sends and receives.
+    pub fn time_zone(&self) -> &TimeZone {
+        &self.time_zone
+    }
+
+    fn set_time_zone(&mut self, value: &Datum) -> Result<(), SqlError> {
+        if !value.is_string() {
+            return Err(SqlError::new(
+                codes::WRONG_VARIABLE_TYPE,
+                "Incorrect argument type to variable 'time_zone'",
+            ));
+        }
+        let name = value.text();
+        let unknown = || {
+            SqlError::new(codes::UNKNOWN_TIME_ZONE, format!("Unknown or incorrect time zone: '{name:.64}'"))
+        };
+        self.time_zone = TimeZone::parse(&name).ok_or_else(unknown)?;
+        let is_word = self.time_zone.is_utc() && name.starts_with(char::is_alphabetic);
+        let shown = if is_word { name.to_uppercase() } else { self.time_zone.to_string() };
+        self.variables.insert("time_zone", Datum::Text(shown));
+        Ok(())
     }
 
     /// Whether a database may be used.
@@ -564,6 +597,8 @@ impl Session {
         };
         match name.as_str() {
             "autocommit" => self.autocommit = flag(value, true)?,
+            "time_zone" if value == Some(&Datum::Null) => return Err(wrong(&Datum::Null)),
+            "time_zone" => self.set_time_zone(value.unwrap_or(&"SYSTEM".into()))?,
             QUERY_MEMORY => self.set_query_memory(value, context)?,
             "character_set_client" => self.charsets.client = encoding(self)?.charset,
             "character_set_connection" | "collation_connection" => self.charsets.connection = encoding(self)?,
@@ -625,9 +660,6 @@ impl Session {
                     (_, None) => None,
                     (Switch, _) => Some(flag(value, true)?.into()),
                     (Range(least, most), Some(value)) => Some(clamped(known, value, least, most, context)?),
-                    (Words(words), Some(value)) if words.contains(&value.text().to_lowercase().as_str()) => {
-                        Some(value.clone())
-                    }
                     (Same | Inert, Some(value)) if is_same(&self.variable(known)?, value) => None,
                     (Inert, Some(_)) => {
                         warn(
@@ -637,7 +669,7 @@ impl Session {
                         );
                         None
                     }
-                    (Words(_) | Same, Some(value)) => {
+                    (Same, Some(value)) => {
                         return Err(SqlError::not_supported(format_args!("{name} = '{}'", value.text())));
                     }
                 };
@@ -779,7 +811,7 @@ mod tests {
         assert_eq!(number(&mut session, "autocommit", "maybe"), Err(1231));
         assert_eq!(number(&mut session, "autocommit", "OFF"), Ok(()));
         assert!(!session.autocommit);
-        assert_eq!(number(&mut session, "time_zone", "Europe/Berlin"), Err(1235));
+        assert_eq!(number(&mut session, "time_zone", "Europe/Atlantis"), Err(1298));
         assert_eq!(number(&mut session, "time_zone", "+00:00"), Ok(()));
         assert_eq!(session.variable("time_zone"), Ok("+00:00".into()));
         assert_eq!(number(&mut session, "sql_mode", "ANSI_QUOTES,STRICT_TRANS_TABLES"), Err(1235));

@@ -1,7 +1,12 @@
 //! Operations on expressions that the binder needs.
 
-use super::{Context, Conversion, Expr, Function};
-use crate::types::SqlType;
+use super::{Context, Conversion, Expr, Function, convert::read_date};
+use crate::{types::SqlType, value::Datum};
+
+fn has_zone_offset(value: &Datum) -> bool {
+    matches!(value.as_bytes(), Some([.., b'+' | b'-', _, _, b':', _, _]))
+        && read_date(value).is_some_and(|read| read.value.has_offset)
+}
 
 impl Expr {
     /// The type of an expression whose placeholders are typed.
@@ -13,6 +18,8 @@ impl Expr {
     pub fn converted(self, conversion: Conversion) -> Expr {
         match &self {
             Expr::Parameter(_) => return self,
+            // Its value depends on the session's time zone.
+            Expr::Constant(value @ Datum::Text(_), _) if has_zone_offset(value) => {}
             Expr::Constant(value, from) => {
                 let context = Context::default();
                 context.strict.set(true);

@@ -301,7 +301,7 @@ pub fn to_time(datum: &Datum, context: &Context<'_>) -> Result<Option<i64>, SqlE
         Datum::DateTime(at) => return Ok(Some(*at)),
         other => read_date(other),
     };
-    let at = read.and_then(|read| read.value.instant());
+    let at = read.and_then(|read| read.value.local(&context.time_zone));
     if at.is_none() || read.is_some_and(|read| !read.complete) {
         warn_no_date(datum, context)?;
     }
@@ -375,7 +375,7 @@ fn column_constant(value: &Datum, column: SqlType, context: &Context<'_>) -> Res
                 return warn_no_date(value, context).map(|()| None);
             };
             let day = (date.year * 100 + date.month) * 100 + date.day;
-            Some(match (date.instant(), column) {
+            Some(match (date.local(&context.time_zone), column) {
                 (Some(at), SqlType::Date) => Datum::Date(temporal::split(temporal::round(at, 0)).0),
                 (Some(at), _) => Datum::DateTime(temporal::round(at, column.decimals())),
                 // A day such as February 30 still has its place in the numeric order.

@@ -215,6 +215,13 @@ fn call(
     {
         return Ok(Datum::Int(part));
     }
+    // UNIX_TIMESTAMP of a TIMESTAMP column is its stored value, even in the hour that is repeated when the clocks go back.
+    if let (Function::ToUtc, [Expr::Call(Function::FromUtc, inner), zone]) = (function, arguments)
+        && let [instant, own_zone] = &inner[..]
+        && own_zone == zone
+    {
+        return instant.evaluate(row, context);
+    }
     let values = arguments.iter().map(|argument| argument.evaluate(row, context));
     function.compute(&context.together(values)?, context)
 }

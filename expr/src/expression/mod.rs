@@ -28,6 +28,7 @@ use std::{
 use super::{
     budget::Kept,
     error::{Code, SqlError},
+    time_zone::TimeZone,
     types::SqlType,
     value::Datum,
 };
@@ -281,6 +282,10 @@ pub struct Context<'a> {
     pub insert_id: Option<&'a Cell<Option<u64>>>,
     /// A running statement's calls of GET_LOCK and its relatives.
     pub user_locks: Option<&'a user_lock::Calls>,
+    /// A running statement's source of random values.
+    pub generators: Option<&'a function::Generators<'a>>,
+    /// The session's time zone, in which TIMESTAMP values are stored and shown.
+    pub time_zone: TimeZone,
     /// The values that are given, of all that the statement keeps.
     kept: Kept,
     /// The regular expression that was asked for last.
@@ -300,6 +305,8 @@ impl<'a> Context<'a> {
             warnings: RefCell::default(),
             insert_id: None,
             user_locks: None,
+            generators: None,
+            time_zone: TimeZone::default(),
             kept,
             pattern: RefCell::default(),
         }
@@ -325,6 +332,8 @@ impl<'a> Context<'a> {
             no_auto_value_on_zero,
             insert_id: self.insert_id,
             user_locks: self.user_locks,
+            generators: self.generators,
+            time_zone: self.time_zone.clone(),
             ..Context::new(self.parameters, kept)
         })
     }
@@ -564,11 +573,22 @@ impl Expr {
         if parts.len() > 1 { Some(Expr::All(parts)) } else { parts.pop() }
     }
 
-    /// Whether it reads no column.
+    /// Whether it reads no column and is not [volatile](Expr::is_volatile).
     pub fn is_constant(&self) -> bool {
-        let mut reads = false;
-        self.each_column(&mut |_| reads = true);
-        !reads
+        let mut constant = match self {
+            Expr::Column(..) => return false,
+            Expr::Call(function, _) => !function.is_volatile(),
+            _ => true,
+        };
+        self.each_child(&mut |child| constant = constant && child.is_constant());
+        constant
+    }
+
+    /// Whether each evaluation can give another value, as with RAND.
+    pub fn is_volatile(&self) -> bool {
+        let mut volatile = matches!(self, Expr::Call(function, _) if function.is_volatile());
+        self.each_child(&mut |child| volatile = volatile || child.is_volatile());
+        volatile
     }
 
     /// The parts of which all have to hold.

@@ -1,15 +1,17 @@
 //! Numeric functions.
 
 use super::{
-    Context, Expr, Function,
+    Context, Function,
     arithmetic::{negate, out_of_range},
     convert::{to_count, to_float},
+    function::{Call, Typed},
     typing::decimal_type,
 };
 use crate::{decimal::SCALE_MAX, error::SqlError, types::SqlType, value::Datum, wide::Rounding};
 
-/// The result type of ABS, CEILING, FLOOR, ROUND or TRUNCATE for a first argument of type `of`.
-pub(super) fn sql_type(function: Function, of: SqlType, places: Option<&Expr>) -> SqlType {
+/// The result type of ABS, CEILING, FLOOR, ROUND or TRUNCATE.
+pub(super) fn sql_type(call: &Typed<'_>) -> SqlType {
+    let (function, of, places) = (call.function, call.types[0], call.arguments.get(1));
     let SqlType::Decimal { precision, scale } = of else {
         return if of.is_integer() {
             SqlType::Integer { bytes: 8, unsigned: of.is_unsigned() }
@@ -35,7 +37,7 @@ pub(super) fn sql_type(function: Function, of: SqlType, places: Option<&Expr>) -
 }
 
 /// Computes a numeric function. No argument is NULL.
-pub(super) fn call(function: Function, values: &[Datum], context: &Context<'_>) -> Result<Datum, SqlError> {
+pub(super) fn call(&Call { function, values, context }: &Call<'_>) -> Result<Datum, SqlError> {
     let number = match &values[0] {
         exact @ (Datum::Int(_) | Datum::UInt(_) | Datum::Decimal(_) | Datum::Wide(_)) => exact.clone(),
         other => Datum::Double(to_float(other, context)?),
@@ -72,7 +74,7 @@ pub(super) fn call(function: Function, values: &[Datum], context: &Context<'_>) 
     }
 }
 
-fn round_double(value: f64, places: i32, rounding: Rounding) -> f64 {
+pub(super) fn round_double(value: f64, places: i32, rounding: Rounding) -> f64 {
     let round = match rounding {
         Rounding::Nearest => f64::round_ties_even,
         Rounding::Truncate => f64::trunc,

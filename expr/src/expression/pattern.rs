@@ -11,14 +11,28 @@ use crate::{
     value::Datum,
 };
 
+/// The match type of a regular expression.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) struct Flags {
+    /// Whether case counts.
+    pub exact: bool,
+    /// Whether `^` and `$` match at each line.
+    pub multi_line: bool,
+    /// Whether `.` matches the end of a line.
+    pub dot_matches_all: bool,
+    /// Whether only a line feed ends a line.
+    pub unix_lines: bool,
+    /// Whether only the existence of a match matters, and not its extent.
+    pub tests_only: bool,
+}
+
 /// A regular expression, compiled.
 #[derive(Debug)]
 pub(super) struct Pattern {
     /// The pattern as the statement has it.
     source: String,
     regex: Regex,
-    /// Whether case counts.
-    exact: bool,
+    flags: Flags,
     /// Bytes that it has at most.
     size: usize,
 }
@@ -36,33 +50,46 @@ impl Context<'_> {
     /// # Errors
     /// 1139 for one that makes no sense, or is too large.
     pub fn is_match(&self, text: &str, pattern: &str) -> Result<bool, SqlError> {
+        let flags =
+            Flags { exact: self.collation.get().is_by_code_point(), tests_only: true, ..Flags::default() };
+        self.with_regex(pattern, flags, text.len(), |regex| regex.is_match(text))
+    }
+
+    /// Calls `search` with a regular expression that is small enough for a text of `length` bytes.
+    pub(super) fn with_regex<T>(
+        &self,
+        pattern: &str,
+        flags: Flags,
+        length: usize,
+        search: impl FnOnce(&Regex) -> T,
+    ) -> Result<T, SqlError> {
         let wrong = |what: fmt::Arguments<'_>| {
             Err(SqlError::new(codes::BAD_PATTERN, format!("Got error '{what}' from regexp")))
         };
         if pattern.len() > PATTERN_MAX {
             return wrong(format_args!("pattern of more than {PATTERN_MAX} bytes"));
         }
-        let exact = self.collation.get().is_by_code_point();
         // Of texts that are about as long it is the same, so that it is hardly ever compiled again.
-        let size = (SEARCH_MAX / text.len().next_power_of_two()).min(PATTERN_BYTES_MAX);
+        let size = (SEARCH_MAX / length.next_power_of_two()).min(PATTERN_BYTES_MAX);
         let mut known = self.pattern.borrow_mut();
         let is_same =
-            |known: &&Pattern| known.source == pattern && known.exact == exact && known.size <= size;
+            |known: &&Pattern| known.source == pattern && known.flags == flags && known.size <= size;
         if let Some(known) = known.as_ref().filter(is_same) {
-            return Ok(known.regex.is_match(text));
+            return Ok(search(&known.regex));
         }
-        let mut builder = RegexBuilder::new(&translate(pattern)?);
+        let mut builder = RegexBuilder::new(&translate(pattern, flags)?);
         let compiled = builder
-            .crlf(true)
-            .case_insensitive(!exact)
+            .crlf(!flags.unix_lines)
+            .multi_line(flags.multi_line)
+            .dot_matches_new_line(flags.dot_matches_all)
+            .case_insensitive(!flags.exact)
             .size_limit(size)
             .dfa_size_limit(PATTERN_BYTES_MAX)
             .build();
         match compiled {
-            Ok(regex) => Ok(known
-                .insert(Pattern { source: pattern.to_owned(), regex, exact, size })
-                .regex
-                .is_match(text)),
+            Ok(regex) => {
+                Ok(search(&known.insert(Pattern { source: pattern.to_owned(), regex, flags, size }).regex))
+            }
             Err(regex::Error::CompiledTooBig(_)) if size < PATTERN_BYTES_MAX => {
                 wrong(format_args!("text too long for this pattern"))
             }
@@ -89,7 +116,7 @@ const CLASSES: [(&str, &str); 13] = [
 ];
 
 /// Rewrites the constructs that mean one thing to MySQL, which uses ICU, and another to the `regex` crate.
-fn translate(pattern: &str) -> Result<String, SqlError> {
+fn translate(pattern: &str, flags: Flags) -> Result<String, SqlError> {
     let (mut translated, mut rest, mut brackets) = (String::new(), pattern, 0usize);
     while let Some(next) = rest.chars().next() {
         let refused =
@@ -115,7 +142,8 @@ fn translate(pattern: &str) -> Result<String, SqlError> {
                 brackets = brackets.saturating_sub(1);
                 (1, "]")
             }
-            [b'$', ..] if brackets == 0 => (1, r"(?:\r?\n?$)"),
+            // ICU's `$` also matches before a final line break. Without lookahead, the break has to be part of the match.
+            [b'$', ..] if brackets == 0 && flags.tests_only && !flags.multi_line => (1, r"(?:\r?\n?$)"),
             [b'*' | b'+' | b'?', b'+', ..] if brackets == 0 => return refused("possessive quantifiers"),
             [b'(', b'?', b'=' | b'!', ..] | [b'(', b'?', b'<', b'=' | b'!', ..] if brackets == 0 => {
                 return refused("lookaround");
@@ -129,16 +157,8 @@ fn translate(pattern: &str) -> Result<String, SqlError> {
 }
 
 /// The string with one character for each of its bytes.
-fn bytewise(value: &Datum) -> String {
+pub(super) fn bytewise(value: &Datum) -> String {
     value.clone().into_bytes().into_iter().map(char::from).collect()
-}
-
-/// Evaluates REGEXP for values that are not NULL. If either is binary, it matches byte by byte.
-pub(super) fn is_found(of: &Datum, pattern: &Datum, context: &Context<'_>) -> Result<bool, SqlError> {
-    match (of, pattern) {
-        (Datum::Binary(_), _) | (_, Datum::Binary(_)) => context.is_match(&bytewise(of), &bytewise(pattern)),
-        _ => context.is_match(&of.text(), &pattern.text()),
-    }
 }
 
 /// Evaluates LIKE for values that are not NULL. If either is binary, it matches byte by byte.

@@ -60,6 +60,8 @@ pub fn store(
 pub(super) fn as_stored(datum: &Datum, sql_type: SqlType, context: &Context<'_>) -> Result<Datum, SqlError> {
     let column = Column::new("(recursive)", sql_type.column_type());
     match sql_type {
+        // The value stays a local time.
+        SqlType::Timestamp(digits) => as_stored(datum, SqlType::DateTime(digits), context),
         // Computed decimals can have more digits than any table column.
         SqlType::Decimal { .. } if sql_type.decimal_bound().is_none() => {
             cast(datum.clone(), sql_type, context)
@@ -314,8 +316,9 @@ impl Target<'_> {
     fn date(&self, datum: &Datum) -> Result<Value, SqlError> {
         let is_date = self.sql_type == SqlType::Date;
         let read = read_date(datum);
+        let (zone, is_timestamp) = (&self.context.time_zone, matches!(self.sql_type, SqlType::Timestamp(_)));
         let at = read
-            .and_then(|read| read.value.instant())
+            .and_then(|read| if is_timestamp { read.value.instant() } else { read.value.local(zone) })
             .map(|at| temporal::round(at, self.sql_type.decimals()));
         let at = at.filter(|at| *at < temporal::END);
         if at.is_none() || read.is_some_and(|read| !read.complete) {
@@ -326,6 +329,12 @@ impl Target<'_> {
             ))?;
         }
         let at = at.ok_or_else(|| SqlError::not_supported("IGNORE of an invalid date"))?;
+        if is_timestamp && !zone.is_utc() && read.is_some_and(|read| !read.value.has_offset) {
+            if zone.skips(at) {
+                self.misfit(self.incorrect(codes::WRONG_VALUE, "datetime", datum))?;
+            }
+            return Ok(Value::Int(zone.instant(at)));
+        }
         Ok(Value::Int(if is_date { temporal::split(at).0.into() } else { at }))
     }
 }

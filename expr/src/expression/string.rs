@@ -5,9 +5,9 @@ use std::borrow::Cow;
 use memchr::memmem;
 
 use super::{
-    Context, Expr, Function,
+    Context, Function,
     convert::{to_count, to_integer},
-    typing::{self, string_type},
+    function::{Call, Typed},
 };
 use crate::{
     error::{SqlError, codes},
@@ -27,43 +27,24 @@ pub(super) fn check_length(bytes: usize) -> Result<(), SqlError> {
 }
 
 /// The result type of a function that returns a string.
-pub(super) fn sql_type(function: Function, types: &[SqlType], arguments: &[Expr]) -> SqlType {
+pub(super) fn sql_type(call: &Typed<'_>) -> SqlType {
     use Function::*;
-    let binary = match function {
-        Hex => false,
-        Unhex => true,
-        Concat | ConcatWs => {
-            types.iter().any(|one| one.is_binary()) || types.iter().all(|one| *one == SqlType::Null)
-        }
-        _ => types[0].is_binary() || types[0] == SqlType::Null,
-    };
-    let length =
-        |sql_type: &SqlType| if binary { typing::bytes(*sql_type) } else { typing::characters(*sql_type) };
-    let total = |types: &[SqlType]| types.iter().map(length).fold(0, u32::saturating_add);
-    let count = |index: usize| match arguments.get(index) {
-        Some(Expr::Constant(value, _)) => {
-            to_count(value, &Context::default()).unwrap_or(0).clamp(0, u32::MAX.into()) as u32
-        }
-        _ => u32::MAX,
-    };
-    let first = length(&types[0]);
-    let length = match function {
-        Concat => total(types),
-        ConcatWs => total(&types[1..]).saturating_add(first.saturating_mul(types.len() as u32 - 2)),
-        Left | Right => first.min(count(1)),
-        Substring => first.min(count(2)),
-        Repeat => first.saturating_mul(count(1)),
-        Replace => first.saturating_mul(length(&types[2]).max(1)),
-        Hex if types[0].is_number() => 16,
-        Hex => typing::bytes(types[0]).saturating_mul(2),
-        Unhex => first.div_ceil(2),
-        _ => first,
-    };
-    string_type(length, binary)
+    let first = call.length(0);
+    call.string(match call.function {
+        Concat => call.total(0),
+        ConcatWs => call.total(1).saturating_add(first.saturating_mul(call.types.len() as u32 - 2)),
+        Left | Right => first.min(call.count(1)),
+        Substring => first.min(call.count(2)),
+        Repeat => first.saturating_mul(call.count(1)),
+        Replace => first.saturating_mul(call.length(2).max(1)),
+        Hex if call.types[0].is_number() => 16,
+        Hex => call.bytes(0).saturating_mul(2),
+        _ => first.div_ceil(2),
+    })
 }
 
 /// Computes a string function. No argument is NULL, except the items of CONCAT_WS.
-pub(super) fn call(function: Function, values: &[Datum], context: &Context<'_>) -> Result<Datum, SqlError> {
+pub(super) fn call(&Call { function, values, context }: &Call<'_>) -> Result<Datum, SqlError> {
     use Function::*;
     let is_binary = |value: &Datum| matches!(value, Datum::Binary(_));
     let binary = if matches!(function, Concat | ConcatWs) {

@@ -3,7 +3,7 @@
 use super::{
     Context, Expr, Function,
     convert::{read_date, to_exact, to_integer, to_span, to_time, warn_no_date},
-    string::check_length,
+    function::{Call, Typed},
     typing::{characters, decimal_type, second_digits, string_type, written_second_digits},
 };
 use crate::{
@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// Microseconds since 1970 until MySQL's timestamps end.
-const TIMESTAMPS_END: i64 = 32_536_771_200_000_000;
+pub(super) const TIMESTAMPS_END: i64 = 32_536_771_200_000_000;
 
 fn unit_of(datum: &Datum) -> Result<Unit, SqlError> {
     let name = datum.text();
@@ -31,9 +31,11 @@ fn unit_of(datum: &Datum) -> Result<Unit, SqlError> {
 }
 
 /// The result type of a function whose type depends on its arguments.
-pub(super) fn sql_type(function: Function, types: &[SqlType], arguments: &[Expr]) -> SqlType {
+pub(super) fn sql_type(&Typed { function, types, arguments }: &Typed<'_>) -> SqlType {
     match function {
-        Function::DateFormat => string_type(characters(types[1]).saturating_mul(10), false),
+        Function::DateFormat | Function::TimeFormat => {
+            string_type(characters(types[1]).saturating_mul(10), false)
+        }
         Function::FromUnixTime => SqlType::DateTime(second_digits(types[0])),
         Function::UnixTime => match written_second_digits(arguments.first(), types[0]) {
             0 => SqlType::BIGINT,
@@ -57,7 +59,7 @@ pub(super) fn sql_type(function: Function, types: &[SqlType], arguments: &[Expr]
 }
 
 /// Computes a date or time function. No argument is NULL.
-pub(super) fn call(function: Function, values: &[Datum], context: &Context<'_>) -> Result<Datum, SqlError> {
+pub(super) fn call(&Call { function, values, context }: &Call<'_>) -> Result<Datum, SqlError> {
     let at = |index: usize| to_time(&values[index], context);
     let day = |at: i64| temporal::split(at).0;
     let result = match function {
@@ -76,18 +78,6 @@ pub(super) fn call(function: Function, values: &[Datum], context: &Context<'_>) 
             let last = (28..=31).rev().find_map(|day| Fields { day, micros: 0, ..date }.instant());
             last.map(|at| Datum::Date(day(at)))
         }),
-        Function::DateFormat => match (fields(&values[0], context)?, values[1].text()) {
-            (Some(date), format) if !format.is_empty() => {
-                // A specifier of two bytes expands to at most eleven.
-                check_length(format.len() * 6)?;
-                let at = date
-                    .instant()
-                    .ok_or_else(|| SqlError::not_supported("dates with a zero month or day"))?;
-                let unknown = |letter| SqlError::not_supported(format_args!("%{letter} in DATE_FORMAT"));
-                Some(Datum::Text(interval::format(at, &format).map_err(unknown)?))
-            }
-            _ => None,
-        },
         Function::UnixTime => {
             let micros = at(0)?.filter(|at| (1_000_000..TIMESTAMPS_END).contains(at)).unwrap_or(0);
             Some(Datum::Decimal(Decimal { digits: micros.into(), scale: 6 }))
@@ -101,7 +91,7 @@ pub(super) fn call(function: Function, values: &[Datum], context: &Context<'_>) 
 }
 
 /// The fields of a date whose month or day may be zero.
-fn fields(value: &Datum, context: &Context<'_>) -> Result<Option<Fields>, SqlError> {
+pub(super) fn fields(value: &Datum, context: &Context<'_>) -> Result<Option<Fields>, SqlError> {
     match read_date(value) {
         Some(read) if read.value.is_partial() && !(read.value.is_zero() && value.is_string()) => {
             if !read.complete {
@@ -142,7 +132,11 @@ fn part(name: &str, value: &Datum, context: &Context<'_>) -> Result<Option<i64>,
     })
 }
 
-fn microseconds(seconds: &Datum, rounding: Rounding, context: &Context<'_>) -> Result<Option<i64>, SqlError> {
+pub(super) fn microseconds(
+    seconds: &Datum,
+    rounding: Rounding,
+    context: &Context<'_>,
+) -> Result<Option<i64>, SqlError> {
     let exact = to_exact(seconds, context)?.round(6, rounding).narrow();
     Ok(exact.and_then(|exact| exact.digits.try_into().ok()))
 }

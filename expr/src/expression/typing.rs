@@ -1,6 +1,9 @@
 //! Result types of expressions.
 
-use super::{Binary, Conversion, Expr, Function, Unary, convert::read_date};
+use super::{
+    Binary, Conversion, Expr, Function, Unary,
+    convert::{read_date, read_span},
+};
 use crate::{
     decimal::{self, SCALE_MAX},
     types::SqlType,
@@ -197,6 +200,16 @@ pub fn second_digits(sql_type: SqlType) -> u8 {
 pub fn written_second_digits(expr: Option<&Expr>, of: SqlType) -> u8 {
     let literal = expr.filter(|_| of.is_string()).and_then(Expr::literal_value);
     literal.as_ref().and_then(read_date).map_or(second_digits(of), |read| read.value.precision)
+}
+
+/// Likewise when it is read as a TIME.
+pub fn written_time_digits(expr: Option<&Expr>, of: SqlType) -> u8 {
+    let literal = expr.filter(|_| of.is_string()).and_then(Expr::literal_value);
+    let Some(text) = literal.filter(|text| read_span(text).is_some()).map(|text| text.text()) else {
+        return second_digits(of);
+    };
+    text.split_once('.')
+        .map_or(0, |(_, rest)| rest.bytes().take_while(u8::is_ascii_digit).count().min(6) as u8)
 }
 
 fn arithmetic(operator: Binary, left: Inferred, right: Inferred) -> Inferred {

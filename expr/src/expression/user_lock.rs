@@ -7,8 +7,9 @@
 use std::{cell::RefCell, collections::BTreeMap, time::Duration};
 
 use super::{
-    Context, Function,
+    Function,
     convert::{escaped, to_count},
+    function::Call,
 };
 use crate::{
     error::{SqlError, codes},
@@ -33,6 +34,8 @@ pub enum Request {
     IsFree(String),
     /// IS_USED_LOCK.
     IsUsed(String),
+    /// SLEEP.
+    Sleep(Duration),
 }
 
 /// The lock calls of one statement.
@@ -60,11 +63,11 @@ impl Calls {
 
 /// The error for a call in a statement that cannot be evaluated repeatedly.
 pub fn misplaced() -> SqlError {
-    SqlError::not_supported("user lock functions outside DO, SET and a SELECT without FROM")
+    SqlError::not_supported("SLEEP and user lock functions outside DO, SET and a SELECT without FROM")
 }
 
 /// Evaluates a call. Its first value is its position.
-pub(super) fn call(function: Function, values: &[Datum], context: &Context<'_>) -> Result<Datum, SqlError> {
+pub(super) fn call(&Call { function, values, context }: &Call<'_>) -> Result<Datum, SqlError> {
     // Failing outside a running statement also keeps the planner from folding the call.
     let (Some(calls), [Datum::UInt(position), arguments @ ..]) = (context.user_locks, values) else {
         return Err(misplaced());
@@ -78,6 +81,12 @@ pub(super) fn call(function: Function, values: &[Datum], context: &Context<'_>) 
         (Function::IsFreeLock, [lock]) => Request::IsFree(name(lock)?),
         (Function::IsUsedLock, [lock]) => Request::IsUsed(name(lock)?),
         (Function::ReleaseAllLocks, []) => Request::ReleaseAll,
+        (Function::Sleep, [seconds]) if seconds.is_null() || seconds.to_f64() < 0.0 => {
+            return Err(SqlError::new(codes::WRONG_ARGUMENTS, "Incorrect arguments to sleep."));
+        }
+        (Function::Sleep, [seconds]) => {
+            Request::Sleep(Duration::try_from_secs_f64(seconds.to_f64()).unwrap_or(Duration::MAX))
+        }
         _ => return Err(misplaced()),
     };
     let answers = calls.answers.borrow();

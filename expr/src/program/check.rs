@@ -1,6 +1,6 @@
 //! Validation of a program without the schemas of its tables.
 
-use twofold_proto::wire::Malformed;
+use twofold_proto::{format::ClusterVersion, wire::Malformed};
 
 use super::{
     Inner, JOINS_MAX, Join, JoinKind, Output, Program,
@@ -21,6 +21,8 @@ pub(super) const COST_MAX: u64 = 1 << 26;
 pub(super) struct Costs {
     pub total: Linear,
     pub output: Linear,
+    /// The first cluster version that has all of its functions.
+    pub version: Option<ClusterVersion>,
 }
 
 impl Program {
@@ -35,6 +37,11 @@ impl Program {
     /// Like [`Program::check`], and also whether no row that its tables can hold would be too expensive for it.
     /// Half of the allowed cost is left for key filters and sort keys.
     pub fn suits_any_row(&self) -> bool {
+        self.suits_any_row_at(ClusterVersion::NEWEST)
+    }
+
+    /// Like [`Program::suits_any_row`], for the workers of a cluster of this version.
+    pub fn suits_any_row_at(&self, version: ClusterVersion) -> bool {
         let mut longest = longest_string(self.columns.iter().map(|(_, sql_type)| *sql_type));
         for join in &self.joins {
             longest = longest.max(match &join.inner {
@@ -48,7 +55,8 @@ impl Program {
                     .unwrap_or(0),
             });
         }
-        self.costs().is_ok_and(|costs| costs.total.at(longest) <= COST_MAX / 2)
+        self.costs()
+            .is_ok_and(|costs| costs.version <= Some(version) && costs.total.at(longest) <= COST_MAX / 2)
     }
 
     /// Whether a program that only returns columns of these types would [suit any row](Program::suits_any_row).
@@ -70,7 +78,7 @@ impl Program {
         let selection = checker.take_cost();
         checker.output(&self.output)?;
         let output = checker.take_cost();
-        let costs = Costs { total: selection + output, output };
+        let costs = Costs { total: selection + output, output, version: checker.meter.version };
         require(checker.meter.operators <= OPERATORS_MAX, "program: too many operators")?;
         require(costs.total.fixed.max(checker.build_cost) <= COST_MAX, "program: too expensive")?;
         Ok(costs)
@@ -148,6 +156,7 @@ impl Checker {
                 let build = Linear { fixed: cost.fixed.saturating_mul(rows.len() as u64), ..cost };
                 self.build_cost = self.build_cost.saturating_add(build.at(bytes));
                 self.meter.operators += inner.meter.operators;
+                self.meter.version = self.meter.version.max(inner.meter.version);
                 self.strings.append(&mut inner.strings);
             }
         }

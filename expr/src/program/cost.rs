@@ -6,10 +6,10 @@
 
 use std::ops::{Add, AddAssign, Mul};
 
-use twofold_proto::limits::ROW_BYTES_MAX;
+use twofold_proto::{format::ClusterVersion, limits::ROW_BYTES_MAX};
 
 use crate::{
-    expression::{Conversion, Expr, Function, typing},
+    expression::{Conversion, Expr, Function, function::Size, json, typing},
     types::SqlType,
     value::Datum,
     wide::DIGITS_MAX,
@@ -99,6 +99,11 @@ impl Usage {
 /// Whether a worker may evaluate the expression. It must have no parameters, outer references, subquery results or side effects,
 /// and its time and memory must be bounded by the size of the row.
 pub fn is_pushable(expr: &Expr) -> bool {
+    is_pushable_at(expr, ClusterVersion::NEWEST)
+}
+
+/// Like [`is_pushable`], for the workers of a cluster of this version.
+pub fn is_pushable_at(expr: &Expr, version: ClusterVersion) -> bool {
     let longest = std::cell::Cell::new(0);
     let column = |_, sql_type: SqlType| {
         longest.set(longest_string([sql_type]).max(longest.get()));
@@ -106,6 +111,7 @@ pub fn is_pushable(expr: &Expr) -> bool {
     };
     let mut meter = Meter::default();
     meter.measure(expr, &column).is_some()
+        && meter.version <= Some(version)
         && meter.operators <= OPERATORS_MAX
         && meter.cost.at(longest.get()) <= EXPRESSION_COST_MAX
 }
@@ -134,6 +140,8 @@ pub(super) type Columns<'c> = &'c dyn Fn(usize, SqlType) -> Option<bool>;
 pub(super) struct Meter {
     pub cost: Linear,
     pub operators: u64,
+    /// The first cluster version that has all of the functions.
+    pub version: Option<ClusterVersion>,
 }
 
 impl Meter {
@@ -197,7 +205,13 @@ impl Meter {
                 if function.compares() || *function == Function::Field {
                     self.cost += operands.iter().copied().fold(scalar, Linear::max) * operands.len() as u64;
                 }
-                called(*function, arguments, &operands)?
+                let (size, since) = function.pushdown().filter(|_| function.takes(arguments.len()))?;
+                self.version = self.version.max(Some(since));
+                if let Size::Search(needle) = size {
+                    let Expr::Constant(needle, _) = &arguments[needle] else { return None };
+                    self.cost += operands.iter().copied().fold(scalar, Linear::max) * length(needle);
+                }
+                called(size, arguments, &operands)?
             }
             _ => return None,
         };
@@ -228,28 +242,26 @@ fn converted(conversion: Conversion, operand: Linear) -> Option<Linear> {
     }
 }
 
-/// The size of a function's result. A function that is not listed here is not pushed down.
-fn called(function: Function, arguments: &[Expr], sizes: &[Linear]) -> Option<Linear> {
-    use Function::*;
-    let (least, most) = function.arguments();
-    if !(least..=most).contains(&arguments.len()) {
-        return None;
-    }
+/// The size of a function's result; `None` if it has no bound for these arguments.
+fn called(size: Size, arguments: &[Expr], sizes: &[Linear]) -> Option<Linear> {
     let scalar = Linear::fixed(UNIT);
     let total = || sizes.iter().copied().map(rendered).fold(scalar, Linear::add);
-    Some(match function {
-        Abs | Ceiling | Floor | Round | Truncate | Sign | Length | CharLength | Field | Later | Earlier
-        | Between | Part | SignedPart | DateDiff | DateOf | LastDay | UnixTime | FromUnixTime => scalar,
-        Coalesce | IfNull | NullIf | If | Greatest | Least => sizes.iter().copied().fold(scalar, Linear::max),
-        Substring | Left | Right | Trim | LTrim | RTrim | Reverse | Unhex => rendered(sizes[0]),
-        Upper | Lower | Hex => rendered(sizes[0]) * 2,
-        Concat => total(),
-        ConcatWs => total() + rendered(sizes[0]) * sizes.len() as u64,
-        DateFormat => rendered(sizes[1]) * 6,
-        Replace => match &arguments[2] {
-            Expr::Constant(to, _) if to.is_string() => rendered(sizes[0]) * length(to).max(1),
-            _ => return None,
-        },
+    Some(match (size, arguments) {
+        (Size::Scalar | Size::Search(_), _) => scalar,
+        (Size::Bytes(bytes), _) => Linear::fixed(UNIT + bytes),
+        (Size::Widest, _) => sizes.iter().copied().fold(scalar, Linear::max),
+        (Size::Times(index, factor), _) => rendered(sizes[index]) * factor,
+        (Size::Sum(factor), _) => total() * factor,
+        (Size::Separated, _) => total() + rendered(sizes[0]) * sizes.len() as u64,
+        (Size::Replaced, [_, _, Expr::Constant(to, _)]) if to.is_string() => {
+            rendered(sizes[0]) * length(to).max(1)
+        }
+        (Size::Zoned, [_, Expr::Constant(Datum::Int(_), _)]) => sizes[0],
+        // A space follows each comma and colon.
+        (Size::JsonPart, [_]) => rendered(sizes[0]) * 2,
+        (Size::JsonPart, [_, Expr::Constant(Datum::Text(path), _)]) if json::is_simple_path(path) => {
+            rendered(sizes[0]) * 2
+        }
         _ => return None,
     })
 }

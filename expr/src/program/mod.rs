@@ -24,7 +24,7 @@ mod text_test;
 use twofold_proto::ids::{IndexId, TableId};
 
 pub use self::{
-    cost::is_pushable,
+    cost::{is_pushable, is_pushable_at},
     prepared::Prepared,
     reply::Reply,
     run::{Limits, NoPartners, POSITION_BYTES_MAX, Partners, Pushed, Runner},

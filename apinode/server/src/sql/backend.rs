@@ -101,7 +101,11 @@ impl Runner {
 impl Backend for Runner {
     fn cluster(&self) -> ClusterState {
         let partitions = self.handle().tables().newest().partitions;
-        ClusterState { partitions, has_query_scans: QueryScan::is_available(self.handle()) }
+        ClusterState {
+            partitions,
+            has_query_scans: QueryScan::is_available(self.handle()),
+            version: self.handle().cluster_version(),
+        }
     }
 
     fn transaction(&self) -> Option<Transaction<'_>> {

@@ -444,7 +444,7 @@ impl Connection {
             _ => Vec::new(),
         };
         if let Some(types) = keep {
-            let (scope, version) = (self.runner.session.scope(), self.runner.version());
+            let (scope, version) = (self.runner.session.plan_scope(), self.runner.version());
             self.prepared.get(number, "prepare")?.bound = Some((scope, version, types, statement));
         }
         let answers = self.answers();

@@ -6,6 +6,7 @@ mod connections;
 mod counters;
 mod cursor;
 mod define;
+mod host;
 mod output;
 mod prepared;
 mod run;
@@ -46,7 +47,7 @@ use twofold_apinode::{
         error::{SqlError, codes},
         exec::Compiled,
         plan::query::Query,
-        session::{ClusterSettings, Scope},
+        session::{ClusterSettings, PlanScope},
         wire::{packet::Packets, result},
     },
 };
@@ -188,7 +189,7 @@ pub(crate) struct Thread {
     pub(crate) server: Arc<Server>,
     handle: Handle,
     /// By what they hold for and their text.
-    plans: RefCell<BTreeMap<(Scope, String), Plan>>,
+    plans: RefCell<BTreeMap<(PlanScope, String), Plan>>,
     /// Plans that were made with statistics, in the order in which they expire.
     retained_plans: RefCell<VecDeque<(Duration, Rc<Query>)>>,
     /// The cluster settings, and when they were read.
@@ -211,13 +212,13 @@ impl Frontend for Thread {
 
 impl Thread {
     /// The plan of this text, if it is known and still good.
-    fn plan(&self, scope: Scope, text: &str, version: CatalogVersion) -> Option<Plan> {
+    fn plan(&self, scope: PlanScope, text: &str, version: CatalogVersion) -> Option<Plan> {
         let key = (scope, text.to_owned());
         let plans = self.plans.borrow();
         plans.get(&key).filter(|plan| plan.version == version).cloned()
     }
 
-    fn keep_plan(&self, scope: Scope, text: &str, plan: Plan) {
+    fn keep_plan(&self, scope: PlanScope, text: &str, plan: Plan) {
         if text.len() > PLAN_TEXT_MAX {
             return;
         }

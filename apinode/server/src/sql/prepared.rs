@@ -9,7 +9,7 @@ use twofold_apinode::{
         error::{SqlError, codes},
         exec::Compiled,
         parse::{Parsed, parse, text},
-        session::{PACKET_MAX, Scope, Session},
+        session::{PACKET_MAX, PlanScope, Session},
         wire::command::Parameters,
     },
 };
@@ -26,7 +26,7 @@ pub(crate) struct Prepared {
     pub parsed: Rc<Parsed>,
     pub parameters: Parameters,
     /// What it was bound for last, and the catalog's version then; the result, unless it holds once only.
-    pub bound: Option<(Scope, CatalogVersion, PlaceholderTypes, Rc<Compiled>)>,
+    pub bound: Option<(PlanScope, CatalogVersion, PlaceholderTypes, Rc<Compiled>)>,
     pub text: String,
     /// The default database when it was prepared. A later USE does not redirect it.
     pub database: Option<String>,

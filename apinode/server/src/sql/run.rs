@@ -10,7 +10,7 @@ use twofold_apinode::{
         budget::Kept,
         error::{SqlError, codes},
         exec::{Compiled, Entered, Written},
-        expression::{Context, Level, Warnings, user_lock},
+        expression::{Context, Level, Warnings, function::Generators, user_lock},
         parse::Parsed,
         session::{Identity, Isolation, OWN_DATABASE, Session},
         value::Datum,
@@ -205,10 +205,13 @@ impl Runner {
     ) -> Result<Outcome, Stop> {
         self.thread.server.statements.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         let (insert_id, lock_calls) = (Cell::new(None), user_lock::Calls::default());
+        let generators = Generators::new(&super::host::Process);
         let mut context =
             Context::new(parameters, Kept::with_limit(self.share.clone(), self.session.query_memory()));
         context.insert_id = Some(&insert_id);
         context.user_locks = Some(&lock_calls);
+        context.generators = Some(&generators);
+        context.time_zone = self.session.time_zone().clone();
         context.no_auto_value_on_zero = self.session.no_auto_value_on_zero;
         let told = matches!(&**statement, Statement::Show(show) if **show == twofold_apinode::sql::bind::Show::Warnings);
         let entered = self.needs_transaction(statement, &context).then(|| self.enter_statement());

@@ -167,7 +167,7 @@ impl Runner {
         values: &[Datum],
         version: CatalogVersion,
     ) -> Result<Rc<Compiled>, SqlError> {
-        let scope = self.session.scope();
+        let scope = self.session.plan_scope();
         // Plans are shared between character sets, but a latin1 string outside ASCII has bytes of its own.
         let is_ascii = |text: &str| {
             text.is_ascii()
@@ -191,7 +191,7 @@ impl Runner {
                 if let Some(types) = keep.filter(|_| is_shared(text)) {
                     let plan =
                         Plan { version, placeholders, types: types.into(), statement: statement.clone() };
-                    self.thread.keep_plan(self.session.scope(), text, plan);
+                    self.thread.keep_plan(self.session.plan_scope(), text, plan);
                 }
                 Ok(statement)
             }
@@ -208,7 +208,7 @@ impl Runner {
                 self.session.database = current;
                 let (statement, keep) = bound?;
                 if let Some(types) = keep {
-                    prepared.bound = Some((self.session.scope(), version, types, statement.clone()));
+                    prepared.bound = Some((self.session.plan_scope(), version, types, statement.clone()));
                 }
                 Ok(statement)
             }

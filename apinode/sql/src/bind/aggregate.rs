@@ -31,11 +31,20 @@ impl Binder<'_> {
         call: &ast::FunctionArgumentList,
         names: &Names<'_>,
     ) -> Result<Expr, SqlError> {
+        self.aggregated(names, |names| self.aggregate(kind, call, names))
+    }
+
+    /// The value of the aggregate that `bind` returns, which is added to the query that computes it.
+    pub(super) fn aggregated(
+        &self,
+        names: &Names<'_>,
+        bind: impl FnOnce(&Names<'_>) -> Result<Aggregate, SqlError>,
+    ) -> Result<Expr, SqlError> {
         let levels: Vec<&Names<'_>> =
             std::iter::successors(Some(names), |names| names.frame?.parent).collect();
         let given_before: Vec<usize> =
             levels.iter().map(|names| names.frame.map_or(0, |frame| frame.given.borrow().len())).collect();
-        let aggregate = self.aggregate(kind, call, &Names { aggregates: None, windows: None, ..*names })?;
+        let aggregate = bind(&Names { aggregates: None, windows: None, ..*names })?;
         let (level, aggregate) = owner(aggregate, &levels)?.ok_or_else(misplaced_aggregate)?;
         let sql_type = aggregate.sql_type(&[]);
         let mut aggregates = levels[level].aggregates.ok_or_else(misplaced_aggregate)?.borrow_mut();

@@ -6,7 +6,7 @@ use super::{
     comparison::{Construct, Counterpart},
     names::Names,
 };
-use crate::{expression::Expr, types::SqlType};
+use crate::{expression::Expr, plan::local_time::localized, types::SqlType};
 
 fn convert(expr: &mut Expr, conversion: impl FnOnce(Expr) -> Expr) {
     *expr = conversion(std::mem::replace(expr, Expr::NULL));
@@ -45,6 +45,10 @@ impl Binder<'_> {
                 insert.more.set_column_types(types, self.session.charsets.connection.charset);
                 if let Conflict::Update(assignments) = &mut insert.conflict {
                     self.convert_assignments(&insert.table, assignments, true);
+                    // These run as they are bound. The planner does the same for all other expressions.
+                    for value in assignments.iter_mut().filter_map(|(_, value)| value.as_mut()) {
+                        convert(value, |expr| localized(expr, self.session.time_zone()));
+                    }
                 }
             }
             _ => {}

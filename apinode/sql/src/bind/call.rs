@@ -3,13 +3,18 @@
 use sqlparser::ast::{self, Expr as Ast};
 
 use super::{
-    AggregateKind, Binder, comparison::Construct, constant, names::Names, syntax_error,
-    window::is_window_function,
+    AggregateKind, Binder, collate::strings_of, comparison::Construct, constant, json, names::Names,
+    syntax_error, time_call::timed, window::is_window_function,
 };
 use crate::{
+    charset::Charset,
+    collation::{self, Coercibility},
     error::{SqlError, codes},
-    expression::{Binary, Conversion, Expr, Function, function::Argument, typing},
-    interval::{self, Unit},
+    expression::{
+        Binary, Conversion, Expr, Function, Unary,
+        function::{Argument, Strings},
+        typing,
+    },
     session::VERSION,
     temporal,
     types::SqlType,
@@ -29,6 +34,12 @@ impl Binder<'_> {
             (ast::FunctionArguments::None, _) => &[],
             (ast::FunctionArguments::Subquery(_), _) => {
                 return Err(SqlError::not_supported(format_args!("a subquery in {name}()")));
+            }
+            (ast::FunctionArguments::List(call), over)
+                if matches!(&*name, "json_arrayagg" | "json_objectagg") =>
+            {
+                super::refuse([(over.is_some(), "JSON aggregates as window functions")])?;
+                return self.json_aggregate(&name, call, names);
             }
             (ast::FunctionArguments::List(call), Some(over)) => {
                 return self.window_call(&name, call, over, names);
@@ -84,42 +95,37 @@ impl Binder<'_> {
                 names,
             ));
         }
+        if let Some(call) = self.time_call(&name, &plain, names)? {
+            return Ok(call);
+        }
+        let bind = |argument: &Ast| self.expr(argument, names);
         match (&*name, &plain[..]) {
-            ("grouping", keys) => return self.grouping(keys, names),
-            ("any_value", [value]) => return self.any_value(value, names),
-            ("date_add" | "adddate", [at, Ast::Interval(span)]) => return self.later(at, span, false, names),
-            ("date_sub" | "subdate", [at, Ast::Interval(span)]) => return self.later(at, span, true, names),
-            ("timestampdiff", [unit, from, to]) => {
-                let bound =
-                    vec![unit_name(&unit.to_string())?, self.expr(from, names)?, self.expr(to, names)?];
-                return self.call(Function::Between, bound, names);
+            ("grouping", keys) => self.grouping(keys, names),
+            ("any_value", [value]) => self.any_value(value, names),
+            ("isnull", [value]) => Ok(Expr::Unary(Unary::IsNull, Box::new(bind(value)?))),
+            ("charset" | "collation" | "coercibility", [value]) => {
+                self.string_property(&name, &bind(value)?, names)
             }
-            ("timestampadd", [unit, count, at]) => {
-                return self.shifted(Function::Later, at, count, &unit.to_string(), names);
+            ("json_unquote", [value]) => self.unquoted(bind(value)?, names),
+            ("json_value", arguments) => self.json_value(arguments, names),
+            ("uuid", []) => self.call(Function::Uuid, vec![position(function)], names),
+            ("random_bytes", [count]) => {
+                self.call(Function::RandomBytes, vec![position(function), bind(count)?], names)
             }
-            ("from_unixtime", [seconds, format]) => {
-                let at = self.call_with(Function::FromUnixTime, &[seconds], names)?;
-                return self.call(Function::DateFormat, vec![at, self.expr(format, names)?], names);
-            }
-            ("regexp_like", [_, _, _]) => {
-                return Err(SqlError::not_supported("the match type of REGEXP_LIKE"));
-            }
-            ("adddate", [at, days]) => return self.shifted(Function::Later, at, days, "day", names),
-            ("subdate", [at, days]) => return self.shifted(Function::Earlier, at, days, "day", names),
-            (part, [at]) if interval::part(part, 0).is_some() => {
-                return self.part(Function::Part, part, at, names);
-            }
-            _ => {}
+            ("rand", []) => self.call(Function::Rand, vec![position(function)], names),
+            ("rand", [seed]) => match bind(seed)? {
+                seed if names.is_constant(&seed) => {
+                    self.call(Function::Rand, vec![position(function), seed], names)
+                }
+                seed => self.call(Function::RandOf, vec![seed], names),
+            },
+            ("any_value" | "isnull" | "uuid" | "random_bytes" | "rand" | "pi", _) => Err(wrong_count(&name)),
+            _ => match Function::from_name(&name) {
+                Some(function) if function.takes(plain.len()) => self.call_with(function, &plain, names),
+                Some(_) => Err(wrong_count(&name)),
+                None => Err(SqlError::not_supported(format_args!("function {}", name.to_uppercase()))),
+            },
         }
-        let Some(function) = Function::from_name(&name) else {
-            return Err(SqlError::not_supported(format_args!("function {}", name.to_uppercase())));
-        };
-        let (least, most) = function.arguments();
-        if !(least..=most).contains(&plain.len()) {
-            let text = format!("Incorrect parameter count in the call to native function '{name}'");
-            return Err(SqlError::new(codes::WRONG_PARAMETER_COUNT, text));
-        }
-        self.call_with(function, &plain, names)
     }
 
     pub(super) fn call_with(
@@ -133,6 +139,14 @@ impl Binder<'_> {
         match (function, &bound[..]) {
             (Function::NullIf, [value, other]) => self.null_if(value, other, names),
             (Function::Greatest | Function::Least, _) => self.extreme(function, bound, names),
+            (Function::JsonValid, [value]) if !json::can_be_document(value.bound_type()) => {
+                Ok(Expr::Constant(false.into(), SqlType::Bool))
+            }
+            (Function::JsonQuote, [value]) if value.bound_type() == SqlType::Json => Err(SqlError::new(
+                codes::INCORRECT_TYPE,
+                "Incorrect type for argument 1 in function json_quote.",
+            )),
+            (Function::Position, _) => self.field(bound, names),
             _ => self.call(function, bound, names),
         }
     }
@@ -152,24 +166,30 @@ impl Binder<'_> {
                 Argument::Real => converted.push(names.real(argument)),
                 Argument::Condition | Argument::Count => converted.push(names.number(argument)),
                 Argument::NumberOrText if argument.bound_type().is_number() => converted.push(argument),
-                Argument::Text | Argument::NumberOrText => converted.push(argument.into_string()),
+                Argument::Digits if argument.is_hex_literal() => {
+                    converted.push(argument.converted(Conversion::HexNumber))
+                }
+                Argument::Text | Argument::Digits => converted.push(argument.into_string()),
+                Argument::Bytes | Argument::NumberOrText => {
+                    converted.push(self.client_bytes(argument.into_string()))
+                }
                 Argument::Date => converted.push(self.dated(argument)),
+                Argument::Time => converted.push(timed(argument)),
+                Argument::Json => converted.push(json::document(argument, index, function.name())),
+                Argument::JsonValue => converted.push(json::value(argument)),
             }
         }
-        converted.extend(self.alternatives(alternatives, names)?);
-        let converted = match function {
-            Function::Concat | Function::ConcatWs => self.same_charset(converted, names)?,
-            Function::Length | Function::Hex => {
-                converted.into_iter().map(|text| self.client_bytes(text)).collect()
-            }
-            Function::Replace if converted[0].bound_type().is_text() => {
-                converted.into_iter().map(Expr::decoded).collect()
-            }
-            _ => converted,
+        let converted = match alternatives.is_empty() {
+            true => self.in_one_charset(function, converted, names)?,
+            false => converted.into_iter().chain(self.alternatives(alternatives, names)?).collect(),
         };
-        let collation = match function.compares() {
-            true => Some(self.collation_of(&converted, names)?.unwrap_or_default()),
-            false => None,
+        let collation = match function {
+            _ if !function.compares() => None,
+            Function::NullIf | Function::Position => {
+                Some(self.collation_of(&converted, names)?.unwrap_or_default())
+            }
+            Function::JsonSearch => Some(self.collation(names.coercibility(json::source(&converted[0]))?)),
+            _ => Some(self.collation_of(strings_of(function, &converted), names)?.unwrap_or_default()),
         };
         let call = Expr::Call(function, converted).collated(collation);
         Ok(match function {
@@ -180,6 +200,89 @@ impl Binder<'_> {
             }
             _ => call,
         })
+    }
+
+    /// Converts the string arguments of a call to the character set of its result.
+    fn in_one_charset(
+        &self,
+        function: Function,
+        mut arguments: Vec<Expr>,
+        names: &Names<'_>,
+    ) -> Result<Vec<Expr>, SqlError> {
+        let indexes: Vec<usize> =
+            (0..arguments.len()).filter(|index| function.argument(*index) == Argument::Text).collect();
+        let is_text =
+            |index: usize| arguments.get(index).is_some_and(|subject| subject.bound_type().is_text());
+        let decodes = match function {
+            Function::Quote => true,
+            Function::Locate => is_text(1),
+            _ => function.strings() == Strings::First && is_text(0),
+        };
+        let strings = indexes.iter().map(|index| std::mem::replace(&mut arguments[*index], Expr::NULL));
+        let strings = match function.strings() {
+            Strings::All => self.same_charset(strings.collect(), names)?,
+            _ if decodes => strings.map(Expr::decoded).collect(),
+            _ => strings.collect(),
+        };
+        indexes.into_iter().zip(strings).for_each(|(index, string)| arguments[index] = string);
+        Ok(arguments)
+    }
+
+    /// FIELD compares its arguments as strings if all are strings, and otherwise as numbers.
+    fn field(&self, arguments: Vec<Expr>, names: &Names<'_>) -> Result<Expr, SqlError> {
+        let arguments = self.typed_by_neighbours(arguments);
+        let all = |is: fn(SqlType) -> bool| {
+            arguments.iter().map(Expr::bound_type).all(|one| is(one) || one == SqlType::Null)
+        };
+        let arguments = if all(|one| !one.is_number()) {
+            let is_text = !arguments[0].bound_type().is_binary();
+            arguments
+                .into_iter()
+                .map(Expr::into_string)
+                .map(|text| if is_text { text.decoded() } else { text })
+                .collect()
+        } else if all(|one| one.is_integer() || matches!(one, SqlType::Decimal { .. })) {
+            arguments
+        } else {
+            arguments
+                .into_iter()
+                .map(|argument| names.number(argument).converted(Conversion::Double))
+                .collect()
+        };
+        self.call(Function::Position, arguments, names)
+    }
+
+    /// `CONVERT(operand USING charset)`.
+    pub(super) fn recoded(&self, operand: Expr, charset: &str, names: &Names<'_>) -> Result<Expr, SqlError> {
+        // Text is never held in these, but bytes can be read in them.
+        let is_decoded = operand.bound_type().is_binary() && matches!(charset, "ucs2" | "utf16" | "utf32");
+        if !is_decoded && Charset::from_name(charset)? == Charset::Binary {
+            return Ok(Expr::Cast(
+                Box::new(self.client_bytes(operand).into_string()),
+                SqlType::Varbinary(u32::MAX),
+            ));
+        }
+        self.call(Function::Recode, vec![operand, constant(&charset.into())], names)
+    }
+
+    /// CHARSET, COLLATION and COERCIBILITY, which depend only on the form of their argument.
+    fn string_property(&self, name: &str, operand: &Expr, names: &Names<'_>) -> Result<Expr, SqlError> {
+        let (coercibility, of) = (names.coercibility(operand)?, operand.bound_type());
+        let connection = self.session.charsets.connection;
+        self.volatile.set(true);
+        Ok(constant(&match (name, coercibility) {
+            ("coercibility", Coercibility::Explicit(_)) => Datum::Int(0),
+            ("coercibility", Coercibility::Mixed(..)) => Datum::Int(1),
+            ("coercibility", _) if of == SqlType::Null => Datum::Int(6),
+            ("coercibility", _) if !of.is_string() => Datum::Int(5),
+            ("coercibility", Coercibility::Implicit(_)) => Datum::Int(2),
+            ("coercibility", _) => Datum::Int(if of.is_binary() && !operand.is_constant() { 2 } else { 4 }),
+            (_, Coercibility::Ignorable) => "binary".into(),
+            ("charset", Coercibility::Coercible) => connection.charset.name().into(),
+            ("charset", _) => collation::charset(self.collation(coercibility)).name.into(),
+            (_, Coercibility::Coercible) => connection.name.into(),
+            _ => collation::name(self.collation(coercibility)).into(),
+        }))
     }
 
     fn null_if(&self, value: &Expr, other: &Expr, names: &Names<'_>) -> Result<Expr, SqlError> {
@@ -228,64 +331,6 @@ impl Binder<'_> {
         self.call(Function::Coalesce, vec![as_dates, self.call(function, arguments, names)?], names)
     }
 
-    /// A time that is a span later, or earlier.
-    pub(super) fn later(
-        &self,
-        at: &Ast,
-        span: &ast::Interval,
-        earlier: bool,
-        names: &Names<'_>,
-    ) -> Result<Expr, SqlError> {
-        let ast::Interval {
-            value,
-            leading_field: Some(field),
-            leading_precision: None,
-            last_field: None,
-            fractional_seconds_precision: None,
-        } = span
-        else {
-            return Err(SqlError::not_supported("this form of INTERVAL"));
-        };
-        self.shifted(
-            if earlier { Function::Earlier } else { Function::Later },
-            at,
-            value,
-            &field.to_string(),
-            names,
-        )
-    }
-
-    fn shifted(
-        &self,
-        function: Function,
-        at: &Ast,
-        count: &Ast,
-        unit: &str,
-        names: &Names<'_>,
-    ) -> Result<Expr, SqlError> {
-        let at = self.expr(at, names)?;
-        let of_days = Unit::from_name(&unit.to_lowercase()).is_some_and(Unit::is_of_days);
-        let at = if of_days || at.bound_type() == SqlType::Json { self.dated(at) } else { at };
-        self.call(function, vec![at, self.expr(count, names)?, unit_name(unit)?], names)
-    }
-
-    pub(super) fn part(
-        &self,
-        function: Function,
-        name: &str,
-        at: &Ast,
-        names: &Names<'_>,
-    ) -> Result<Expr, SqlError> {
-        let name = name.to_lowercase();
-        if interval::part(&name, 0).is_none() {
-            return Err(SqlError::not_supported(format_args!("EXTRACT({} FROM …)", name.to_uppercase())));
-        }
-        let at = self.expr(at, names)?;
-        let of_days = Unit::from_name(&name).is_none_or(Unit::is_of_days);
-        let at = if of_days || at.bound_type() == SqlType::Json { self.dated(at) } else { at };
-        Ok(Expr::Call(function, vec![constant(&Datum::Text(name)), at]))
-    }
-
     /// What the session or the moment says.
     fn of_session(&self, name: &str, arguments: &[&Ast]) -> Result<Option<Expr>, SqlError> {
         let session = self.session;
@@ -304,15 +349,22 @@ impl Binder<'_> {
                 _ => Err(SqlError::not_supported(format_args!("this argument syntax in {name}()"))),
             }
         };
+        let now = || if name.starts_with("utc_") { self.now } else { self.local_now() };
         let value = match name {
-            "now" | "current_timestamp" | "localtime" | "localtimestamp" | "utc_timestamp" | "sysdate" => {
+            "now" | "current_timestamp" | "localtime" | "localtimestamp" | "utc_timestamp" | "sysdate"
+            | "curtime" | "current_time" | "utc_time" => {
                 let unit = 10i64.pow(6 - u32::from(digits()?));
                 self.volatile.set(true);
-                let at = self.now.div_euclid(unit) * unit;
-                return Ok(Some(Expr::Constant(Datum::DateTime(at), SqlType::DateTime(digits()?))));
+                let at = now().div_euclid(unit) * unit;
+                return Ok(Some(match name {
+                    "curtime" | "current_time" | "utc_time" => {
+                        Expr::Constant(Datum::Time(temporal::split(at).1), SqlType::Time(digits()?))
+                    }
+                    _ => Expr::Constant(Datum::DateTime(at), SqlType::DateTime(digits()?)),
+                }));
             }
             _ if !arguments.is_empty() => return Ok(None),
-            "curdate" | "current_date" | "utc_date" => Datum::Date(temporal::split(self.now).0),
+            "curdate" | "current_date" | "utc_date" => Datum::Date(temporal::split(now()).0),
             "unix_timestamp" => Datum::Int(self.now.div_euclid(1_000_000)),
             "database" | "schema" => {
                 session.database.as_ref().map_or(Datum::Null, |name| Datum::Text(name.clone()))
@@ -337,11 +389,13 @@ impl Binder<'_> {
     }
 }
 
-/// The name of a unit of time, as functions take it.
-fn unit_name(name: &str) -> Result<Expr, SqlError> {
-    let name = name.to_lowercase();
-    match Unit::from_name(&name) {
-        Some(_) => Ok(constant(&Datum::Text(name))),
-        None => Err(SqlError::not_supported(format_args!("INTERVAL … {}", name.to_uppercase()))),
-    }
+pub(super) fn wrong_count(name: &str) -> SqlError {
+    let text = format!("Incorrect parameter count in the call to native function '{name}'");
+    SqlError::new(codes::WRONG_PARAMETER_COUNT, text)
+}
+
+/// A constant that identifies a call by its place in the statement's text.
+pub(super) fn position(call: &ast::Function) -> Expr {
+    let start = call.name.0.first().and_then(ast::ObjectNamePart::as_ident).map(|name| name.span.start);
+    constant(&Datum::UInt(start.map_or(0, |start| start.line << 32 | start.column)))
 }

@@ -10,7 +10,7 @@ use super::{Binder, BoundTable, constant, names::Names};
 use crate::{
     collation::Coercibility,
     error::SqlError,
-    expression::{Binary, Conversion, Expr, Function, typing},
+    expression::{Binary, Conversion, Expr, Function, function::Strings, typing},
     temporal,
     types::{SqlType, members},
     value::Datum,
@@ -122,7 +122,7 @@ impl Names<'_> {
 fn is_coercible(expr: &Expr) -> bool {
     match expr {
         Expr::Column(_, of) | Expr::Given(_, of) | Expr::Cast(_, of) => !of.is_binary(),
-        Expr::Call(Function::Unhex, _) => true,
+        Expr::Call(function, _) if function.strings() == Strings::Binary => true,
         _ => {
             let mut coercible = true;
             expr.each_child(&mut |child| coercible = coercible && is_coercible(child));
@@ -137,7 +137,7 @@ impl Binder<'_> {
         match expr.bound_type() {
             SqlType::Time(_) => {
                 self.volatile.set(true);
-                expr.converted(Conversion::OnDay(temporal::split(self.now).0))
+                expr.converted(Conversion::OnDay(temporal::split(self.local_now()).0))
             }
             SqlType::Json => expr.converted(Conversion::JsonString),
             _ => expr,

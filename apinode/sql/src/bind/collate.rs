@@ -8,9 +8,13 @@ use super::{
     subquery::Given,
 };
 use crate::{
+    charset::{Charset, Encoding},
     collation::{Coercibility, illegal},
     error::SqlError,
-    expression::{Expr, Function},
+    expression::{
+        Expr, Function,
+        function::{Argument, Strings},
+    },
     types::SqlType,
 };
 
@@ -44,15 +48,16 @@ impl Names<'_> {
                 self.of_all(cases.iter().map(|(_, result)| result).chain(otherwise.as_deref()))?
             }
             Expr::Convert(inner, _) => self.coercibility(inner)?,
-            Expr::Call(function, arguments) => {
-                use Function::*;
-                self.of_all(match function {
-                    Concat | ConcatWs | Coalesce | IfNull | Greatest | Least => arguments,
-                    If => &arguments[1..],
-                    Hex | DateFormat | Later | Earlier => &[],
-                    _ => &arguments[..1],
-                })?
+            Expr::Call(Function::Recode, arguments) => {
+                let charset = arguments.get(1).and_then(Expr::literal_value).unwrap_or_default().text();
+                Implicit(Encoding::from(Charset::from_name(&charset).unwrap_or_default()).collation)
             }
+            Expr::Call(function, arguments) => match function.strings() {
+                Strings::Connection | Strings::Binary => Coercible,
+                Strings::Json => Implicit(Collation::PaddedBinary),
+                Strings::First => self.of_all(arguments.first())?,
+                Strings::All => self.of_all(strings_of(*function, arguments))?,
+            },
             _ => Coercible,
         };
         // Text that is made of numbers is as good as a literal.
@@ -63,11 +68,22 @@ impl Names<'_> {
         &self,
         all: impl IntoIterator<Item = &'e Expr>,
     ) -> Result<Coercibility, SqlError> {
-        let mut together = Coercibility::Ignorable;
-        for expr in all {
-            together = together.and(self.coercibility(expr)?)?;
-        }
-        Ok(together)
+        self.each_of(all)?.into_iter().try_fold(Coercibility::Ignorable, Coercibility::and)
+    }
+
+    /// The coercibility of each operand. Text from a JSON document yields to the collation of a column beside it.
+    fn each_of<'e>(&self, all: impl IntoIterator<Item = &'e Expr>) -> Result<Vec<Coercibility>, SqlError> {
+        let is_weak =
+            |expr: &Expr| matches!(expr, Expr::Call(function, _) if function.strings() == Strings::Json);
+        let all = all.into_iter().map(|expr| Ok((self.coercibility(expr)?, is_weak(expr))));
+        let all = all.collect::<Result<Vec<(Coercibility, bool)>, SqlError>>()?;
+        let has_column = all.iter().any(|one| matches!(one, (Coercibility::Implicit(_), false)));
+        let yields =
+            |one: Coercibility, is_weak: bool| is_weak && has_column && one != Coercibility::Ignorable;
+        Ok(all
+            .into_iter()
+            .map(|(one, is_weak)| if yields(one, is_weak) { Coercibility::Coercible } else { one })
+            .collect())
     }
 
     fn coercibility_of_column(&self, index: usize) -> Result<Coercibility, SqlError> {
@@ -130,7 +146,13 @@ impl Binder<'_> {
         operands: impl IntoIterator<Item = &'e Expr>,
         names: &Names<'_>,
     ) -> Result<Option<Collation>, SqlError> {
-        let all = operands.into_iter().map(|operand| names.coercibility(operand));
-        self.together(all.collect::<Result<Vec<Coercibility>, SqlError>>()?)
+        self.together(names.each_of(operands)?)
     }
+}
+
+/// The arguments from which a function's strings take their character set and collation.
+pub(super) fn strings_of(function: Function, arguments: &[Expr]) -> impl Iterator<Item = &Expr> {
+    let is_string =
+        move |index: usize| matches!(function.argument(index), Argument::Text | Argument::Alternative);
+    arguments.iter().enumerate().filter(move |(index, _)| is_string(*index)).map(|(_, argument)| argument)
 }

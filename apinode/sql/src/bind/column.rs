@@ -14,7 +14,7 @@ use super::{
 use crate::{
     error::{SqlError, codes},
     expression::{Context, store::store},
-    plan::rows::current_time,
+    plan::rows::{clock_for, current_time},
     types::{Declared, SqlType, members},
     value::Datum,
 };
@@ -47,7 +47,10 @@ impl Binder<'_> {
         let declared = Declared::of_column(&column);
         if declared.default_now {
             self.volatile.set(true);
-            column.initial = Some(current_time(self.now, declared.sql_type));
+            column.initial = Some(current_time(
+                clock_for(declared.sql_type, self.now, self.session.time_zone()),
+                declared.sql_type,
+            ));
         } else if column.default.is_none() && !column.nullable {
             let implied = implied(&column, declared.sql_type);
             let implied = Some(store(&implied, &column, declared.sql_type, 1, &Context::default())?);

@@ -70,12 +70,14 @@ fn constant_conversion(own: SqlType, other: Counterpart, construct: Construct) -
     (converts && other.is_column).then_some(Conversion::ColumnConstant(to))
 }
 
-fn is_condition(expr: &Expr) -> bool {
+/// Whether an expression is a truth value, which JSON represents as `true` or `false`.
+pub(super) fn is_condition(expr: &Expr) -> bool {
     match expr {
         Expr::Collated(inner, _) => is_condition(inner),
         Expr::Binary(operator, ..) => !operator.is_arithmetic() && !operator.is_bitwise(),
         Expr::Unary(operator, _) => !matches!(operator, Unary::Negate | Unary::BitNot),
         Expr::Constant(_, sql_type) => *sql_type == SqlType::Bool,
+        Expr::Call(function, _) => function.is_predicate(),
         Expr::All(_) | Expr::Any(_) | Expr::In(..) | Expr::Between(..) | Expr::Like(..) => true,
         _ => false,
     }

@@ -416,7 +416,9 @@ impl Binder<'_> {
         if datum.is_string() && members(&column.declared).contains(&datum.text()) {
             return Ok(Some(Value::from(datum.text())));
         }
-        match store(&datum, column, sql_type, 1, &Context::default()) {
+        let mut context = Context::default();
+        context.time_zone = self.session.time_zone().clone();
+        match store(&datum, column, sql_type, 1, &context) {
             Ok(value) => Ok(Some(value)),
             Err(_) => Err(invalid()),
         }

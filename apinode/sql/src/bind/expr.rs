@@ -2,11 +2,14 @@
 
 use sqlparser::ast::{self, BinaryOperator, Expr as Ast, UnaryOperator};
 
-use super::{Binder, comparison::Construct, constant, define::cast_type, names::Names, subquery::Answer};
+use super::{
+    Binder, comparison::Construct, constant, define::cast_type, json, names::Names, subquery::Answer,
+};
 use crate::{
     collation,
     error::{SqlError, codes},
     expression::{Binary, Conversion, Expr, Function, Unary, typing},
+    types::SqlType,
     value::Datum,
 };
 
@@ -43,6 +46,9 @@ impl Binder<'_> {
                     self.later(at, span, *op == BinaryOperator::Minus, names)
                 }
                 (Ast::Interval(span), BinaryOperator::Plus, at) => self.later(at, span, false, names),
+                (_, BinaryOperator::Arrow | BinaryOperator::LongArrow, _) => {
+                    self.json_path(left, op, right, names)
+                }
                 _ => self.computed(binary_operator(op)?, [bind(left)?, bind(right)?], names),
             },
             Ast::UnaryOp { op, expr } => match op {
@@ -90,6 +96,25 @@ impl Binder<'_> {
             Ast::Case { operand, conditions, else_result, .. } => {
                 self.case(operand.as_deref(), conditions, else_result.as_deref(), names)
             }
+            Ast::Cast { expr, data_type: ast::DataType::JSON, .. }
+            | Ast::Convert { expr, data_type: Some(ast::DataType::JSON), .. } => Ok(json::cast(bind(expr)?)),
+            Ast::Convert { expr, data_type, charset: Some(charset), .. } => {
+                let text = self.recoded(bind(expr)?, &charset.to_string().to_lowercase(), names)?;
+                match data_type.as_ref().map(cast_type).transpose()? {
+                    None | Some(SqlType::Varchar(u32::MAX)) => Ok(text),
+                    Some(SqlType::Varchar(length)) if text.bound_type().is_binary() => {
+                        Ok(Expr::Cast(Box::new(text), SqlType::Varbinary(length)))
+                    }
+                    Some(to @ SqlType::Varchar(_)) => self.recoded(
+                        Expr::Cast(Box::new(text), to),
+                        &charset.to_string().to_lowercase(),
+                        names,
+                    ),
+                    Some(_) => Err(super::syntax_error("only CHAR can have a character set")),
+                }
+            }
+            Ast::Position { expr, r#in } => call(Function::Locate, &[expr, r#in]),
+            Ast::MemberOf(ast::MemberOf { value, array }) => call(Function::MemberOf, &[value, array]),
             Ast::Cast { kind: ast::CastKind::Cast, expr, data_type, format: None, .. }
             | Ast::Convert { expr, data_type: Some(data_type), charset: None, .. } => {
                 let (operand, to) = (bind(expr)?, cast_type(data_type)?);
@@ -108,13 +133,15 @@ impl Binder<'_> {
                 Some(most) => call(Function::Substring, &[expr, from, most]),
                 None => call(Function::Substring, &[expr, from]),
             },
-            Ast::Trim { expr, trim_where, trim_what: None, trim_characters: None } => {
-                let function = match trim_where {
-                    None | Some(ast::TrimWhereField::Both) => Function::Trim,
-                    Some(ast::TrimWhereField::Leading) => Function::LTrim,
-                    Some(ast::TrimWhereField::Trailing) => Function::RTrim,
+            Ast::Trim { expr, trim_where, trim_what, trim_characters: None } => {
+                let (of_spaces, of_text) = match trim_where {
+                    None | Some(ast::TrimWhereField::Both) => (Function::Trim, Function::Strip),
+                    Some(ast::TrimWhereField::Leading) => (Function::LTrim, Function::StripStart),
+                    Some(ast::TrimWhereField::Trailing) => (Function::RTrim, Function::StripEnd),
                 };
-                call(function, &[expr])
+                trim_what
+                    .as_ref()
+                    .map_or_else(|| call(of_spaces, &[expr]), |text| call(of_text, &[expr, text]))
             }
             Ast::Prefixed { prefix, value } => self.prefixed(&prefix.value, value, names),
             Ast::Collate { expr, collation } => {

@@ -72,7 +72,7 @@ impl Binder<'_> {
         let date = temporal_input::date_from_text(text.as_bytes())
             .filter(|read| read.complete)
             .map(|read| read.value);
-        let at = date.and_then(|date| date.instant());
+        let at = date.and_then(|date| date.local(self.session.time_zone()));
         let (value, sql_type) = match typed.data_type {
             DataType::Date => (at.map(|at| Datum::Date(temporal::split(at).0)), SqlType::Date),
             DataType::Time(..) => (temporal::parse_span(&text).map(Datum::Time), SqlType::Time(digits)),

@@ -62,7 +62,7 @@ impl Binder<'_> {
                 continue;
             };
             let select = Statement::Select(Box::new(Select::of_made(view)));
-            let query = Query::new(&select, &[], self.session.collation(), false)?;
+            let query = Query::new(&select, &[], self.session.collation(), self.session.time_zone(), false)?;
             locks.extend(
                 query.scans().iter().map(|scan| TableLock { name: scan.table.name.clone(), is_write }),
             );

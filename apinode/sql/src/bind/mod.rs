@@ -19,6 +19,7 @@ mod from;
 mod group;
 mod hints;
 pub mod index;
+mod json;
 mod latin1;
 mod literal;
 mod lock;
@@ -33,6 +34,7 @@ mod select;
 mod subquery;
 #[cfg(test)]
 pub(crate) mod tests;
+mod time_call;
 mod union;
 mod user_lock;
 mod view;

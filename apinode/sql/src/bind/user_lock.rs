@@ -2,11 +2,14 @@
 
 use sqlparser::ast::{self, Expr as Ast};
 
-use super::{Binder, Given, Select, Statement, constant, names::Names};
+use super::{
+    Binder, Given, Select, Statement,
+    call::{position, wrong_count},
+    names::Names,
+};
 use crate::{
-    error::{SqlError, codes},
+    error::SqlError,
     expression::{Expr, Function, user_lock},
-    value::Datum,
 };
 
 impl Binder<'_> {
@@ -24,18 +27,17 @@ impl Binder<'_> {
             "release_all_locks" => Function::ReleaseAllLocks,
             "is_free_lock" => Function::IsFreeLock,
             "is_used_lock" => Function::IsUsedLock,
+            "sleep" => Function::Sleep,
             _ => return Ok(None),
         };
         if 1 + arguments.len() != function.arguments().0 {
-            let text = format!("Incorrect parameter count in the call to native function '{name}'");
-            return Err(SqlError::new(codes::WRONG_PARAMETER_COUNT, text));
+            return Err(wrong_count(name));
         }
-        let (None, [ast::ObjectNamePart::Identifier(ident)]) = (self.within, &call.name.0[..]) else {
+        if self.within.is_some() {
             return Err(user_lock::misplaced());
-        };
+        }
         self.calls_user_locks.set(true);
-        let position = Datum::UInt(ident.span.start.line << 32 | ident.span.start.column);
-        let mut bound = vec![constant(&position)];
+        let mut bound = vec![position(call)];
         for argument in arguments {
             bound.push(self.expr(argument, names)?);
         }

@@ -10,6 +10,7 @@ use twofold_cluster_client::{
 use twofold_proto::{
     error::{Error, ErrorCode},
     failure::Failure,
+    format::ClusterVersion,
     ids::{TableId, TableSet},
     message::WhenLocked,
     operation::Operation,
@@ -110,6 +111,8 @@ pub struct ClusterState {
     pub partitions: u16,
     /// Whether the cluster version allows query scans.
     pub has_query_scans: bool,
+    /// The cluster version, which decides what programs can contain.
+    pub version: ClusterVersion,
 }
 
 /// See [`Backend::consistency`]. A SERIALIZABLE transaction locks what it reads instead of using a snapshot.

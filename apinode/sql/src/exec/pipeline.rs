@@ -8,7 +8,7 @@ use twofold_expr::{
     program::{KeyFilter, Output, PROGRAM_BYTES_MAX, Program, Reply},
     sort::{SortKey, compare_rows},
 };
-use twofold_proto::operation::Operation;
+use twofold_proto::{format::ClusterVersion, operation::Operation};
 
 use super::{Env, Flow, Opened, Sink, isolation::Extent, read::lock_ranges, trace::timed};
 use crate::{
@@ -41,6 +41,7 @@ pub(super) struct Pipeline<'e> {
     /// Whether the program evaluates the scan's whole filter.
     pub is_filtered: bool,
     pub program: Program,
+    pub version: ClusterVersion,
     pub key_filters: Vec<KeyFilter>,
     /// The columns of the top node, as expressions of the program's row.
     pub values: Vec<Expr>,
@@ -55,9 +56,9 @@ pub(super) struct Pipeline<'e> {
 }
 
 /// Whether the data nodes accept a program.
-pub(super) fn is_acceptable(program: &Program) -> bool {
+pub(super) fn is_acceptable(program: &Program, version: ClusterVersion) -> bool {
     let mut bytes = Vec::new();
-    program.suits_any_row() && {
+    program.suits_any_row_at(version) && {
         program.encode(&mut bytes);
         bytes.len() <= STAGES_BYTES_MAX
     }
@@ -73,7 +74,7 @@ impl<'e> Pipeline<'e> {
     pub fn extend(&mut self, change: impl FnOnce(&mut Program)) -> bool {
         let mut program = self.program.clone();
         change(&mut program);
-        let is_accepted = is_acceptable(&program);
+        let is_accepted = is_acceptable(&program, self.version);
         if is_accepted {
             self.program = program;
         }

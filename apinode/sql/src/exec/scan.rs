@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use twofold_cluster_client::query::QuerySource;
-use twofold_expr::program::{KeyFilter, Output, Program, is_pushable};
+use twofold_expr::program::{KeyFilter, Output, Program, is_pushable_at};
 use twofold_proto::{
     error::counted, filter::FilterBuilder, index::EntryRange, key::distribution_hash, operation::LockMode,
 };
@@ -272,17 +272,17 @@ fn query<'e>(plan: &'e Plan, scan: &'e Scan, way: Way, demand: &Demand, env: &mu
         output: Output::Rows(read.clone()),
         strict,
     };
-    let mut residual = Vec::new();
+    let (mut residual, version) = (Vec::new(), env.backend.cluster().version);
     for condition in &scan.conditions {
         match for_workers(condition, context) {
-            folded if is_pushable(&folded) => program.filter.push(folded),
+            folded if is_pushable_at(&folded, version) => program.filter.push(folded),
             _ => residual.push(condition.clone()),
         }
     }
     // Comparisons of numbers and dates read the stored bytes directly, so they should discard rows first.
     let is_slow = |part: &Expr| matches!(part, Expr::Call(..) | Expr::Like(..) | Expr::Collated(..));
     program.filter.sort_by_key(|condition| contains(condition, &is_slow));
-    if !program.filter.is_empty() && !is_acceptable(&program) {
+    if !program.filter.is_empty() && !is_acceptable(&program, version) {
         (program.filter, residual) = (Vec::new(), scan.conditions.clone());
     }
     if let Some(access) = env.report(plan).and_then(|report| report.access.as_mut()) {
@@ -314,6 +314,7 @@ fn query<'e>(plan: &'e Plan, scan: &'e Scan, way: Way, demand: &Demand, env: &mu
         extent: if has_one_partition { Extent::Partition } else { Extent::Wide },
         is_filtered: residual.is_empty(),
         program,
+        version,
         key_filters,
         values,
         width,

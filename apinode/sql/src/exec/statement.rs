@@ -163,10 +163,12 @@ async fn plan(
     if let Some(query) = latest.upgrade().filter(|_| is_reusable && backend.clock() < expires) {
         return Ok(query);
     }
-    let query = Query::new(statement, context.parameters, execution.literals, joins_sets)?;
+    let query =
+        Query::new(statement, context.parameters, execution.literals, &context.time_zone, joins_sets)?;
     let tables: Vec<BoundTable> = query.scans().into_iter().map(|scan| scan.table.clone()).collect();
     // Estimates evaluate constants, which must leave no warnings or side effects.
-    let scratch = Context::new(context.parameters, context.keep());
+    let mut scratch = Context::new(context.parameters, context.keep());
+    scratch.time_zone = context.time_zone.clone();
     if tables.len() <= 1 && !joins_sets {
         let (simple, uses_statistics) = query.clone().optimized(&Facts::default(), &scratch)?;
         if !uses_statistics {

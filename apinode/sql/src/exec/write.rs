@@ -18,10 +18,13 @@ use crate::{
     error::SqlError,
     expression::{Context, Expr, store::store},
     plan::{
-        Access, Pushed, Wish, access, interpreted, push,
+        Access, Pushed, Wish, access,
+        conditions::contains,
+        interpreted, push,
         query::{Query, Target},
         rows,
     },
+    types::SqlType,
     value::Datum,
     wire::result::Done,
 };
@@ -85,6 +88,11 @@ pub(super) fn direct_write(
     let is_set =
         |given: &Given| matches!(given, Given::Subquery(subquery) if subquery.answer != Answer::Value);
     if !is_simple || given.iter().any(is_set) {
+        return Ok(None);
+    }
+    // Only the planner converts TIMESTAMP columns to the session's time zone.
+    let is_timestamp = |part: &Expr| matches!(part, Expr::Column(_, SqlType::Timestamp(_)));
+    if !context.time_zone.is_utc() && filter.is_some_and(|filter| contains(filter, &is_timestamp)) {
         return Ok(None);
     }
     let Access::Keys(mut keys) = access(table, filter, &Wish::default(), context)? else { return Ok(None) };
@@ -166,7 +174,7 @@ pub(super) fn changed(
     number: usize,
     context: &Context<'_>,
 ) -> Result<Option<Vec<(u16, Change<'static>)>>, SqlError> {
-    let width = table.columns.len();
+    let (width, now) = (table.columns.len(), |of| rows::clock_for(of, now, &context.time_zone));
     // Each sees what those before it did, but for subqueries, whose answers stand behind the row.
     let mut current = row.to_vec();
     current.extend_from_slice(new.unwrap_or_default());
@@ -175,8 +183,16 @@ pub(super) fn changed(
         let definition = &table.schema.columns[*column];
         let sql_type = table.sql_type(*column);
         let value = match expr {
+            // The local time of a TIMESTAMP would not identify its instant in the hour that is repeated.
+            Some(expr)
+                if let (Some(Expr::Column(from, of)), SqlType::Timestamp(_)) =
+                    (expr.utc_operand(), sql_type)
+                    && let (Datum::DateTime(at), true) = (&current[*from], *of == sql_type) =>
+            {
+                Value::Int(*at)
+            }
             Some(expr) => store(&expr.evaluate(&current, context)?, definition, sql_type, number, context)?,
-            None => rows::default(table, *column, now)?.unwrap_or(Value::Null),
+            None => rows::default(table, *column, now(sql_type))?.unwrap_or(Value::Null),
         };
         current[*column] = Datum::from_column(value.borrowed(), definition.column_type, sql_type);
         values[*column] = Some(value);
@@ -192,7 +208,7 @@ pub(super) fn changed(
     }
     for (index, declared) in table.columns.iter().enumerate() {
         if declared.update_now && values[index].is_none() {
-            values[index] = Some(rows::current_time(now, declared.sql_type));
+            values[index] = Some(rows::current_time(now(declared.sql_type), declared.sql_type));
         }
     }
     let set = |(index, value): (usize, Option<Value>)| Some((index as u16, Change::Set(value?)));

@@ -11,6 +11,7 @@ mod operand;
 pub(super) mod rewrite;
 pub mod rows;
 mod show;
+mod special;
 mod tables;
 pub mod text;
 pub mod view;

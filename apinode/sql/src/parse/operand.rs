@@ -7,7 +7,10 @@ use sqlparser::{
     tokenizer::Token,
 };
 
-use super::lexer::{is_word, keyword};
+use super::{
+    lexer::{is_word, keyword},
+    special,
+};
 use crate::charset;
 
 /// Functions that need no parentheses.
@@ -150,7 +153,11 @@ fn function(parser: &mut Parser<'_>) -> Result<Expr, ParserError> {
     }
     let name = parser.parse_identifier()?;
     match word {
-        Keyword::CAST => parser.parse_cast_expr(ast::CastKind::Cast),
+        Keyword::CAST => special::cast(parser),
+        Keyword::CHAR => special::char(parser),
+        _ if name.quote_style.is_none() && name.value.eq_ignore_ascii_case("json_value") => {
+            special::json_value(parser)
+        }
         Keyword::CONVERT => parser.parse_convert_expr(false),
         Keyword::EXISTS => parser.parse_exists_expr(false),
         Keyword::EXTRACT => parser.parse_extract_expr(),

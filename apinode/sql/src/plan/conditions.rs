@@ -128,6 +128,7 @@ fn is_null_with(expr: &Expr, columns: &BTreeSet<ColumnId>) -> bool {
     let is_null = |operand: &Expr| is_null_with(operand, columns);
     match expr {
         Expr::Column(id, _) => columns.contains(id),
+        _ if let Some(instant) = expr.utc_operand() => is_null(instant),
         Expr::Binary(Binary::NullSafeEqual, ..) => false,
         Expr::Binary(_, left, right) | Expr::Like(left, right, _) => is_null(left) || is_null(right),
         Expr::Unary(Unary::Not | Unary::Negate | Unary::BitNot, operand)

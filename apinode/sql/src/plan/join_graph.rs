@@ -93,6 +93,12 @@ fn simplify_outer_joins(block: &mut Block) {
 impl Optimizer<'_> {
     pub(super) fn block(&mut self, mut block: Block, conditions: Vec<Expr>, want: &Want) -> Planned {
         conditions.into_iter().for_each(|condition| split(condition, &mut block.conditions));
+        if block.conditions.iter().any(Expr::is_volatile) {
+            let conditions = std::mem::take(&mut block.conditions);
+            return self.below_volatile(conditions, |optimizer, rest| {
+                optimizer.block(block, rest, &Want::default())
+            });
+        }
         simplify_outer_joins(&mut block);
         match &block.items[..] {
             [] => return self.optimize(Node::Single.into(), block.conditions, want),

@@ -7,7 +7,8 @@ use twofold_proto::{collation::Collation, message::WhenLocked, operation::LockMo
 
 use super::{
     Wish,
-    conditions::{column, integer, split},
+    conditions::{column, integer, map_operands, split},
+    local_time::{localized, stored},
     tree::{
         Aggregation, Block, Bounds, ColumnId, Item, JoinKind, Node, Plan, Preference, Scan, Sort, Subquery,
     },
@@ -19,6 +20,7 @@ use crate::{
     },
     error::{SqlError, codes},
     expression::{Binary, Conversion, Expr},
+    time_zone::TimeZone,
     types::SqlType,
     value::Datum,
 };
@@ -35,6 +37,8 @@ pub(super) struct Lowering<'p> {
     pub parameters: &'p [Datum],
     /// The collation of the connection's literals.
     pub literals: Collation,
+    /// The session's time zone.
+    pub time_zone: &'p TimeZone,
     /// Whether every IN subquery becomes a join, because the values of one have not fit in memory.
     pub joins_sets: bool,
     /// The uncorrelated subqueries, each after those that it needs.
@@ -219,19 +223,47 @@ impl Lowering<'_> {
             order.extend(group_order);
         }
         // Subqueries of the select list need to run only for the rows that LIMIT returns.
-        if is_limited && select.distinct.is_none() {
+        let is_volatile = select.output.iter().any(|output| output.expr.is_volatile());
+        if is_limited && select.distinct.is_none() && !is_volatile {
             block = Block::of(sorted(block.into_plan(), order, bounds), true);
             let output = self.select_list(select, &mut scope, &mut block)?;
             return Ok(Lowered { plan: block.into_plan(), output });
         }
-        let output = self.select_list(select, &mut scope, &mut block)?;
+        let mut output = self.select_list(select, &mut scope, &mut block)?;
         let mut plan = block.into_plan();
+        if is_volatile {
+            plan = self.computed_once(plan, &mut output, &mut order)?;
+        }
         if let Some(collations) = &select.distinct {
             let keys =
                 output.iter().zip(collations).map(|(expr, collation)| self.key(expr.clone(), *collation));
             plan = Node::Distinct { input: Box::new(plan), keys: keys.collect() }.into();
         }
         Ok(Lowered { plan: sorted(plan, order, bounds), output })
+    }
+
+    /// Makes each volatile item of a select list a column, so that DISTINCT, ORDER BY and outer queries see one value of it.
+    fn computed_once(
+        &mut self,
+        plan: Plan,
+        output: &mut [Expr],
+        order: &mut [Order],
+    ) -> Result<Plan, SqlError> {
+        fn replaced(expr: Expr, computed: &[(ColumnId, Expr)], parameters: &[Datum]) -> Expr {
+            match computed.iter().find(|(_, item)| *item == expr) {
+                Some((id, item)) => Expr::Column(*id, item.sql_type(parameters)),
+                None => map_operands(expr, |operand| replaced(operand, computed, parameters)),
+            }
+        }
+        let mut computed = Vec::new();
+        for item in output.iter_mut().filter(|item| item.is_volatile()) {
+            let (id, sql_type) = (self.new_column()?, self.type_of(item));
+            computed.push((id, std::mem::replace(item, Expr::Column(id, sql_type))));
+        }
+        for key in order.iter_mut().filter(|key| key.expr.is_volatile()) {
+            key.expr = replaced(key.expr.clone(), &computed, self.parameters);
+        }
+        Ok(plan.projected(computed))
     }
 
     fn select_list(
@@ -251,7 +283,11 @@ impl Lowering<'_> {
     ) -> Result<Vec<Order>, SqlError> {
         let mut lowered = Vec::with_capacity(order.len());
         for key in order {
-            let expr = self.expr(&key.expr, scope, block)?;
+            let mut expr = self.expr(&key.expr, scope, block)?;
+            // A TIMESTAMP sorts by its instant, as its index does.
+            if expr.utc_operand().is_some() {
+                expr = stored(&expr).clone();
+            }
             lowered.push(Order { expr: self.rounded(expr), descending: key.descending });
         }
         Ok(lowered)
@@ -325,6 +361,7 @@ impl Lowering<'_> {
             output =
                 ids.into_iter().enumerate().map(|(at, id)| Expr::Column(id, source.sql_type(at))).collect();
         }
+        let output = if source.table().is_some() { self.localized(output) } else { output };
         scope.columns.splice(source.range(), output);
         match plan.node {
             Node::Block(inner)
@@ -337,6 +374,11 @@ impl Lowering<'_> {
             _ => block.items.push(Item::inner(plan)),
         }
         Ok(())
+    }
+
+    /// The columns of a table as the session sees them.
+    pub fn localized(&self, columns: Vec<Expr>) -> Vec<Expr> {
+        columns.into_iter().map(|column| localized(column, self.time_zone)).collect()
     }
 
     pub fn table(

@@ -13,6 +13,7 @@ use super::{
     access::is_by_own,
     conditions::{all_columns, column, conjunction, reads_only, split, uncollated},
     estimate::{self, HANDLE_ROW, SHIP_ROW, UNKNOWN_ROWS, guess},
+    local_time::restated,
     lookup::Lookup,
     lower::INLINED_SIZE_MAX,
     statistics::TableStatistics,
@@ -111,6 +112,11 @@ impl<'o> Optimizer<'o> {
 
     /// Optimizes a plan whose rows must satisfy `conditions`.
     pub fn optimize(&mut self, mut plan: Plan, mut conditions: Vec<Expr>, want: &Want) -> Planned {
+        if conditions.iter().any(Expr::is_volatile) {
+            return self.below_volatile(conditions, |optimizer, rest| {
+                optimizer.optimize(plan, rest, &Want::default())
+            });
+        }
         let input = match &mut plan.node {
             Node::Block(block) => return self.block(std::mem::take(block), conditions, want),
             Node::Filter { input, conditions: own } => {
@@ -179,6 +185,17 @@ impl<'o> Optimizer<'o> {
         )
     }
 
+    /// Tests the volatile conditions last, once for each row of the plan that `optimize` makes for the others.
+    pub fn below_volatile(
+        &mut self,
+        mut conditions: Vec<Expr>,
+        optimize: impl FnOnce(&mut Self, Vec<Expr>) -> Planned,
+    ) -> Planned {
+        let volatile = conditions.extract_if(.., |condition| condition.is_volatile()).collect();
+        let input = optimize(self, conditions);
+        self.filtered(Planned { cost: input.total(), remote: false, ..input }, volatile)
+    }
+
     /// The estimate to record in a plan.
     pub fn shown(&self, rows: f64) -> Option<f64> {
         (!self.facts.statistics.is_empty()).then_some(rows)
@@ -207,7 +224,8 @@ impl<'o> Optimizer<'o> {
         let Node::Scan(scan) = &mut plan.node else { unreachable!("it is a scan") };
         let mut own = Vec::with_capacity(conditions.len());
         for condition in conditions {
-            split(condition.with_columns(&|id, sql_type| Expr::Column(id - scan.first, sql_type)), &mut own);
+            let condition = condition.with_columns(&|id, sql_type| Expr::Column(id - scan.first, sql_type));
+            split(restated(condition, &self.context.time_zone), &mut own);
         }
         scan.preconditions = own.extract_if(.., |condition| condition.is_constant()).collect();
         scan.filter = conjunction(own);
@@ -241,7 +259,9 @@ impl<'o> Optimizer<'o> {
         let stays_small = |condition: &mut Expr| {
             let mut added = 0;
             condition.each_column(&mut |id| added += computed(id).map_or(0, Expr::size));
-            added == 0 || added + condition.size() <= 4 * INLINED_SIZE_MAX
+            added == 0
+                || added + condition.size() <= 4 * INLINED_SIZE_MAX
+                    && all_columns(condition, |id| !computed(id).is_some_and(Expr::is_volatile))
         };
         let below = conditions.extract_if(.., stays_small).map(|condition| inlined(&condition)).collect();
         self.input(input, below, &Want { reduces: false, ..want.clone() })

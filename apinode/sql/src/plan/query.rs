@@ -7,6 +7,7 @@ use twofold_proto::{collation::Collation, ids::TableSet, message::WhenLocked, op
 
 use super::{
     conditions::{column, integer},
+    local_time::stored,
     lower::{Lowered, Lowering, Purpose, Scope, sorted},
     optimize::{Facts, Optimizer},
     resolve::resolve_exactly,
@@ -16,6 +17,7 @@ use crate::{
     bind::{Apply, BoundTable, Given, IndexHints, Modify, NewRows, Order, Statement},
     error::{SqlError, codes},
     expression::{Context, Expr},
+    time_zone::TimeZone,
     types::SqlType,
     value::Datum,
 };
@@ -87,11 +89,13 @@ impl Query {
         statement: &Statement,
         parameters: &[Datum],
         literals: Collation,
+        time_zone: &TimeZone,
         joins_sets: bool,
     ) -> Result<Query, SqlError> {
         let mut lowering = Lowering {
             parameters,
             literals,
+            time_zone,
             joins_sets,
             subqueries: Vec::new(),
             slots: 0,
@@ -238,7 +242,7 @@ impl Lowering<'_> {
     ) -> Result<Lowered, SqlError> {
         let Lowered { plan, output } =
             self.table(table, LockMode::Exclusive, WhenLocked::Wait, IndexHints::default())?;
-        scope.columns = output;
+        scope.columns = self.localized(output);
         let mut block = Block::of(plan, false);
         block.conditions = self.conditions(filter.as_slice(), &mut scope, &mut block)?;
         if !order.is_empty() || limit.is_some() {
@@ -308,7 +312,7 @@ impl Lowering<'_> {
         output: &mut Vec<Expr>,
     ) -> Result<Target, SqlError> {
         let width = table.columns.len();
-        let first = column(&scope.columns[offset]).expect("a table's columns are columns");
+        let first = column(stored(&scope.columns[offset])).expect("a table's columns are columns");
         let key = output.len();
         output.push(Expr::Column(first + width, SqlType::Varbinary(u16::MAX.into())));
         let mut assignments = assignments.cloned();

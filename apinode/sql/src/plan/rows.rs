@@ -14,6 +14,7 @@ use crate::{
         Context, Expr,
         store::{missing_value, store},
     },
+    time_zone::TimeZone,
     types::{SqlType, members},
     value::Datum,
 };
@@ -66,6 +67,11 @@ pub fn row(table: &BoundTable, columns: &[u16], result: &[u8]) -> Result<Option<
     Ok(Some(row))
 }
 
+/// The instant `now` as a column of this type holds it: a TIMESTAMP in UTC, and a DATETIME in the session's time zone.
+pub fn clock_for(sql_type: SqlType, now: i64, zone: &TimeZone) -> i64 {
+    if matches!(sql_type, SqlType::DateTime(_)) { zone.local(now) } else { now }
+}
+
 /// The time `now`, in microseconds, truncated to a column's precision.
 pub fn current_time(now: i64, sql_type: SqlType) -> Value {
     let unit = 10i64.pow(6u32.saturating_sub(sql_type.decimals().into()));
@@ -110,7 +116,7 @@ pub fn stored(
 ) -> Result<Vec<Option<Value>>, SqlError> {
     let default = |column: usize| {
         let (definition, sql_type) = (&table.schema.columns[column], table.sql_type(column));
-        default(table, column, now)
+        default(table, column, clock_for(sql_type, now, &context.time_zone))
             .or_else(|error| missing_value(error, definition, sql_type, context).map(Some))
     };
     let mut values = vec![None; table.columns.len()];

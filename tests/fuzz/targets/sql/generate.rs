@@ -15,17 +15,14 @@ static GRAMMAR: LazyLock<BTreeMap<char, Vec<String>>> = LazyLock::new(|| {
     grammar
 });
 
-/// Calls of every function, read from the function table so that new ones are covered.
+/// Calls of every function that has a name in SQL.
 fn calls() -> Vec<String> {
     let mut calls = Vec::new();
-    for line in include_str!("../../../../expr/src/expression/function.rs").lines() {
-        let mut fields = line.split(", ");
-        let name = fields.next().and_then(|names| names.split('"').nth(1));
-        let (Some(name), Some(Ok(least))) = (name, fields.next().map(str::parse::<usize>)) else { continue };
-        let most = fields.next().and_then(|most| most.parse().ok()).unwrap_or(usize::MAX).min(least + 2);
-        calls.extend((least..=most).map(|count| format!("{name}({})", vec!["$E"; count].join(", "))));
+    for function in twofold_expr::expression::Function::ALL {
+        let (name, (least, most)) = (function.name(), function.arguments());
+        let counts = (least..=most.min(least + 2)).filter(|_| name.starts_with(char::is_alphabetic));
+        calls.extend(counts.map(|count| format!("{name}({})", vec!["$E"; count].join(", "))));
     }
-    assert!(calls.contains(&"round($E, $E)".into()), "the layout of the function table has changed");
     calls
 }
 

@@ -86,7 +86,7 @@ impl Tables {
 
 impl Backend for Tables {
     fn cluster(&self) -> ClusterState {
-        ClusterState { partitions: 4, has_query_scans: true }
+        ClusterState { partitions: 4, has_query_scans: true, version: twofold_proto::format::ClusterVersion::NEWEST }
     }
 
     fn transaction(&self) -> Option<Transaction<'_>> {

@@ -107,8 +107,10 @@ impl Runner {
 
     async fn perform(&mut self, request: Request) -> Result<Datum, SqlError> {
         self.user_locks.check()?;
-        if request == Request::ReleaseAll {
-            return Ok(Datum::UInt(self.release_user_locks().await));
+        match request {
+            Request::ReleaseAll => return Ok(Datum::UInt(self.release_user_locks().await)),
+            Request::Sleep(duration) => return self.sleep(duration).await.map(|()| Datum::Int(0)),
+            _ => {}
         }
         let rows = LockRows::open(self.handle()).await?;
         let leases =
@@ -131,8 +133,18 @@ impl Runner {
                 let offset = if owner.process == self.thread.server.process { 0 } else { REMOTE_CONNECTION };
                 Datum::UInt(offset + u64::from(owner.connection))
             }),
-            Request::ReleaseAll => unreachable!("handled above"),
+            Request::ReleaseAll | Request::Sleep(_) => unreachable!("handled above"),
         })
+    }
+
+    /// Waits in short steps, so that KILL and `max_execution_time` take effect.
+    async fn sleep(&mut self, duration: Duration) -> Result<(), SqlError> {
+        let began = Instant::now();
+        while let Some(left) = duration.checked_sub(began.elapsed()).filter(|left| !left.is_zero()) {
+            sleep(left.min(PAUSE_MAX)).await;
+            self.breathe().await?;
+        }
+        Ok(())
     }
 
     /// Acquires a lock that the session does not hold. Returns false after `timeout`.

@@ -204,7 +204,7 @@ impl Work for Sql {
     fn next(&mut self, user: &mut User<'_, Waits>) -> Step {
         // Plans without query scans are also tested outside upgrades.
         let has_query_scans = user.version >= ClusterVersion::V5 && !user.random.one_in(6);
-        let cluster = ClusterState { partitions: self.partitions, has_query_scans };
+        let cluster = ClusterState { partitions: self.partitions, has_query_scans, version: user.version };
         let limits = match user.random.one_in(3) {
             true => StepLimits { effort: 300, items: 10 },
             false => StepLimits::default(),

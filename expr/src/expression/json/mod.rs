@@ -1,7 +1,18 @@
-//! JSON documents as operands. A document is stored as text, but compares and converts by its value.
+//! JSON documents as operands. A document is stored and passed as text, but compares and converts by its value.
+//! The submodules implement the JSON functions.
+
+mod arguments;
+pub(super) mod create;
+mod document;
+pub(super) mod inspect;
+pub(super) mod modify;
+mod parse;
+mod path;
+pub(super) mod search;
 
 use serde_json::Value;
 
+pub(crate) use self::path::is_simple_path;
 use crate::{types::SqlType, value::Datum};
 
 /// Kinds of JSON values, in MySQL's order. Zero ends an array, an object or a string.

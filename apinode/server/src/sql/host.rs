@@ -1,0 +1,36 @@
+//! The clock and the randomness that RAND, RANDOM_BYTES and UUID use.
+
+use std::sync::{
+    LazyLock,
+    atomic::{AtomicU64, Ordering},
+};
+
+use twofold_apinode::sql::expression::function::Host;
+use twofold_client::handle::Handle;
+use twofold_runtime::clock::random_seed;
+
+/// Units of a UUID's time in a millisecond.
+const TICKS_PER_MS: u64 = 10_000;
+
+static NODE: LazyLock<u64> = LazyLock::new(random_seed);
+/// The time of the next UUID, unless the clock is ahead of it.
+static NEXT_TIME: AtomicU64 = AtomicU64::new(0);
+
+/// This process.
+#[derive(Debug)]
+pub(super) struct Process;
+
+impl Host for Process {
+    fn entropy(&self) -> u64 {
+        random_seed()
+    }
+
+    fn uuid_time(&self) -> u64 {
+        NEXT_TIME.fetch_max(Handle::now().0.saturating_mul(TICKS_PER_MS), Ordering::Relaxed);
+        NEXT_TIME.fetch_add(1, Ordering::Relaxed)
+    }
+
+    fn uuid_node(&self) -> u64 {
+        *NODE
+    }
+}

@@ -1,0 +1,93 @@
+//! TIMESTAMP columns in a session whose time zone is not UTC.
+//!
+//! Rows and indexes hold instants in UTC. Wherever a statement reads such a column, its plan has a conversion to the local
+//! time. Conditions are then restated in terms of the column itself, so that indexes and data nodes can use them.
+
+use super::conditions::conjunction;
+use crate::{
+    expression::{Binary, Expr, function::Repeated},
+    time_zone::TimeZone,
+    types::SqlType,
+};
+
+/// An expression of stored rows that sees each TIMESTAMP as a local time.
+pub fn localized(expr: Expr, zone: &TimeZone) -> Expr {
+    if zone.is_utc() {
+        return expr;
+    }
+    expr.with_columns(&|index, sql_type| match sql_type {
+        SqlType::Timestamp(_) => Expr::Column(index, sql_type).from_utc(zone),
+        _ => Expr::Column(index, sql_type),
+    })
+}
+
+/// The stored value behind an expression that [`localized`] has made of a column.
+pub fn stored(expr: &Expr) -> &Expr {
+    expr.utc_operand()
+        .filter(|column| matches!(column, Expr::Column(_, SqlType::Timestamp(_))))
+        .unwrap_or(expr)
+}
+
+/// A condition that holds for the same rows, with comparisons of stored values where that is possible.
+pub fn restated(condition: Expr, zone: &TimeZone) -> Expr {
+    let each = |parts: Vec<Expr>| parts.into_iter().map(|part| restated(part, zone)).collect();
+    match condition {
+        _ if zone.is_utc() => condition,
+        Expr::All(parts) => Expr::All(each(parts)),
+        Expr::Any(parts) => Expr::Any(each(parts)),
+        _ if zone.fixed_offset().is_some() => shifted(&condition, zone).unwrap_or(condition),
+        // Local times repeat when the clocks go back, so instants only narrow the search.
+        _ => {
+            let mut parts = bounds(&condition, zone);
+            parts.push(condition);
+            conjunction(parts).expect("it has the condition")
+        }
+    }
+}
+
+fn instant(expr: &Expr) -> Option<Expr> {
+    Some(stored(expr)).filter(|column| *column != expr).cloned()
+}
+
+fn is_date_constant(expr: &Expr) -> bool {
+    expr.is_constant() && expr.bound_type().is_temporal()
+}
+
+/// A comparison with every operand in UTC. This is exact for a fixed offset.
+fn shifted(condition: &Expr, zone: &TimeZone) -> Option<Expr> {
+    let compares = match condition {
+        Expr::Binary(operator, ..) => operator.is_comparison(),
+        other => matches!(other, Expr::In(..) | Expr::Between(..)),
+    };
+    let (mut reads, mut all) = (false, compares);
+    condition.each_child(&mut |operand| match instant(operand) {
+        Some(_) => reads = true,
+        None => all = all && is_date_constant(operand),
+    });
+    let mut shift =
+        |operand: Expr| Ok(instant(&operand).unwrap_or_else(|| operand.to_utc(zone, Repeated::First)));
+    (reads && all).then(|| condition.clone().map_children(&mut shift).ok())?
+}
+
+/// Bounds on a stored value that a comparison of its local time with constants implies.
+fn bounds(condition: &Expr, zone: &TimeZone) -> Vec<Expr> {
+    use Binary::{Equal, Greater, GreaterOrEqual, Less, LessOrEqual};
+    let (local, lower, upper) = match condition {
+        Expr::Between(of, bounds) => (&**of, Some(&bounds.0), Some(&bounds.1)),
+        Expr::Binary(operator, left, right) => {
+            let (operator, local, value) = match left.is_constant() {
+                true => (operator.mirrored(), &**right, &**left),
+                false => (*operator, &**left, &**right),
+            };
+            let lower = matches!(operator, Equal | Greater | GreaterOrEqual).then_some(value);
+            (local, lower, matches!(operator, Equal | Less | LessOrEqual).then_some(value))
+        }
+        _ => return Vec::new(),
+    };
+    let bound = |(value, operator, side): (Option<&Expr>, Binary, Repeated)| {
+        let value = value.filter(|value| is_date_constant(value))?;
+        Some(Expr::binary(operator, instant(local)?, value.clone().to_utc(zone, side)))
+    };
+    let sides = [(lower, GreaterOrEqual, Repeated::LowerBound), (upper, LessOrEqual, Repeated::UpperBound)];
+    sides.into_iter().filter_map(bound).collect()
+}

@@ -1,0 +1,147 @@
+//! Functions that read parts and properties of a document.
+
+use super::{
+    arguments::Arguments,
+    document::{Json, double_digits},
+};
+use crate::{
+    error::{SqlError, codes},
+    expression::{
+        Context,
+        cast::cast,
+        function::{Call, Typed},
+        string::check_length,
+    },
+    types::{Declared, SqlType},
+    value::Datum,
+};
+
+/// The values at the paths from the second argument on, and whether there could have been several.
+fn select<'d, 'c>(
+    arguments: &Arguments<'c>,
+    document: &'d Json<'c>,
+) -> Result<(Vec<&'d Json<'c>>, bool), SqlError> {
+    let (mut found, count) = (Vec::new(), arguments.call.values.len());
+    let mut is_list = count > 2;
+    for index in 1..count {
+        let path = arguments.path(index)?;
+        is_list |= path.has_wildcard();
+        let more = path.find(document, &arguments.meter)?;
+        arguments.meter.hold(size_of_val(&more[..]))?;
+        found.extend(more);
+    }
+    Ok((found, is_list))
+}
+
+pub(in crate::expression) fn extract(call: &Call<'_>) -> Result<Datum, SqlError> {
+    let arguments = Arguments::of(call);
+    let document = arguments.document(0)?;
+    let (found, is_list) = select(&arguments, &document)?;
+    if found.is_empty() || !is_list {
+        return found.first().map_or(Ok(Datum::Null), |value| value.to_datum());
+    }
+    let mut text = String::new();
+    for value in found {
+        text += if text.is_empty() { "[" } else { ", " };
+        value.write(&mut text, 1, false)?;
+    }
+    check_length(text.len() + 1).map(|()| Datum::Text(text + "]"))
+}
+
+pub(in crate::expression) fn length(call: &Call<'_>) -> Result<Datum, SqlError> {
+    let arguments = Arguments::of(call);
+    let document = arguments.document(0)?;
+    let (found, is_list) =
+        if call.values.len() > 1 { select(&arguments, &document)? } else { (vec![&document], false) };
+    Ok(match found[..] {
+        [] => Datum::Null,
+        [Json::Object(members)] if !is_list => Datum::Int(members.len() as i64),
+        [value] if !is_list => Datum::Int(value.elements().len() as i64),
+        _ => Datum::Int(found.len() as i64),
+    })
+}
+
+pub(in crate::expression) fn keys(call: &Call<'_>) -> Result<Datum, SqlError> {
+    let arguments = Arguments::of(call);
+    let document = arguments.document(0)?;
+    let Some(Json::Object(members)) = arguments.part(&document, 1)? else { return Ok(Datum::Null) };
+    Json::Array(members.iter().map(|(name, _)| Json::String(name.as_ref().into())).collect()).to_datum()
+}
+
+pub(in crate::expression) fn depth(call: &Call<'_>) -> Result<Datum, SqlError> {
+    let arguments = Arguments::of(call);
+    Ok(Datum::Int(arguments.document(0)?.depth(&arguments.meter)? as i64))
+}
+
+pub(in crate::expression) fn type_name(call: &Call<'_>) -> Result<Datum, SqlError> {
+    Ok(Datum::from(match Arguments::of(call).document(0)? {
+        Json::Null => "NULL",
+        Json::Bool(_) => "BOOLEAN",
+        Json::String(_) => "STRING",
+        Json::Array(_) => "ARRAY",
+        Json::Object(_) => "OBJECT",
+        // MySQL's parser reads only numbers of 32 bits and negative ones as signed.
+        Json::Number(digits) if digits.parse::<u64>().is_ok_and(|number| number > u32::MAX.into()) => {
+            "UNSIGNED INTEGER"
+        }
+        Json::Number(digits) if digits.parse::<i64>().is_ok() => "INTEGER",
+        Json::Number(digits) => {
+            let is_double = digits.contains(['e', 'E'])
+                || digits.parse().is_ok_and(|value| double_digits(value) == digits);
+            if is_double { "DOUBLE" } else { "DECIMAL" }
+        }
+    }))
+}
+
+/// The type after RETURNING, which the third argument of JSON_VALUE names.
+fn returned(name: &Datum) -> SqlType {
+    Declared::parse(&name.text()).map_or(SqlType::Null, |declared| declared.sql_type)
+}
+
+pub(in crate::expression) fn value_type(call: &Typed<'_>) -> SqlType {
+    match returned(&call.literal(2).unwrap_or_default()) {
+        SqlType::Varchar(u32::MAX) => SqlType::Text(u32::MAX),
+        SqlType::Varbinary(u32::MAX) => SqlType::Blob(u32::MAX),
+        other => other,
+    }
+}
+
+/// JSON_VALUE. After the document, the path and the type come ON EMPTY and ON ERROR, each as a flag for ERROR and a default.
+pub(in crate::expression) fn value(call: &Call<'_>) -> Result<Datum, SqlError> {
+    let (arguments, to) = (Arguments::of(call), returned(&call.values[2]));
+    let convert = |value: Datum| {
+        let mut strict = Context::default();
+        strict.strict.set(true);
+        strict.time_zone = call.context.time_zone.clone();
+        cast(value, to, &strict)
+    };
+    let fallback = |clause: usize, error: SqlError| match call.values[clause].truth() {
+        Some(true) => Err(error),
+        _ => convert(call.values[clause + 1].clone()),
+    };
+    if call.values[1].is_null() {
+        return Ok(Datum::Null);
+    }
+    let (path, document) = match (arguments.path(1)?, arguments.document(0)) {
+        (path, Ok(document)) => (path, document),
+        (_, Err(error)) if error.code == codes::INVALID_JSON_ARGUMENT => return fallback(5, error),
+        (_, Err(error)) => return Err(error),
+    };
+    let error = |code, count| {
+        SqlError::new(code, format!("{count} was found by 'json_value' on the specified path."))
+    };
+    let value = match path.find(&document, &arguments.meter)?[..] {
+        [] => return fallback(3, error(codes::JSON_VALUE_MISSING, "No value")),
+        [value] if to == SqlType::Json => return value.to_datum(),
+        [value @ (Json::Bool(_) | Json::Number(_))] if to.is_string() => value.to_datum()?,
+        [value] => value.scalar().map_or_else(|| value.to_datum(), Ok)?,
+        _ => return fallback(5, error(codes::JSON_VALUES_SEVERAL, "More than one value")),
+    };
+    match to.is_unsigned() && value.to_f64() < 0.0 {
+        true => {
+            Err(SqlError::new(codes::NUMBER_OUT_OF_RANGE, "UNSIGNED value is out of range in 'json_value'"))
+        }
+        false => convert(value),
+    }
+    .or_else(|error| fallback(5, error))
+}
