@@ -376,6 +376,12 @@ codes! {
     JSON_NULL_NAME = 3158, "22032";
     /// The path of JSON_ARRAY_INSERT does not end with an index.
     JSON_NOT_A_CELL = 3165, "42000";
+    /// The path of a column of JSON_TABLE selects nothing.
+    JSON_TABLE_MISSING = 3665, "22035";
+    /// The path of a scalar column of JSON_TABLE selects a container or several values.
+    JSON_TABLE_NOT_SCALAR = 3666, "2203F";
+    /// JSON_TABLE has no alias.
+    TABLE_FUNCTION_ALIAS = 3667, "42000";
     /// A position or a group is outside a regular expression or its text.
     REGEXP_INDEX = 3686, "HY000";
     /// A replacement refers to a group by an invalid name.

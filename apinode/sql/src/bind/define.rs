@@ -617,7 +617,7 @@ fn length(data_length: Option<&ast::CharacterLength>) -> Option<u64> {
 }
 
 /// The type of a column of this name.
-fn column_type(name: &str, data_type: &DataType) -> Result<SqlType, SqlError> {
+pub(super) fn column_type(name: &str, data_type: &DataType) -> Result<SqlType, SqlError> {
     let sql_type =
         own_type(data_type)?.ok_or_else(|| SqlError::not_supported(format_args!("type {data_type}")))?;
     let too_long = |most: u32| {

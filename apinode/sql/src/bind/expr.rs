@@ -98,6 +98,12 @@ impl Binder<'_> {
             }
             Ast::Cast { expr, data_type: ast::DataType::JSON, .. }
             | Ast::Convert { expr, data_type: Some(ast::DataType::JSON), .. } => Ok(json::cast(bind(expr)?)),
+            Ast::Cast { expr, data_type: ast::DataType::Custom(name, _), .. }
+            | Ast::Convert { expr, data_type: Some(ast::DataType::Custom(name, _)), .. }
+                if name.to_string().eq_ignore_ascii_case("year") =>
+            {
+                self.call(Function::YearOf, vec![self.assigned(bind(expr)?, SqlType::Year, names)], names)
+            }
             Ast::Convert { expr, data_type, charset: Some(charset), .. } => {
                 let text = self.recoded(bind(expr)?, &charset.to_string().to_lowercase(), names)?;
                 match data_type.as_ref().map(cast_type).transpose()? {

@@ -1,6 +1,6 @@
 //! FROM: tables, and how they are joined.
 
-use std::{collections::BTreeSet, ops::Range};
+use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
 use sqlparser::ast;
 use twofold_proto::{collation::Collation, message::WhenLocked};
@@ -17,7 +17,7 @@ use super::{
 use crate::{
     collation::Coercibility,
     error::{SqlError, codes},
-    expression::{Binary, Expr},
+    expression::{Binary, Expr, json::JsonTable},
     information::{DATABASE, View},
     session::OWN_DATABASE,
     system::System,
@@ -145,6 +145,8 @@ pub enum What {
     Recursive(Box<Recursive>),
     /// The rows that the previous iteration of the [`Recursive`] with this ID produced.
     Previous(usize),
+    /// JSON_TABLE of this document. It is the first source of its query.
+    Json(Box<Expr>, Arc<JsonTable>),
 }
 
 /// What a source's rows are.
@@ -472,6 +474,13 @@ impl Binder<'_> {
                 let mut made = self.made(subquery, &Names { sources: visible, star: &star, ..*names })?;
                 made.name_columns(alias)?;
                 Source::new(alias.name.value.clone(), offset, Rows::Made(made))
+            }
+            ast::TableFactor::JsonTable { alias: Some(alias), .. } if !sources.is_empty() => {
+                return self.factor(sources, &super::json_table::lateral(factor, alias)?, names);
+            }
+            ast::TableFactor::JsonTable { .. } => {
+                let (alias, made) = self.json_table(factor, names)?;
+                Source::new(alias, offset, Rows::Made(made))
             }
             other if let Some(source) = self.common_table(other, names)? => Source { offset, ..source },
             other => match self.named(other)? {

@@ -20,6 +20,7 @@ mod group;
 mod hints;
 pub mod index;
 mod json;
+mod json_table;
 mod latin1;
 mod literal;
 mod lock;

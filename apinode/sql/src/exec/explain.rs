@@ -197,6 +197,7 @@ impl Explainer<'_> {
                 format!("{how} on {}{key}{}", scan.table.alias, filter.unwrap_or_default())
             }
             Node::System { .. } => "System table".into(),
+            Node::Json { document, .. } => format!("JSON table: {}", self.show([document], &[])),
             Node::Previous { .. } => "Rows of the previous iteration".into(),
             Node::Filter { input, conditions } => {
                 format!("Filter: {}", self.show(conditions, &input.columns))
@@ -323,6 +324,9 @@ impl Table<'_> {
                 self.add_row(block, None, "", vec!["No tables used".into()]);
             }
             Node::System { .. } => _ = self.add_row(block, None, "ALL", vec!["system table".into()]),
+            Node::Json { .. } => {
+                _ = self.add_row(block, None, "ALL", vec!["Table function: json_table".into()])
+            }
             Node::Scan(scan) => self.add_scan(plan, scan, block, compared),
             Node::Join(join) => {
                 let names = |side: usize| {

@@ -228,6 +228,7 @@ fn open<'a, 'e>(
         let opened = match &plan.node {
             Node::Single => rows::single(),
             Node::System { source, filter } => rows::system(plan, source, filter),
+            Node::Json { document, table } => rows::json(plan, document, table),
             Node::Previous { id } => recursive::previous(*id),
             Node::Filter { input, conditions } => {
                 rows::filter(open(input, env, demand).await?, conditions, env)

@@ -2,9 +2,11 @@
 
 use twofold_expr::batch::Batch;
 
-use super::{Demand, Env, Halt, Opened, Output, finished, open, scan::for_workers};
+use super::{Demand, Env, Flow, Halt, Opened, Output, Sink, finished, open, scan::for_workers};
 use crate::{
+    budget::KeptRows,
     error::{SqlError, codes},
+    expression::json::JsonTable,
     expression::{Context, Expr},
     plan::{
         conditions::{column, conjunction},
@@ -71,14 +73,27 @@ pub(super) fn system<'e>(plan: &'e Plan, source: &'e SystemSource, filter: &'e [
     Opened::new(async move |env, sink| {
         let filter = conjunction(filter.to_vec());
         let all = env.backend.system_rows(*source, filter.as_ref(), &env.context).await?;
-        let mut output = Output::new(plan.columns.len());
-        for row in all.rows {
-            if output.push(row) {
-                output.flush(env, sink).await?;
-            }
-        }
-        output.flush(env, sink).await
+        push_all(plan, all, env, sink).await
     })
+}
+
+pub(super) fn json<'e>(plan: &'e Plan, document: &'e Expr, table: &'e JsonTable) -> Opened<'e> {
+    Opened::new(async move |env, sink| {
+        let document = document.evaluate(&[], &env.context)?;
+        let all = env.context.beside(&document, || table.rows(&document, &env.context))?;
+        drop(document);
+        push_all(plan, all, env, sink).await
+    })
+}
+
+async fn push_all<'e>(plan: &Plan, all: KeptRows, env: &mut Env<'e>, sink: &mut dyn Sink<'e>) -> Flow {
+    let mut output = Output::new(plan.columns.len());
+    for row in all.rows {
+        if output.push(row) {
+            output.flush(env, sink).await?;
+        }
+    }
+    output.flush(env, sink).await
 }
 
 pub(super) fn filter<'e>(mut input: Opened<'e>, conditions: &'e [Expr], env: &Env<'e>) -> Opened<'e> {

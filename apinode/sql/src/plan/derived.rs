@@ -59,6 +59,11 @@ impl Lowering<'_> {
                 leaf(Node::System { source: SystemSource::Cluster(*system), filter: Vec::new() })?
             }
             What::Previous(id) => leaf(Node::Previous { id: *id })?,
+            What::Json(document, table) => {
+                let node = Node::Json { document: self.expr(document, scope, block)?, table: table.clone() };
+                let columns = self.new_columns(made.columns.len())?;
+                (Plan { columns: columns.clone(), ..node.into() }, columns)
+            }
             What::Recursive(recursive) => self.recursive(recursive, &signature, scope, block)?,
             What::Parts(parts) if let [Part { select, .. }] = &parts[..] => {
                 let outer = self.outer_values(select, scope, block)?;

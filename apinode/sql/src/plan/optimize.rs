@@ -125,7 +125,7 @@ impl<'o> Optimizer<'o> {
             }
             Node::Scan(_) => return self.scan(plan, conditions, want),
             Node::Single => Estimate::of(1.0),
-            Node::Previous { .. } => Estimate::of(10.0),
+            Node::Previous { .. } | Node::Json { .. } => Estimate::of(10.0),
             Node::System { filter, .. } => {
                 let first = plan.columns.first().copied().unwrap_or_default();
                 let local = |condition: Expr| {

@@ -78,7 +78,7 @@ fn resolve(mut plan: Plan, wanted: &[ColumnId]) -> Result<Plan, SqlError> {
     plan.each_own_expr(&mut |expr| expr.each_column(&mut |id| needed.push(id)));
     let needed = distinct(needed);
     match &mut plan.node {
-        Node::Single | Node::System { .. } | Node::Previous { .. } | Node::Block(_) => {}
+        Node::Single | Node::System { .. } | Node::Previous { .. } | Node::Json { .. } | Node::Block(_) => {}
         Node::Scan(scan) => {
             resolve_scan(scan, wanted)?;
             plan.columns = wanted.to_vec();

@@ -12,6 +12,7 @@ use super::{Wish, statistics::TableStatistics};
 use crate::{
     bind::{Answer, BoundTable, IndexHints, Order, Quantified, Window},
     expression::Expr,
+    expression::json::JsonTable,
     information::View,
     system::System,
 };
@@ -48,6 +49,13 @@ pub enum Node {
     Previous {
         /// See [`Recursive::id`].
         id: usize,
+    },
+    /// The rows of JSON_TABLE.
+    Json {
+        /// The document. It reads only columns of other plans, like the outer references of a subquery.
+        document: Expr,
+        /// The paths and columns.
+        table: Arc<JsonTable>,
     },
     /// Joins whose order is not chosen yet. The optimizer replaces it.
     Block(Block),
@@ -387,7 +395,7 @@ impl From<Node> for Plan {
 macro_rules! inputs {
     ($node:expr, $iter:ident $(, $mut:tt)?) => {
         match $node {
-            Node::Single | Node::Scan(_) | Node::System { .. } | Node::Previous { .. } => Vec::new(),
+            Node::Single | Node::Scan(_) | Node::System { .. } | Node::Previous { .. } | Node::Json { .. } => Vec::new(),
             Node::Block(block) => block.items.$iter().map(|item| &$($mut)? item.plan).collect(),
             Node::Filter { input, .. }
             | Node::Project { input, .. }
@@ -442,6 +450,7 @@ impl Plan {
             Node::Filter { conditions, .. } => conditions.iter_mut().for_each(visit),
             Node::Project { exprs, .. } => exprs.iter_mut().for_each(|(_, expr)| visit(expr)),
             Node::Repeat { count, .. } => visit(count),
+            Node::Json { document, .. } => visit(document),
             Node::Sort(sort) => sort.order.iter_mut().for_each(|order| visit(&mut order.expr)),
             Node::Distinct { keys, .. } => keys.iter_mut().for_each(|(key, _)| visit(key)),
             Node::Aggregate(aggregation) => {

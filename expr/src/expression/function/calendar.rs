@@ -4,7 +4,11 @@ use super::{Call, Function};
 use crate::{
     date_format::{self, MONTHS, WEEKDAYS},
     error::{SqlError, codes},
-    expression::{convert::to_time, string::check_length, time::fields},
+    expression::{
+        convert::{to_integer, to_time, to_year, warn_truncated},
+        string::check_length,
+        time::fields,
+    },
     interval,
     temporal::{self, DAY},
     temporal_input::two_digit_year,
@@ -26,6 +30,23 @@ pub(super) fn month_name(call: &Call<'_>) -> Result<Datum, SqlError> {
     let month = fields(&call.values[0], call.context)?
         .and_then(|date| MONTHS.get((date.month as usize).checked_sub(1)?));
     Ok(month.map_or(Datum::Null, |name| (*name).into()))
+}
+
+pub(super) fn year(call: &Call<'_>) -> Result<Datum, SqlError> {
+    let value = &call.values[0];
+    let year = match value.as_bytes().map(<[u8]>::trim_ascii_start) {
+        _ if matches!(value, Datum::Date(_) | Datum::DateTime(_)) => to_year(value, 0),
+        Some([b'0'..=b'9', ..] | [b'+', b'0'..=b'9', ..]) => {
+            to_year(&Datum::Null, to_integer(value, call.context)?)
+                .map(|year| if year == 0 { 2000 } else { year })
+        }
+        Some(_) => None,
+        None => to_year(&Datum::Null, to_integer(value, call.context)?),
+    };
+    match year {
+        Some(year) => Ok(Datum::UInt(year)),
+        None => warn_truncated("YEAR", value, call.context).map(|()| Datum::Null),
+    }
 }
 
 pub(super) fn year_month(call: &Call<'_>) -> Result<Datum, SqlError> {

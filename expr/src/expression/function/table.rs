@@ -342,6 +342,8 @@ functions! {
     YearWeek = "yearweek" => define(calendar::week, &[Date, Count], COUNT).least(1).nulls(Nulls::First).pushed(V7, Scalar);
     /// `EXTRACT(YEAR_MONTH FROM date)`.
     YearMonth = "+ year_month" => define(calendar::year_month, &[Date], COUNT).pushed(V7, Scalar);
+    /// `CAST(value AS YEAR)`.
+    YearOf = "+ cast as year" => define(calendar::year, &[Any], Type(SqlType::Year)).pushed(V7, Scalar);
     /// The days since the year 0.
     ToDays = "to_days" => define(calendar::to_days, &[Date], COUNT).pushed(V7, Scalar);
     /// The seconds since the year 0.

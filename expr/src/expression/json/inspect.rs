@@ -40,8 +40,13 @@ pub(in crate::expression) fn extract(call: &Call<'_>) -> Result<Datum, SqlError>
     if found.is_empty() || !is_list {
         return found.first().map_or(Ok(Datum::Null), |value| value.to_datum());
     }
+    array_text(&found)
+}
+
+/// The array of one or more values.
+pub(super) fn array_text(values: &[&Json<'_>]) -> Result<Datum, SqlError> {
     let mut text = String::new();
-    for value in found {
+    for value in values {
         text += if text.is_empty() { "[" } else { ", " };
         value.write(&mut text, 1, false)?;
     }

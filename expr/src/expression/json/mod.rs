@@ -9,10 +9,12 @@ pub(super) mod modify;
 mod parse;
 mod path;
 pub(super) mod search;
+mod table;
 
 use serde_json::Value;
 
 pub(crate) use self::path::is_simple_path;
+pub use self::table::{JsonColumn, JsonTable, ValueColumn};
 use crate::{types::SqlType, value::Datum};
 
 /// Kinds of JSON values, in MySQL's order. Zero ends an array, an object or a string.

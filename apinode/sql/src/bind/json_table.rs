@@ -1,0 +1,98 @@
+//! JSON_TABLE in FROM.
+
+use std::sync::Arc;
+
+use sqlparser::ast::{self, JsonTableColumn, JsonTableColumnErrorHandling, TableFactor};
+
+use super::{Binder, Made, What, define::column_type, json, names::Names, syntax_error};
+use crate::{
+    error::{SqlError, codes},
+    expression::{
+        Context,
+        json::{JsonColumn, JsonTable, ValueColumn},
+    },
+    parse::{Syntax, parse},
+    types::SqlType,
+    value::Datum,
+};
+
+impl Binder<'_> {
+    /// JSON_TABLE as the first source of a query, where its document can read only the enclosing queries.
+    pub(super) fn json_table(
+        &self,
+        factor: &TableFactor,
+        names: &Names<'_>,
+    ) -> Result<(String, Made), SqlError> {
+        let TableFactor::JsonTable { json_expr, json_path, columns, alias: Some(alias) } = factor else {
+            return Err(SqlError::new(
+                codes::TABLE_FUNCTION_ALIAS,
+                "Every table function must have an alias",
+            ));
+        };
+        let names = Names { clause: "a table function argument", ..*names };
+        let document = json::document(self.expr(json_expr, &names)?, 0, "json_table");
+        let mut reads_answer = false;
+        document.each_column(&mut |_| reads_answer = true);
+        super::refuse([(reads_answer, "a correlated subquery as the document of JSON_TABLE")])?;
+        let table = table(json_path, columns)?;
+        // This checks the paths and the defaults.
+        table.rows(&Datum::Null, &Context::default())?;
+        let mut made =
+            Made { columns: table.result_columns(), what: What::Json(Box::new(document), Arc::new(table)) };
+        self.count_nodes(made.columns.len())?;
+        made.name_columns(alias)?;
+        Ok((alias.name.value.clone(), made))
+    }
+}
+
+/// JSON_TABLE after other sources, whose columns it can read: `LATERAL (SELECT * FROM JSON_TABLE(…) alias) alias`.
+pub(super) fn lateral(factor: &TableFactor, alias: &ast::TableAlias) -> Result<TableFactor, SqlError> {
+    if let Syntax::Tree(statement) = parse("SELECT * FROM t")?.statement
+        && let ast::Statement::Query(mut subquery) = *statement
+        && let ast::SetExpr::Select(select) = &mut *subquery.body
+    {
+        select.from[0].relation = factor.clone();
+        return Ok(TableFactor::Derived {
+            lateral: true,
+            subquery,
+            alias: Some(alias.clone()),
+            sample: None,
+        });
+    }
+    unreachable!("the text is a SELECT")
+}
+
+fn string(literal: &ast::ValueWithSpan) -> Result<String, SqlError> {
+    literal
+        .clone()
+        .into_string()
+        .ok_or_else(|| syntax_error(format_args!("Expected: a string in JSON_TABLE, found: {literal}")))
+}
+
+fn table(path: &ast::ValueWithSpan, columns: &[JsonTableColumn]) -> Result<JsonTable, SqlError> {
+    Ok(JsonTable { path: string(path)?, columns: columns.iter().map(column).collect::<Result<_, _>>()? })
+}
+
+fn column(column: &JsonTableColumn) -> Result<JsonColumn, SqlError> {
+    let fallback = |clause: &Option<JsonTableColumnErrorHandling>| match clause {
+        None | Some(JsonTableColumnErrorHandling::Null) => Ok(Some("null".to_owned())),
+        Some(JsonTableColumnErrorHandling::Default(literal)) => string(literal).map(Some),
+        Some(JsonTableColumnErrorHandling::Error) => Ok(None),
+    };
+    Ok(match column {
+        JsonTableColumn::ForOrdinality(name) => JsonColumn::Ordinal(name.value.clone()),
+        JsonTableColumn::Nested(nested) => JsonColumn::Nested(table(&nested.path, &nested.columns)?),
+        JsonTableColumn::Named(named) => {
+            let sql_type = column_type(&named.name.value, &named.r#type)?;
+            super::refuse([(matches!(sql_type, SqlType::Enum(_)), "ENUM columns in JSON_TABLE")])?;
+            JsonColumn::Value(ValueColumn {
+                name: named.name.value.clone(),
+                sql_type,
+                path: string(&named.path)?,
+                tests_existence: named.exists,
+                on_empty: fallback(&named.on_empty)?,
+                on_error: fallback(&named.on_error)?,
+            })
+        }
+    })
+}
