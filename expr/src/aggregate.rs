@@ -42,6 +42,9 @@ pub enum AggregateKind {
     VarPop,
     /// Their variance as a sample.
     VarSamp,
+    /// The value in one row of the group, even if it is NULL. All such aggregates of a group use the same row. Requires cluster
+    /// version 7.
+    SameRow,
 }
 
 impl AggregateKind {
@@ -53,6 +56,7 @@ impl AggregateKind {
         match name {
             "std" | "stddev" => Some(StdPop),
             "variance" => Some(VarPop),
+            "same row" => Some(SameRow),
             _ => all.into_iter().find(|kind| kind.name() == name),
         }
     }
@@ -73,6 +77,7 @@ impl AggregateKind {
             AggregateKind::StdSamp => "stddev_samp",
             AggregateKind::VarPop => "var_pop",
             AggregateKind::VarSamp => "var_samp",
+            AggregateKind::SameRow => "same row",
         }
     }
 }
@@ -119,7 +124,7 @@ impl Aggregate {
         let of = self.argument.as_ref().map_or(SqlType::Null, |argument| argument.sql_type(parameters));
         match (self.kind, typing::integer_digits(of)) {
             (AggregateKind::Count, _) => SqlType::BIGINT,
-            (AggregateKind::Min | AggregateKind::Max, _) => of,
+            (AggregateKind::Min | AggregateKind::Max | AggregateKind::SameRow, _) => of,
             (AggregateKind::Sum, Some(digits)) => typing::decimal_type(digits + 22, of.decimals()),
             (AggregateKind::Avg, Some(digits)) => {
                 typing::decimal_type(digits, crate::decimal::quotient_scale(of.decimals()))

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use twofold_proto::collation::Collation;
+use twofold_proto::collation::{Collation, LATIN1_HIGH};
 
 use super::{
     collation,
@@ -14,20 +14,6 @@ use super::{
 const NAMES: &str = "binary utf8mb4 utf8mb3 utf8 latin1 ascii armscii8 big5 cp1250 cp1251 cp1256 cp1257 cp850 cp852 cp866 \
                      cp932 dec8 eucjpms euckr gb18030 gb2312 gbk geostd8 greek hebrew hp8 keybcs2 koi8r koi8u latin2 latin5 \
                      latin7 macce macroman sjis swe7 tis620 ucs2 ujis utf16 utf16le utf32";
-
-/// Bytes 0x80 to 0x9F of MySQL's latin1, which is Windows-1252. Every other byte is its own code point.
-const LATIN1_HIGH: [char; 32] = [
-    '€', '\u{81}', '‚', 'ƒ', '„', '…', '†', '‡', 'ˆ', '‰', 'Š', '‹', 'Œ', '\u{8d}', 'Ž', '\u{8f}', '\u{90}',
-    '‘', '’', '“', '”', '•', '–', '—', '˜', '™', 'š', '›', 'œ', '\u{9d}', 'ž', 'Ÿ',
-];
-
-/// Collations that only connections can have: name, number, and the collation that compares their literals. The two agree on ASCII.
-const SINGLE_BYTE: [(&str, u16, &str); 4] = [
-    ("latin1_swedish_ci", 8, "utf8mb4_general_ci"),
-    ("latin1_bin", 47, "utf8mb4_bin"),
-    ("ascii_general_ci", 11, "utf8mb4_general_ci"),
-    ("ascii_bin", 65, "utf8mb4_bin"),
-];
 
 /// A character set of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -166,9 +152,9 @@ impl From<Charset> for Encoding {
     fn from(charset: Charset) -> Encoding {
         let (name, id, collation) = match charset {
             Utf8mb4 => ("utf8mb4_0900_ai_ci", 255, collation::DEFAULT),
-            Utf8mb3 => ("utf8mb3_general_ci", 33, collation::by_id(33)),
-            Latin1 => ("latin1_swedish_ci", 8, Collation::GeneralCi),
-            Ascii => ("ascii_general_ci", 11, Collation::GeneralCi),
+            Utf8mb3 => ("utf8mb3_general_ci", 33, Collation::Mb3GeneralCi),
+            Latin1 => ("latin1_swedish_ci", 8, Collation::Latin1SwedishCi),
+            Ascii => ("ascii_general_ci", 11, Collation::AsciiGeneralCi),
             Binary => ("binary", 63, Collation::Binary),
         };
         Encoding { charset, name, id, collation }
@@ -183,15 +169,9 @@ impl From<Collation> for Encoding {
 
 impl Encoding {
     fn find(wanted: impl Fn(&str, u16) -> bool) -> Option<Encoding> {
-        let mut all =
-            collation::ALL.iter().map(|known| (known.name, known.id, known.name)).chain(SINGLE_BYTE);
-        let (name, id, compares_as) = all.find(|(name, id, _)| wanted(name, *id))?;
-        Some(Encoding {
-            charset: Charset::from_id(id)?,
-            name,
-            id,
-            collation: collation::by_name(compares_as).ok()?,
-        })
+        let collation::Named { name, id, .. } =
+            collation::ALL.into_iter().find(|known| wanted(known.name, known.id))?;
+        Some(Encoding { charset: Charset::from_id(id)?, name, id, collation: collation::by_name(name).ok()? })
     }
 
     /// The collation of this name.

@@ -1,6 +1,9 @@
 //! Collations by MySQL's names, and which of them decides where texts meet.
 
-use twofold_proto::{collation::Collation, schema::Column};
+use twofold_proto::{
+    collation::{Collation, Repertoire},
+    schema::Column,
+};
 
 use super::error::{SqlError, codes};
 
@@ -19,19 +22,28 @@ pub struct Named {
     pub pads: bool,
 }
 
-const fn named(name: &'static str, id: u16) -> Named {
-    Named { name, charset: "utf8mb4", id, is_default: false, pads: false }
+const fn padded(charset: ColumnCharset, name: &'static str, id: u16) -> Named {
+    Named { name, charset: charset.name, id, is_default: false, pads: true }
 }
 
-/// All that are told of.
-pub const ALL: [Named; 7] = [
-    Named { charset: "binary", is_default: true, ..named("binary", 63) },
-    Named { charset: UTF8MB3.name, pads: true, ..named("utf8mb3_bin", 83) },
-    Named { charset: UTF8MB3.name, is_default: true, pads: true, ..named("utf8mb3_general_ci", 33) },
-    Named { is_default: true, ..named("utf8mb4_0900_ai_ci", 255) },
-    named("utf8mb4_0900_bin", 309),
-    Named { pads: true, ..named("utf8mb4_bin", 46) },
-    Named { pads: true, ..named("utf8mb4_general_ci", 45) },
+/// The supported collations, by name.
+pub const ALL: [Named; 16] = [
+    padded(ASCII, "ascii_bin", 65),
+    Named { is_default: true, ..padded(ASCII, "ascii_general_ci", 11) },
+    Named { name: "binary", charset: "binary", id: 63, is_default: true, pads: false },
+    padded(LATIN1, "latin1_bin", 47),
+    padded(LATIN1, "latin1_general_ci", 48),
+    Named { is_default: true, ..padded(LATIN1, "latin1_swedish_ci", 8) },
+    padded(UTF8MB3, "utf8mb3_bin", 83),
+    Named { is_default: true, ..padded(UTF8MB3, "utf8mb3_general_ci", 33) },
+    padded(UTF8MB3, "utf8mb3_unicode_520_ci", 214),
+    padded(UTF8MB3, "utf8mb3_unicode_ci", 192),
+    Named { is_default: true, pads: false, ..padded(UTF8MB4, "utf8mb4_0900_ai_ci", 255) },
+    Named { pads: false, ..padded(UTF8MB4, "utf8mb4_0900_bin", 309) },
+    padded(UTF8MB4, "utf8mb4_bin", 46),
+    padded(UTF8MB4, "utf8mb4_general_ci", 45),
+    padded(UTF8MB4, "utf8mb4_unicode_520_ci", 246),
+    padded(UTF8MB4, "utf8mb4_unicode_ci", 224),
 ];
 
 /// The collation of text where nothing is said.
@@ -53,10 +65,31 @@ pub const UTF8MB3: ColumnCharset =
     ColumnCharset { name: "utf8mb3", default: Collation::Mb3GeneralCi, char_bytes: 3 };
 /// UTF-8.
 pub const UTF8MB4: ColumnCharset = ColumnCharset { name: "utf8mb4", default: DEFAULT, char_bytes: 4 };
+/// Windows-1252.
+pub const LATIN1: ColumnCharset =
+    ColumnCharset { name: "latin1", default: Collation::Latin1SwedishCi, char_bytes: 1 };
+/// Seven-bit ASCII.
+pub const ASCII: ColumnCharset =
+    ColumnCharset { name: "ascii", default: Collation::AsciiGeneralCi, char_bytes: 1 };
+
+/// The `_bin` collation of the same character set, which the column attribute BINARY selects.
+pub fn binary_of(collation: Collation) -> Collation {
+    match collation.repertoire() {
+        Repertoire::Ascii => Collation::AsciiBinary,
+        Repertoire::Latin1 => Collation::Latin1Binary,
+        Repertoire::Mb3 => Collation::Mb3Binary,
+        Repertoire::Unicode => Collation::PaddedBinary,
+    }
+}
 
 /// The character set of a collation.
 pub fn charset(collation: Collation) -> ColumnCharset {
-    if collation.is_mb3() { UTF8MB3 } else { UTF8MB4 }
+    match collation.repertoire() {
+        Repertoire::Ascii => ASCII,
+        Repertoire::Latin1 => LATIN1,
+        Repertoire::Mb3 => UTF8MB3,
+        Repertoire::Unicode => UTF8MB4,
+    }
 }
 
 /// The character set of this name.
@@ -67,6 +100,8 @@ pub fn charset_by_name(name: &str) -> Result<ColumnCharset, SqlError> {
     match name.to_lowercase().as_str() {
         "utf8mb4" => Ok(UTF8MB4),
         "utf8mb3" | "utf8" => Ok(UTF8MB3),
+        "latin1" => Ok(LATIN1),
+        "ascii" => Ok(ASCII),
         other => Err(SqlError::not_supported(format_args!("character set {other}"))),
     }
 }
@@ -98,6 +133,15 @@ pub fn name(collation: Collation) -> &'static str {
         Collation::PaddedBinary => "utf8mb4_bin",
         Collation::Mb3Binary => "utf8mb3_bin",
         Collation::Mb3GeneralCi => "utf8mb3_general_ci",
+        Collation::UnicodeCi => "utf8mb4_unicode_ci",
+        Collation::Unicode520Ci => "utf8mb4_unicode_520_ci",
+        Collation::Mb3UnicodeCi => "utf8mb3_unicode_ci",
+        Collation::Mb3Unicode520Ci => "utf8mb3_unicode_520_ci",
+        Collation::Latin1SwedishCi => "latin1_swedish_ci",
+        Collation::Latin1GeneralCi => "latin1_general_ci",
+        Collation::Latin1Binary => "latin1_bin",
+        Collation::AsciiGeneralCi => "ascii_general_ci",
+        Collation::AsciiBinary => "ascii_bin",
     }
 }
 
@@ -105,29 +149,22 @@ pub fn name(collation: Collation) -> &'static str {
 ///
 /// # Errors
 /// 1235 for one that is not supported.
-pub fn by_name(name: &str) -> Result<Collation, SqlError> {
-    match name.to_lowercase().as_str() {
-        "utf8mb4_0900_ai_ci" => Ok(Collation::AiCi),
+pub fn by_name(wanted: &str) -> Result<Collation, SqlError> {
+    let wanted = wanted.to_lowercase();
+    let current = match wanted.strip_prefix("utf8_") {
+        Some(rest) => &format!("utf8mb3_{rest}"),
         // MariaDB's name of the same order, and the order of the bytes of UTF-8.
-        "utf8mb4_0900_bin" | "utf8mb4_nopad_bin" | "binary" => Ok(Collation::Binary),
-        "utf8mb4_bin" => Ok(Collation::PaddedBinary),
-        "utf8mb4_general_ci" => Ok(Collation::GeneralCi),
-        "utf8mb3_bin" | "utf8_bin" => Ok(Collation::Mb3Binary),
-        "utf8mb3_general_ci" | "utf8_general_ci" => Ok(Collation::Mb3GeneralCi),
-        other => Err(SqlError::not_supported(format_args!("collation {other}"))),
-    }
+        None if wanted == "utf8mb4_nopad_bin" || wanted == "binary" => return Ok(Collation::Binary),
+        None => &wanted,
+    };
+    let found = Collation::ALL.into_iter().find(|known| name(*known) == current);
+    found.ok_or_else(|| SqlError::not_supported(format_args!("collation {wanted}")))
 }
 
 /// What a connection compares literals by whose client names this collation when it connects.
 pub fn by_id(id: u8) -> Collation {
-    match id {
-        33 => Collation::Mb3GeneralCi,
-        45 => Collation::GeneralCi,
-        46 => Collation::PaddedBinary,
-        63 => Collation::Binary,
-        83 => Collation::Mb3Binary,
-        _ => DEFAULT,
-    }
+    let known = ALL.iter().find(|known| known.id == u16::from(id));
+    known.and_then(|known| by_name(known.name).ok()).unwrap_or(DEFAULT)
 }
 
 /// Why a value compares as it does: where texts meet, the strongest reason decides.
@@ -165,8 +202,12 @@ impl Coercibility {
         Ok(match (self, other) {
             (a, b) if a == b => a,
             // The larger character set wins.
-            (Explicit(a), Explicit(b)) | (Implicit(a), Implicit(b)) if a.is_mb3() != b.is_mb3() => {
-                if a.is_mb3() { other } else { self }
+            (Explicit(a), Explicit(b)) | (Implicit(a), Implicit(b)) if a.repertoire() != b.repertoire() => {
+                if a.repertoire() < b.repertoire() {
+                    other
+                } else {
+                    self
+                }
             }
             (Explicit(a), Explicit(b)) => return Err(illegal(a, b, "EXPLICIT")),
             (one @ Explicit(_), _) | (_, one @ Explicit(_)) => one,

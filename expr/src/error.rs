@@ -96,6 +96,22 @@ codes! {
     AGGREGATE_ONLY_IN_ORDER = 3029, "HY000";
     /// SELECT DISTINCT is ordered by a column that it does not select.
     ORDER_NOT_SELECTED = 3065, "HY000";
+    /// SELECT … INTO finds several rows.
+    TOO_MANY_ROWS = 1172, "42000";
+    /// SELECT … INTO finds no row.
+    NO_DATA = 1329, "02000";
+    /// A SELECT option where there can be none.
+    MISPLACED_OPTION = 1234, "42000";
+    /// A separator of LOAD DATA is too long.
+    WRONG_FIELD_TERMINATORS = 1083, "42000";
+    /// A line of a loaded file has too few fields.
+    TOO_FEW_FIELDS = 1261, "01000";
+    /// A line of a loaded file has too many fields.
+    TOO_MANY_FIELDS = 1262, "01000";
+    /// The client does not send local files.
+    LOCAL_FILES_DISABLED = 3948, "42000";
+    /// An INTO clause where there can be none.
+    MISPLACED_INTO = 3954, "HY000";
     /// An index hint names an index that does not exist.
     NO_SUCH_KEY = 1176, "42000";
     /// Two clauses that exclude each other.

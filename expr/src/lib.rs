@@ -18,6 +18,7 @@ pub mod key;
 pub mod kind;
 pub mod program;
 pub mod sort;
+pub mod sql_mode;
 pub mod temporal;
 pub mod temporal_input;
 #[cfg(test)]

@@ -6,6 +6,10 @@ use super::temporal_input;
 pub const END: i64 = 2_932_897 * DAY;
 /// Microseconds of a day.
 pub const DAY: i64 = 86_400_000_000;
+/// The day's number that stands for `0000-00-00`. It sorts before all days of the year 0.
+pub const ZERO_DAY: i32 = -719_560;
+/// `0000-00-00 00:00:00`, in microseconds since 1970.
+pub const ZERO: i64 = ZERO_DAY as i64 * DAY;
 /// The first day after those that there are: years are 1 to 9999.
 const YEARS: std::ops::RangeInclusive<i64> = 1..=9999;
 
@@ -34,6 +38,9 @@ fn month_length(year: i64, month: i64) -> i64 {
 
 /// Year, month and day of a day's number.
 pub fn civil(days: i32) -> (i64, i64, i64) {
+    if days == ZERO_DAY {
+        return (0, 0, 0);
+    }
     let shifted = i64::from(days) + 719_468;
     let (era, of_era) = (shifted.div_euclid(146_097), shifted.rem_euclid(146_097));
     let year_of_era = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;

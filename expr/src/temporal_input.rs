@@ -71,6 +71,14 @@ impl Fields {
         self.instant().map(|at| if self.has_offset { zone.local(at) } else { at })
     }
 
+    /// Like [`Fields::instant`], but also for the zero date.
+    pub fn instant_or_zero(self) -> Option<i64> {
+        match self.is_zero() {
+            true => Some(temporal::ZERO + self.micros.clamp(0, temporal::DAY - 1)),
+            false => self.instant(),
+        }
+    }
+
     /// Whether the date is `0000-00-00`.
     pub fn is_zero(self) -> bool {
         (self.year, self.month, self.day) == (0, 0, 0)

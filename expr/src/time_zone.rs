@@ -57,6 +57,9 @@ impl TimeZone {
     /// The local time of an instant.
     #[inline]
     pub fn local(&self, instant: i64) -> i64 {
+        if is_zero_date(instant) {
+            return instant;
+        }
         let offset =
             self.rules.as_ref().map_or(self.offset, |rules| rules.to_offset(timestamp(instant)).seconds());
         instant.saturating_add(i64::from(offset) * SECOND)
@@ -79,6 +82,7 @@ impl TimeZone {
     /// the time is repeated or skipped.
     pub fn instants(&self, local: i64) -> (i64, i64) {
         let (a, b) = match self.offsets(local) {
+            _ if is_zero_date(local) => (0, 0),
             None => (self.offset, self.offset),
             Some(AmbiguousOffset::Unambiguous { offset }) => (offset.seconds(), offset.seconds()),
             Some(AmbiguousOffset::Gap { before, after } | AmbiguousOffset::Fold { before, after }) => {
@@ -101,6 +105,11 @@ impl TimeZone {
     fn identity(&self) -> (i32, Option<&str>) {
         (self.offset, self.rules.as_ref().and_then(tz::TimeZone::iana_name))
     }
+}
+
+/// The zero date is the same in every zone.
+fn is_zero_date(at: i64) -> bool {
+    crate::temporal::split(at).0 == crate::temporal::ZERO_DAY
 }
 
 /// The whole second of a time, or the nearest that `jiff` can represent.

@@ -7,10 +7,16 @@
 //! Sort keys are on disk, so they never change: the tables are those of Unicode 9.0.0, whatever Unicode becomes
 //! (docs/decisions/collation.md). `collation/weights.py` makes them, and tells how they are laid out.
 
+mod padded;
+mod repertoire;
+
 use std::{cmp::Ordering, str::Chars, sync::LazyLock};
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
+
+pub use self::repertoire::{LATIN1_HIGH, Repertoire};
+use crate::format::ClusterVersion;
 
 /// By what text compares. The catalog stores a variant by its position, so new ones go at the end.
 #[derive(
@@ -39,47 +45,140 @@ pub enum Collation {
     /// MySQL's `utf8mb3_general_ci`.
     #[n(5)]
     Mb3GeneralCi,
+    /// By the primary weights of Unicode 4.0.0, padded with spaces; characters beyond the first 65,536 are all equal: MySQL's
+    /// `utf8mb4_unicode_ci`.
+    #[n(6)]
+    UnicodeCi,
+    /// By the primary weights of Unicode 5.2.0, padded with spaces: MySQL's `utf8mb4_unicode_520_ci`.
+    #[n(7)]
+    Unicode520Ci,
+    /// [`Collation::UnicodeCi`] for columns limited to the Basic Multilingual Plane.
+    #[n(8)]
+    Mb3UnicodeCi,
+    /// [`Collation::Unicode520Ci`] for columns limited to the Basic Multilingual Plane.
+    #[n(9)]
+    Mb3Unicode520Ci,
+    /// MySQL's `latin1_swedish_ci`: case and most accents do not count.
+    #[n(10)]
+    Latin1SwedishCi,
+    /// MySQL's `latin1_general_ci`: accents count, case does not.
+    #[n(11)]
+    Latin1GeneralCi,
+    /// By the bytes of Windows-1252, padded with spaces: MySQL's `latin1_bin`.
+    #[n(12)]
+    Latin1Binary,
+    /// [`Collation::Mb3GeneralCi`] for columns limited to ASCII: MySQL's `ascii_general_ci`.
+    #[n(13)]
+    AsciiGeneralCi,
+    /// [`Collation::PaddedBinary`] for columns limited to ASCII: MySQL's `ascii_bin`.
+    #[n(14)]
+    AsciiBinary,
 }
 
 impl Collation {
+    /// All collations, in the order of their stored numbers.
+    pub const ALL: [Collation; 15] = {
+        use Collation::*;
+        [
+            Binary,
+            AiCi,
+            GeneralCi,
+            PaddedBinary,
+            Mb3Binary,
+            Mb3GeneralCi,
+            UnicodeCi,
+            Unicode520Ci,
+            Mb3UnicodeCi,
+            Mb3Unicode520Ci,
+            Latin1SwedishCi,
+            Latin1GeneralCi,
+            Latin1Binary,
+            AsciiGeneralCi,
+            AsciiBinary,
+        ]
+    };
+
+    /// The cluster version that introduced it.
+    pub fn since(self) -> ClusterVersion {
+        use Collation::*;
+        match self {
+            Binary | AiCi | GeneralCi => ClusterVersion::V3,
+            PaddedBinary | Mb3Binary | Mb3GeneralCi => ClusterVersion::V4,
+            UnicodeCi | Unicode520Ci | Mb3UnicodeCi | Mb3Unicode520Ci | Latin1SwedishCi | Latin1GeneralCi
+            | Latin1Binary | AsciiGeneralCi | AsciiBinary => ClusterVersion::V7,
+        }
+    }
+
+    /// The characters that its columns can hold.
+    #[inline]
+    pub fn repertoire(self) -> Repertoire {
+        use Collation::*;
+        match self {
+            Binary | AiCi | GeneralCi | PaddedBinary | UnicodeCi | Unicode520Ci => Repertoire::Unicode,
+            Mb3Binary | Mb3GeneralCi | Mb3UnicodeCi | Mb3Unicode520Ci => Repertoire::Mb3,
+            Latin1SwedishCi | Latin1GeneralCi | Latin1Binary => Repertoire::Latin1,
+            AsciiGeneralCi | AsciiBinary => Repertoire::Ascii,
+        }
+    }
+
+    /// How it makes sort keys.
+    #[inline]
+    fn method(self) -> Method {
+        use Collation::*;
+        match self {
+            Binary => Method::Bytes,
+            AiCi => Method::Primary,
+            GeneralCi => Method::General,
+            PaddedBinary | Mb3Binary | AsciiBinary => Method::PaddedBytes,
+            Mb3GeneralCi | AsciiGeneralCi => Method::PaddedGeneral,
+            UnicodeCi | Mb3UnicodeCi => Method::Table(&padded::UNICODE),
+            Unicode520Ci | Mb3Unicode520Ci => Method::Table(&padded::UNICODE_520),
+            Latin1SwedishCi => Method::Table(&padded::LATIN1_SWEDISH),
+            Latin1GeneralCi => Method::Table(&padded::LATIN1_GENERAL),
+            Latin1Binary => Method::Table(&padded::LATIN1_BINARY),
+        }
+    }
+
     /// Whether a text is its own sort key.
     pub fn is_binary(self) -> bool {
         self == Collation::Binary
     }
 
-    /// Whether characters compare by their code points, so that case and accents count.
+    /// Whether characters compare by their codes, so that no two are equal.
     pub fn is_by_code_point(self) -> bool {
-        matches!(self, Collation::Binary | Collation::PaddedBinary | Collation::Mb3Binary)
+        use Collation::*;
+        matches!(self, Binary | PaddedBinary | Mb3Binary | Latin1Binary | AsciiBinary)
     }
 
-    /// Whether columns hold only characters of at most three bytes.
+    /// Whether its character set is `utf8mb3`.
     pub fn is_mb3(self) -> bool {
-        matches!(self, Collation::Mb3Binary | Collation::Mb3GeneralCi)
+        self.repertoire() == Repertoire::Mb3
     }
 
     /// The byte offset of the first character of a UTF-8 text that columns of this collation cannot hold.
     #[inline]
     pub fn first_unsupported(self, text: &[u8]) -> Option<usize> {
-        if self.is_mb3() { text.iter().position(|&byte| byte >= 0xf0) } else { None }
+        self.repertoire().first_missing(text)
     }
 
     /// Appends the sort key of a text. Keys of `AiCi` contain no zero bytes. The key of an ASCII text is at most one byte
     /// longer than the text.
     pub fn put_sort_key(self, text: &str, out: &mut Vec<u8>) {
-        match self {
-            Collation::Binary => out.extend_from_slice(text.as_bytes()),
-            Collation::AiCi => put_weights(text, out),
-            Collation::GeneralCi => {
+        match self.method() {
+            Method::Bytes => out.extend_from_slice(text.as_bytes()),
+            Method::Primary => put_weights(text, out),
+            Method::Table(weights) => weights.put_sort_key(text, out),
+            Method::General => {
                 for char in text.trim_end_matches(' ').chars() {
                     out.extend_from_slice(general_weight(char).encode_utf8(&mut [0; 4]).as_bytes());
                 }
             }
-            Collation::PaddedBinary | Collation::Mb3Binary => {
+            Method::PaddedBytes => {
                 let start = out.len();
                 out.extend_from_slice(text.trim_end_matches(' ').as_bytes());
                 pad(out, start);
             }
-            Collation::Mb3GeneralCi => {
+            Method::PaddedGeneral => {
                 let start = out.len();
                 Collation::GeneralCi.put_sort_key(text, out);
                 pad(out, start);
@@ -98,12 +197,13 @@ impl Collation {
     /// For collations by code point it is the whole text, without padding.
     pub fn text_of_key(self, key: &[u8]) -> String {
         const CHARS_MAX: usize = 64;
-        match self {
-            Collation::AiCi => {}
-            Collation::Binary | Collation::GeneralCi => return String::from_utf8_lossy(key).into_owned(),
-            Collation::PaddedBinary | Collation::Mb3Binary | Collation::Mb3GeneralCi => {
+        match self.method() {
+            Method::Primary => {}
+            Method::Bytes | Method::General => return String::from_utf8_lossy(key).into_owned(),
+            Method::PaddedBytes | Method::PaddedGeneral => {
                 return String::from_utf8_lossy(&unpad(key)).into_owned();
             }
+            Method::Table(weights) => return weights.chars_of_key(key).collect(),
         }
         let mut rest = key.iter().copied();
         let mut text = String::new();
@@ -142,6 +242,16 @@ impl Collation {
             _ => self.sort_key(a).cmp(&self.sort_key(b)),
         }
     }
+}
+
+/// A way to make sort keys, which collations of several character sets can share.
+enum Method {
+    Bytes,
+    PaddedBytes,
+    General,
+    PaddedGeneral,
+    Primary,
+    Table(&'static padded::Weights),
 }
 
 /// Ends a padded sort key, and stands for an endless run of spaces.
@@ -219,7 +329,10 @@ static BY_CODE: LazyLock<Vec<([u8; 2], char)>> = LazyLock::new(|| {
 });
 
 const fn section(place: usize) -> &'static [u8] {
-    let mut rest = include_bytes!("collation/weights.bin").as_slice();
+    section_of(include_bytes!("collation/weights.bin"), place)
+}
+
+const fn section_of(mut rest: &[u8], place: usize) -> &[u8] {
     let mut index = 0;
     loop {
         let (section, behind) = rest.split_at(4).1.split_at(u32_at(rest, 0) as usize);

@@ -2,14 +2,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-const ALL: [Collation; 6] = [
-    Collation::Binary,
-    Collation::AiCi,
-    Collation::GeneralCi,
-    Collation::PaddedBinary,
-    Collation::Mb3Binary,
-    Collation::Mb3GeneralCi,
-];
+const ALL: [Collation; 15] = Collation::ALL;
 
 /// Texts that are often equal: letters with and without case and accents, of several scripts, and what stands between them.
 fn near_text() -> impl Strategy<Value = String> {
@@ -23,7 +16,7 @@ proptest! {
         a in "[\\x00\\x1f !A\u{4e00}]{0,4}",
         b in "[\\x00\\x1f !A\u{4e00}]{0,4}",
     ) {
-        for collation in [Collation::PaddedBinary, Collation::Mb3Binary, Collation::Mb3GeneralCi] {
+        for collation in [Collation::PaddedBinary, Collation::Mb3Binary, Collation::Mb3GeneralCi, Collation::Latin1Binary] {
             prop_assert_eq!(collation.compare(&a, &b), format!("{a:4}").cmp(&format!("{b:4}")));
         }
     }
@@ -150,4 +143,19 @@ fn golden_sort_keys() {
     for collation in [Collation::PaddedBinary, Collation::Mb3Binary] {
         assert_eq!(collation.sort_key("a \t é  "), b"c \t\"\xc5\xab!");
     }
+}
+
+/// The same holds for the keys of every character under the collations of `padded.rs`.
+#[test]
+fn golden_padded_sort_keys() {
+    use Collation::*;
+    let text: String = ('\0'..'\u{30000}').collect();
+    let digest = |collation: Collation| {
+        collation
+            .sort_key(&text)
+            .into_iter()
+            .fold(0u32, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into()))
+    };
+    let digests = [UnicodeCi, Unicode520Ci, Latin1SwedishCi, Latin1GeneralCi, Latin1Binary].map(digest);
+    assert_eq!(digests, [870_069_403, 4_030_567_618, 1_981_295_310, 963_057_236, 4_134_560_746]);
 }

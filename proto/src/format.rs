@@ -18,7 +18,6 @@ use std::{any::type_name, fmt};
 use minicbor::{Decode, Decoder, Encode};
 
 use crate::{
-    collation::Collation,
     error::{Error, ErrorCode},
     link::{Link, PROTOCOL_VERSION},
     message::{CatalogChange, Kind},
@@ -40,7 +39,7 @@ impl ClusterVersion {
     pub const V5: ClusterVersion = ClusterVersion(5);
     /// Adds snapshots, deadlock detection, large transactions and their settings, and TRUNCATE as a catalog change.
     pub const V6: ClusterVersion = ClusterVersion(6);
-    /// Adds large values.
+    /// Adds large values, zero dates, and the `unicode_ci`, `latin1` and `ascii` collations.
     pub const V7: ClusterVersion = ClusterVersion(7);
     /// The oldest version that this build supports.
     pub const OLDEST: ClusterVersion = ClusterVersion::V3;
@@ -96,12 +95,7 @@ impl ClusterVersion {
             | CatalogChange::Advance { .. } => return None,
         };
         columns.iter().find_map(|column| {
-            let since = match column.collation {
-                Collation::Binary | Collation::AiCi | Collation::GeneralCi => ClusterVersion::V3,
-                Collation::PaddedBinary | Collation::Mb3Binary | Collation::Mb3GeneralCi => {
-                    ClusterVersion::V4
-                }
-            };
+            let since = column.collation.since();
             let feature = || format!("the collation of column `{}`", column.name);
             (since > self).then(|| (feature(), since))
         })

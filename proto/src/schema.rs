@@ -9,7 +9,7 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    collation::Collation,
+    collation::{Collation, Repertoire},
     ids::{IndexId, TableId},
     limits::{COLUMNS_MAX, INDEXES_MAX, KEY_BYTES_MAX, LARGE_ROW_BYTES_MAX, ROW_BYTES_MAX, VALUE_BYTES_MAX},
     result::ResultCode,
@@ -376,7 +376,12 @@ impl Column {
 
     /// The values that the column takes, for error messages.
     pub fn domain(&self) -> String {
-        let repertoire = if self.collation.is_mb3() { " up to U+FFFF (utf8mb3)" } else { "" };
+        let repertoire = match self.collation.repertoire() {
+            Repertoire::Ascii => " in ASCII",
+            Repertoire::Latin1 => " in Windows-1252 (latin1)",
+            Repertoire::Mb3 => " up to U+FFFF (utf8mb3)",
+            Repertoire::Unicode => "",
+        };
         self.column_type.domain() + repertoire
     }
 

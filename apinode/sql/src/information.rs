@@ -1,5 +1,8 @@
 //! `information_schema`: what the catalog has, as rows.
 
+mod keywords;
+mod layout;
+pub mod privileges;
 pub mod views;
 
 use std::{collections::BTreeMap, iter, sync::Arc};
@@ -7,12 +10,14 @@ use std::{collections::BTreeMap, iter, sync::Arc};
 use twofold_proto::{
     collation::Collation,
     ids::TableId,
-    schema::{Schema, Table},
+    schema::{Column, Schema, Table},
 };
 
+use self::layout::ALL;
 use super::{
     bind::{PRIMARY, TableName, describe, shown_indexes, table_collation, table_comment},
     collation,
+    expression::{Context, Expr},
     session::OWN_DATABASE,
     system::System,
     types::{Declared, SqlType},
@@ -21,10 +26,6 @@ use super::{
 
 /// The database's name.
 pub const DATABASE: &str = "information_schema";
-
-const TEXT: SqlType = SqlType::Varchar(64);
-const LONG: SqlType = SqlType::Varchar(512);
-const NUMBER: SqlType = SqlType::UNSIGNED;
 
 /// The catalog as it is now.
 #[derive(Clone, Debug, Default)]
@@ -72,150 +73,109 @@ pub enum View {
     Partitions,
     /// Files of tablespaces: there are none.
     Files,
+    /// Roles: there are none.
+    ApplicableRoles,
+    /// The character set of each collation.
+    CollationCharacterSets,
+    /// Privileges on columns: there are none.
+    ColumnPrivileges,
+    /// Histograms: there are none.
+    ColumnStatistics,
+    /// Active roles: there are none.
+    EnabledRoles,
+    /// Reserved words.
+    Keywords,
+    /// Parameters of routines: there are none.
+    Parameters,
+    /// Plugins: there are none.
+    Plugins,
+    /// Connections to this API node. The server supplies the rows.
+    Processlist,
+    /// The user's privileges on databases. The rows come from [`privileges`].
+    SchemaPrivileges,
+    /// Privileges on tables: there are none.
+    TablePrivileges,
+    /// The user's global privileges. The rows come from [`privileges`].
+    UserPrivileges,
+    /// Routines that views call: there are none.
+    ViewRoutineUsage,
 }
-
-const ALL: [(&str, View); 17] = [
-    ("SCHEMATA", View::Schemata),
-    ("TABLES", View::Tables),
-    ("COLUMNS", View::Columns),
-    ("STATISTICS", View::Statistics),
-    ("KEY_COLUMN_USAGE", View::KeyColumnUsage),
-    ("TABLE_CONSTRAINTS", View::TableConstraints),
-    ("ENGINES", View::Engines),
-    ("CHARACTER_SETS", View::CharacterSets),
-    ("COLLATIONS", View::Collations),
-    ("REFERENTIAL_CONSTRAINTS", View::ReferentialConstraints),
-    ("CHECK_CONSTRAINTS", View::CheckConstraints),
-    ("VIEWS", View::Views),
-    ("TRIGGERS", View::Triggers),
-    ("ROUTINES", View::Routines),
-    ("EVENTS", View::Events),
-    ("PARTITIONS", View::Partitions),
-    ("FILES", View::Files),
-];
 
 impl View {
     /// By its name.
     pub fn from_name(name: &str) -> Option<View> {
-        ALL.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, view)| *view)
+        ALL.iter().find(|(known, ..)| known.eq_ignore_ascii_case(name)).map(|(_, view, _)| *view)
     }
 
     /// All names, ascending.
     pub fn names() -> Vec<&'static str> {
-        let mut names: Vec<&str> = ALL.iter().map(|(name, _)| *name).collect();
-        names.sort_unstable();
-        names
+        ALL.iter().map(|(name, ..)| *name).collect()
     }
 
     /// Whether it never has a row.
     pub fn is_empty(self) -> bool {
         use View::*;
-        matches!(self, ReferentialConstraints | CheckConstraints | Triggers | Routines | Events | Files)
+        matches!(
+            self,
+            ApplicableRoles
+                | CheckConstraints
+                | ColumnPrivileges
+                | ColumnStatistics
+                | EnabledRoles
+                | Events
+                | Files
+                | Parameters
+                | Plugins
+                | ReferentialConstraints
+                | Routines
+                | TablePrivileges
+                | Triggers
+                | ViewRoutineUsage
+        )
     }
 
     /// Names and types of its columns.
     pub fn columns(self) -> Vec<(String, SqlType)> {
-        let (text, numbers) = self.column_names();
-        let column = |name: &str| {
-            let sql_type = match name {
-                name if numbers.split(' ').any(|number| number == name) => NUMBER,
-                "COLUMN_DEFAULT"
-                | "COLUMN_TYPE"
-                | "GENERATION_EXPRESSION"
-                | "VIEW_DEFINITION"
-                | "ROUTINE_DEFINITION"
-                | "ACTION_STATEMENT"
-                | "CHECK_CLAUSE" => LONG,
-                _ => TEXT,
-            };
-            (name.to_owned(), sql_type)
-        };
-        text.split(' ').map(column).collect()
+        let entries =
+            ALL.iter().filter(|(_, view, _)| *view == self).flat_map(|(.., columns)| columns.split(' '));
+        entries.map(layout::column).map(|(name, sql_type)| (name.to_owned(), sql_type)).collect()
     }
 
-    /// Its columns, and those of them that are numbers.
-    fn column_names(self) -> (&'static str, &'static str) {
-        match self {
-            View::Schemata => (
-                "CATALOG_NAME SCHEMA_NAME DEFAULT_CHARACTER_SET_NAME DEFAULT_COLLATION_NAME SQL_PATH \
-                 DEFAULT_ENCRYPTION",
-                "",
-            ),
-            View::Tables => (
-                "TABLE_CATALOG TABLE_SCHEMA TABLE_NAME TABLE_TYPE ENGINE VERSION ROW_FORMAT TABLE_ROWS \
-                 AVG_ROW_LENGTH DATA_LENGTH MAX_DATA_LENGTH INDEX_LENGTH DATA_FREE AUTO_INCREMENT CREATE_TIME \
-                 UPDATE_TIME CHECK_TIME TABLE_COLLATION CHECKSUM CREATE_OPTIONS TABLE_COMMENT",
-                "VERSION TABLE_ROWS AVG_ROW_LENGTH DATA_LENGTH MAX_DATA_LENGTH INDEX_LENGTH DATA_FREE \
-                 AUTO_INCREMENT CHECKSUM",
-            ),
-            View::Columns => (
-                "TABLE_CATALOG TABLE_SCHEMA TABLE_NAME COLUMN_NAME ORDINAL_POSITION COLUMN_DEFAULT IS_NULLABLE \
-                 DATA_TYPE CHARACTER_MAXIMUM_LENGTH CHARACTER_OCTET_LENGTH NUMERIC_PRECISION NUMERIC_SCALE \
-                 DATETIME_PRECISION CHARACTER_SET_NAME COLLATION_NAME COLUMN_TYPE COLUMN_KEY EXTRA PRIVILEGES \
-                 COLUMN_COMMENT GENERATION_EXPRESSION SRS_ID",
-                "ORDINAL_POSITION CHARACTER_MAXIMUM_LENGTH CHARACTER_OCTET_LENGTH NUMERIC_PRECISION \
-                 NUMERIC_SCALE DATETIME_PRECISION SRS_ID",
-            ),
-            View::Statistics => (
-                "TABLE_CATALOG TABLE_SCHEMA TABLE_NAME NON_UNIQUE INDEX_SCHEMA INDEX_NAME SEQ_IN_INDEX COLUMN_NAME \
-                 COLLATION CARDINALITY SUB_PART PACKED NULLABLE INDEX_TYPE COMMENT INDEX_COMMENT IS_VISIBLE \
-                 EXPRESSION",
-                "NON_UNIQUE SEQ_IN_INDEX CARDINALITY SUB_PART",
-            ),
-            View::KeyColumnUsage => (
-                "CONSTRAINT_CATALOG CONSTRAINT_SCHEMA CONSTRAINT_NAME TABLE_CATALOG TABLE_SCHEMA TABLE_NAME \
-                 COLUMN_NAME ORDINAL_POSITION POSITION_IN_UNIQUE_CONSTRAINT REFERENCED_TABLE_SCHEMA \
-                 REFERENCED_TABLE_NAME REFERENCED_COLUMN_NAME",
-                "ORDINAL_POSITION POSITION_IN_UNIQUE_CONSTRAINT",
-            ),
-            View::TableConstraints => (
-                "CONSTRAINT_CATALOG CONSTRAINT_SCHEMA CONSTRAINT_NAME TABLE_SCHEMA TABLE_NAME CONSTRAINT_TYPE \
-                 ENFORCED",
-                "",
-            ),
-            View::Engines => ("ENGINE SUPPORT COMMENT TRANSACTIONS XA SAVEPOINTS", ""),
-            View::CharacterSets => ("CHARACTER_SET_NAME DEFAULT_COLLATE_NAME DESCRIPTION MAXLEN", "MAXLEN"),
-            View::Collations => (
-                "COLLATION_NAME CHARACTER_SET_NAME ID IS_DEFAULT IS_COMPILED SORTLEN PAD_ATTRIBUTE",
-                "ID SORTLEN",
-            ),
-            View::ReferentialConstraints => (
-                "CONSTRAINT_CATALOG CONSTRAINT_SCHEMA CONSTRAINT_NAME UNIQUE_CONSTRAINT_CATALOG \
-                 UNIQUE_CONSTRAINT_SCHEMA UNIQUE_CONSTRAINT_NAME MATCH_OPTION UPDATE_RULE DELETE_RULE TABLE_NAME \
-                 REFERENCED_TABLE_NAME",
-                "",
-            ),
-            View::CheckConstraints => {
-                ("CONSTRAINT_CATALOG CONSTRAINT_SCHEMA CONSTRAINT_NAME CHECK_CLAUSE", "")
+    /// Whether a table can have rows in this view that pass `filter`, as far as its name decides that.
+    pub fn name_filter<'f>(
+        self,
+        filter: Option<&'f Expr>,
+        context: &'f Context<'_>,
+    ) -> impl Fn(&TableName) -> bool + 'f {
+        let columns = self.columns();
+        let places =
+            ["TABLE_SCHEMA", "TABLE_NAME"].map(|wanted| columns.iter().position(|(name, _)| name == wanted));
+        let reads_only_names = |condition: &&Expr| {
+            let mut only = !condition.is_constant();
+            condition.each_column(&mut |column| only &= places.contains(&Some(column)));
+            only
+        };
+        let conditions: Vec<&Expr> =
+            filter.into_iter().flat_map(Expr::conjuncts).filter(reads_only_names).collect();
+        move |name| {
+            let mut row = vec![Datum::Null; columns.len()];
+            if let [Some(database), Some(table)] = places {
+                (row[database], row[table]) = (name.database.as_str().into(), name.table.as_str().into());
             }
-            View::Views => (
-                "TABLE_CATALOG TABLE_SCHEMA TABLE_NAME VIEW_DEFINITION CHECK_OPTION IS_UPDATABLE DEFINER \
-                 SECURITY_TYPE CHARACTER_SET_CLIENT COLLATION_CONNECTION",
-                "",
-            ),
-            View::Triggers => (
-                "TRIGGER_CATALOG TRIGGER_SCHEMA TRIGGER_NAME EVENT_MANIPULATION EVENT_OBJECT_CATALOG \
-                 EVENT_OBJECT_SCHEMA EVENT_OBJECT_TABLE ACTION_ORDER ACTION_CONDITION ACTION_STATEMENT \
-                 ACTION_ORIENTATION ACTION_TIMING SQL_MODE DEFINER",
-                "ACTION_ORDER",
-            ),
-            View::Routines => (
-                "SPECIFIC_NAME ROUTINE_CATALOG ROUTINE_SCHEMA ROUTINE_NAME ROUTINE_TYPE DATA_TYPE \
-                 ROUTINE_DEFINITION SQL_MODE ROUTINE_COMMENT DEFINER",
-                "",
-            ),
-            View::Events => ("EVENT_CATALOG EVENT_SCHEMA EVENT_NAME DEFINER TIME_ZONE EVENT_TYPE STATUS", ""),
-            View::Partitions => (
-                "TABLE_CATALOG TABLE_SCHEMA TABLE_NAME PARTITION_NAME SUBPARTITION_NAME PARTITION_METHOD \
-                 PARTITION_EXPRESSION TABLESPACE_NAME",
-                "",
-            ),
-            View::Files => (
-                "FILE_NAME FILE_TYPE TABLESPACE_NAME LOGFILE_GROUP_NAME ENGINE TOTAL_EXTENTS EXTENT_SIZE INITIAL_SIZE \
-                 STATUS EXTRA",
-                "TOTAL_EXTENTS EXTENT_SIZE INITIAL_SIZE",
-            ),
+            // An error is reported when the whole filter is applied.
+            conditions.iter().all(|condition| condition.holds(&row, context).unwrap_or(true))
         }
+    }
+
+    /// The rows that describe the tables of `information_schema` itself and, if `has_system`, the system tables.
+    pub fn own_column_rows(has_system: bool, is_wanted: impl Fn(&TableName) -> bool) -> Vec<Vec<Datum>> {
+        let name = |database: &str, table: &str| TableName { database: database.into(), table: table.into() };
+        let own = ALL.iter().map(|(table, view, _)| (name(DATABASE, table), view.columns()));
+        let system = System::names()
+            .filter(|_| has_system)
+            .filter_map(|table| Some((name(OWN_DATABASE, table), System::from_name(table)?.columns())));
+        let wanted = own.chain(system).filter(|(name, _)| is_wanted(name));
+        wanted.flat_map(|(name, columns)| computed_column_rows(&name, &columns)).collect()
     }
 
     /// Its rows, without AUTO_INCREMENT counters.
@@ -257,15 +217,16 @@ impl View {
                 let row = |name: &str, collation: &str, what: &str, most: u64| {
                     vec![name.into(), collation.into(), what.into(), Datum::UInt(most)]
                 };
-                let text = |charset: collation::ColumnCharset| {
-                    row(
-                        charset.name,
-                        collation::name(charset.default),
-                        "UTF-8 Unicode",
-                        charset.char_bytes.into(),
-                    )
+                let text = |charset: collation::ColumnCharset, what| {
+                    row(charset.name, collation::name(charset.default), what, charset.char_bytes.into())
                 };
-                vec![row("binary", "binary", "Bytes", 1), text(collation::UTF8MB3), text(collation::UTF8MB4)]
+                vec![
+                    text(collation::ASCII, "US ASCII"),
+                    row("binary", "binary", "Binary pseudo charset", 1),
+                    text(collation::LATIN1, "cp1252 West European"),
+                    text(collation::UTF8MB3, "UTF-8 Unicode"),
+                    text(collation::UTF8MB4, "UTF-8 Unicode"),
+                ]
             }
             View::Collations => {
                 let row = |known: &collation::Named| {
@@ -281,15 +242,20 @@ impl View {
                 };
                 collation::ALL.iter().map(row).collect()
             }
+            View::CollationCharacterSets => {
+                collation::ALL.iter().map(|known| vec![known.name.into(), known.charset.into()]).collect()
+            }
+            View::Keywords => keywords::rows(),
             View::Partitions => {
                 let row = |(name, _): &(TableName, Arc<Schema>)| {
                     let mut row = ["def", &name.database, &name.table].map(Datum::from).to_vec();
-                    row.extend(iter::repeat_n(Datum::Null, 5));
+                    row.extend(iter::repeat_n(Datum::Null, 19));
+                    row.extend(["".into(), "".into(), Datum::Null]);
                     row
                 };
                 catalog.tables.iter().map(row).collect()
             }
-            // Those that are empty.
+            // Those that are empty, or whose rows do not come from the catalog.
             _ => Vec::new(),
         }
     }
@@ -317,7 +283,7 @@ fn own_table_row(database: &str, name: &str) -> Vec<Datum> {
 fn table_row(name: &TableName, schema: &Schema, counter: Option<u64>) -> Vec<Datum> {
     let begin = ["def", &name.database, &name.table, "BASE TABLE", "twofold"].map(Datum::from);
     let mut row: Vec<Datum> = begin.to_vec();
-    row.push(Datum::UInt(schema.version.into()));
+    row.push(Datum::Int(schema.version.into()));
     row.push("Dynamic".into());
     // Sizes are not known here, and neither are times.
     row.extend(iter::repeat_n(Datum::Null, 6));
@@ -336,7 +302,7 @@ pub fn column_rows(name: &TableName, schema: &Schema) -> Vec<Vec<Datum>> {
 /// Like [`column_rows`], for a definition that need not be that of a valid table.
 pub fn table_column_rows(name: &TableName, schema: &Table) -> Vec<Vec<Datum>> {
     let described = describe(schema).into_iter().zip(&schema.columns).enumerate();
-    let row = |(place, (described, column)): (usize, (Vec<Datum>, &twofold_proto::schema::Column))| {
+    let row = |(place, (described, column)): (usize, (Vec<Datum>, &Column))| {
         let sql_type = Declared::of_column(column).sql_type;
         let words = sql_type.to_string();
         let data_type = words.split(['(', ' ']).next().unwrap_or_default();
@@ -359,6 +325,8 @@ pub fn table_column_rows(name: &TableName, schema: &Table) -> Vec<Vec<Datum>> {
             SqlType::Float => (Some(12), None),
             SqlType::Double => (Some(22), None),
             SqlType::Year => (None, None),
+            // MySQL reports one digit too few for the unsigned type.
+            SqlType::Integer { bytes: 3, .. } => (Some(7), Some(0)),
             other => (other.integer_range().map(|(_, most)| u64::from(most.ilog10()) + 1), Some(0)),
         };
         let time = matches!(sql_type, SqlType::DateTime(_) | SqlType::Timestamp(_) | SqlType::Time(_));
@@ -372,8 +340,8 @@ pub fn table_column_rows(name: &TableName, schema: &Table) -> Vec<Vec<Datum>> {
             default.clone(),
             nullable.clone(),
             data_type.into(),
-            number(chars),
-            number(octets),
+            chars.map_or(Datum::Null, |chars| Datum::Int(chars as i64)),
+            octets.map_or(Datum::Null, |octets| Datum::Int(octets as i64)),
             number(precision),
             number(scale.filter(|_| precision.is_some())),
             number(time.then(|| sql_type.decimals().into())),
@@ -389,6 +357,26 @@ pub fn table_column_rows(name: &TableName, schema: &Table) -> Vec<Vec<Datum>> {
         ]
     };
     described.map(row).collect()
+}
+
+/// Like [`column_rows`], for a table whose rows are computed.
+pub fn computed_column_rows(name: &TableName, columns: &[(String, SqlType)]) -> Vec<Vec<Datum>> {
+    /// The position of PRIVILEGES.
+    const PRIVILEGES: usize = 18;
+    let column = |(name, sql_type): &(String, SqlType)| {
+        let collation = if sql_type.is_text() { collation::DEFAULT } else { Collation::Binary };
+        Column {
+            declared: sql_type.to_string(),
+            collation,
+            ..Column::new(name, sql_type.column_type()).nullable()
+        }
+    };
+    let mut rows = table_column_rows(
+        name,
+        &Table::new(name.catalog(), columns.iter().map(column).collect(), Vec::new()),
+    );
+    rows.iter_mut().for_each(|row| row[PRIVILEGES] = "select".into());
+    rows
 }
 
 /// The keys of a table: name, columns, whether it is unique, kind.
@@ -409,7 +397,7 @@ pub fn statistics_rows(name: &TableName, schema: &Schema) -> Vec<Vec<Datum>> {
                 "def".into(),
                 name.database.as_str().into(),
                 name.table.as_str().into(),
-                Datum::UInt((!unique).into()),
+                (!unique).into(),
                 name.database.as_str().into(),
                 key.into(),
                 Datum::UInt(place as u64 + 1),
@@ -463,7 +451,7 @@ mod tests {
         let name = TableName { database: "d".into(), table: "t".into() };
         let catalog =
             Catalog { databases: vec![("d".into(), Collation::AiCi)], tables: vec![(name, table())] };
-        for (name, view) in ALL {
+        for (name, view, _) in ALL {
             let width = view.columns().len();
             assert!(view.rows(&catalog).iter().all(|row| row.len() == width), "{name}");
             assert_eq!(View::from_name(&name.to_lowercase()), Some(view));
@@ -471,7 +459,7 @@ mod tests {
         let text = |view: View, column: &str| {
             let place = view.columns().iter().position(|(name, _)| name == column).unwrap();
             let rows = view.rows(&catalog);
-            rows.iter().map(|row| row[place].render(TEXT)).collect::<Vec<_>>().join(" ")
+            rows.iter().map(|row| row[place].render(SqlType::Varchar(64))).collect::<Vec<_>>().join(" ")
         };
         assert_eq!(text(View::Columns, "COLUMN_NAME"), "a b c p f at n");
         assert_eq!(text(View::Columns, "DATA_TYPE"), "int varchar bigint decimal double datetime mediumint");

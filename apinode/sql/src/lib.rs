@@ -7,6 +7,7 @@
 pub mod account;
 pub mod auto_increment;
 pub mod bind;
+pub mod delimited;
 #[cfg(test)]
 mod evaluate_tests;
 pub mod exec;
@@ -18,6 +19,6 @@ pub mod system;
 pub mod wire;
 
 pub use twofold_expr::{
-    budget, charset, collation, decimal, error, expression, interval, temporal, temporal_input, time_zone,
-    types, value, wide,
+    budget, charset, collation, decimal, error, expression, interval, sql_mode, temporal, temporal_input,
+    time_zone, types, value, wide,
 };

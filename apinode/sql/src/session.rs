@@ -1,18 +1,22 @@
 //! What a connection remembers from one statement to the next, but for its transaction.
 
+mod registry;
+mod variables;
+
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use twofold_proto::{collation::Collation, limits::VALUE_BYTES_MAX};
+use twofold_proto::{collation::Collation, format::ClusterVersion, limits::VALUE_BYTES_MAX};
 
+use self::registry::{GROUP_CONCAT_BYTES, READ_TIMEOUT, RECURSION_DEPTH, WAIT_TIMEOUT, WRITE_TIMEOUT};
 use super::{
     account::{Account, Grants, LOCALHOST, ROOT},
-    budget::{STATEMENT_MAX, STATEMENT_MIN},
+    budget::{Kept, STATEMENT_MAX},
     charset::{Charset, Encoding},
     collation,
-    error::{Code, SqlError, codes},
-    expression::{Context, Level, Warnings},
+    error::{SqlError, codes},
+    expression::{Context, Warnings, variable},
     information,
-    parse::rewrite,
+    sql_mode::SqlMode,
     time_zone::TimeZone,
     value::Datum,
 };
@@ -27,13 +31,6 @@ pub const OWN_DATABASE: &str = "twofold";
 /// The highest value of `query_memory`, in bytes.
 pub const QUERY_MEMORY_MAX: usize = 1 << 40;
 const QUERY_MEMORY: &str = "query_memory";
-const REPEATABLE_READ: &str = "repeatable_read";
-const LOCK_WAIT_TIMEOUT: &str = "innodb_lock_wait_timeout";
-/// Its highest value in seconds, which is 49 days.
-const LOCK_WAIT_TIMEOUT_MAX: u64 = u32::MAX as u64 / 1000;
-/// Variables of a user, and bytes of them all.
-const USER_VARIABLES_MAX: usize = 1024;
-const USER_BYTES_MAX: usize = 2 << 20;
 
 /// What a transaction's reads are protected from, as MySQL names it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -90,7 +87,7 @@ impl Identity {
 pub type Scope = (Option<String>, Collation, Arc<Grants>);
 
 /// What a plan holds for, beside the catalog.
-pub type PlanScope = (Scope, TimeZone);
+pub type PlanScope = (Scope, TimeZone, SqlMode);
 
 /// The three character sets that SET NAMES sets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -168,8 +165,16 @@ pub struct Session {
     pub locked_tables: bool,
     /// Whether 0 is a value for AUTO_INCREMENT columns, and does not ask for the next number.
     pub no_auto_value_on_zero: bool,
+    /// `sql_mode`.
+    pub sql_mode: SqlMode,
+    /// The value of `FOUND_ROWS()`.
+    pub found_rows: u64,
+    /// The cluster version when the last statement began. Features that older nodes lack are refused.
+    pub cluster_version: ClusterVersion,
     /// The API node's `query_memory` in bytes: the session's default, and its maximum without all privileges.
     pub node_query_memory: usize,
+    /// Read-only variables that describe the API node, such as `max_connections`.
+    pub node_variables: Arc<[(&'static str, Datum)]>,
     /// Set by [`Session::follow`]; `None` before cluster version 6.
     pub cluster: Option<ClusterSettings>,
     /// `innodb_lock_wait_timeout`, if it was set.
@@ -183,104 +188,6 @@ pub struct Session {
     /// Those of the user, by their names in small letters.
     user_variables: BTreeMap<String, Datum>,
 }
-
-/// How a variable may be set.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Settable {
-    /// Not at all.
-    No,
-    /// To what it is: what another value would change is not supported.
-    Same,
-    /// To ON or OFF.
-    Switch,
-    /// To an integer, which is moved into this range with a warning.
-    Range(u64, u64),
-    /// To anything, with a warning that it keeps its value. Dump tools set these, and no row depends on them.
-    Inert,
-}
-
-#[derive(Clone, Copy)]
-enum Initial {
-    Text(&'static str),
-    Number(i64),
-    Unlimited,
-}
-
-use Initial::{Number, Text, Unlimited};
-use Settable::{Inert, No, Range, Same, Switch};
-
-/// The longest timeout and the defaults, in seconds.
-const YEAR: u64 = 31_536_000;
-const WAIT_TIMEOUT: u64 = 28_800;
-const READ_TIMEOUT: u64 = 30;
-const WRITE_TIMEOUT: u64 = 60;
-/// The defaults of `cte_max_recursion_depth` and `group_concat_max_len`.
-const RECURSION_DEPTH: u64 = 1000;
-const GROUP_CONCAT_BYTES: u64 = 1024;
-/// What is always so.
-const SQL_MODE: &str = "ONLY_FULL_GROUP_BY,STRICT_TRANS_TABLES,NO_ZERO_IN_DATE,NO_ZERO_DATE,\
-                        ERROR_FOR_DIVISION_BY_ZERO,NO_ENGINE_SUBSTITUTION";
-/// Modes that ask for what is always so.
-const SQL_MODES_IMPLIED: [&str; 4] =
-    ["STRICT_ALL_TABLES", "TRADITIONAL", "NO_AUTO_CREATE_USER", "IGNORE_SPACE"];
-/// Modes that dump tools set to shorten SHOW CREATE TABLE. They are accepted with a warning.
-const SQL_MODES_INERT: [&str; 3] = ["NO_KEY_OPTIONS", "NO_TABLE_OPTIONS", "NO_FIELD_OPTIONS"];
-/// The one that can be chosen.
-const NO_AUTO_VALUE_ON_ZERO: &str = "NO_AUTO_VALUE_ON_ZERO";
-
-/// Those that drivers and tools ask for, by name, ascending.
-const VARIABLES: &[(&str, Initial, Settable)] = &[
-    ("auto_increment_increment", Number(1), Same),
-    ("auto_increment_offset", Number(1), Same),
-    ("character_set_database", Text("utf8mb4"), Same),
-    ("character_set_server", Text("utf8mb4"), Same),
-    ("character_set_system", Text("utf8mb3"), No),
-    ("collation_database", Text("utf8mb4_0900_ai_ci"), Same),
-    ("collation_server", Text("utf8mb4_0900_ai_ci"), Same),
-    ("cte_max_recursion_depth", Number(RECURSION_DEPTH as i64), Range(0, u32::MAX as u64)),
-    ("default_storage_engine", Text("twofold"), Same),
-    ("div_precision_increment", Number(4), Same),
-    // There are no foreign keys to check.
-    ("foreign_key_checks", Number(1), Switch),
-    ("group_concat_max_len", Number(GROUP_CONCAT_BYTES as i64), Range(4, u64::MAX)),
-    // An upper bound on staleness; statistics are never cached.
-    ("information_schema_stats_expiry", Number(86400), Range(0, YEAR)),
-    ("init_connect", Text(""), Same),
-    ("innodb_lock_wait_timeout", Number(50), Same),
-    // As in MySQL, only the global value matters: it is an interactive client's first `wait_timeout`.
-    ("interactive_timeout", Number(WAIT_TIMEOUT as i64), Range(1, YEAR)),
-    ("license", Text("Apache-2.0"), No),
-    ("lower_case_table_names", Number(0), No),
-    ("max_allowed_packet", Number(PACKET_MAX as i64), Same),
-    ("max_execution_time", Number(0), Range(0, u32::MAX as u64)),
-    ("net_buffer_length", Number(16384), Same),
-    ("net_read_timeout", Number(READ_TIMEOUT as i64), Range(1, YEAR)),
-    ("net_write_timeout", Number(WRITE_TIMEOUT as i64), Range(1, YEAR)),
-    ("optimizer_switch", Text(""), Inert),
-    ("performance_schema", Number(0), No),
-    ("protocol_version", Number(10), No),
-    ("query_cache_size", Number(0), Same),
-    ("query_cache_type", Text("OFF"), Same),
-    ("sql_auto_is_null", Number(0), Same),
-    ("sql_log_bin", Number(1), Same),
-    ("sql_mode", Text(SQL_MODE), Same),
-    ("sql_notes", Number(1), Switch),
-    ("sql_quote_show_create", Number(1), Inert),
-    ("sql_safe_updates", Number(0), Same),
-    ("sql_select_limit", Unlimited, Range(0, u64::MAX)),
-    ("sql_warnings", Number(0), Inert),
-    ("system_time_zone", Text("UTC"), No),
-    ("time_zone", Text("SYSTEM"), Same),
-    // These two permit a shortcut and do not require it.
-    ("transaction_allow_batching", Number(0), Switch),
-    ("unique_checks", Number(1), Switch),
-    ("version", Text(VERSION), No),
-    ("version_comment", Text("Twofold"), No),
-    ("version_compile_machine", Text("x86_64"), No),
-    ("version_compile_os", Text("Linux"), No),
-    ("wait_timeout", Number(WAIT_TIMEOUT as i64), Range(1, YEAR)),
-    ("warning_count", Number(0), No),
-];
 
 impl Session {
     /// A new one.
@@ -303,7 +210,11 @@ impl Session {
             unicode_only: false,
             locked_tables: false,
             no_auto_value_on_zero: false,
+            sql_mode: SqlMode::default(),
+            found_rows: 0,
+            cluster_version: ClusterVersion::NEWEST,
             node_query_memory: STATEMENT_MAX,
+            node_variables: Arc::default(),
             cluster: None,
             lock_wait_timeout: None,
             snapshot_repeatable_read: None,
@@ -317,7 +228,9 @@ impl Session {
     pub fn with_defaults(&self) -> Session {
         Session {
             node_query_memory: self.node_query_memory,
+            node_variables: self.node_variables.clone(),
             cluster: self.cluster,
+            cluster_version: self.cluster_version,
             ..Session::new(self.connection, self.identity.clone())
         }
     }
@@ -342,7 +255,44 @@ impl Session {
 
     /// By what literals compare with each other.
     pub fn collation(&self) -> Collation {
-        self.charsets.connection.collation
+        match self.charsets.connection.collation {
+            // Older nodes lack the collation. The substitutes agree with it on ASCII letters and digits.
+            newer if !self.has_collation(newer) && newer.is_by_code_point() => Collation::PaddedBinary,
+            newer if !self.has_collation(newer) => Collation::GeneralCi,
+            collation => collation,
+        }
+    }
+
+    /// Whether all nodes can evaluate the collation. Nodes of version 3 are never sent expressions.
+    fn has_collation(&self, collation: Collation) -> bool {
+        collation.since() <= self.cluster_version.max(ClusterVersion::V4)
+    }
+
+    /// Returns a collation that a statement names.
+    ///
+    /// # Errors
+    /// 1235 if the cluster version is too old for it.
+    pub fn check_collation(&self, collation: Collation) -> Result<Collation, SqlError> {
+        if self.has_collation(collation) {
+            return Ok(collation);
+        }
+        let feature = format!("collation {}", collation::name(collation));
+        Err(self.cluster_version.unsupported(&feature, collation.since()).into())
+    }
+
+    /// Whether a grouped query may use columns that its keys do not determine.
+    pub fn is_grouping_lenient(&self) -> bool {
+        !self.sql_mode.has(SqlMode::ONLY_FULL_GROUP_BY) && self.cluster_version >= ClusterVersion::V7
+    }
+
+    /// A context for evaluating one of its statements.
+    pub fn context<'a>(&self, parameters: &'a [Datum], kept: Kept) -> Context<'a> {
+        let mut context = Context::new(parameters, kept);
+        context.no_auto_value_on_zero = self.no_auto_value_on_zero;
+        context.sql_mode = self.sql_mode;
+        context.time_zone = self.time_zone.clone();
+        context.lacks_zero_dates = self.cluster_version < ClusterVersion::V7;
+        context
     }
 
     /// The value to which an integer variable was set.
@@ -375,22 +325,6 @@ impl Session {
         }
     }
 
-    fn set_query_memory(&mut self, value: Option<&Datum>, context: &Context<'_>) -> Result<(), SqlError> {
-        let Some(value) = value else {
-            self.variables.remove(QUERY_MEMORY);
-            return Ok(());
-        };
-        let bytes = clamped(QUERY_MEMORY, value, STATEMENT_MIN as u64, QUERY_MEMORY_MAX as u64, context)?;
-        let most = self.node_query_memory;
-        if !self.identity.grants.all && bytes.to_i128() > Some(most as i128) {
-            let text =
-                format!("Access denied; you need ALL PRIVILEGES ON *.* to raise query_memory above {most}");
-            return Err(SqlError::new(codes::PRIVILEGE_NEEDED, text));
-        }
-        self.variables.insert(QUERY_MEMORY, bytes);
-        Ok(())
-    }
-
     /// `max_execution_time`: how long a SELECT may run, if that is limited.
     pub fn max_execution_time(&self) -> Option<Duration> {
         self.number("max_execution_time").filter(|ms| *ms > 0).map(Duration::from_millis)
@@ -418,7 +352,7 @@ impl Session {
 
     /// The sessions that can share plans with this one have the same.
     pub fn plan_scope(&self) -> PlanScope {
-        (self.scope(), self.time_zone.clone())
+        (self.scope(), self.time_zone.clone(), self.sql_mode)
     }
 
     /// The zone of NOW() and of the TIMESTAMP values that the client sends and receives.
@@ -461,83 +395,6 @@ impl Session {
         SqlError::new(codes::DATABASE_DENIED, text)
     }
 
-    /// The value of a variable of the system.
-    ///
-    /// # Errors
-    /// 1193 if there is no such variable.
-    pub fn variable(&self, name: &str) -> Result<Datum, SqlError> {
-        let name = name.to_lowercase();
-        let name = match name.split_once('.') {
-            // SET GLOBAL is refused, so global values are the defaults.
-            Some(("global", name)) if !name.contains('.') => {
-                return Session { connection: 0, ..self.with_defaults() }.variable(name);
-            }
-            Some(("session" | "local", name)) => name,
-            _ => &name,
-        };
-        Ok(match name {
-            "character_set_client" => self.charsets.client.name().into(),
-            "character_set_connection" => self.charsets.connection.charset.name().into(),
-            "character_set_results" => {
-                self.charsets.results.map_or(Datum::Null, |results| results.charset.name().into())
-            }
-            "collation_connection" => self.charsets.connection.name.into(),
-            "character_set_database" => collation::charset(self.database_collation).name.into(),
-            "collation_database" => collation::name(self.database_collation).into(),
-            "autocommit" => self.autocommit.into(),
-            QUERY_MEMORY => Datum::UInt(self.query_memory() as u64),
-            REPEATABLE_READ if self.is_repeatable_read_snapshot() => "SNAPSHOT".into(),
-            REPEATABLE_READ => "SERIALIZABLE".into(),
-            LOCK_WAIT_TIMEOUT if let Some(cluster) = self.cluster => {
-                let timeout = self.lock_wait_timeout.unwrap_or(cluster.lock_wait_timeout);
-                Datum::Int(timeout.as_millis().div_ceil(1000) as i64)
-            }
-            "transaction_isolation" | "tx_isolation" => self.isolation.name().into(),
-            "transaction_read_only" | "tx_read_only" => self.read_only.into(),
-            "durability" => match self.durability {
-                Durability::Memory => "MEMORY".into(),
-                Durability::Disk => "DISK".into(),
-            },
-            "last_insert_id" | "identity" => Datum::UInt(self.last_insert_id),
-            "pseudo_thread_id" => Datum::UInt(self.connection.into()),
-            "warning_count" => Datum::UInt(self.warnings.count as u64),
-            "error_count" => Datum::UInt(
-                self.warnings.kept.iter().filter(|(level, _)| *level == Level::Error).count() as u64,
-            ),
-            "sql_mode" if self.no_auto_value_on_zero => {
-                Datum::Text(format!("{SQL_MODE},{NO_AUTO_VALUE_ON_ZERO}"))
-            }
-            _ => {
-                let (known, default, _) = known(name)?;
-                match (self.variables.get(known), default) {
-                    (Some(set), _) => set.clone(),
-                    (None, Text(text)) => text.into(),
-                    (None, Number(number)) => Datum::Int(number),
-                    (None, Unlimited) => Datum::UInt(u64::MAX),
-                }
-            }
-        })
-    }
-
-    /// All that have a name like that of SHOW VARIABLES, ascending.
-    pub fn variables(&self) -> Vec<(&'static str, Datum)> {
-        let own = [
-            "autocommit",
-            "character_set_client",
-            "character_set_connection",
-            "character_set_results",
-            "collation_connection",
-            "durability",
-            QUERY_MEMORY,
-            REPEATABLE_READ,
-            "transaction_isolation",
-            "transaction_read_only",
-        ];
-        let mut names: Vec<&str> = VARIABLES.iter().map(|(name, ..)| *name).chain(own).collect();
-        names.sort_unstable();
-        names.into_iter().filter_map(|name| Some((name, self.variable(name).ok()?))).collect()
-    }
-
     /// The value of a variable of the user; NULL if it was never set.
     pub fn user_variable(&self, name: &str) -> Datum {
         self.user_variables.get(&name.to_lowercase()).cloned().unwrap_or(Datum::Null)
@@ -557,128 +414,8 @@ impl Session {
             Datum::Date(_) | Datum::DateTime(_) | Datum::Time(_) => Datum::Text(value.text()),
             other => other,
         };
-        let others = self.user_variables.iter().filter(|(other, _)| **other != name);
-        let (count, bytes) = others.fold((1, name.len() + value.bytes()), |(count, bytes), (name, value)| {
-            (count + 1, bytes + name.len() + value.bytes())
-        });
-        if count > USER_VARIABLES_MAX || bytes > USER_BYTES_MAX {
-            let text = format!(
-                "Out of memory for @{name}: a connection is limited to {USER_VARIABLES_MAX} variables and \
-                 {USER_BYTES_MAX} bytes in total"
-            );
-            return Err(SqlError::new(codes::OUT_OF_SORT_MEMORY, text));
-        }
+        variable::check_size(&self.user_variables, &name, &value)?;
         self.user_variables.insert(name, value);
-        Ok(())
-    }
-
-    /// Sets a variable of the session; `None`: to its default. What has no effect is warned of.
-    ///
-    /// # Errors
-    /// 1193 for one that there is not, 1238 for one that cannot be set, 1231 for a value that makes no sense, 1235 for one that
-    /// is not supported.
-    pub fn set(&mut self, name: &str, value: Option<&Datum>, context: &Context<'_>) -> Result<(), SqlError> {
-        let name = name.to_lowercase();
-        let wrong = |value: &Datum| {
-            let text = format!("Variable '{name}' can't be set to the value of '{}'", value.text());
-            SqlError::new(codes::WRONG_VARIABLE_VALUE, text)
-        };
-        let flag = |value: Option<&Datum>, default: bool| match value {
-            None => Ok(default),
-            Some(value) => switch(value).ok_or_else(|| wrong(value)),
-        };
-        let encoding = |session: &Session| match value {
-            None => Ok(Encoding::default()),
-            Some(null @ Datum::Null) => Err(wrong(null)),
-            Some(value) if name == "collation_connection" => {
-                session.usable(Encoding::from_name(&value.text())?)
-            }
-            Some(value) => session.usable(Charset::from_name(&value.text())?.into()),
-        };
-        match name.as_str() {
-            "autocommit" => self.autocommit = flag(value, true)?,
-            "time_zone" if value == Some(&Datum::Null) => return Err(wrong(&Datum::Null)),
-            "time_zone" => self.set_time_zone(value.unwrap_or(&"SYSTEM".into()))?,
-            QUERY_MEMORY => self.set_query_memory(value, context)?,
-            "character_set_client" => self.charsets.client = encoding(self)?.charset,
-            "character_set_connection" | "collation_connection" => self.charsets.connection = encoding(self)?,
-            "character_set_results"
-                if value.is_some_and(|value| value.text().eq_ignore_ascii_case("null")) =>
-            {
-                self.charsets.results = None
-            }
-            "character_set_results" => self.charsets.results = Some(encoding(self)?),
-            rewrite::CHARACTER_SET => {
-                self.charsets = Charsets { connection: Encoding::default(), ..encoding(self)?.into() }
-            }
-            "sql_mode" => {
-                let modes = value.map_or(SQL_MODE.into(), Datum::text);
-                self.no_auto_value_on_zero = check_modes(&modes, context)?;
-            }
-            "transaction_read_only" | "tx_read_only" => self.read_only = flag(value, false)?,
-            "durability" => {
-                let word = value.map_or("memory".into(), Datum::text);
-                self.durability = match word.to_lowercase().as_str() {
-                    "memory" => Durability::Memory,
-                    "disk" => Durability::Disk,
-                    _ => return Err(wrong(&Datum::Text(word))),
-                };
-            }
-            "transaction_isolation" | "tx_isolation" => {
-                let level = value.map_or("READ-COMMITTED".into(), Datum::text);
-                self.set_isolation(Isolation::from_name(&level).ok_or_else(|| wrong(&Datum::Text(level)))?);
-            }
-            REPEATABLE_READ => {
-                self.snapshot_repeatable_read = match value {
-                    None => self.cluster.map(|cluster| cluster.snapshot_repeatable_read),
-                    Some(value) => match value.text().to_lowercase().as_str() {
-                        "serializable" => Some(false),
-                        "snapshot" if self.cluster.is_some() => Some(true),
-                        "snapshot" => return Err(needs_version_6(&name, value)),
-                        _ => return Err(wrong(value)),
-                    },
-                };
-            }
-            LOCK_WAIT_TIMEOUT => {
-                self.lock_wait_timeout = match value {
-                    None => None,
-                    Some(value) if self.cluster.is_some() => {
-                        let seconds = clamped(&name, value, 1, LOCK_WAIT_TIMEOUT_MAX, context)?;
-                        seconds.to_i128().map(|seconds| Duration::from_secs(seconds as u64))
-                    }
-                    Some(value) if is_same(&self.variable(&name)?, value) => None,
-                    Some(value) => return Err(needs_version_6(&name, value)),
-                };
-            }
-            _ => {
-                let (known, _, settable) = known(&name)?;
-                let value = match (settable, value) {
-                    (No, _) => {
-                        let text = format!("Variable '{name}' is a read only variable");
-                        return Err(SqlError::new(codes::READ_ONLY_VARIABLE, text));
-                    }
-                    (_, None) => None,
-                    (Switch, _) => Some(flag(value, true)?.into()),
-                    (Range(least, most), Some(value)) => Some(clamped(known, value, least, most, context)?),
-                    (Same | Inert, Some(value)) if is_same(&self.variable(known)?, value) => None,
-                    (Inert, Some(_)) => {
-                        warn(
-                            context,
-                            codes::NOT_SUPPORTED,
-                            format!("{name} is not supported and keeps its value"),
-                        );
-                        None
-                    }
-                    (Same, Some(value)) => {
-                        return Err(SqlError::not_supported(format_args!("{name} = '{}'", value.text())));
-                    }
-                };
-                match value {
-                    Some(value) => self.variables.insert(known, value),
-                    None => self.variables.remove(known),
-                };
-            }
-        }
         Ok(())
     }
 
@@ -688,6 +425,10 @@ impl Session {
                 "character set {} over gRPC",
                 encoding.charset.name()
             )));
+        }
+        // Connections could be single-byte before columns could.
+        if encoding.charset.char_bytes() > 1 {
+            self.check_collation(encoding.collation)?;
         }
         Ok(encoding)
     }
@@ -722,81 +463,10 @@ pub fn idle_timeout() -> SqlError {
     )
 }
 
-fn needs_version_6(name: &str, value: &Datum) -> SqlError {
-    SqlError::new(codes::NOT_SUPPORTED, format!("{name} = '{}' requires cluster version 6", value.text()))
-}
-
-fn warn(context: &Context<'_>, code: Code, text: String) {
-    context.warnings.borrow_mut().push(Level::Warning, SqlError::new(code, text));
-}
-
-fn is_same(current: &Datum, value: &Datum) -> bool {
-    switch(current).is_some() && switch(current) == switch(value)
-        || current.text().eq_ignore_ascii_case(&value.text())
-}
-
-/// The nearest value in the range of an integer variable.
-fn clamped(
-    name: &str,
-    value: &Datum,
-    least: u64,
-    most: u64,
-    context: &Context<'_>,
-) -> Result<Datum, SqlError> {
-    let Ok(wanted) = value.text().parse::<i128>() else {
-        return Err(SqlError::new(
-            codes::WRONG_VARIABLE_TYPE,
-            format!("Incorrect argument type to variable '{name}'"),
-        ));
-    };
-    let nearest = wanted.clamp(least.into(), most.into());
-    if nearest != wanted {
-        warn(context, codes::WRONG_VALUE, format!("Truncated incorrect {name} value: '{wanted}'"));
-    }
-    Ok(i64::try_from(nearest).map_or(Datum::UInt(nearest as u64), Datum::Int))
-}
-
-fn known(name: &str) -> Result<(&'static str, Initial, Settable), SqlError> {
-    let found = VARIABLES.binary_search_by_key(&name, |(known, ..)| known);
-    found
-        .map(|index| VARIABLES[index])
-        .map_err(|_| SqlError::new(codes::UNKNOWN_VARIABLE, format!("Unknown system variable '{name}'")))
-}
-
-/// Whether the list has [`NO_AUTO_VALUE_ON_ZERO`]. The session stays strict, whatever it says.
-fn check_modes(modes: &str, context: &Context<'_>) -> Result<bool, SqlError> {
-    let modes = modes.to_uppercase();
-    // 0 is the empty list.
-    let modes = || modes.split(',').map(str::trim).filter(|mode| !matches!(*mode, "" | "0"));
-    let known =
-        || SQL_MODE.split(',').chain(SQL_MODES_IMPLIED).chain(SQL_MODES_INERT).chain([NO_AUTO_VALUE_ON_ZERO]);
-    if let Some(mode) = modes().find(|mode| !known().any(|known| known == *mode)) {
-        return Err(SqlError::not_supported(format_args!("sql_mode {mode}")));
-    }
-    let has = |wanted: &str| modes().any(|mode| mode == wanted);
-    let is_kept = |mode: &str| {
-        has(mode)
-            || mode != "ONLY_FULL_GROUP_BY" && has("TRADITIONAL")
-            || mode == "STRICT_TRANS_TABLES" && has("STRICT_ALL_TABLES")
-    };
-    if !SQL_MODE.split(',').all(is_kept) || SQL_MODES_INERT.into_iter().any(has) {
-        warn(context, codes::NOT_SUPPORTED, format!("sql_mode stays strict: {SQL_MODE}"));
-    }
-    Ok(has(NO_AUTO_VALUE_ON_ZERO))
-}
-
-/// ON or OFF.
-fn switch(value: &Datum) -> Option<bool> {
-    match value.text().to_lowercase().as_str() {
-        "1" | "on" | "true" => Some(true),
-        "0" | "off" | "false" => Some(false),
-        _ => None,
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{registry::VARIABLES, *};
+    use crate::budget::STATEMENT_MIN;
 
     #[test]
     fn variables_are_found_and_set() {
@@ -814,19 +484,16 @@ mod tests {
         assert_eq!(number(&mut session, "time_zone", "Europe/Atlantis"), Err(1298));
         assert_eq!(number(&mut session, "time_zone", "+00:00"), Ok(()));
         assert_eq!(session.variable("time_zone"), Ok("+00:00".into()));
-        assert_eq!(number(&mut session, "sql_mode", "ANSI_QUOTES,STRICT_TRANS_TABLES"), Err(1235));
-        assert_eq!(number(&mut session, "sql_mode", "strict_trans_tables"), Ok(()));
+        assert_eq!(number(&mut session, "sql_mode", "HIGH_NOT_PRECEDENCE,STRICT_TRANS_TABLES"), Err(1235));
         let context = Context::default();
-        assert_eq!(session.set("sql_mode", Some(&"NO_AUTO_VALUE_ON_ZERO".into()), &context), Ok(()));
+        assert_eq!(
+            session.set("sql_mode", Some(&"no_auto_value_on_zero,NO_KEY_OPTIONS".into()), &context),
+            Ok(())
+        );
         assert_eq!((context.warnings.borrow().count, session.no_auto_value_on_zero), (1, true));
-        let mode = session.variable("sql_mode").unwrap();
-        assert!(mode.text().contains("STRICT_TRANS_TABLES") && mode.text().ends_with("ON_ZERO"), "{mode:?}");
-        assert_eq!(number(&mut session, "sql_mode", ""), Ok(()));
-        assert!(!session.no_auto_value_on_zero);
-        assert_eq!(session.set("sql_mode", Some(&mode), &context), Ok(()));
-        assert_eq!((context.warnings.borrow().count, session.no_auto_value_on_zero), (1, true));
+        assert_eq!(session.variable("sql_mode"), Ok("NO_AUTO_VALUE_ON_ZERO".into()));
         assert_eq!(session.set("sql_mode", None, &context), Ok(()));
-        assert_eq!(session.variable("sql_mode"), Ok(SQL_MODE.into()));
+        assert_eq!((session.sql_mode, session.no_auto_value_on_zero), (SqlMode::default(), false));
         assert_eq!(number(&mut session, "transaction_isolation", "REPEATABLE READ"), Ok(()));
         assert_eq!(session.isolation, Isolation::Serializable);
         assert_eq!(number(&mut session, "durability", "Disk"), Ok(()));
@@ -873,6 +540,24 @@ mod tests {
     }
 
     #[test]
+    fn an_older_cluster_is_sent_no_newer_collation() {
+        let mut session =
+            Session { cluster_version: ClusterVersion::V6, ..Session::new(7, Identity::root()) };
+        let context = Context::default();
+        assert_eq!(
+            session.set_names("utf8mb4", Some("utf8mb4_unicode_ci"), &context).unwrap_err().number(),
+            1235
+        );
+        assert_eq!(session.set_names("latin1", None, &context), Ok(()));
+        assert_eq!(session.collation(), Collation::GeneralCi);
+        assert_eq!(session.set("sql_mode", Some(&"".into()), &context), Ok(()));
+        assert_eq!((session.is_grouping_lenient(), context.warnings.borrow().count), (false, 1));
+        assert!(session.context(&[], Kept::default()).lacks_zero_dates);
+        session.cluster_version = ClusterVersion::V7;
+        assert_eq!((session.collation(), session.is_grouping_lenient()), (Collation::Latin1SwedishCi, true));
+    }
+
+    #[test]
     fn raising_query_memory_needs_all_privileges() {
         let mut session = Session { node_query_memory: 1 << 20, ..Session::new(7, Identity::root()) };
         let set = |session: &mut Session, bytes: i64| {
@@ -895,13 +580,13 @@ mod tests {
         assert_eq!(session.user_variable("a"), Datum::Null);
         assert_eq!(session.set_user("A", Datum::Date(0)), Ok(()));
         assert_eq!(session.user_variable("a"), "1970-01-01".into());
-        let long = Datum::Text("x".repeat(USER_BYTES_MAX - 1000));
+        let long = Datum::Text("x".repeat(variable::BYTES_MAX - 1000));
         assert_eq!(session.set_user("long", long.clone()), Ok(()));
         assert_eq!(session.set_user("long", long.clone()), Ok(()));
         assert_eq!(session.set_user("a", long).unwrap_err().number(), 1038);
         assert_eq!(session.set_user("long", Datum::Null), Ok(()));
-        let all =
-            (0..=USER_VARIABLES_MAX).map(|number| session.set_user(&format!("v{number}"), Datum::Int(1)));
+        let all = (0..=variable::VARIABLES_MAX)
+            .map(|number| session.set_user(&format!("v{number}"), Datum::Int(1)));
         assert_eq!(all.filter(Result::is_err).count(), 2);
     }
 }

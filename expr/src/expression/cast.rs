@@ -3,7 +3,7 @@
 use super::{
     Context,
     arithmetic::out_of_range,
-    convert::{escaped, to_exact, to_float, to_integer, to_span, to_time, warn_truncated},
+    convert::{escaped, to_exact, to_float, to_integer, to_span, to_time_or_zero, warn_truncated},
     string::check_length,
 };
 use crate::{
@@ -51,10 +51,10 @@ pub fn cast(datum: Datum, wanted: SqlType, context: &Context<'_>) -> Result<Datu
         },
         SqlType::Double => Datum::Double(to_float(&datum, context)?),
         SqlType::Date => {
-            to_time(&datum, context)?.map_or(Datum::Null, |at| Datum::Date(temporal::split(at).0))
+            to_time_or_zero(&datum, context)?.map_or(Datum::Null, |at| Datum::Date(temporal::split(at).0))
         }
         SqlType::DateTime(digits) => {
-            let rounded = to_time(&datum, context)?.map(|at| temporal::round(at, digits));
+            let rounded = to_time_or_zero(&datum, context)?.map(|at| temporal::round(at, digits));
             rounded.filter(|at| *at < temporal::END).map_or(Datum::Null, Datum::DateTime)
         }
         SqlType::Time(digits) => to_span(&datum, context)?

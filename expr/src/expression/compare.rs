@@ -3,6 +3,7 @@
 use std::cmp::Ordering;
 
 use super::Context;
+use super::convert::to_compared_time;
 pub use super::convert::{to_float, to_time};
 use crate::{error::SqlError, temporal, value::Datum};
 
@@ -29,7 +30,7 @@ fn compare_others(a: &Datum, b: &Datum, context: &Context<'_>) -> Result<Option<
         _ if a.is_string() == b.is_string() => Some(order(a, b)),
         // A string that is no date sorts before every date.
         (Datum::Date(_) | Datum::DateTime(_), _) | (_, Datum::Date(_) | Datum::DateTime(_)) => {
-            Some(to_time(a, context)?.cmp(&to_time(b, context)?))
+            Some(to_compared_time(a, context)?.cmp(&to_compared_time(b, context)?))
         }
         (Datum::Time(_), _) => compare(&Datum::Text(a.text()), b, context)?,
         (_, Datum::Time(_)) => compare(a, &Datum::Text(b.text()), context)?,

@@ -7,6 +7,7 @@ use super::{Context, json, typing};
 use crate::{
     decimal::Decimal,
     error::{SqlError, codes},
+    sql_mode::SqlMode,
     temporal,
     temporal_input::{self, Fields, Read},
     types::SqlType,
@@ -40,7 +41,7 @@ pub enum Conversion {
     Exact,
     /// From a string or a number to a DATETIME; NULL if it is none.
     DateTime,
-    /// From a string to a DATETIME; an invalid one sorts before every date.
+    /// From a string to a DATETIME; an invalid one is the zero date.
     DateTimeOrZero,
     /// From a TIME to a DATETIME on this day, counted from 1970.
     OnDay(i32),
@@ -111,10 +112,10 @@ impl Conversion {
                 Some(number) => number,
                 None => to_exact(&value, context)?.into(),
             },
-            (Conversion::DateTime, value) => to_time(&value, context)?.map_or(Datum::Null, Datum::DateTime),
-            (Conversion::DateTimeOrZero, value) => {
-                Datum::DateTime(to_time(&value, context)?.unwrap_or(-temporal::END))
+            (Conversion::DateTime, value) => {
+                to_time_or_zero(&value, context)?.map_or(Datum::Null, Datum::DateTime)
             }
+            (Conversion::DateTimeOrZero, value) => Datum::DateTime(to_compared_time(&value, context)?),
             (Conversion::HexNumber, value) => match value.as_bytes().and_then(hex_number) {
                 Some(number) => number,
                 None => warn_truncated("BINARY", &value, context).map(|()| Datum::UInt(0))?,
@@ -297,8 +298,9 @@ pub(super) fn read_span(datum: &Datum) -> Option<Read<i64>> {
 /// The warning, where it is an error.
 pub fn to_time(datum: &Datum, context: &Context<'_>) -> Result<Option<i64>, SqlError> {
     let read = match datum {
-        Datum::Date(days) => return Ok(Some(temporal::date_time(*days, 0))),
-        Datum::DateTime(at) => return Ok(Some(*at)),
+        Datum::Date(days) if *days != temporal::ZERO_DAY => return Ok(Some(temporal::date_time(*days, 0))),
+        Datum::DateTime(at) if temporal::split(*at).0 != temporal::ZERO_DAY => return Ok(Some(*at)),
+        Datum::Date(_) | Datum::DateTime(_) => return Ok(None),
         other => read_date(other),
     };
     let at = read.and_then(|read| read.value.local(&context.time_zone));
@@ -306,6 +308,36 @@ pub fn to_time(datum: &Datum, context: &Context<'_>) -> Result<Option<i64>, SqlE
         warn_no_date(datum, context)?;
     }
     Ok(at)
+}
+
+/// Like [`to_time`], but a zero date stays one. A string or number is read as one unless the session has `NO_ZERO_DATE`.
+pub(super) fn to_time_or_zero(datum: &Datum, context: &Context<'_>) -> Result<Option<i64>, SqlError> {
+    match datum {
+        Datum::Date(days) => Ok(Some(temporal::date_time(*days, 0))),
+        Datum::DateTime(at) => Ok(Some(*at)),
+        _ if !context.sql_mode.has(SqlMode::NO_ZERO_DATE)
+            && let Some(zero) = zero_date(datum) =>
+        {
+            Ok(Some(zero))
+        }
+        _ => to_time(datum, context),
+    }
+}
+
+/// The time as which a value compares with a date. An invalid one is the zero date. This does not depend on `sql_mode`, which data
+/// nodes do not know.
+pub(super) fn to_compared_time(datum: &Datum, context: &Context<'_>) -> Result<i64, SqlError> {
+    match datum {
+        Datum::Date(days) => Ok(temporal::date_time(*days, 0)),
+        Datum::DateTime(at) => Ok(*at),
+        _ if let Some(zero) = zero_date(datum) => Ok(zero),
+        _ => Ok(to_time(datum, context)?.unwrap_or(temporal::ZERO)),
+    }
+}
+
+/// The value in microseconds since 1970, if it is written as the zero date.
+fn zero_date(datum: &Datum) -> Option<i64> {
+    read_date(datum).filter(|read| read.complete && read.value.is_zero())?.value.instant_or_zero()
 }
 
 /// The value as a TIME in microseconds; `None`, with a warning, if it is no time.
@@ -336,10 +368,12 @@ pub(super) fn to_year(datum: &Datum, number: i128) -> Option<u64> {
 }
 
 fn date_constant(value: Datum, context: &Context<'_>) -> Result<Datum, SqlError> {
+    // Applications test for the zero date, whatever their `sql_mode`.
+    if let Some(zero) = zero_date(&value) {
+        return Ok(Datum::DateTime(zero));
+    }
     match to_time(&value, context)? {
         Some(at) => Ok(Datum::DateTime(at)),
-        // Applications test for the zero date. No column holds it, so it sorts before every value.
-        None if read_date(&value).is_some_and(|read| read.value.is_zero()) => Ok(value),
         None => Err(SqlError::new(
             codes::WRONG_LITERAL,
             format!("Incorrect DATETIME value: '{:.128}'", value.text()),
@@ -375,7 +409,7 @@ fn column_constant(value: &Datum, column: SqlType, context: &Context<'_>) -> Res
                 return warn_no_date(value, context).map(|()| None);
             };
             let day = (date.year * 100 + date.month) * 100 + date.day;
-            Some(match (date.local(&context.time_zone), column) {
+            Some(match (date.local(&context.time_zone).or(date.instant_or_zero()), column) {
                 (Some(at), SqlType::Date) => Datum::Date(temporal::split(temporal::round(at, 0)).0),
                 (Some(at), _) => Datum::DateTime(temporal::round(at, column.decimals())),
                 // A day such as February 30 still has its place in the numeric order.

@@ -18,6 +18,7 @@ mod string;
 mod time;
 pub mod typing;
 pub mod user_lock;
+pub mod variable;
 
 use std::{
     cell::{Cell, RefCell},
@@ -28,6 +29,7 @@ use std::{
 use super::{
     budget::Kept,
     error::{Code, SqlError},
+    sql_mode::SqlMode,
     time_zone::TimeZone,
     types::SqlType,
     value::Datum,
@@ -272,6 +274,14 @@ pub struct Context<'a> {
     pub strict: Cell<bool>,
     /// Whether a value that does not fit its column is adjusted with a warning, as under IGNORE.
     pub ignore: Cell<bool>,
+    /// Whether NULL for a NOT NULL column is an error despite `ignore`, as in a single-row INSERT without a strict mode.
+    pub rejects_null: Cell<bool>,
+    /// For an INSERT that is a batch of LOAD DATA, the rows of the earlier batches.
+    pub loaded_rows: Option<usize>,
+    /// The session's `sql_mode`.
+    pub sql_mode: SqlMode,
+    /// Whether the cluster version is too old for columns to hold zero dates.
+    pub lacks_zero_dates: bool,
     /// By what texts compare right now.
     pub collation: Cell<Collation>,
     /// Whether 0 is a value for AUTO_INCREMENT columns, and does not ask for the next number.
@@ -280,6 +290,8 @@ pub struct Context<'a> {
     pub warnings: RefCell<Warnings>,
     /// Where a running statement keeps the value that it has given to `LAST_INSERT_ID()`.
     pub insert_id: Option<&'a Cell<Option<u64>>>,
+    /// The user variables that a running statement has assigned.
+    pub variables: Option<&'a variable::Assigned>,
     /// A running statement's calls of GET_LOCK and its relatives.
     pub user_locks: Option<&'a user_lock::Calls>,
     /// A running statement's source of random values.
@@ -300,10 +312,15 @@ impl<'a> Context<'a> {
             given: Vec::new(),
             strict: Cell::default(),
             ignore: Cell::default(),
+            rejects_null: Cell::default(),
+            loaded_rows: None,
+            sql_mode: SqlMode::default(),
+            lacks_zero_dates: false,
             collation: Cell::default(),
             no_auto_value_on_zero: false,
             warnings: RefCell::default(),
             insert_id: None,
+            variables: None,
             user_locks: None,
             generators: None,
             time_zone: TimeZone::default(),
@@ -322,15 +339,20 @@ impl<'a> Context<'a> {
         for given in &given {
             // Sets count for themselves.
             if let GivenValue::Value(value) = given {
-                kept.more_for(&value)?;
+                kept.more_for(value)?;
             }
         }
         Ok(Context {
             given,
             strict,
             ignore: self.ignore.clone(),
+            rejects_null: self.rejects_null.clone(),
+            loaded_rows: self.loaded_rows,
+            sql_mode: self.sql_mode,
+            lacks_zero_dates: self.lacks_zero_dates,
             no_auto_value_on_zero,
             insert_id: self.insert_id,
+            variables: self.variables,
             user_locks: self.user_locks,
             generators: self.generators,
             time_zone: self.time_zone.clone(),

@@ -314,12 +314,11 @@ impl Letter {
             return self.char == other.char;
         }
         let digest = self.digest(collation, buffer);
-        let is_whole_key = digest >> 24 <= 4;
+        // Where trailing spaces do not count, a lone space has the key of an ignorable character.
+        let is_whole_key = digest >> 24 <= 4 && !self.char.is_whitespace() && !other.char.is_whitespace();
+        let followed = |char: char| format!("{char}|");
         digest == other.digest(collation, buffer)
-            && (is_whole_key
-                || collation
-                    .compare(self.char.encode_utf8(&mut [0; 4]), other.char.encode_utf8(&mut [0; 4]))
-                    .is_eq())
+            && (is_whole_key || collation.compare(&followed(self.char), &followed(other.char)).is_eq())
     }
 }
 
@@ -336,7 +335,8 @@ mod tests {
         for collation in ALL.map(|named| by_name(named.name).unwrap()) {
             for pattern in characters().filter(|pattern| pattern != "%" && pattern != "_") {
                 for text in characters() {
-                    let expected = Some(collation.compare(&text, &pattern).is_eq());
+                    let expected =
+                        Some(collation.compare(&format!("{text}|"), &format!("{pattern}|")).is_eq());
                     assert_eq!(like(&text, &pattern, None, collation), expected, "{text:?} {pattern:?}");
                 }
             }

@@ -2,6 +2,7 @@
 
 use serde::de::IgnoredAny;
 use twofold_proto::{
+    collation::Repertoire,
     schema::{Column, ColumnType},
     value::Value,
 };
@@ -12,8 +13,10 @@ use super::{
     convert::{escaped, read_date, read_span, to_year},
 };
 use crate::{
+    charset::Charset,
     decimal::Decimal,
     error::{Code, SqlError, codes},
+    sql_mode::SqlMode,
     temporal,
     types::{SqlType, members},
     value::{Datum, double_text_within, split_number},
@@ -21,7 +24,7 @@ use crate::{
 };
 
 /// Converts a value for `column`, in the statement's row number `row`. A value that does not fit is an error, unless the statement
-/// has IGNORE: then the nearest value is stored, with a warning.
+/// has IGNORE or the session no strict mode: then the nearest value is stored, with a warning.
 ///
 /// # Errors
 /// 1048, 1264, 1265, 1292, 1366, 1406, 3140 or 3144, by what is wrong.
@@ -32,12 +35,16 @@ pub fn store(
     row: usize,
     context: &Context<'_>,
 ) -> Result<Value, SqlError> {
-    let target = Target { column, sql_type, row, context };
+    let target = Target { column, sql_type, row: context.loaded_rows.unwrap_or(0) + row, context };
     match sql_type {
         _ if datum.is_null() && column.nullable => Ok(Value::Null),
         _ if datum.is_null() => {
             let error = SqlError::new(codes::NULL_VALUE, format!("Column '{}' cannot be null", column.name));
-            missing_value(error, column, sql_type, context)
+            if context.rejects_null.get() && context.loaded_rows.is_none() {
+                Err(error)
+            } else {
+                missing_value(error, column, sql_type, context)
+            }
         }
         SqlType::Null => Ok(Value::Null),
         SqlType::Bool | SqlType::Integer { .. } | SqlType::Year => target.integer(datum),
@@ -90,11 +97,22 @@ pub fn missing_value(
         context.warnings.borrow_mut().push(Level::Warning, error);
     }
     let implicit = match sql_type {
+        _ if sql_type.is_temporal() => return stored_date(temporal::ZERO, sql_type, context),
+        SqlType::Enum(_) => return Ok(String::new().into()),
         SqlType::Json => "null".into(),
         string if string.is_string() => "".into(),
         _ => Datum::Int(0),
     };
     store(&implicit, column, sql_type, 1, context)
+}
+
+/// The value of a DATE, DATETIME or TIMESTAMP column for a time in microseconds since 1970.
+fn stored_date(at: i64, sql_type: SqlType, context: &Context<'_>) -> Result<Value, SqlError> {
+    let (day, _) = temporal::split(at);
+    if day == temporal::ZERO_DAY && context.lacks_zero_dates {
+        return Err(SqlError::new(codes::NOT_SUPPORTED, "Zero dates require cluster version 7"));
+    }
+    Ok(Value::Int(if sql_type == SqlType::Date { day.into() } else { at }))
 }
 
 struct Target<'a> {
@@ -227,7 +245,11 @@ impl Target<'_> {
     }
 
     fn text(&self, datum: &Datum, length: usize) -> Result<Value, SqlError> {
+        let repertoire = self.column.collation.repertoire();
         let mut text = match datum {
+            Datum::Binary(bytes) if repertoire == Repertoire::Latin1 => {
+                Charset::Latin1.decode(bytes).unwrap_or_default().into_owned()
+            }
             Datum::Binary(bytes) => {
                 let valid = bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
                 if valid.len() < bytes.len() {
@@ -241,11 +263,11 @@ impl Target<'_> {
         };
         if let Err(error) = crate::collation::check_repertoire(&text, self.column, self.row) {
             self.misfit(error)?;
-            text = text.replace(|char: char| char.len_utf8() > 3, "?");
+            text = text.replace(|char: char| !repertoire.contains(char), "?");
         }
         let end = match self.sql_type {
             _ if text.len() <= length => text.len(),
-            SqlType::Text(_) => text.floor_char_boundary(length),
+            SqlType::Text(_) if repertoire != Repertoire::Latin1 => text.floor_char_boundary(length),
             _ => text.char_indices().nth(length).map_or(text.len(), |(end, _)| end),
         };
         if text[end..].bytes().any(|byte| byte != b' ') {
@@ -285,9 +307,7 @@ impl Target<'_> {
         if member.is_none() {
             self.misfit(self.truncated())?;
         }
-        member
-            .map(|member| member.clone().into())
-            .ok_or_else(|| SqlError::not_supported("IGNORE of an invalid ENUM value"))
+        Ok(member.cloned().unwrap_or_default().into())
     }
 
     fn json(&self, datum: &Datum) -> Result<Value, SqlError> {
@@ -315,26 +335,40 @@ impl Target<'_> {
 
     fn date(&self, datum: &Datum) -> Result<Value, SqlError> {
         let is_date = self.sql_type == SqlType::Date;
-        let read = read_date(datum);
+        let (read, mode) = (read_date(datum), self.context.sql_mode);
         let (zone, is_timestamp) = (&self.context.time_zone, matches!(self.sql_type, SqlType::Timestamp(_)));
-        let at = read
-            .and_then(|read| if is_timestamp { read.value.instant() } else { read.value.local(zone) })
+        let date = read.map(|read| read.value);
+        let is_zero = date.is_some_and(|date| date.is_zero());
+        let is_partial = date.is_some_and(|date| date.is_partial()) && !is_zero;
+        if is_partial && !mode.has(SqlMode::NO_ZERO_IN_DATE) && !is_timestamp {
+            return Err(SqlError::not_supported("dates with a zero month or day"));
+        }
+        let at = date
+            .and_then(|date| if is_timestamp || is_zero { date.instant_or_zero() } else { date.local(zone) })
             .map(|at| temporal::round(at, self.sql_type.decimals()));
-        let at = at.filter(|at| *at < temporal::END);
-        if at.is_none() || read.is_some_and(|read| !read.complete) {
+        let at =
+            at.filter(|at| *at < temporal::END && (!is_zero || temporal::split(*at).0 == temporal::ZERO_DAY));
+        if at.is_none()
+            || read.is_some_and(|read| !read.complete)
+            || is_zero && mode.has(SqlMode::NO_ZERO_DATE)
+        {
             self.misfit(self.incorrect(
                 codes::WRONG_VALUE,
                 if is_date { "date" } else { "datetime" },
                 datum,
             ))?;
         }
-        let at = at.ok_or_else(|| SqlError::not_supported("IGNORE of an invalid date"))?;
-        if is_timestamp && !zone.is_utc() && read.is_some_and(|read| !read.value.has_offset) {
+        if let Some(at) = at
+            && is_timestamp
+            && !is_zero
+            && !zone.is_utc()
+            && read.is_some_and(|read| !read.value.has_offset)
+        {
             if zone.skips(at) {
                 self.misfit(self.incorrect(codes::WRONG_VALUE, "datetime", datum))?;
             }
             return Ok(Value::Int(zone.instant(at)));
         }
-        Ok(Value::Int(if is_date { temporal::split(at).0.into() } else { at }))
+        stored_date(at.unwrap_or(temporal::ZERO), self.sql_type, self.context)
     }
 }

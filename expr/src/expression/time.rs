@@ -2,7 +2,7 @@
 
 use super::{
     Context, Expr, Function,
-    convert::{read_date, to_exact, to_integer, to_span, to_time, warn_no_date},
+    convert::{read_date, to_exact, to_integer, to_span, to_time, to_time_or_zero, warn_no_date},
     function::{Call, Typed},
     typing::{characters, decimal_type, second_digits, string_type, written_second_digits},
 };
@@ -73,7 +73,7 @@ pub(super) fn call(&Call { function, values, context }: &Call<'_>) -> Result<Dat
         }
         Function::SignedPart => part(&values[0].text(), &values[1], context)?.map(Datum::Int),
         Function::DateDiff => at(0)?.zip(at(1)?).map(|(a, b)| Datum::Int((day(a) - day(b)).into())),
-        Function::DateOf => at(0)?.map(|at| Datum::Date(day(at))),
+        Function::DateOf => to_time_or_zero(&values[0], context)?.map(|at| Datum::Date(day(at))),
         Function::LastDay => fields(&values[0], context)?.and_then(|date| {
             let last = (28..=31).rev().find_map(|day| Fields { day, micros: 0, ..date }.instant());
             last.map(|at| Datum::Date(day(at)))

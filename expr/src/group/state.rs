@@ -4,6 +4,7 @@
 //! |---|---|
 //! | COUNT | the count |
 //! | SUM, MIN, MAX, BIT_AND, BIT_OR, BIT_XOR | the result so far; NULL without values |
+//! | the value of some row | the value, whether there was a row |
 //! | AVG | the sum, the count |
 //! | variances and standard deviations | the count, the mean, the sum of squared distances from it |
 //! | GROUP_CONCAT | an encoded batch of sort keys and values |
@@ -33,7 +34,7 @@ pub(super) fn width(kind: AggregateKind) -> usize {
     use AggregateKind::*;
     match kind {
         Count | Sum | Min | Max | BitAnd | BitOr | BitXor | GroupConcat => 1,
-        Avg => 2,
+        Avg | SameRow => 2,
         StdPop | StdSamp | VarPop | VarSamp => 3,
     }
 }
@@ -45,6 +46,8 @@ pub(super) enum States {
     Sums(Vec<Sum>),
     /// The result so far, for aggregates that need nothing else.
     Values(Vec<Datum>),
+    /// The value in the first row that was added or merged.
+    Firsts(Vec<Option<Datum>>),
     Moments(Vec<Moments>),
     /// Also the number of values in the results that were taken, which the warning about a cut result reports.
     Pieces(Vec<Pieces>, usize),
@@ -59,6 +62,7 @@ impl States {
             Min | Max | BitAnd | BitOr | BitXor => States::Values(Vec::new()),
             StdPop | StdSamp | VarPop | VarSamp => States::Moments(Vec::new()),
             GroupConcat => States::Pieces(Vec::new(), 0),
+            SameRow => States::Firsts(Vec::new()),
         }
     }
 
@@ -67,7 +71,7 @@ impl States {
         match self {
             States::Counts(_) => size_of::<i64>(),
             States::Sums(_) => size_of::<Sum>(),
-            States::Values(_) => size_of::<Datum>(),
+            States::Values(_) | States::Firsts(_) => size_of::<Datum>(),
             States::Moments(_) => size_of::<Moments>(),
             States::Pieces(..) => size_of::<Pieces>(),
         }
@@ -79,6 +83,7 @@ impl States {
             States::Counts(counts) => counts.clear(),
             States::Sums(sums) => sums.clear(),
             States::Values(values) => values.clear(),
+            States::Firsts(values) => values.clear(),
             States::Moments(moments) => moments.clear(),
             States::Pieces(pieces, _) => pieces.clear(),
         }
@@ -90,6 +95,7 @@ impl States {
             States::Counts(counts) => counts.push(0),
             States::Sums(sums) => sums.push(Sum::default()),
             States::Values(values) => values.push(Datum::Null),
+            States::Firsts(values) => values.push(None),
             States::Moments(moments) => moments.push(Moments::default()),
             States::Pieces(pieces, _) => pieces.push(Pieces::default()),
         }
@@ -132,10 +138,9 @@ impl States {
     ) -> Result<(), SqlError> {
         let mut computed = Datum::Null;
         let value = argument.borrow(row, context, &mut computed)?;
-        if value.is_null() {
-            return Ok(());
-        }
         match self {
+            States::Firsts(values) => keep_first(&mut values[group], value, bytes),
+            _ if value.is_null() => {}
             States::Counts(counts) => counts[group] = counts[group].wrapping_add(1),
             States::Sums(sums) => sums[group].add(value, 1, context)?,
             States::Values(values) => combine(aggregate, &mut values[group], value, context, bytes)?,
@@ -164,6 +169,8 @@ impl States {
             (States::Sums(sums), [total, Datum::Int(count @ 1..)]) if is_total(total) => {
                 sums[group].add(total, *count, context)?;
             }
+            (States::Firsts(_), [_, Datum::Int(0)]) => {}
+            (States::Firsts(values), [value, Datum::Int(1)]) => keep_first(&mut values[group], value, bytes),
             (States::Values(values), [value]) => {
                 combine(aggregate, &mut values[group], value, context, bytes)?
             }
@@ -193,6 +200,10 @@ impl States {
                 }
             }
             States::Values(values) => out.push(take(&mut values[group])),
+            States::Firsts(values) => {
+                let has_row = values[group].is_some();
+                out.extend([values[group].take().unwrap_or_default(), has_row.into()]);
+            }
             States::Moments(moments) => {
                 let Moments { count, mean, squares } = moments[group];
                 out.extend([Datum::Int(count), Datum::Double(mean), Datum::Double(squares)]);
@@ -219,6 +230,7 @@ impl States {
                 }
                 (total, _) => total,
             },
+            States::Firsts(values) => values[group].take().unwrap_or_default(),
             States::Values(values) => match take(&mut values[group]) {
                 Datum::Null if matches!(kind, BitAnd | BitOr | BitXor) => {
                     let neutral = if kind == BitAnd { u64::MAX } else { 0 };
@@ -235,6 +247,12 @@ impl States {
             },
             States::Pieces(pieces, joined) => take(&mut pieces[group]).finish(aggregate, joined, context)?,
         })
+    }
+}
+
+fn keep_first(first: &mut Option<Datum>, value: &Datum, bytes: &mut usize) {
+    if first.is_none() {
+        *bytes += first.insert(value.clone()).bytes() - Datum::Null.bytes();
     }
 }
 

@@ -138,8 +138,12 @@ v3_enums! {
         0 Bool, 1 I8, 2 I16, 3 I32, 4 I64, 5 U8, 6 U16, 7 U32, 8 U64, 9 F32, 10 F64, 11 Date, 12 DateTime,
         13 Timestamp, 14 Text { max_chars }, 15 Binary { max_bytes }
     };
-    // Release 0.1.0 has only the first three. Development builds stored the others before there was a version 4.
-    Collation { 0 Binary, 1 AiCi, 2 GeneralCi, 3 PaddedBinary, 4 Mb3Binary, 5 Mb3GeneralCi };
+    // Release 0.1.0 has only the first three. Development builds stored the next three before there was a version 4.
+    Collation {
+        0 Binary, 1 AiCi, 2 GeneralCi, 3 PaddedBinary, 4 Mb3Binary, 5 Mb3GeneralCi,
+        6 UnicodeCi, 7 Unicode520Ci, 8 Mb3UnicodeCi, 9 Mb3Unicode520Ci, 10 Latin1SwedishCi, 11 Latin1GeneralCi,
+        12 Latin1Binary, 13 AsciiGeneralCi, 14 AsciiBinary
+    };
     IndexState { 0 Announced, 1 DeleteOnly, 2 Building { since }, 3 Public, 4 Withdrawn, 5 Leaving };
     CatalogChange {
         0 CreateTable(table), 1 DropTable(name), 2 CreateIndex { table, index }, 3 DropIndex { table, index },

@@ -151,7 +151,7 @@ def test_errors_leave_the_connection_usable():
         "INSERT INTO t (id) VALUES (1)": 1364, "INSERT INTO t VALUES (1, NULL)": 1048, "INSERT INTO t VALUES (1, 'long')": 1406,
         "INSERT INTO t VALUES ('x', 'a')": 1366, "INSERT INTO t VALUES (3000000000, 'a')": 1264, "CREATE TABLE t (id INT PRIMARY KEY)": 1050,
         "DROP TABLE nothing": 1051, "USE nothing": 1049, "SELECT 9223372036854775807 + 1": 1690, "SELECT 1 INTO x": 1235,
-        "SELECT * FROM t FOR UPDATE OF u": 3568, "SELECT * FROM t JOIN u": 1146, "LOAD DATA LOCAL INFILE 'x' INTO TABLE t": 1235, "SELECT @@nothing": 1193,
+        "SELECT * FROM t FOR UPDATE OF u": 3568, "SELECT * FROM t JOIN u": 1146, "LOAD DATA INFILE 'x' INTO TABLE t": 1235, "SELECT @@nothing": 1193,
         "SELECT (SELECT 1 UNION SELECT 2)": 1242, "": 1065, "CREATE TABLE v (id INT)": 1235, "ROLLBACK TO SAVEPOINT x": 1305,
     }
     for text, expected in cases.items():

@@ -70,7 +70,7 @@ const tests = {
         await assert.rejects(c.query("SELECT * FROM nothing"), { code: "ER_NO_SUCH_TABLE", errno: 1146, sqlState: "42S02" });
         await assert.rejects(c.execute("SELEC 1"), { code: "ER_PARSE_ERROR" });
         await assert.rejects(c.query("KILL 123456789"), { code: "ER_NO_SUCH_THREAD" });
-        await assert.rejects(c.query({ sql: "LOAD DATA LOCAL INFILE 'x' INTO TABLE t", infileStreamFactory: () => null }), { errno: 1235 });
+        await assert.rejects(c.query("LOAD DATA INFILE 'x' INTO TABLE t"), { errno: 1235 });
         const [results] = await c.query("SELECT 1 AS a; SELECT 2 AS b");
         assert.deepEqual(results, [[{ a: 1 }], [{ b: 2 }]]);
         await c.end();

@@ -16,7 +16,7 @@ use tonic::Status;
 use twofold_apinode::sql::{
     error::{SqlError, codes},
     expression::{Level, Warnings},
-    parse::text,
+    parse::{quoting::Quoting, text},
     session::idle_timeout,
     value::Datum,
     wire::result::{Done, Kind, ResultColumn},
@@ -174,13 +174,21 @@ impl Session<'_> {
         if !request.database.is_empty() {
             self.runner.use_database(&request.database).await?;
         }
-        let statements = text::split(request.sql.as_bytes())?;
+        let mode = self.runner.session.sql_mode;
+        let statements = text::split_in(request.sql.as_bytes(), mode)?;
         if statements.is_empty() {
             return Err(SqlError::new(codes::EMPTY_QUERY, "Query was empty").into());
         }
         let values = request.parameters.iter().map(datum).collect::<Result<Vec<_>, Error>>()?;
         let mut rest = &values[..];
         for (text, count) in statements.iter().zip(sql::shares(&statements, values.len())?) {
+            // The values were divided among the statements as they read in the first mode.
+            if Quoting::from(self.runner.session.sql_mode) != mode.into() {
+                return Err(SqlError::not_supported(
+                    "statements after a change of quoting modes in the same gRPC request",
+                )
+                .into());
+            }
             let own = rest.split_off(..count).unwrap_or_default();
             self.run(text, own).await?;
             self.statement = self.statement.saturating_add(1);

@@ -18,16 +18,6 @@ use twofold_proto::{
 
 use super::{convert, status::error_message};
 
-/// By what text may compare.
-const COLLATIONS: [Collation; 6] = [
-    Collation::AiCi,
-    Collation::GeneralCi,
-    Collation::Binary,
-    Collation::PaddedBinary,
-    Collation::Mb3GeneralCi,
-    Collation::Mb3Binary,
-];
-
 /// The value.
 pub fn value(value: &ValueRef<'_>) -> pb::Value {
     use pb::value::Kind;
@@ -133,7 +123,9 @@ pub fn table(definition: &pb::TableDefinition) -> Result<Table, Error> {
         let mut column = Column { nullable: given.nullable, ..Column::new(&given.name, column_type) };
         if !given.collation.is_empty() {
             column.collation = collation::by_name(&given.collation).map_err(|_| {
-                let known = COLLATIONS.map(collation::name).join(", ");
+                let mut known = Collation::ALL;
+                known.sort_by_key(|known| *known != collation::DEFAULT);
+                let known = known.map(collation::name).join(", ");
                 let (name, said) = (&given.name, &given.collation);
                 bad(format!("column `{name}`: unknown collation {said}; supported collations: {known}"))
             })?;

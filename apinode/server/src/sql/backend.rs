@@ -46,10 +46,11 @@ const RETAINED_PLANS_MAX: usize = 256;
 const RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(10), Duration::from_millis(100)];
 
 impl Runner {
-    /// Runs a statement through the executor.
+    /// Runs a statement through the executor. A query without LIMIT returns at most `select_limit` rows.
     pub(super) async fn run_query(
         &mut self,
         statement: &Compiled,
+        select_limit: Option<u64>,
         context: &Context<'_>,
         output: &mut Output<'_>,
     ) -> Result<Outcome, Stop> {
@@ -61,7 +62,7 @@ impl Runner {
             now: Runner::now(),
             literals: self.session.collation(),
             found_rows: self.found_rows,
-            select_limit: self.session.select_limit(),
+            select_limit,
         };
         let (in_transaction, mut delays) = (self.open.is_some(), RETRY_DELAYS.into_iter());
         let result = loop {
@@ -72,6 +73,7 @@ impl Runner {
                 break result;
             };
             context.warnings.take();
+            context.variables.map(std::cell::RefCell::take);
             Box::pin(tokio::time::sleep(delay)).await;
         };
         match result {
@@ -231,7 +233,7 @@ impl Backend for Runner {
                 SystemSource::Information(view) => view,
             };
             let mut rows = KeptRows::new(context.keep());
-            for row in self.view_rows(view).await? {
+            for row in self.view_rows(view, filter, context).await? {
                 if filter.map_or(Ok(true), |filter| filter.holds(&row, context))? {
                     rows.push(row)?;
                 }

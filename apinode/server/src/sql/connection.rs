@@ -9,12 +9,12 @@ use tokio::{
 };
 use twofold_apinode::sql::{
     account::Account,
-    bind::Statement,
+    bind::{Delivery, Statement},
     budget::Kept,
     charset::Encoding,
     error::{SqlError, codes},
     parse::{parse, text},
-    session::{PACKET_MAX, VERSION, idle_timeout},
+    session::{PACKET_MAX, Timeouts, VERSION, idle_timeout},
     value::Datum,
     wire::{
         capability,
@@ -408,20 +408,20 @@ impl Connection {
         if query.iter().all(|&byte| byte == b';' || byte.is_ascii_whitespace()) {
             return Err(SqlError::new(codes::EMPTY_QUERY, "Query was empty").into());
         }
-        let statements = text::cut(query)?;
+        let mut script = text::Script::new(query, self.runner.session.sql_mode)?;
         // A query of comments alone succeeds.
-        if statements.is_empty() {
+        if script.remaining() == 0 {
             self.put_ok();
         }
-        if statements.len() > 1 && !self.multi_statements {
+        if script.remaining() > 1 && !self.multi_statements {
             let text = "You have an error in your SQL syntax: the client has not enabled multiple statements";
             return Err(SqlError::new(codes::SYNTAX, text).into());
         }
-        for (index, text) in statements.iter().enumerate() {
-            let more = index + 1 < statements.len();
+        while let Some(text) = script.next(self.runner.session.sql_mode)? {
+            let more = script.remaining() > 0;
             // An earlier statement may have been SET NAMES.
             self.packets.encoding = self.runner.session.charsets.results;
-            let text = text::decode(text, self.runner.session.charsets.client)?;
+            let text = text::decode(&text, self.runner.session.charsets.client)?;
             self.run(Asked::Query(&text), &[], more).await?;
         }
         Ok(())
@@ -440,7 +440,10 @@ impl Connection {
             }
         };
         let columns = match &**statement {
-            Statement::Select(select) => select.columns(&[]),
+            Statement::Select(select) if !matches!(select.delivery, Delivery::Assign(_)) => {
+                select.columns(&[])
+            }
+            Statement::Show(show) => show.columns(),
             _ => Vec::new(),
         };
         if let Some(types) = keep {
@@ -495,7 +498,8 @@ impl Connection {
 
     /// Runs a statement and answers. Where the client goes away meanwhile, what the statement has begun is given up at once.
     async fn run(&mut self, asked: Asked<'_>, parameters: &[Datum], more: bool) -> Result<(), Stop> {
-        let (answers, timeout) = (self.answers().with_more(more), self.runner.session.timeouts().write);
+        let (answers, Timeouts { write: timeout, read: read_timeout, .. }) =
+            (self.answers().with_more(more), self.runner.session.timeouts());
         let binary = !matches!(asked, Asked::Query(_));
         let cursor = matches!(asked, Asked::Cursor(_)).then(|| Cursor::new(self.cursor_memory.another()));
         let source = match asked {
@@ -506,7 +510,8 @@ impl Connection {
         };
         let (stream, mark) = (&self.stream, self.packets.mark());
         let (tls, packets) = (&mut self.tls, &mut self.packets);
-        let mut writer = PacketWriter { stream, tls, packets, mark, answers, binary, timeout, cursor };
+        let mut writer =
+            PacketWriter { stream, tls, packets, mark, answers, binary, timeout, read_timeout, cursor };
         let mut output = Output::new(&mut writer);
         let outcome = tokio::select! {
             biased;

@@ -15,12 +15,9 @@ use twofold_apinode::sql::{
     account::Account,
     error::{SqlError, codes},
     session::Identity,
-    types::SqlType,
     value::Datum,
-    wire::result::ResultColumn,
 };
 
-use super::show::text_columns;
 use crate::{
     auth::{host, lock, logins::Disconnect},
     durations::Slow,
@@ -138,14 +135,6 @@ impl Connections {
         };
         lock(&self.open).values().filter_map(|presence| row(presence)).collect()
     }
-}
-
-/// The columns of [`Connections::told`].
-pub(super) fn process_columns() -> Vec<ResultColumn> {
-    let mut columns = text_columns(["Id", "User", "Host", "db", "Command", "Time", "State", "Info"]);
-    columns[0].sql_type = SqlType::UNSIGNED;
-    columns[5].sql_type = SqlType::BIGINT;
-    columns
 }
 
 impl Disconnect for Presence {

@@ -14,14 +14,13 @@ use twofold_apinode::{
         bind::{
             BoundTable, Define, TableName, check_members,
             index::{TableChange, cannot_drop, duplicate_name},
-            settle_default_collation,
+            inherit_collation, settle_default_collation,
         },
         collation,
         error::{SqlError, codes},
         expression::{Context, Level},
-        information::{Catalog, DATABASE as INFORMATION, View},
+        information::DATABASE as INFORMATION,
         plan::rows,
-        value::Datum,
     },
 };
 use twofold_client::{handle::Handle, scan};
@@ -211,16 +210,6 @@ impl Runner {
         Ok(databases.into_iter().filter(|(name, _)| self.session.permit(name).is_ok()).collect())
     }
 
-    /// The rows of a view of `information_schema`.
-    pub(super) async fn view_rows(&mut self, view: View) -> Result<Vec<Vec<Datum>>, SqlError> {
-        let catalog = Catalog { databases: self.databases().await?, tables: self.permitted_tables() };
-        let tables = catalog.tables.iter().map(|(_, schema)| &**schema).filter(|_| view == View::Tables);
-        let counters = self.thread.server.counters.next_ids(self.handle(), tables).await?;
-        let mut rows = view.rows_with_counters(&catalog, &counters);
-        rows.extend(self.rows_about_views(view).await?);
-        Ok(rows)
-    }
-
     /// The tables of databases that may be used.
     pub(super) fn permitted_tables(&self) -> Vec<(TableName, Arc<Schema>)> {
         let newest = self.handle().tables().newest();
@@ -384,7 +373,7 @@ impl Runner {
         inherits: &[u16],
     ) -> Result<Collation, SqlError> {
         let collation = database_collation(self.handle(), database).await?;
-        inherits.iter().for_each(|&column| columns[usize::from(column)].collation = collation);
+        inherit_collation(columns, inherits, collation);
         check_members(columns)?;
         Ok(collation)
     }

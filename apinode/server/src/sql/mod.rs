@@ -6,7 +6,10 @@ mod connections;
 mod counters;
 mod cursor;
 mod define;
+mod delivery;
 mod host;
+mod information;
+mod load;
 mod output;
 mod prepared;
 mod run;
@@ -48,6 +51,7 @@ use twofold_apinode::{
         exec::Compiled,
         plan::query::Query,
         session::{ClusterSettings, PlanScope},
+        value::Datum,
         wire::{packet::Packets, result},
     },
 };
@@ -100,6 +104,8 @@ pub struct Server {
     process: u64,
     statistics: statistics::Statistics,
     query_memory: usize,
+    /// The system variables that describe this node.
+    variables: Arc<[(&'static str, Datum)]>,
     pub(crate) spill: Spill,
     statements: AtomicU64,
     errors: AtomicU64,
@@ -118,8 +124,15 @@ impl Server {
         auth: Arc<Authenticator>,
         resources: Resources,
     ) -> Arc<Server> {
+        let has_tls = auth.settings.certificate.is_some();
+        let variables = [
+            ("have_ssl", if has_tls { "YES" } else { "DISABLED" }.into()),
+            ("max_connections", Datum::UInt(connections_max as u64)),
+            ("require_secure_transport", auth.settings.require_tls.into()),
+        ];
         Arc::new(Server {
             query_memory: resources.query_memory,
+            variables: variables.into(),
             spill: resources.spill,
             seats: Seats::new(threads, connections_max),
             auth,

@@ -7,6 +7,7 @@ use twofold_apinode::sql::{
     exec::{Pending, ResultWriter},
     value::Datum,
     wire::{
+        capability,
         packet::{Mark, Packets},
         result::{Answers, ResultColumn, binary_row, put_binary_row, put_header, put_text_row},
     },
@@ -20,6 +21,9 @@ use super::{
 
 /// Bytes that wait to be sent together.
 pub(super) const WRITE_BYTES: usize = 16 << 10;
+
+/// Begins the packet that asks a client for a file.
+const LOCAL_FILE_REQUEST: u8 = 0xfb;
 
 /// Sends all output. Fails if the client stops reading for `timeout`.
 pub(super) async fn flush(
@@ -45,6 +49,14 @@ pub(crate) trait Writer {
     fn row(&mut self, columns: &[ResultColumn], row: &[Datum]) -> bool;
     /// Sends what waits, once there is room for it.
     fn send(&mut self) -> Pin<Box<dyn Future<Output = io::Result<()>> + '_>>;
+    /// Asks the client for a file. Returns `false` if it does not send files.
+    fn request_file(&mut self, _name: &str) -> bool {
+        false
+    }
+    /// The next part of that file. The last part is empty.
+    fn receive(&mut self) -> Pending<'_, io::Result<Vec<u8>>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
 }
 
 /// Where the rows of a result go.
@@ -111,6 +123,8 @@ pub(super) struct PacketWriter<'c> {
     pub binary: bool,
     /// `net_write_timeout`.
     pub timeout: Duration,
+    /// `net_read_timeout`.
+    pub read_timeout: Duration,
     /// Takes the rows if the client asked for a cursor, for as long as they fit.
     pub cursor: Option<Cursor>,
 }
@@ -151,6 +165,32 @@ impl Writer for PacketWriter<'_> {
 
     fn send(&mut self) -> Pin<Box<dyn Future<Output = io::Result<()>> + '_>> {
         Box::pin(flush(self.stream, self.tls, self.packets, self.timeout))
+    }
+
+    fn request_file(&mut self, name: &str) -> bool {
+        let sends_files = self.answers.capabilities & capability::LOCAL_FILES != 0;
+        if sends_files {
+            let name = self.packets.charset().encode(name);
+            self.packets.put(|out| out.extend([LOCAL_FILE_REQUEST].iter().chain(&*name)));
+        }
+        sends_files
+    }
+
+    fn receive(&mut self) -> Pending<'_, io::Result<Vec<u8>>> {
+        Box::pin(async {
+            loop {
+                // After an invalid packet the connection cannot go on.
+                if let Some(part) = self.packets.take().map_err(|error| io::Error::other(error.text))? {
+                    return Ok(part);
+                }
+                if time::timeout(self.read_timeout, tls::read(self.stream, self.tls, self.packets.input()))
+                    .await??
+                    == 0
+                {
+                    return Err(io::ErrorKind::UnexpectedEof.into());
+                }
+            }
+        })
     }
 }
 

@@ -8,7 +8,7 @@ use twofold_apinode::{
         bind::PlaceholderTypes,
         error::{SqlError, codes},
         exec::Compiled,
-        parse::{Parsed, parse, text},
+        parse::{Parsed, Syntax, parse_in, text},
         session::{PACKET_MAX, PlanScope, Session},
         wire::command::Parameters,
     },
@@ -54,11 +54,12 @@ pub(super) struct PreparedStatements {
 impl PreparedStatements {
     /// Prepares a statement, and gives its number.
     pub fn add(&mut self, query: &[u8], session: &Session) -> Result<u32, SqlError> {
-        let statements = text::cut(query)?;
-        let statement = match &statements[..] {
-            [statement] => text::decode(statement, session.charsets.client)?,
-            [] => return Err(SqlError::new(codes::EMPTY_QUERY, "Query was empty")),
-            _ => {
+        let mut script = text::Script::new(query, session.sql_mode)?;
+        let first = script.next(session.sql_mode)?;
+        let statement = match &first {
+            Some(statement) if script.remaining() == 0 => text::decode(statement, session.charsets.client)?,
+            None => return Err(SqlError::new(codes::EMPTY_QUERY, "Query was empty")),
+            Some(_) => {
                 let text =
                     "You have an error in your SQL syntax: only one statement can be prepared at a time";
                 return Err(SqlError::new(codes::SYNTAX, text));
@@ -70,7 +71,11 @@ impl PreparedStatements {
             );
             return Err(SqlError::new(codes::TOO_MANY_PREPARED, text));
         }
-        let parsed = Rc::new(parse(&statement)?);
+        let parsed = Rc::new(parse_in(&statement, session.sql_mode)?);
+        if matches!(parsed.statement, Syntax::Load(_)) {
+            let text = "This command is not supported in the prepared statement protocol yet";
+            return Err(SqlError::new(codes::NOT_PREPARABLE, text));
+        }
         let parameters = Parameters::new(parsed.placeholders());
         self.bytes += statement.len();
         // Numbers that are in use are passed over when they come round again.

@@ -1,18 +1,24 @@
 //! Runs statements: the session, its transaction, and the cluster.
 
-use std::{cell::Cell, rc::Rc, sync::Arc, time::Instant};
+use std::{
+    cell::{Cell, RefCell},
+    rc::Rc,
+    sync::Arc,
+    time::Instant,
+};
 
 use twofold_apinode::{
     request::{self, CatalogVersion, Durability, End, Options},
     sql::{
         account::AccountStatement,
-        bind::{Define, Given, PlaceholderTypes, Select, Setting, Statement, Transaction},
+        bind::{Define, Delivery, Given, PlaceholderTypes, Select, Setting, Statement, Transaction},
         budget::Kept,
         error::{SqlError, codes},
         exec::{Compiled, Entered, Written},
-        expression::{Context, Level, Warnings, function::Generators, user_lock},
+        expression::{Context, Level, Warnings, function::Generators, user_lock, variable},
         parse::Parsed,
         session::{Identity, Isolation, OWN_DATABASE, Session},
+        sql_mode::SqlMode,
         value::Datum,
         wire::{result::Done, status},
     },
@@ -75,6 +81,8 @@ impl Runner {
     pub fn new(thread: Rc<Thread>, presence: Arc<Presence>) -> Runner {
         let mut session = Session::new(presence.number, Identity::root());
         session.node_query_memory = thread.server.query_memory;
+        session.node_variables = thread.server.variables.clone();
+        session.cluster_version = thread.handle.cluster_version();
         let share = Rc::default();
         Runner {
             thread,
@@ -146,6 +154,7 @@ impl Runner {
         let flag = |set: bool, flag: u16| if set { flag } else { 0 };
         flag(self.open.is_some(), status::IN_TRANSACTION)
             | flag(self.session.autocommit, status::AUTOCOMMIT)
+            | flag(self.session.sql_mode.has(SqlMode::NO_BACKSLASH_ESCAPES), status::NO_BACKSLASH_ESCAPES)
             | flag(self.open.as_ref().is_some_and(|open| open.read_only), status::IN_READ_ONLY_TRANSACTION)
     }
 
@@ -205,15 +214,16 @@ impl Runner {
     ) -> Result<Outcome, Stop> {
         self.thread.server.statements.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         let (insert_id, lock_calls) = (Cell::new(None), user_lock::Calls::default());
+        let variables = variable::Assigned::default();
         let generators = Generators::new(&super::host::Process);
-        let mut context =
-            Context::new(parameters, Kept::with_limit(self.share.clone(), self.session.query_memory()));
+        let mut context = self
+            .session
+            .context(parameters, Kept::with_limit(self.share.clone(), self.session.query_memory()));
         context.insert_id = Some(&insert_id);
         context.user_locks = Some(&lock_calls);
+        context.variables = Some(&variables);
         context.generators = Some(&generators);
-        context.time_zone = self.session.time_zone().clone();
-        context.no_auto_value_on_zero = self.session.no_auto_value_on_zero;
-        let told = matches!(&**statement, Statement::Show(show) if **show == twofold_apinode::sql::bind::Show::Warnings);
+        let told = matches!(&**statement, Statement::Show(show) if show.is_diagnostic());
         let entered = self.needs_transaction(statement, &context).then(|| self.enter_statement());
         let mut result = match self.time_limit {
             None => self.dispatch(statement, &context, output).await,
@@ -222,12 +232,22 @@ impl Runner {
         if lock_calls.pending().is_some() {
             result = Box::pin(self.answer_lock_calls(&lock_calls, result, statement, &context, output)).await;
         }
+        for (name, value) in variables.take() {
+            result = result.and_then(|outcome| Ok(self.session.set_user(&name, value).map(|()| outcome)?));
+        }
         if let Some(entered) = entered {
             result = self.leave(entered, result).await;
         }
         if result.is_ok() && uses_tables(statement) {
             // It was, or began, the transaction that SET TRANSACTION described.
             (self.session.next_isolation, self.session.next_read_only) = (None, None);
+        }
+        match (&result, &**statement) {
+            (Ok(_), Statement::Select(select)) if select.delivery == Delivery::Send => {
+                self.note_found_rows(select, output.rows, &context);
+            }
+            (Ok(_), Statement::Show(_)) if !told => self.session.found_rows = output.rows,
+            _ => {}
         }
         self.session.last_insert_id = insert_id.get().unwrap_or(self.session.last_insert_id);
         let mut warnings = context.warnings.into_inner();
@@ -261,7 +281,12 @@ impl Runner {
         context: &Context<'_>,
         output: &mut Output<'_>,
     ) -> Result<Outcome, Stop> {
+        // An earlier attempt may have assigned some.
+        context.variables.map(RefCell::take);
         match &**statement {
+            Statement::Select(select) if select.delivery != Delivery::Send => {
+                Box::pin(self.deliver(select, statement, context, output)).await
+            }
             Statement::Select(_)
             | Statement::Insert(_)
             | Statement::Update(_)
@@ -269,7 +294,10 @@ impl Runner {
             | Statement::Modify(_)
             | Statement::Explain(_)
             | Statement::ExplainTree { .. }
-            | Statement::Analyze(_) => self.run_query(statement, context, output).await,
+            | Statement::Analyze(_) => {
+                self.run_query(statement, self.session.select_limit(), context, output).await
+            }
+            Statement::Load(load) => Box::pin(self.load(load, context, &mut *output.writer)).await,
             Statement::Define(define) => {
                 self.check_writable()?;
                 self.check_table_locks(statement)?;
@@ -288,7 +316,7 @@ impl Runner {
                 Ok(Outcome::Done(Done::default()))
             }
             Statement::Set(settings) => {
-                self.set_all(settings, context).await?;
+                self.set_all(settings, &[], context).await?;
                 Ok(Outcome::Done(Done::default()))
             }
             Statement::Use(name) => {
@@ -297,7 +325,7 @@ impl Runner {
             }
             Statement::Show(show) => {
                 output.limit = self.session.select_limit().unwrap_or(u64::MAX);
-                self.show(show, output).await.map(|()| Outcome::Rows)
+                self.show(show, context, output).await.map(|()| Outcome::Rows)
             }
             Statement::Account(statement) => {
                 if !matches!(**statement, AccountStatement::Show(_) | AccountStatement::ShowCreate(_)) {
@@ -470,11 +498,16 @@ impl Runner {
         }
     }
 
-    /// Applies all settings or none.
-    async fn set_all(&mut self, settings: &[Setting], context: &Context<'_>) -> Result<(), SqlError> {
+    /// Applies all settings or none. Their values can read `row`.
+    pub(super) async fn set_all(
+        &mut self,
+        settings: &[Setting],
+        row: &[Datum],
+        context: &Context<'_>,
+    ) -> Result<(), SqlError> {
         let (autocommit, before) =
             (self.session.autocommit, (settings.len() > 1).then(|| self.session.clone()));
-        if let Err(error) = settings.iter().try_for_each(|setting| self.set(setting, context)) {
+        if let Err(error) = settings.iter().try_for_each(|setting| self.set(setting, row, context)) {
             if let Some(before) = before {
                 self.session = before;
             }
@@ -489,14 +522,18 @@ impl Runner {
         Ok(())
     }
 
-    fn set(&mut self, setting: &Setting, context: &Context<'_>) -> Result<(), SqlError> {
+    fn set(&mut self, setting: &Setting, row: &[Datum], context: &Context<'_>) -> Result<(), SqlError> {
         match setting {
             Setting::Variable(name, value) => {
-                let value = value.as_ref().map(|value| value.evaluate(&[], context)).transpose()?;
+                let value = value.as_ref().map(|value| value.evaluate(row, context)).transpose()?;
                 self.session.set(name, value.as_ref(), context)
             }
-            Setting::User(name, value) => self.session.set_user(name, value.evaluate(&[], context)?),
-            Setting::Discard(value) => value.evaluate(&[], context).map(drop),
+            Setting::User(name, value) => {
+                let value = value.evaluate(row, context)?;
+                context.variables.map(|assigned| assigned.borrow_mut().remove(&name.to_lowercase()));
+                self.session.set_user(name, value)
+            }
+            Setting::Discard(value) => value.evaluate(row, context).map(drop),
             Setting::Names(charset, collation) => {
                 self.session.set_names(charset, collation.as_deref(), context)
             }
@@ -606,7 +643,11 @@ pub(super) fn has_sources(select: &Select) -> bool {
 pub(super) fn uses_tables(statement: &Statement) -> bool {
     match statement {
         Statement::Select(select) => has_sources(select),
-        Statement::Insert(_) | Statement::Update(_) | Statement::Delete(_) | Statement::Modify(_) => true,
+        Statement::Insert(_)
+        | Statement::Update(_)
+        | Statement::Delete(_)
+        | Statement::Modify(_)
+        | Statement::Load(_) => true,
         _ => false,
     }
 }

@@ -15,6 +15,7 @@ const LIFETIME: Duration = Duration::from_millis(100);
 impl Runner {
     /// Updates the session's copy of the cluster settings before a statement that begins at `now`.
     pub(super) async fn update_settings(&mut self, now: Instant) {
+        self.session.cluster_version = self.handle().cluster_version();
         if !self.has_snapshots() {
             return;
         }

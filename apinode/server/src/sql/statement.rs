@@ -10,7 +10,7 @@ use twofold_apinode::{
         charset::Charset,
         error::{SqlError, codes},
         exec::Compiled,
-        parse::{parse, rows::take_literals},
+        parse::{parse, parse_in, rows::take_literals},
         value::Datum,
     },
 };
@@ -184,7 +184,7 @@ impl Runner {
                     check_values(plan.placeholders, values.len())?;
                     return Ok(plan.statement);
                 }
-                let parsed = parse(text)?;
+                let parsed = parse_in(text, self.session.sql_mode)?;
                 let placeholders = parsed.placeholders();
                 check_values(placeholders, values.len())?;
                 let (statement, keep) = self.bind(&parsed, values).await?;

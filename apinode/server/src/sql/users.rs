@@ -96,7 +96,7 @@ impl Runner {
         let (statement, _) = self.bind_now(&parse(text)?, values)?;
         let context = Context::new(values, Kept::default());
         let mut rows = Collected::default();
-        self.run_query(&statement, &context, &mut Output::new(&mut rows)).await?;
+        self.run_query(&statement, None, &context, &mut Output::new(&mut rows)).await?;
         Ok(rows.0)
     }
 

@@ -143,9 +143,13 @@ impl Runner {
     }
 
     /// The rows that views contribute to a table of `information_schema`.
-    pub(super) async fn rows_about_views(&mut self, table: View) -> Result<Vec<Vec<Datum>>, SqlError> {
+    pub(super) async fn rows_about_views(
+        &mut self,
+        table: View,
+        is_wanted: impl Fn(&TableName) -> bool,
+    ) -> Result<Vec<Vec<Datum>>, SqlError> {
         let mut rows = Vec::new();
-        for (name, view) in self.permitted_views() {
+        for (name, view) in self.permitted_views().into_iter().filter(|(name, _)| is_wanted(name)) {
             match table {
                 View::Tables => rows.push(information::views::table_row(&name)),
                 View::Views => {

@@ -171,7 +171,7 @@ impl Binder<'_> {
                 }
                 Argument::Text | Argument::Digits => converted.push(argument.into_string()),
                 Argument::Bytes | Argument::NumberOrText => {
-                    converted.push(self.client_bytes(argument.into_string()))
+                    converted.push(self.own_bytes(argument.into_string(), names))
                 }
                 Argument::Date => converted.push(self.dated(argument)),
                 Argument::Time => converted.push(timed(argument)),
@@ -380,6 +380,7 @@ impl Binder<'_> {
                     vec![constant(&Datum::UInt(session.last_insert_id))],
                 )));
             }
+            "found_rows" => Datum::Int(session.found_rows as i64),
             "row_count" => Datum::Int(session.row_count),
             "pi" => Datum::Double(std::f64::consts::PI),
             _ => return Ok(None),

@@ -8,6 +8,7 @@ use twofold_proto::{
 use crate::{
     collation,
     error::{SqlError, codes},
+    session::Session,
 };
 
 /// The character set and the collation of byte strings.
@@ -32,7 +33,11 @@ impl CharsetClauses {
     }
 
     /// The text collation that the clauses select; `None` if there are no clauses.
-    pub fn resolve(&self) -> Result<Option<Collation>, SqlError> {
+    pub fn resolve(&self, session: &Session) -> Result<Option<Collation>, SqlError> {
+        self.named()?.map(|collation| session.check_collation(collation)).transpose()
+    }
+
+    fn named(&self) -> Result<Option<Collation>, SqlError> {
         let charset =
             self.charset.as_deref().map(|name| collation::charset_by_name(&unquoted(name))).transpose()?;
         let Some(name) = self.collation.as_deref().map(unquoted) else {
@@ -73,6 +78,16 @@ pub(super) fn default_collation(table: &Table) -> Option<Collation> {
 pub(super) fn record_default(table: &mut Table, default: Collation) {
     table.comment += DEFAULT_MARKER;
     table.comment += collation::name(default);
+}
+
+/// Gives the columns at the positions `inherits` the collation of their database. One that has the attribute BINARY, and therefore a
+/// `_bin` collation so far, gets that of the database's character set.
+pub fn inherit_collation(columns: &mut [Column], inherits: &[u16], of_database: Collation) {
+    for &position in inherits {
+        let collation = &mut columns[usize::from(position)].collation;
+        *collation =
+            if collation.is_by_code_point() { collation::binary_of(of_database) } else { of_database };
+    }
 }
 
 /// Settles the default collation of a new table whose columns are final: the declared one, else that of its database.

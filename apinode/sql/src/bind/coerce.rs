@@ -11,6 +11,7 @@ use crate::{
     collation::Coercibility,
     error::SqlError,
     expression::{Binary, Conversion, Expr, Function, function::Strings, typing},
+    sql_mode::SqlMode,
     temporal,
     types::{SqlType, members},
     value::Datum,
@@ -178,7 +179,11 @@ impl Binder<'_> {
         if operator.is_arithmetic() {
             let (left, right) = (names.term(left), names.term(right));
             let (a, b) = (left.bound_type(), right.bound_type());
-            return Expr::binary(operator, self.typed_like(left, b), self.typed_like(right, a));
+            return Expr::binary(
+                operator,
+                self.typed_like(left, b),
+                self.divisor(operator, self.typed_like(right, a)),
+            );
         }
         let is_bytes = |expr: &Expr| expr.bound_type().is_binary() && !expr.is_hex_literal();
         let keeps_left = !operator.is_shift() && is_bytes(&right);
@@ -188,9 +193,21 @@ impl Binder<'_> {
         Expr::binary(operator, operand(left, keeps_left), operand(right, keeps_right))
     }
 
+    /// The right operand of an arithmetic operator. Without `ERROR_FOR_DIVISION_BY_ZERO`, a zero divisor acts as NULL.
+    fn divisor(&self, operator: Binary, operand: Expr) -> Expr {
+        let divides = matches!(operator, Binary::Divide | Binary::IntegerDivide | Binary::Remainder);
+        let may_be_zero = !matches!(&operand, Expr::Constant(value, _) if value.to_f64() != 0.0);
+        if !divides || !may_be_zero || self.session.sql_mode.has(SqlMode::ERROR_FOR_DIVISION_BY_ZERO) {
+            return operand;
+        }
+        let sql_type = operand.bound_type();
+        Expr::Call(Function::NullIf, vec![operand, constant(&Datum::Int(0))])
+            .converted(Conversion::Declare(sql_type))
+    }
+
     /// Prepares a value that is stored in a column of type `to`, or cast to that type.
     pub(super) fn assigned(&self, expr: Expr, to: SqlType, names: &Names<'_>) -> Expr {
-        let expr = if to.is_binary() { self.client_bytes(expr) } else { expr };
+        let expr = if to.is_binary() { self.own_bytes(expr, names) } else { expr };
         match (expr.bound_type(), to) {
             // Only a TIME needs the binder's help, to become a date.
             _ if expr.placeholder().is_some() && !to.is_temporal() && to != SqlType::Year => {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use sqlparser::ast::{self, ColumnOption, DataType, ExactNumberInfo};
 use twofold_proto::{
     collation::Collation,
+    limits::ROW_BYTES_MAX,
     schema::{Column, Index, Table},
     sql_view::SqlView,
     value::Value,
@@ -20,10 +21,13 @@ use super::{
     refuse,
 };
 use crate::{
+    budget::Kept,
     collation, decimal,
     error::{SqlError, codes},
-    expression::{Context, Expr, store::store},
-    session::OWN_DATABASE,
+    expression::{Expr, store::store},
+    parse::rewrite::BINARY_ATTRIBUTE,
+    session::{OWN_DATABASE, Session},
+    sql_mode::SqlMode,
     types::{COLUMN_DIGITS_MAX, Declared, SqlType, enum_of, members},
 };
 
@@ -117,7 +121,7 @@ impl Binder<'_> {
             } => {
                 let clauses =
                     CharsetClauses { charset: default_charset.clone(), collation: default_collation.clone() };
-                self.create_database(identifier(db_name)?, *if_not_exists, clauses.resolve()?)
+                self.create_database(identifier(db_name)?, *if_not_exists, clauses.resolve(self.session)?)
             }
             Ast::Drop { object_type, if_exists, names, temporary: false, table: None, .. } => {
                 match object_type {
@@ -193,7 +197,8 @@ impl Binder<'_> {
         let name = self.changed(&create.name)?;
         check_name(&name.table)?;
         let (collation, counts_from, comment) = self.check_rest(create)?;
-        let mut columns = Columns { collation, ..Columns::default() };
+        let mut columns =
+            Columns { collation, is_native: name.database == OWN_DATABASE, ..Columns::default() };
         for definition in &create.columns {
             self.define_column(definition, &mut columns)?;
         }
@@ -295,7 +300,7 @@ impl Binder<'_> {
                 format!("Comment for table '{}' is too long (max = {TABLE_COMMENT_MAX})", create.name);
             return Err(SqlError::new(codes::LONG_TABLE_COMMENT, error));
         }
-        Ok((clauses.resolve()?, counts_from, text))
+        Ok((clauses.resolve(self.session)?, counts_from, text))
     }
 
     pub(super) fn define_column(
@@ -308,7 +313,11 @@ impl Binder<'_> {
         if columns.find(name).is_some() {
             return Err(SqlError::new(codes::DUPLICATE_COLUMN, format!("Duplicate column name '{name}'")));
         }
-        let (sql_type, collation) = with_charset(column_type(name, &definition.data_type)?, definition)?;
+        let (sql_type, collation) = with_charset(
+            column_type(name, &definition.data_type, columns.is_native)?,
+            definition,
+            self.session,
+        )?;
         let mut declared = Declared::new(sql_type);
         let mut column = Column::new(name.clone(), sql_type.column_type()).nullable();
         column.declared = match &definition.data_type {
@@ -362,6 +371,9 @@ impl Binder<'_> {
                 columns.inherits.push(columns.list.len() as u16);
             }
             column.collation = collation.unwrap_or(collation::DEFAULT);
+            if definition.options.iter().any(|option| is_binary_attribute(&option.option)) {
+                column.collation = collation::binary_of(column.collation);
+            }
         }
         match default {
             Some(expr) if is_now(expr, sql_type) => declared.default_now = true,
@@ -416,10 +428,13 @@ impl Binder<'_> {
         if datum.is_string() && members(&column.declared).contains(&datum.text()) {
             return Ok(Some(Value::from(datum.text())));
         }
-        let mut context = Context::default();
-        context.time_zone = self.session.time_zone().clone();
+        let mut context = self.session.context(&[], Kept::default());
+        if !context.sql_mode.has(SqlMode::STRICT) {
+            context.sql_mode = context.sql_mode.without(SqlMode::NO_ZERO_DATE);
+        }
         match store(&datum, column, sql_type, 1, &context) {
             Ok(value) => Ok(Some(value)),
+            Err(error) if error.code == codes::NOT_SUPPORTED => Err(error),
             Err(_) => Err(invalid()),
         }
     }
@@ -429,21 +444,27 @@ fn invalid_default(column: &Column) -> SqlError {
     SqlError::new(codes::INVALID_DEFAULT, format!("Invalid default value for '{}'", column.name))
 }
 
+fn is_binary_attribute(option: &ColumnOption) -> bool {
+    matches!(option, ColumnOption::Collation(name) if name.to_string() == BINARY_ATTRIBUTE)
+}
+
 /// Applies a column's CHARACTER SET and COLLATE clauses. The character set `binary` turns text into a byte string.
 fn with_charset(
     sql_type: SqlType,
     definition: &ast::ColumnDef,
+    session: &Session,
 ) -> Result<(SqlType, Option<Collation>), SqlError> {
     let mut clauses = CharsetClauses::default();
     for option in &definition.options {
         match &option.option {
+            option if is_binary_attribute(option) => {}
             ColumnOption::Collation(name) => clauses.collation = Some(name.to_string()),
             ColumnOption::CharacterSet(name) => clauses.charset = Some(name.to_string()),
             _ => {}
         }
     }
     Ok(match (sql_type, clauses.is_binary()) {
-        (_, false) | (SqlType::Enum(_), _) => (sql_type, clauses.resolve()?),
+        (_, false) | (SqlType::Enum(_), _) => (sql_type, clauses.resolve(session)?),
         (SqlType::Char(length), true) => (SqlType::Binary(length), None),
         (SqlType::Varchar(length), true) => (SqlType::Varbinary(length), None),
         (SqlType::Text(length), true) => (SqlType::Blob(length), None),
@@ -462,6 +483,8 @@ pub(super) struct Columns {
     pub list: Vec<Column>,
     pub key: Option<Vec<String>>,
     pub counts: bool,
+    /// Whether the table is in the database of tables that other frontends create.
+    pub is_native: bool,
     pub indexes: Vec<Key>,
     /// By what text compares where a column does not say so itself, if the table says it.
     pub collation: Option<Collation>,
@@ -616,8 +639,8 @@ fn length(data_length: Option<&ast::CharacterLength>) -> Option<u64> {
     }
 }
 
-/// The type of a column of this name.
-pub(super) fn column_type(name: &str, data_type: &DataType) -> Result<SqlType, SqlError> {
+/// The type of a column of this name. Native tables have longer strings than MySQL allows, and their dumps must load.
+pub(super) fn column_type(name: &str, data_type: &DataType, is_native: bool) -> Result<SqlType, SqlError> {
     let sql_type =
         own_type(data_type)?.ok_or_else(|| SqlError::not_supported(format_args!("type {data_type}")))?;
     let too_long = |most: u32| {
@@ -626,6 +649,11 @@ pub(super) fn column_type(name: &str, data_type: &DataType) -> Result<SqlType, S
         Err(SqlError::new(codes::COLUMN_TOO_LONG, text))
     };
     match sql_type {
+        SqlType::Varchar(length) | SqlType::Varbinary(length)
+            if is_native && length as usize <= ROW_BYTES_MAX =>
+        {
+            Ok(sql_type)
+        }
         SqlType::Char(256..) | SqlType::Binary(256..) => too_long(255),
         SqlType::Varchar(16_384..) => too_long(16_383),
         SqlType::Varbinary(65_533..) => too_long(65_532),

@@ -9,6 +9,7 @@ use crate::{
     collation,
     error::{SqlError, codes},
     expression::{Binary, Conversion, Expr, Function, Unary, typing},
+    sql_mode::SqlMode,
     types::SqlType,
     value::Datum,
 };
@@ -33,6 +34,9 @@ impl Binder<'_> {
             Ast::CompoundIdentifier(parts) => self.compound(parts, names),
             Ast::BinaryOp { left, op: op @ (BinaryOperator::And | BinaryOperator::Or), right } => {
                 self.chain(left, op, right, names)
+            }
+            Ast::BinaryOp { left, op: BinaryOperator::Assignment, right } => {
+                self.assignment(left, right, names)
             }
             Ast::BinaryOp { left, op, right } => match (&**left, op, &**right) {
                 (Ast::Tuple(a), _, Ast::Tuple(b)) => self.rows(binary_operator(op)?, a, b, names),
@@ -124,7 +128,7 @@ impl Binder<'_> {
             Ast::Cast { kind: ast::CastKind::Cast, expr, data_type, format: None, .. }
             | Ast::Convert { expr, data_type: Some(data_type), charset: None, .. } => {
                 let (operand, to) = (bind(expr)?, cast_type(data_type)?);
-                let operand = if to.is_binary() { self.client_bytes(operand) } else { operand };
+                let operand = if to.is_binary() { self.own_bytes(operand, names) } else { operand };
                 let operand =
                     if to.is_string() { operand.into_string() } else { self.assigned(operand, to, names) };
                 Ok(Expr::Cast(Box::new(operand), to))
@@ -151,7 +155,8 @@ impl Binder<'_> {
             }
             Ast::Prefixed { prefix, value } => self.prefixed(&prefix.value, value, names),
             Ast::Collate { expr, collation } => {
-                Ok(bind(expr)?.into_string().collated(Some(collation::by_name(&collation.to_string())?)))
+                let collation = self.session.check_collation(collation::by_name(&collation.to_string())?)?;
+                Ok(bind(expr)?.into_string().collated(Some(collation)))
             }
             Ast::TypedString(typed) => self.temporal_literal(typed),
             Ast::Function(function) => self.function(function, names),
@@ -195,6 +200,7 @@ impl Binder<'_> {
 
     fn like(&self, operands: [Expr; 2], escape: Option<Expr>, names: &Names<'_>) -> Result<Expr, SqlError> {
         let escape = match escape.map(|escape| self.known_value(&escape)) {
+            None if self.session.sql_mode.has(SqlMode::NO_BACKSLASH_ESCAPES) => None,
             None | Some(Some(Datum::Null)) => Some('\\'),
             Some(Some(value)) if value.text().chars().count() <= 1 => value.text().chars().next(),
             Some(_) => return Err(SqlError::new(codes::WRONG_ARGUMENTS, "Incorrect arguments to ESCAPE")),
@@ -268,8 +274,7 @@ impl Binder<'_> {
                 return self.variable(name);
             }
             if ident.value.starts_with('@') {
-                self.volatile.set(true);
-                return Ok(constant(&self.session.user_variable(&ident.value[1..])));
+                return Ok(self.user_variable(&ident.value[1..]));
             }
         }
         if ident.quote_style == Some('"') {

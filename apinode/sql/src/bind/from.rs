@@ -286,6 +286,9 @@ impl Source {
         match qualifier {
             [] => true,
             [alias] => *alias == self.alias,
+            [database, alias] if self.database() == DATABASE => {
+                database.eq_ignore_ascii_case(DATABASE) && *alias == self.alias
+            }
             [database, alias] => *database == self.database() && *alias == self.alias,
             _ => false,
         }

@@ -19,12 +19,13 @@ use crate::{
 };
 
 /// Turns a query over joined rows into one over these groups. The first `filter_answers` applied subqueries belong to FROM and
-/// WHERE.
+/// WHERE. If `is_lenient`, columns that the keys do not determine take their values from one row of the group.
 pub(super) fn apply_grouping(
     select: &mut Select,
     mut group: Group,
     frame: &Frame<'_>,
     filter_answers: usize,
+    is_lenient: bool,
 ) -> Result<(), SqlError> {
     if group.keys.is_empty() {
         // There is one row at most.
@@ -39,6 +40,7 @@ pub(super) fn apply_grouping(
         groupings: frame.groupings.take(),
         any_values: frame.any_values.take(),
         determined,
+        is_lenient,
         answers: BTreeMap::new(),
         group: &mut group,
     };
@@ -97,6 +99,7 @@ struct Grouper<'a> {
     /// See [`Frame::any_values`].
     any_values: Vec<Expr>,
     determined: BTreeSet<usize>,
+    is_lenient: bool,
     /// For the answer of a subquery in joined rows, its column in a group's row.
     answers: BTreeMap<usize, usize>,
     group: &'a mut Group,
@@ -124,6 +127,7 @@ impl Grouper<'_> {
             _ if self.determined.contains(&index) => Ok(self.any(expr)),
             _ => match self.from.source_of(index) {
                 None => Ok(Expr::Column(self.answer(index)?, sql_type)),
+                Some(_) if self.is_lenient => Ok(self.aggregated(AggregateKind::SameRow, expr)),
                 Some((source, at)) => {
                     let code =
                         if self.group.keys.is_empty() { codes::NOT_AGGREGATED } else { codes::NOT_GROUPED };
@@ -154,9 +158,14 @@ impl Grouper<'_> {
 
     /// The value of an expression for some row of the group. The least one serves.
     fn any(&mut self, expr: Expr) -> Expr {
+        self.aggregated(AggregateKind::Min, expr)
+    }
+
+    /// The column of a group's row that has this aggregate, whose type is that of its argument.
+    fn aggregated(&mut self, kind: AggregateKind, expr: Expr) -> Expr {
         let (sql_type, aggregates) = (expr.bound_type(), &mut self.group.aggregates);
         let any = Aggregate {
-            kind: AggregateKind::Min,
+            kind,
             argument: Some(expr),
             distinct: false,
             collation: Collation::Binary,

@@ -83,7 +83,7 @@ fn column(column: &JsonTableColumn) -> Result<JsonColumn, SqlError> {
         JsonTableColumn::ForOrdinality(name) => JsonColumn::Ordinal(name.value.clone()),
         JsonTableColumn::Nested(nested) => JsonColumn::Nested(table(&nested.path, &nested.columns)?),
         JsonTableColumn::Named(named) => {
-            let sql_type = column_type(&named.name.value, &named.r#type)?;
+            let sql_type = column_type(&named.name.value, &named.r#type, false)?;
             super::refuse([(matches!(sql_type, SqlType::Enum(_)), "ENUM columns in JSON_TABLE")])?;
             JsonColumn::Value(ValueColumn {
                 name: named.name.value.clone(),

@@ -1,14 +1,17 @@
-//! Strings of a latin1 connection that are used as bytes.
+//! Strings of a latin1 connection or column that are used as bytes.
 //!
 //! Statements and parameters are converted to UTF-8 on arrival. Where one of their strings is stored in or combined with a binary
 //! string, it has to be the client's bytes again: drivers send binary values as plain strings.
+
+use twofold_proto::collation::Repertoire;
 
 use super::{Binder, constant, names::Names};
 use crate::{
     budget::Kept,
     charset::Charset,
+    collation::Coercibility,
     error::SqlError,
-    expression::{Context, Expr},
+    expression::{Context, Expr, Function},
     value::Datum,
 };
 
@@ -25,11 +28,21 @@ impl Binder<'_> {
         constant(&Datum::Binary(bytes))
     }
 
+    /// Like [`Binder::client_bytes`], and also converts the text of a latin1 column, which is stored in UTF-8.
+    pub(super) fn own_bytes(&self, expr: Expr, names: &Names<'_>) -> Expr {
+        match names.coercibility(&expr) {
+            Ok(Coercibility::Implicit(collation)) if collation.repertoire() == Repertoire::Latin1 => {
+                Expr::Call(Function::Latin1Bytes, vec![expr])
+            }
+            _ => self.client_bytes(expr),
+        }
+    }
+
     /// Strings that are combined or compared, in their common character set.
     pub(super) fn same_charset(&self, operands: Vec<Expr>, names: &Names<'_>) -> Result<Vec<Expr>, SqlError> {
         let operands = names.same_charset(operands)?;
         Ok(match operands.iter().any(|operand| operand.bound_type().is_binary()) {
-            true => operands.into_iter().map(|operand| self.client_bytes(operand)).collect(),
+            true => operands.into_iter().map(|operand| self.own_bytes(operand, names)).collect(),
             false => operands,
         })
     }

@@ -11,6 +11,7 @@ mod column;
 mod command;
 mod comparison;
 mod define;
+mod delivery;
 mod dependence;
 mod describe;
 mod expansion;
@@ -23,6 +24,7 @@ mod json;
 mod json_table;
 mod latin1;
 mod literal;
+mod load;
 mod lock;
 mod metadata;
 mod modify;
@@ -32,12 +34,14 @@ mod placeholder;
 mod query_tests;
 mod row;
 mod select;
+mod show;
 mod subquery;
 #[cfg(test)]
 pub(crate) mod tests;
 mod time_call;
 mod union;
 mod user_lock;
+mod variable;
 mod view;
 mod view_statement;
 mod view_write;
@@ -48,6 +52,7 @@ mod write;
 
 use std::{
     cell::{Cell, RefCell},
+    collections::BTreeMap,
     fmt,
     sync::Arc,
 };
@@ -61,18 +66,21 @@ use twofold_proto::schema::Schema;
 
 pub(super) use self::literal::checked_number;
 pub use self::{
-    charset::settle_default_collation,
-    command::{Setting, Show, Transaction},
+    charset::{inherit_collation, settle_default_collation},
+    command::{Setting, Transaction},
     define::{Define, PRIMARY, check_members},
+    delivery::Delivery,
     describe::{
         describe, index_rank, show_create, show_create_with_counter, shown_indexes, table_collation,
         table_comment,
     },
     from::{From, IndexHints, Item, Made, Part, Recursive, Rows, SetOperation, Source, What},
     literal::number,
+    load::Load,
     lock::TableLock,
     placeholder::PlaceholderTypes,
     select::{GROUP_ANSWERS, Group, Lock, Order, Output, ROLLUP_LEVEL, Select, WINDOWS},
+    show::Show,
     subquery::{Answer, Apply, Given, Subquery},
     view::Views,
     view_statement::wrong_object,
@@ -199,6 +207,21 @@ pub enum Statement {
     },
     /// ANALYZE TABLE. A table that does not exist has no schema.
     Analyze(Vec<(TableName, Option<Arc<Schema>>)>),
+    /// Adds the rows of a client's file.
+    Load(Box<Load>),
+}
+
+impl Statement {
+    /// Whether it is a write with IGNORE.
+    pub fn has_ignore(&self) -> bool {
+        match self {
+            Statement::Insert(insert) => insert.conflict == Conflict::Ignore,
+            Statement::Update(update) => update.ignore,
+            Statement::Delete(delete) => delete.ignore,
+            Statement::Modify(modify) => modify.ignore,
+            _ => false,
+        }
+    }
 }
 
 /// Resolves the names of one statement.
@@ -215,6 +238,8 @@ pub struct Binder<'a> {
     pub volatile: Cell<bool>,
     copied: Cell<usize>,
     calls_user_locks: Cell<bool>,
+    /// The types of the values that `:=` assigns, by variable.
+    variable_types: RefCell<BTreeMap<String, SqlType>>,
     expansion: expansion::Expansion,
     views: Option<&'a Views<'a>>,
     within: Option<&'a view::Within<'a>>,
@@ -240,6 +265,7 @@ impl<'a> Binder<'a> {
             volatile: Cell::new(false),
             copied: Cell::new(0),
             calls_user_locks: Cell::new(false),
+            variable_types: RefCell::default(),
             expansion: expansion::Expansion::default(),
             views: None,
             within: None,
@@ -273,6 +299,13 @@ impl<'a> Binder<'a> {
                 };
                 names.iter().map(table).collect::<Result<_, _>>().map(Statement::Analyze)
             }
+            Syntax::Listing(listing) => {
+                let bound = Statement::Show(Box::new(self.listing(listing)?));
+                self.check_user_locks(&bound).map(|()| bound)
+            }
+            Syntax::Load(load) => {
+                self.load(load).and_then(|bound| self.check_user_locks(&bound).map(|()| bound))
+            }
             Syntax::View(definition) => self.define_view(definition),
             Syntax::Account(statement) => {
                 // It has passwords, which are not to be kept with its text.
@@ -296,7 +329,7 @@ impl<'a> Binder<'a> {
                     self.with(query.with.as_ref(), None, |parent| self.delete(delete, parent))
                 }
                 ast::SetExpr::Insert(_) => Err(syntax_error("in an INSERT, WITH belongs before SELECT")),
-                _ => Ok(Statement::Select(Box::new(self.query(query, None)?))),
+                _ => self.select_statement(query),
             },
             Ast::Insert(insert) => Ok(self.with_stored_values(self.insert(insert)?)),
             Ast::Update(update) => self.update(update, None),

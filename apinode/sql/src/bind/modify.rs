@@ -103,7 +103,7 @@ impl Binder<'_> {
         }
         let mut select = Select { given, applied, ..Select::of(from) };
         conditions.into_iter().chain(filter).for_each(|condition| select.require(condition));
-        Ok(Statement::Modify(Box::new(Modify { select, targets })))
+        Ok(Statement::Modify(Box::new(Modify { select, targets, ignore: self.parsed.ignore })))
     }
 
     fn target_table<'s>(&self, source: &'s Source, verb: &str) -> Result<&'s BoundTable, SqlError> {

@@ -120,7 +120,6 @@ fn the_remaining_gaps_are_named() {
         ("SELECT 1 FROM u USE INDEX FOR ORDER BY (ab)", "index hints FOR ORDER BY and FOR GROUP BY"),
         ("UPDATE u USE INDEX (ab) SET a = 1 LIMIT 1", "index hints in an UPDATE with ORDER BY or LIMIT"),
         ("UPDATE t, u SET id = 1", "changing a column of the primary key"),
-        ("WITH c AS (SELECT 1) UPDATE IGNORE u SET a = 1", "UPDATE IGNORE"),
         ("SELECT (SELECT SUM(t.a + (SELECT 1))) FROM t", "a subquery in an aggregate of an outer query"),
         (
             "SELECT RANK() OVER () IN (SELECT id FROM u WHERE u.a = t.a) FROM t",

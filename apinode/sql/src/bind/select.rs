@@ -6,7 +6,7 @@ use sqlparser::ast;
 use twofold_proto::{collation::Collation, operation::LockMode};
 
 use super::{
-    Aggregate, Binder, Window,
+    Aggregate, Binder, Delivery, Window,
     aggregate::misplaced_aggregate,
     expansion::{QUERY_DEPTH, QUERY_SIZE},
     from::{From, Source},
@@ -20,6 +20,7 @@ use crate::{
     collation::Coercibility,
     error::{Code, SqlError, codes},
     expression::Expr,
+    sql_mode::SqlMode,
     value::Datum,
     wire::result::ResultColumn,
 };
@@ -105,6 +106,8 @@ pub struct Select {
     pub offset: Option<Expr>,
     /// The lock on the rows.
     pub lock: Lock,
+    /// What becomes of the rows, if it is a statement's outermost query.
+    pub delivery: Delivery,
 }
 
 impl Select {
@@ -123,6 +126,7 @@ impl Select {
             limit: None,
             offset: None,
             lock: LockMode::None,
+            delivery: Delivery::Send,
         }
     }
 
@@ -227,6 +231,7 @@ impl Binder<'_> {
         parent: Option<&Names<'_>>,
     ) -> Result<Select, SqlError> {
         check_clauses(select)?;
+        self.check_found_rows(select)?;
         let distinct = match &select.distinct {
             None | Some(ast::Distinct::All) => false,
             Some(ast::Distinct::Distinct) => true,
@@ -272,7 +277,8 @@ impl Binder<'_> {
         let (given, applied, windows) = (frame.given.take(), frame.applied.take(), frame.windows.take());
         let mut bound = Select { given, applied, windows, output, distinct, order, ..Select::of(from) };
         conditions.into_iter().chain(filter).for_each(|condition| bound.require(condition));
-        let ordered = if merges_rows { check_distinct_order(&bound) } else { Ok(()) };
+        let is_checked = merges_rows && self.session.sql_mode.has(SqlMode::ONLY_FULL_GROUP_BY);
+        let ordered = if is_checked { check_distinct_order(&bound) } else { Ok(()) };
         if is_grouped {
             let group = Group {
                 keys,
@@ -282,7 +288,7 @@ impl Binder<'_> {
                 rollup,
                 applied: Vec::new(),
             };
-            apply_grouping(&mut bound, group, &frame, filter_answers)?;
+            apply_grouping(&mut bound, group, &frame, filter_answers, self.session.is_grouping_lenient())?;
         } else if let Some(having) = having {
             bound.require(having);
         }
@@ -446,7 +452,7 @@ fn check_clauses(select: &ast::Select) -> Result<(), SqlError> {
         select_token: _,
         optimizer_hints: _,
         distinct: _,
-        select_modifiers,
+        select_modifiers: _,
         top,
         top_before_distinct: _,
         projection: _,
@@ -469,10 +475,7 @@ fn check_clauses(select: &ast::Select) -> Result<(), SqlError> {
         flavor,
     } = select;
     check_named_count(named_window)?;
-    let modified = |is: fn(&ast::SelectModifiers) -> bool| select_modifiers.as_ref().is_some_and(is);
-    // The others tell what is cached, and how: nothing is.
     refuse([
-        (modified(|modifiers| modifiers.sql_calc_found_rows), "SQL_CALC_FOUND_ROWS"),
         (into.is_some(), "SELECT INTO"),
         (
             top.is_some() || exclude.is_some() || prewhere.is_some() || qualify.is_some(),

@@ -22,6 +22,7 @@ use crate::{
         view::{Edits, rewrite},
     },
     session::Session,
+    sql_mode::SqlMode,
     types::SqlType,
 };
 
@@ -134,6 +135,7 @@ impl<'a> Binder<'a> {
     pub(super) fn session_for(&self, view: &SqlView) -> Result<Session, SqlError> {
         let mut session = self.session.clone();
         session.charsets.connection = Encoding::from_name(&view.collation)?;
+        session.sql_mode = session.sql_mode.without(SqlMode::NO_BACKSLASH_ESCAPES);
         if view.invoker {
             return Ok(session);
         }

@@ -8,6 +8,7 @@ use super::{
 };
 use crate::{
     account::{Account, Who},
+    collation,
     error::{SqlError, codes},
     parse::{
         text::quoted,
@@ -38,12 +39,17 @@ impl Binder<'_> {
         let columns =
             column_names(&definition.columns, made.columns.into_iter().map(|(label, _)| label).collect())?;
         let algorithm = definition.algorithm.or(altered.as_ref().map(|view| &*view.algorithm));
+        let connection = self.session.charsets.connection;
         let mut view = SqlView {
             name: name.catalog(),
             query,
             columns,
             lists_columns: !definition.columns.is_empty(),
-            collation: self.session.charsets.connection.name.to_owned(),
+            collation: self
+                .session
+                .check_collation(connection.collation)
+                .map_or(collation::name(self.session.collation()), |_| connection.name)
+                .to_owned(),
             algorithm: algorithm.unwrap_or("UNDEFINED").to_owned(),
             definer_user: definer.user,
             definer_host: definer.host,

@@ -51,6 +51,13 @@ pub struct Insert {
     pub given: Vec<Given>,
 }
 
+impl Insert {
+    /// Whether it lists exactly one row.
+    pub fn is_single_row(&self) -> bool {
+        matches!(&self.source, NewRows::Rows(rows) if rows.len() + self.more.count() == 1)
+    }
+}
+
 /// UPDATE.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Update {
@@ -68,6 +75,8 @@ pub struct Update {
     pub order: Vec<Order>,
     /// How many at most.
     pub limit: Option<Expr>,
+    /// IGNORE.
+    pub ignore: bool,
 }
 
 /// DELETE.
@@ -85,6 +94,8 @@ pub struct Delete {
     pub order: Vec<Order>,
     /// How many at most.
     pub limit: Option<Expr>,
+    /// IGNORE.
+    pub ignore: bool,
 }
 
 /// An UPDATE or DELETE that joins tables.
@@ -94,6 +105,8 @@ pub struct Modify {
     pub select: Select,
     /// The tables that change. Each of their rows changes at most once.
     pub targets: Vec<Target>,
+    /// IGNORE.
+    pub ignore: bool,
 }
 
 /// A table that a [`Modify`] changes.
@@ -251,7 +264,7 @@ impl Binder<'_> {
     }
 
     /// An expression; `None` for DEFAULT.
-    fn or_default(&self, expr: &ast::Expr, names: &Names<'_>) -> Result<Option<Expr>, SqlError> {
+    pub(super) fn or_default(&self, expr: &ast::Expr, names: &Names<'_>) -> Result<Option<Expr>, SqlError> {
         match expr {
             ast::Expr::Identifier(ident)
                 if ident.quote_style.is_none() && ident.value.eq_ignore_ascii_case("default") =>
@@ -311,7 +324,8 @@ impl Binder<'_> {
         let (given, applied) = (frame.given.take(), frame.applied.take());
         refuse_reading(&table, &given, &applied)?;
         refuse_stale_subqueries(&table, &assignments, &applied)?;
-        let update = Update { assignments, given, applied, filter, order, limit, table };
+        let update =
+            Update { assignments, given, applied, filter, order, limit, table, ignore: self.parsed.ignore };
         Ok(self.with_stored_values(Statement::Update(Box::new(update))))
     }
 
@@ -360,7 +374,15 @@ impl Binder<'_> {
         let (filter, order, limit) = self.which(&names, selection.as_ref(), order_by, limit.as_ref())?;
         let (given, applied) = (frame.given.take(), frame.applied.take());
         refuse_reading(&table, &given, &applied)?;
-        Ok(Statement::Delete(Box::new(Delete { given, applied, filter, order, limit, table })))
+        Ok(Statement::Delete(Box::new(Delete {
+            given,
+            applied,
+            filter,
+            order,
+            limit,
+            table,
+            ignore: self.parsed.ignore,
+        })))
     }
 
     fn written(
@@ -434,7 +456,7 @@ fn bare_name(table: &ast::TableWithJoins) -> Option<&ast::ObjectName> {
 /// A filter, an order, a number.
 type Meant = (Option<Expr>, Vec<Order>, Option<Expr>);
 
-fn column(names: &Names<'_>, name: &ast::ObjectName) -> Result<usize, SqlError> {
+pub(super) fn column(names: &Names<'_>, name: &ast::ObjectName) -> Result<usize, SqlError> {
     match super::identifiers(name)?.as_slice() {
         [qualifier @ .., name] => names.column(qualifier, name),
         [] => Err(SqlError::not_supported("an empty name")),

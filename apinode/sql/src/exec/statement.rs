@@ -20,11 +20,12 @@ use super::{
     write,
 };
 use crate::{
-    bind::{BoundTable, Conflict, NewRows, Statement, TableName},
+    bind::{BoundTable, NewRows, Statement, TableName},
     budget::Kept,
     error::{SqlError, codes},
     expression::{Context, GivenValue},
     plan::{optimize::Facts, query::Query},
+    sql_mode::SqlMode,
     types::SqlType,
     value::Datum,
     wire::result::{Done, ResultColumn},
@@ -90,7 +91,11 @@ pub async fn execute(
         statement => (statement, None),
     };
     context.strict.set(!matches!(statement, Statement::Select(_)) && is_dry.is_none());
-    context.ignore.set(matches!(statement, Statement::Insert(insert) if insert.conflict == Conflict::Ignore));
+    let (has_ignore, is_lenient) = (statement.has_ignore(), !context.sql_mode.has(SqlMode::STRICT));
+    context.ignore.set(has_ignore || is_lenient && context.strict.get());
+    context
+        .rejects_null
+        .set(!has_ignore && matches!(statement, Statement::Insert(insert) if insert.is_single_row()));
     // The second attempt joins the IN subqueries, if the values of one do not fit in memory.
     let mut joins_sets = false;
     loop {
@@ -140,7 +145,7 @@ async fn run_subqueries<'e>(
             return Ok(false);
         };
         if let GivenValue::Value(value) = &answer {
-            memory.more_for(&value)?;
+            memory.more_for(value)?;
         }
         env.context.given[subquery.slot] = answer;
     }
@@ -169,6 +174,7 @@ async fn plan(
     // Estimates evaluate constants, which must leave no warnings or side effects.
     let mut scratch = Context::new(context.parameters, context.keep());
     scratch.time_zone = context.time_zone.clone();
+    scratch.sql_mode = context.sql_mode;
     if tables.len() <= 1 && !joins_sets {
         let (simple, uses_statistics) = query.clone().optimized(&Facts::default(), &scratch)?;
         if !uses_statistics {

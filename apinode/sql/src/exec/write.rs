@@ -15,8 +15,8 @@ use super::{
 };
 use crate::{
     bind::{Answer, BoundTable, Given, Statement},
-    error::SqlError,
-    expression::{Context, Expr, store::store},
+    error::{SqlError, codes},
+    expression::{Context, Expr, Level, store::store},
     plan::{
         Access, Pushed, Wish, access,
         conditions::contains,
@@ -34,6 +34,8 @@ use crate::{
 struct Counts {
     found: u64,
     changed: u64,
+    /// Whether a row whose change would duplicate a unique key is skipped, as under IGNORE.
+    skips_duplicates: bool,
 }
 
 /// Runs an UPDATE or DELETE.
@@ -44,20 +46,26 @@ pub(super) async fn change<'e>(
     env: &mut Env<'e>,
 ) -> Result<Done, Halt> {
     let (mut counts, is_delete) = (Counts::default(), query.targets[0].assignments.is_none());
+    counts.skips_duplicates = statement.has_ignore() && !is_delete;
+    let mut is_done = false;
     if let Some(operation) = direct_write(statement, &env.context)? {
+        is_done = true;
         match env.write_one(&operation).await? {
             (ResultCode::Ok, _, changed) => {
-                counts = Counts { found: 1, changed: (changed || is_delete).into() }
+                (counts.found, counts.changed) = (1, (changed || is_delete).into())
             }
             (ResultCode::NotFound | ResultCode::ConditionFalse, ..) => {}
+            // Without a strict mode, a sum that does not fit is adjusted instead.
+            _ if env.context.ignore.get() => is_done = false,
             (code, ..) => return Err(refused(&query.targets[0].table, &operation, code).into()),
         }
-    } else {
+    }
+    if !is_done {
         let entered = env.backend.enter();
         let result = Box::pin(change_all(query, execution.now, &mut counts, env)).await;
         env.leave(entered, result).await?;
     }
-    let (Counts { found, changed }, warnings) = (counts, env.context.warnings.borrow().count);
+    let (Counts { found, changed, .. }, warnings) = (counts, env.context.warnings.borrow().count);
     if is_delete {
         return Ok(Done { affected: changed, ..Done::default() });
     }
@@ -76,6 +84,8 @@ pub(super) fn direct_write(
     let (table, given, is_simple, filter, assignments) = match statement {
         Statement::Update(update) => {
             let is_simple = update.applied.is_empty() && update.order.is_empty() && update.limit.is_none();
+            // A duplicate key would fail the operation.
+            let is_simple = is_simple && !update.ignore;
             (&update.table, &update.given, is_simple, update.filter.as_ref(), Some(&update.assignments))
         }
         Statement::Delete(delete) => {
@@ -160,8 +170,23 @@ async fn write_rows(
             operations.extend(changes.map(|changes| update_of(table, key, changes)).transpose()?);
         }
     }
-    counts.changed += operations.len() as u64;
-    env.put(table, &operations).await
+    if !counts.skips_duplicates || !table.schema.has_unique() {
+        counts.changed += operations.len() as u64;
+        return env.put(table, &operations).await;
+    }
+    for operation in operations.chunks(1) {
+        let entered = env.backend.enter();
+        let result = env.put(table, operation).await;
+        env.backend.leave(entered, result.is_ok()).await?;
+        match result {
+            Ok(()) => counts.changed += 1,
+            Err(error) if error.code == codes::DUPLICATE_KEY && env.in_transaction() => {
+                env.context.warnings.borrow_mut().push(Level::Warning, error);
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
 }
 
 /// What assignments make of a row; `None` if it stays as it is.
@@ -237,10 +262,19 @@ pub(super) fn pushed_changes(
     if assignments.iter().any(|(column, _)| table.schema.primary_key.contains(&(*column as u16))) {
         return None;
     }
+    if assignments.iter().any(|(_, value)| value.as_ref().is_some_and(Expr::assigns)) {
+        return None;
+    }
     // Errors and side effects of the values apply only if the row exists, which is not known yet.
     let (earlier, id) = (context.warnings.take(), context.assigned_id());
     let changes = interpreted(table, assignments, new, context);
     let warned = context.warnings.replace(earlier).count > 0;
     let assigned = context.assign_id(id) != id;
-    changes.ok().flatten().filter(|_| !warned && !assigned)
+    // An upsert has no second attempt in which to adjust a sum that does not fit.
+    let may_be_refused = |changes: &Vec<(u16, Change<'_>)>| {
+        new.is_some()
+            && context.ignore.get()
+            && changes.iter().any(|(_, change)| !matches!(change, Change::Set(_)))
+    };
+    changes.ok().flatten().filter(|changes| !warned && !assigned && !may_be_refused(changes))
 }

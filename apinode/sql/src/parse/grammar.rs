@@ -6,6 +6,7 @@
 //! | `bool_pri` | `=` `<=>` `<>` `<` `<=` `>` `>=` `IS NULL`, from the left |
 //! | `predicate` | one `IN`, `BETWEEN`, `LIKE` or `REGEXP` |
 //! | `bit_expr` | `\|`, then `&`, then `<<` `>>`, then `+` `-`, then `*` `/` `%` `DIV` `MOD`, then `^`, each from the left |
+//! | concatenation | `\|\|` under `PIPES_AS_CONCAT`, from the left |
 //! | `simple_expr` | unary `+` `-` `~` `!` `BINARY`, then `COLLATE` |
 
 use std::{
@@ -24,7 +25,11 @@ use super::{
     DEPTH_MAX, QUERIES_MAX,
     lexer::{is_word, keyword},
     operand::{call, operand},
+    rewrite::user_variable,
 };
+
+/// Replaces `||` under `PIPES_AS_CONCAT`. The lexer never produces this token.
+pub(super) const CONCATENATE: Token = Token::VerticalBarRightAngleBracket;
 
 /// Operators on a path from the root of an expression to a leaf. Binding and evaluation recurse this deep.
 pub(super) const HEIGHT_MAX: usize = 256;
@@ -249,7 +254,7 @@ impl<'p> Grammar<'_, 'p> {
             }
             Keyword::LIKE => {
                 self.skip(length);
-                let (mut pattern, mut escape_char) = (self.simple_expr()?, None);
+                let (mut pattern, mut escape_char) = (self.concatenation()?, None);
                 if self.parser.parse_keyword(Keyword::ESCAPE) {
                     let escape = self.simple_expr()?;
                     pattern.height = pattern.height.max(escape.height);
@@ -283,13 +288,21 @@ impl<'p> Grammar<'_, 'p> {
 
     /// Reads the operators that bind tighter than `above`.
     fn bit_expr(&mut self, above: u8) -> Parse {
-        let mut left = self.simple_expr()?;
+        let mut left = self.concatenation()?;
         while let Some((level, op)) = arithmetic(self.peek(0)).filter(|(level, _)| *level > above) {
             self.skip(1);
             let adds = matches!(op, BinaryOperator::Plus | BinaryOperator::Minus);
             let right =
                 if adds && self.at_interval() { self.enclosed(interval)? } else { self.bit_expr(level)? };
             left = left.binary(op, right)?;
+        }
+        Ok(left)
+    }
+
+    fn concatenation(&mut self) -> Parse {
+        let mut left = self.simple_expr()?;
+        while self.parser.consume_token(&CONCATENATE) {
+            left = left.join(self.simple_expr()?, |left, right| call("CONCAT", vec![*left, *right]))?;
         }
         Ok(left)
     }
@@ -329,6 +342,15 @@ impl<'p> Grammar<'_, 'p> {
     }
 
     fn primary(&mut self) -> Parse {
+        if *self.peek(1) == Token::Assignment && user_variable(self.peek(0)).is_some() {
+            let left = Box::new(Expr::Identifier(self.parser.parse_identifier()?));
+            self.skip(1);
+            return self.recurse(Self::or)?.wrap(|right| Expr::BinaryOp {
+                left,
+                op: BinaryOperator::Assignment,
+                right,
+            });
+        }
         if self.at_interval() {
             // Without a plus sign it is an argument of DATE_ADD or the like; the binder refuses it anywhere else.
             let span = self.enclosed(interval)?;

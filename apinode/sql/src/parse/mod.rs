@@ -7,14 +7,19 @@ pub mod hint;
 mod joins;
 mod label;
 mod lexer;
+pub mod load;
 mod operand;
+pub mod quoting;
 pub(super) mod rewrite;
 pub mod rows;
-mod show;
+pub mod show;
+mod show_query;
 mod special;
 mod tables;
 pub mod text;
 pub mod view;
+
+use std::collections::BTreeSet;
 
 use sqlparser::{
     ast,
@@ -30,6 +35,7 @@ use self::{
 use super::{
     account::AccountStatement,
     error::{SqlError, codes},
+    sql_mode::SqlMode,
 };
 
 /// How deep expressions and queries may stand in each other.
@@ -46,8 +52,7 @@ const JOINS_MAX: usize = 256;
 const PLACEHOLDERS_MAX: usize = u16::MAX as usize;
 
 /// Statements of MySQL's that this version does not have and the parser might not know, by their first words.
-const REFUSED: [&str; 23] = [
-    "load",
+const REFUSED: [&str; 22] = [
     "call",
     "handler",
     "rename",
@@ -85,6 +90,10 @@ pub enum Syntax {
     View(Box<view::ViewDefinition>),
     /// DO, with its expressions.
     Do(Vec<ast::Expr>),
+    /// SHOW or DESCRIBE of a list of objects.
+    Listing(Box<show::Listing>),
+    /// LOAD DATA LOCAL INFILE.
+    Load(Box<load::LoadData>),
 }
 
 /// A statement as it was written.
@@ -102,9 +111,30 @@ pub struct Parsed {
     pub partition_by: Option<Vec<String>>,
     /// Rows of an INSERT behind those of the syntax tree.
     pub rows: PlainRows,
+    /// Whether an UPDATE or DELETE has IGNORE.
+    pub(crate) ignore: bool,
+    /// The user variables of SELECT … INTO.
+    pub(crate) into: Vec<String>,
+    /// The user variables that its expressions assign, in lower case.
+    pub(crate) assigned: BTreeSet<String>,
 }
 
 impl Parsed {
+    /// A statement without placeholders, select lists or clauses that the syntax tree lacks.
+    fn plain(statement: Syntax) -> Parsed {
+        Parsed {
+            statement,
+            placeholders: Vec::new(),
+            items: Vec::new(),
+            select_lists: Vec::new(),
+            partition_by: None,
+            rows: PlainRows::default(),
+            ignore: false,
+            into: Vec::new(),
+            assigned: BTreeSet::new(),
+        }
+    }
+
     /// The label of item `index` of a SELECT of this statement, if the item has no alias.
     pub fn label(&self, select: &ast::Select, index: usize, expr: &ast::Expr) -> String {
         let list = self.select_lists.iter().find(|(at, _)| *at == select.select_token.0.span.start);
@@ -127,6 +157,14 @@ impl Parsed {
 /// # Errors
 /// 1064 with the place for what is none; 1235 for statements that this version does not have.
 pub fn parse(text: &str) -> Result<Parsed, SqlError> {
+    parse_in(text, SqlMode::default())
+}
+
+/// Like [`parse`], for a session with this `sql_mode`. [`text::Script`] has already applied the modes that concern quotes.
+///
+/// # Errors
+/// As [`parse`].
+pub fn parse_in(text: &str, mode: SqlMode) -> Result<Parsed, SqlError> {
     let text = text.trim_ascii_start();
     let separates = |character: char| character.is_ascii() && !lexer::is_name_byte(character as u8);
     let (first, rest) = text.split_at(text.find(separates).unwrap_or(text.len()));
@@ -159,9 +197,22 @@ pub fn parse(text: &str) -> Result<Parsed, SqlError> {
         _ => None,
     };
     if let Some(statement) = own_syntax {
-        let (placeholders, items, select_lists) = (Vec::new(), Vec::new(), Vec::new());
-        return Ok(Parsed { statement, placeholders, items, select_lists, partition_by: None, rows });
+        // A view is stored as text, and read in the default mode.
+        if mode.has(SqlMode::PIPES_AS_CONCAT) && tokens.iter().any(|token| token.token == Token::StringConcat)
+        {
+            return Err(SqlError::not_supported("|| in a view under PIPES_AS_CONCAT: use CONCAT()"));
+        }
+        return Ok(Parsed::plain(statement));
     }
+    if mode.has(SqlMode::PIPES_AS_CONCAT) {
+        let pipes = tokens.iter_mut().filter(|token| token.token == Token::StringConcat);
+        pipes.for_each(|token| token.token = grammar::CONCATENATE);
+    }
+    if mode.has(SqlMode::REAL_AS_FLOAT) {
+        let reals = tokens.iter_mut().filter(|token| lexer::keyword(&token.token) == Keyword::REAL);
+        reals.for_each(|token| token.token = Token::make_keyword("FLOAT"));
+    }
+    let (mut ignore, mut into) = (false, Vec::new());
     match &*first {
         "alter" => {
             check_comments(&tokens)?;
@@ -173,18 +224,18 @@ pub fn parse(text: &str) -> Result<Parsed, SqlError> {
             rewrite::no_encryption(&mut tokens);
             rewrite::definitions(&mut tokens)?;
         }
-        "show" => match show::as_query(text, &tokens) {
-            Some(query) => return parse(&query),
-            None => known_create(&mut tokens),
-        },
+        "show" if let Some(query) = show_query::as_query(text, &tokens) => return parse_in(&query, mode),
+        "load" => load::prepare(&mut tokens)?,
         "start" => known_snapshot(&mut tokens),
         "set" => {
             known_scope(&mut tokens)?;
             rewrite::character_sets(&mut tokens);
         }
-        "update" | "delete" | "with" => rewrite::check_modifiers(&tokens)?,
+        "update" | "delete" | "insert" | "replace" => ignore = rewrite::take_modifiers(&mut tokens),
+        "with" => (ignore, into) = (rewrite::take_modifiers(&mut tokens), rewrite::take_into(&mut tokens)?),
+        "select" | "" => into = rewrite::take_into(&mut tokens)?,
         "explain" | "describe" | "desc" => {
-            rewrite::check_modifiers(&tokens)?;
+            ignore = rewrite::take_modifiers(&mut tokens);
             rewrite::explain_format(&mut tokens)?;
         }
         "analyze" if tokens.iter().skip(3).any(|token| lexer::is_word(&token.token, "histogram")) => {
@@ -194,7 +245,7 @@ pub fn parse(text: &str) -> Result<Parsed, SqlError> {
     }
     rewrite::share_mode(&mut tokens);
     rewrite::nth_value(&mut tokens)?;
-    known_assignments(&mut tokens, first == "set")?;
+    let assigned = known_assignments(&mut tokens, first == "set");
     let partition_by = if first == "create" { take_partitioning(&mut tokens)? } else { None };
     check_queries(&tokens)?;
     let placeholders: Vec<Location> = tokens
@@ -217,7 +268,13 @@ pub fn parse(text: &str) -> Result<Parsed, SqlError> {
     let mut parser = Parser::new(&dialect).with_recursion_limit(DEPTH_MAX).with_tokens_with_locations(tokens);
     let statement = match &*first {
         "analyze" => tables::analyzed(&mut parser).map(Syntax::Analyze),
+        "load" => Ok(Syntax::Load(Box::new(load::load_data(&mut parser).map_err(syntax)??))),
         "do" => do_expressions(&mut parser).map(Syntax::Do),
+        "show" | "describe" | "desc" | "explain"
+            if let Some(listing) = show::listing(&mut parser).transpose() =>
+        {
+            listing.map(|listing| Syntax::Listing(Box::new(listing)))
+        }
         _ => parser.parse_statement().map(|statement| Syntax::Tree(Box::new(statement))),
     };
     let statement = statement.map_err(syntax)?;
@@ -226,7 +283,7 @@ pub fn parse(text: &str) -> Result<Parsed, SqlError> {
         let text = format!("Expected: end of statement, found: {}{}", next.token, next.span.start);
         return Err(syntax(ParserError::ParserError(text)));
     }
-    Ok(Parsed { statement, placeholders, items, select_lists, partition_by, rows })
+    Ok(Parsed { statement, placeholders, items, select_lists, partition_by, rows, ignore, into, assigned })
 }
 
 /// Parses DO. As in MySQL, its expressions may have aliases.
@@ -290,19 +347,6 @@ fn known_keys(tokens: &mut Vec<TokenWithSpan>) {
     }
 }
 
-/// The parser knows few things that SHOW CREATE tells of; where CREATE is a word like any other, it takes all.
-fn known_create(tokens: &mut [TokenWithSpan]) {
-    let mut words = tokens.iter_mut().filter_map(|token| match &mut token.token {
-        Token::Word(word) => Some(word),
-        _ => None,
-    });
-    if let (Some(create), Some(what)) = (words.nth(1), words.next())
-        && matches!(what.keyword, Keyword::DATABASE | Keyword::SCHEMA)
-    {
-        create.keyword = Keyword::NoKeyword;
-    }
-}
-
 /// `WITH CONSISTENT SNAPSHOT` is `ISOLATION LEVEL SNAPSHOT` to the parser.
 fn known_snapshot(tokens: &mut [TokenWithSpan]) {
     let words: Vec<usize> =
@@ -317,23 +361,38 @@ fn known_snapshot(tokens: &mut [TokenWithSpan]) {
     }
 }
 
-/// `SET a := 1` is `SET a = 1`. Elsewhere variables are not assigned to.
-fn known_assignments(tokens: &mut [TokenWithSpan], is_set: bool) -> Result<(), SqlError> {
-    let (mut depth, mut in_value) = (0usize, !is_set);
-    for token in tokens {
-        match token.token {
+/// Replaces `:=` by `=` in the assignments of SET and UPDATE. Returns the variables that it assigns in expressions.
+fn known_assignments(tokens: &mut [TokenWithSpan], is_set: bool) -> BTreeSet<String> {
+    let (mut depth, mut in_value, mut assigned) = (0usize, !is_set, BTreeSet::new());
+    for at in 1..tokens.len() {
+        match tokens[at].token {
             Token::LParen => depth += 1,
             Token::RParen => depth = depth.saturating_sub(1),
             Token::Comma if depth == 0 => in_value = !is_set,
             Token::Eq => in_value = true,
-            Token::Assignment if in_value => {
-                return Err(SqlError::not_supported("assigning to a variable in an expression, @a := 1"));
+            Token::Assignment
+                if in_value && let Some(name) = rewrite::user_variable(&tokens[at - 1].token) =>
+            {
+                assigned.insert(name.to_lowercase());
             }
-            Token::Assignment => (token.token, in_value) = (Token::Eq, true),
+            Token::Assignment if !in_value || is_assignment_target(&tokens[..at]) => {
+                (tokens[at].token, in_value) = (Token::Eq, true)
+            }
             _ => {}
         }
     }
-    Ok(())
+    assigned
+}
+
+/// Whether the tokens end with a column in the SET clause of a write.
+fn is_assignment_target(tokens: &[TokenWithSpan]) -> bool {
+    let start = if tokens.len() > 3 && tokens[tokens.len() - 2].token == Token::Period { 4 } else { 2 };
+    let before = tokens.len().checked_sub(start).map(|at| &tokens[at].token);
+    let is_query = lexer::keyword(&tokens[0].token) == Keyword::SELECT;
+    !is_query
+        && before.is_some_and(|before| {
+            *before == Token::Comma || matches!(lexer::keyword(before), Keyword::SET | Keyword::UPDATE)
+        })
 }
 
 /// `SET SESSION TRANSACTION` is `SET SESSION CHARACTERISTICS AS TRANSACTION`: of the former the parser forgets the scope.
@@ -488,7 +547,7 @@ mod tests {
             parse(&format!("SELECT {}1{}", "(".repeat(500), ")".repeat(500))).unwrap_err().number(),
             1436
         );
-        assert_eq!(parse("LOAD DATA LOCAL INFILE 'x' INTO TABLE t").unwrap_err().number(), 1235);
+        assert_eq!(parse("LOAD DATA INFILE 'x' INTO TABLE t").unwrap_err().number(), 1235);
         assert_eq!(
             parse("RENAME  USER x TO y").unwrap_err().text,
             "This version of Twofold doesn't yet support 'RENAME'"
@@ -518,15 +577,13 @@ mod tests {
             Err(error) => error.text,
         };
         assert_eq!(text("SET @a := 1, @b = 2"), "SET @a = 1, @b = 2");
-        assert!(text("SET @a = (@b := 2)").contains("@a := 1"));
-        assert!(text("SELECT @a := @a + 1").contains("@a := 1"));
+        assert_eq!(text("SET @a := (@b := 2)"), "SET @a = (@b := 2)");
         assert_eq!(text("ALTER TABLE t ENABLE KEYS"), "ALTER TABLE t ENABLE RULE KEYS");
         assert_eq!(text("ALTER TABLE t DROP KEY a"), "ALTER TABLE t DROP INDEX a");
         assert_eq!(
             text("START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY"),
             "START TRANSACTION ISOLATION LEVEL SNAPSHOT, READ ONLY"
         );
-        assert_eq!(text("SHOW CREATE DATABASE IF NOT EXISTS `d`"), "SHOW CREATE DATABASE IF NOT EXISTS `d`");
         assert_eq!(text("SHOW CREATE TABLE t"), "SHOW CREATE TABLE t");
         let status = text("SHOW FUNCTION STATUS WHERE Db = 'd'");
         assert!(status.ends_with("AS shown WHERE Db = 'd'"), "{status}");

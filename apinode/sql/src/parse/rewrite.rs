@@ -1,14 +1,25 @@
 //! Token rewrites for MySQL syntax that `sqlparser` lacks or would misread.
 
-use sqlparser::tokenizer::{Token, TokenWithSpan};
+use sqlparser::{
+    keywords::Keyword,
+    tokenizer::{Token, TokenWithSpan},
+};
 
-use super::lexer::is_word;
-use crate::error::SqlError;
+use super::{
+    lexer::{is_word, keyword},
+    syntax_error,
+};
+use crate::error::{SqlError, codes};
 
 /// The variable to which `SET NAMES x` is rewritten as an assignment, so that it can stand in a list.
 pub(crate) const NAMES: &str = "set names";
 /// The same for `SET CHARACTER SET x`.
 pub(crate) const CHARACTER_SET: &str = "set character set";
+
+/// The collation to which the column attribute BINARY is rewritten.
+pub(crate) const BINARY_ATTRIBUTE: &str = "binary attribute";
+/// The text types that need no length.
+const TEXT_TYPES: [&str; 5] = ["char", "tinytext", "text", "mediumtext", "longtext"];
 
 fn starts_with(tokens: &[TokenWithSpan], words: &[&str]) -> bool {
     tokens.len() >= words.len() && tokens.iter().zip(words).all(|(token, word)| is_word(&token.token, word))
@@ -62,13 +73,9 @@ pub(super) fn no_encryption(tokens: &mut Vec<TokenWithSpan>) {
 
 /// In CREATE and ALTER: replaces the synonyms SCHEMA and CHARSET, and refuses the column attributes that `sqlparser` lacks.
 pub(super) fn definitions(tokens: &mut Vec<TokenWithSpan>) -> Result<(), SqlError> {
-    const TEXT_TYPES: [&str; 5] = ["char", "tinytext", "text", "mediumtext", "longtext"];
     for pair in tokens.windows(2) {
         if is_word(&pair[1].token, "zerofill") {
             return Err(SqlError::not_supported("ZEROFILL"));
-        }
-        if pair[0].token == Token::RParen && is_word(&pair[1].token, "binary") {
-            return Err(SqlError::not_supported("the column attribute BINARY: use COLLATE utf8mb4_bin"));
         }
     }
     replace(tokens, |before, rest| {
@@ -78,10 +85,23 @@ pub(super) fn definitions(tokens: &mut Vec<TokenWithSpan>) -> Result<(), SqlErro
         // Elsewhere `charset` may be a name.
         let last = &before.last()?.token;
         let follows_type = *last == Token::RParen || TEXT_TYPES.iter().any(|name| is_word(last, name));
+        if starts_with(rest, &["binary"]) && ends_text_type(before) {
+            return Some((1, vec![Token::make_keyword("COLLATE"), Token::make_word(BINARY_ATTRIBUTE, None)]));
+        }
         (follows_type && starts_with(rest, &["charset"]))
             .then(|| (1, ["CHARACTER", "SET"].map(Token::make_keyword).into()))
     });
     Ok(())
+}
+
+/// Whether the tokens end with a column's type or character set, as opposed to a column that is named like a type.
+fn ends_text_type(tokens: &[TokenWithSpan]) -> bool {
+    let [.., before, last] = tokens else { return false };
+    let begins_column = matches!(before.token, Token::LParen | Token::Comma)
+        || ["add", "column", "modify"].iter().any(|word| is_word(&before.token, word));
+    last.token == Token::RParen
+        || is_word(&before.token, "set")
+        || !begins_column && TEXT_TYPES.iter().any(|name| is_word(&last.token, name))
 }
 
 /// `LOCK IN SHARE MODE` is `FOR SHARE`.
@@ -124,17 +144,68 @@ pub(super) fn nth_value(tokens: &mut Vec<TokenWithSpan>) -> Result<(), SqlError>
     Ok(())
 }
 
-/// Refuses the modifiers of UPDATE and DELETE, which `sqlparser` would read as the name of the table.
-pub(super) fn check_modifiers(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
-    let forms = [
-        ["UPDATE", "IGNORE"],
-        ["UPDATE", "LOW_PRIORITY"],
-        ["DELETE", "IGNORE"],
-        ["DELETE", "LOW_PRIORITY"],
-        ["DELETE", "QUICK"],
-    ];
-    match forms.iter().find(|words| tokens.windows(2).any(|pair| starts_with(pair, *words))) {
-        Some(words) => Err(SqlError::not_supported(words.join(" "))),
-        None => Ok(()),
+/// Removes the modifiers of a write, which `sqlparser` would read as the name of the table. Returns whether an UPDATE or DELETE has
+/// IGNORE. The others concern table-level locks and MyISAM indexes, and have no effect in InnoDB either.
+pub(super) fn take_modifiers(tokens: &mut Vec<TokenWithSpan>) -> bool {
+    let is_any = |token: &TokenWithSpan, words: &[&str]| words.iter().any(|word| is_word(&token.token, word));
+    let Some(verb) =
+        tokens.iter().position(|token| is_any(token, &["update", "delete", "insert", "replace"]))
+    else {
+        return false;
+    };
+    let modifiers: &[&str] = match keyword(&tokens[verb].token) {
+        Keyword::UPDATE => &["low_priority", "ignore"],
+        Keyword::DELETE => &["low_priority", "quick", "ignore"],
+        _ => &["low_priority", "high_priority", "delayed"],
+    };
+    let count = tokens[verb + 1..].iter().take_while(|token| is_any(token, modifiers)).count();
+    tokens.drain(verb + 1..verb + 1 + count).any(|token| is_word(&token.token, "ignore"))
+}
+
+/// Removes the clause `INTO @a, @b` of a query, and returns the names of its variables.
+pub(super) fn take_into(tokens: &mut Vec<TokenWithSpan>) -> Result<Vec<String>, SqlError> {
+    let Some(at) = tokens.iter().position(|token| keyword(&token.token) == Keyword::INTO) else {
+        return Ok(Vec::new());
+    };
+    if tokens[..at].last().is_some_and(|verb| {
+        matches!(keyword(&verb.token), Keyword::INSERT | Keyword::REPLACE | Keyword::IGNORE)
+    }) {
+        return Ok(Vec::new());
     }
+    let nesting = |token: &TokenWithSpan| {
+        i32::from(token.token == Token::LParen) - i32::from(token.token == Token::RParen)
+    };
+    let is_set_operator = |token: &TokenWithSpan| {
+        matches!(keyword(&token.token), Keyword::UNION | Keyword::EXCEPT | Keyword::INTERSECT)
+    };
+    let mut depth: i32 = tokens[..at].iter().map(nesting).sum();
+    let is_in_subquery =
+        depth > tokens.iter().take_while(|token| token.token == Token::LParen).count() as i32;
+    let continues = tokens[at..].iter().any(|token| {
+        depth += nesting(token);
+        depth == 0 && is_set_operator(token)
+    });
+    if is_in_subquery || continues {
+        let text = "Misplaced INTO clause, INTO is not allowed inside subqueries, and must be placed at end of UNION clauses.";
+        return Err(SqlError::new(codes::MISPLACED_INTO, text));
+    }
+    let (mut names, mut end) = (Vec::new(), at);
+    while end == at || tokens.get(end).is_some_and(|token| token.token == Token::Comma) {
+        match tokens.get(end + 1).map(|token| &token.token) {
+            Some(token) if let Some(name) = user_variable(token) => names.push(name.to_owned()),
+            Some(Token::Word(_)) => {
+                return Err(SqlError::not_supported("SELECT INTO anything but user variables"));
+            }
+            _ => return Err(syntax_error("Expected: a user variable after INTO")),
+        }
+        end += 2;
+    }
+    tokens.drain(at..end);
+    Ok(names)
+}
+
+/// The name of the user variable that the token is.
+pub(super) fn user_variable(token: &Token) -> Option<&str> {
+    let Token::Word(word) = token else { return None };
+    word.value.strip_prefix('@').filter(|name| word.quote_style.is_none() && !name.starts_with('@'))
 }

@@ -1,134 +1,173 @@
-//! SHOW of what `information_schema` has, too: written as a query of it.
+//! The forms of SHOW and DESCRIBE that list objects, with their LIKE or WHERE clause.
 
-use sqlparser::tokenizer::{Token, TokenWithSpan};
+use sqlparser::{
+    ast::{Expr, Ident, ObjectName},
+    keywords::Keyword,
+    parser::{Parser, ParserError},
+    tokenizer::Token,
+};
 
-use super::offsets;
+use super::lexer::{is_word, keyword};
 
-/// What SHOW tells by a query.
-struct Shown {
-    /// The words behind SHOW, as they may be said.
-    words: &'static [&'static str],
-    /// The view, and the columns of it.
-    view: &'static str,
-    columns: &'static str,
-    /// Which of its rows.
-    filter: &'static str,
-    /// The column of databases; none if it is of all.
-    database: Option<&'static str>,
-    /// The column that LIKE is about, as it is shown.
-    like: &'static str,
+/// What a statement lists.
+#[derive(Clone, PartialEq, Debug)]
+pub enum Subject {
+    /// SHOW DATABASES.
+    Databases,
+    /// SHOW TABLES.
+    Tables {
+        /// The database after FROM.
+        database: Option<String>,
+        /// FULL.
+        full: bool,
+    },
+    /// SHOW COLUMNS and DESCRIBE.
+    Columns {
+        /// The table or view.
+        table: ObjectName,
+        /// FULL.
+        full: bool,
+    },
+    /// SHOW INDEX.
+    Index(ObjectName),
+    /// SHOW VARIABLES.
+    Variables {
+        /// GLOBAL.
+        global: bool,
+    },
+    /// SHOW STATUS.
+    Status,
+    /// SHOW WARNINGS and SHOW ERRORS.
+    Diagnostics {
+        /// ERRORS.
+        errors_only: bool,
+        /// The positions that LIMIT selects.
+        range: std::ops::Range<u64>,
+    },
+    /// SHOW CREATE DATABASE.
+    CreateDatabase {
+        /// The database.
+        name: String,
+        /// IF NOT EXISTS.
+        if_not_exists: bool,
+    },
 }
 
-const SHOWN: [Shown; 8] = [
-    Shown {
-        words: &["engines", "storage engines"],
-        view: "ENGINES",
-        columns: "ENGINE AS Engine, SUPPORT AS Support, COMMENT AS Comment, TRANSACTIONS AS Transactions, XA, \
-                  SAVEPOINTS AS Savepoints",
-        filter: "1",
-        database: None,
-        like: "Engine",
-    },
-    Shown {
-        words: &["charset", "character set"],
-        view: "CHARACTER_SETS",
-        columns: "CHARACTER_SET_NAME AS Charset, DESCRIPTION AS Description, \
-                  DEFAULT_COLLATE_NAME AS `Default collation`, MAXLEN AS Maxlen",
-        filter: "1",
-        database: None,
-        like: "Charset",
-    },
-    Shown {
-        words: &["collation"],
-        view: "COLLATIONS",
-        columns: "COLLATION_NAME AS `Collation`, CHARACTER_SET_NAME AS Charset, ID AS Id, IS_DEFAULT AS `Default`, \
-                  IS_COMPILED AS Compiled, SORTLEN AS Sortlen, PAD_ATTRIBUTE AS Pad_attribute",
-        filter: "1",
-        database: None,
-        like: "`Collation`",
-    },
-    Shown {
-        words: &["table status"],
-        view: "TABLES",
-        columns: "TABLE_NAME AS Name, ENGINE AS Engine, VERSION AS Version, ROW_FORMAT AS Row_format, TABLE_ROWS AS Rows, \
-                  AVG_ROW_LENGTH AS Avg_row_length, DATA_LENGTH AS Data_length, MAX_DATA_LENGTH AS Max_data_length, \
-                  INDEX_LENGTH AS Index_length, DATA_FREE AS Data_free, AUTO_INCREMENT AS Auto_increment, \
-                  CREATE_TIME AS Create_time, UPDATE_TIME AS Update_time, CHECK_TIME AS Check_time, \
-                  TABLE_COLLATION AS Collation, CHECKSUM AS Checksum, CREATE_OPTIONS AS Create_options, \
-                  TABLE_COMMENT AS Comment",
-        filter: "1",
-        database: Some("TABLE_SCHEMA"),
-        like: "Name",
-    },
-    Shown {
-        words: &["triggers"],
-        view: "TRIGGERS",
-        columns: "TRIGGER_NAME AS `Trigger`, EVENT_MANIPULATION AS Event, EVENT_OBJECT_TABLE AS `Table`, \
-                  ACTION_STATEMENT AS Statement, ACTION_TIMING AS Timing, SQL_MODE AS sql_mode, DEFINER AS Definer",
-        filter: "1",
-        database: Some("TRIGGER_SCHEMA"),
-        like: "`Table`",
-    },
-    Shown {
-        words: &["events"],
-        view: "EVENTS",
-        columns: "EVENT_SCHEMA AS Db, EVENT_NAME AS Name, DEFINER AS Definer, TIME_ZONE AS `Time zone`, \
-                  EVENT_TYPE AS Type, STATUS AS Status",
-        filter: "1",
-        database: Some("EVENT_SCHEMA"),
-        like: "Name",
-    },
-    Shown {
-        words: &["function status"],
-        view: "ROUTINES",
-        columns: ROUTINES,
-        filter: "ROUTINE_TYPE = 'FUNCTION'",
-        database: None,
-        like: "Name",
-    },
-    Shown {
-        words: &["procedure status"],
-        view: "ROUTINES",
-        columns: ROUTINES,
-        filter: "ROUTINE_TYPE = 'PROCEDURE'",
-        database: None,
-        like: "Name",
-    },
-];
+/// A SHOW or DESCRIBE statement.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Listing {
+    /// What it lists.
+    pub subject: Subject,
+    /// The pattern after LIKE.
+    pub like: Option<String>,
+    /// The condition after WHERE.
+    pub condition: Option<Expr>,
+}
 
-const ROUTINES: &str = "ROUTINE_SCHEMA AS Db, ROUTINE_NAME AS Name, ROUTINE_TYPE AS Type, DEFINER AS Definer, \
-                        ROUTINE_COMMENT AS Comment";
+type Parse<T> = Result<T, ParserError>;
 
-/// The query that a SHOW is; `None` if it is another one, which has words of its own.
-pub(super) fn as_query(text: &str, tokens: &[TokenWithSpan]) -> Option<String> {
-    let visible = tokens.iter().filter(|token| !matches!(token.token, Token::Whitespace(_) | Token::EOF));
-    let visible: Vec<(String, &TokenWithSpan)> =
-        visible.map(|token| (token.token.to_string().to_lowercase(), token)).collect();
-    let word = |place: usize| visible.get(place).map_or("", |(word, _)| word.as_str());
-    let mut at = 1 + usize::from(word(1) == "full");
-    let comes =
-        |words: &str| words.split(' ').enumerate().all(|(index, expected)| word(at + index) == expected);
-    let said = |shown: &'static Shown| Some((shown, shown.words.iter().find(|words| comes(words))?));
-    let (shown, words) = SHOWN.iter().find_map(said)?;
-    at += words.split(' ').count();
-    let Shown { view, columns, filter, like, .. } = shown;
-    let database = match (shown.database, word(at)) {
-        (Some(column), "from" | "in") => {
-            let Token::Word(name) = &visible.get(at + 1)?.1.token else { return None };
-            at += 2;
-            format!("{column} = '{}'", name.value.replace('\\', "\\\\").replace('\'', "''"))
+/// Reads a listing. Returns `None`, and consumes nothing, if the statement is another SHOW, or an EXPLAIN of a statement.
+pub(super) fn listing(parser: &mut Parser<'_>) -> Parse<Option<Listing>> {
+    let listing = if take(parser, &["show"]) { show(parser)? } else { describe(parser)? };
+    while listing.is_none() && parser.index() > 0 {
+        parser.prev_token();
+    }
+    Ok(listing)
+}
+
+fn show(parser: &mut Parser<'_>) -> Parse<Option<Listing>> {
+    let full = take(parser, &["full"]);
+    let global = take(parser, &["global"]);
+    let is_scoped = global || take(parser, &["session", "local"]);
+    let subject = if !full && take(parser, &["variables"]) {
+        Subject::Variables { global }
+    } else if !full && take(parser, &["status"]) {
+        Subject::Status
+    } else if is_scoped {
+        return Ok(None);
+    } else if take(parser, &["tables"]) {
+        Subject::Tables { database: database(parser)?.map(|name| name.value), full }
+    } else if take(parser, &["columns", "fields"]) {
+        Subject::Columns { table: table(parser)?, full }
+    } else if full {
+        return Ok(None);
+    } else if take(parser, &["databases", "schemas"]) {
+        Subject::Databases
+    } else if take(parser, &["index", "indexes", "keys"]) {
+        Subject::Index(table(parser)?)
+    } else {
+        return Ok(unfiltered(parser)?.map(|subject| Listing { subject, like: None, condition: None }));
+    };
+    let has_pattern = !matches!(subject, Subject::Index(_)) && take(parser, &["like"]);
+    let like = has_pattern.then(|| pattern(parser)).transpose()?;
+    let condition = (!has_pattern && take(parser, &["where"])).then(|| parser.parse_expr()).transpose()?;
+    Ok(Some(Listing { subject, like, condition }))
+}
+
+/// The subjects that take neither LIKE nor WHERE.
+fn unfiltered(parser: &mut Parser<'_>) -> Parse<Option<Subject>> {
+    let errors_only = take(parser, &["errors"]);
+    if errors_only || take(parser, &["warnings"]) {
+        let mut range = 0..u64::MAX;
+        if take(parser, &["limit"]) {
+            let first = parser.parse_literal_uint()?;
+            range = match parser.consume_token(&Token::Comma) {
+                true => first..first.saturating_add(parser.parse_literal_uint()?),
+                false => 0..first,
+            };
         }
-        (Some(column), _) => format!("{column} = DATABASE()"),
-        (None, _) => "1".to_owned(),
-    };
-    let mut offset = offsets(text);
-    let rest = visible.get(at).map_or("", |(_, token)| &text[offset(token.span.start)..]);
-    let rest = match word(at) {
-        "" | "where" => rest.to_owned(),
-        "like" => format!("WHERE {like} {rest}"),
-        _ => return None,
-    };
-    Some(format!(
-        "SELECT * FROM (SELECT {columns} FROM information_schema.{view} WHERE {filter} AND {database}) AS shown {rest}"
-    ))
+        return Ok(Some(Subject::Diagnostics { errors_only, range }));
+    }
+    if take(parser, &["create"]) && take(parser, &["database", "schema"]) {
+        let if_not_exists = parser.parse_keywords(&[Keyword::IF, Keyword::NOT, Keyword::EXISTS]);
+        return Ok(Some(Subject::CreateDatabase { name: parser.parse_identifier()?.value, if_not_exists }));
+    }
+    Ok(None)
+}
+
+/// `DESCRIBE table [column]`.
+fn describe(parser: &mut Parser<'_>) -> Parse<Option<Listing>> {
+    use Keyword::{ANALYZE, DELETE, FOR, INSERT, REPLACE, SELECT, TABLE, UPDATE, WITH};
+    parser.advance_token();
+    let [first, second] = parser.peek_tokens_ref().map(|token| &token.token);
+    let begins_statement =
+        matches!(keyword(first), ANALYZE | DELETE | FOR | INSERT | REPLACE | SELECT | TABLE | UPDATE | WITH);
+    if begins_statement || !matches!(first, Token::Word(_)) || *second == Token::Eq {
+        return Ok(None);
+    }
+    let subject = Subject::Columns { table: parser.parse_object_name(false)?, full: false };
+    let like =
+        (parser.peek_token_ref().token != Token::EOF).then(|| parser.parse_identifier()).transpose()?;
+    Ok(Some(Listing { subject, like: like.map(|name| name.value), condition: None }))
+}
+
+/// Consumes the next token if it is one of these words.
+pub(super) fn take(parser: &mut Parser<'_>, words: &[&str]) -> bool {
+    let comes = words.iter().any(|word| is_word(&parser.peek_token_ref().token, word));
+    if comes {
+        parser.advance_token();
+    }
+    comes
+}
+
+fn pattern(parser: &mut Parser<'_>) -> Parse<String> {
+    let token = parser.next_token();
+    match token.token {
+        Token::SingleQuotedString(text) | Token::DoubleQuotedString(text) => Ok(text),
+        _ => parser.expected("a string after LIKE", token),
+    }
+}
+
+fn database(parser: &mut Parser<'_>) -> Parse<Option<Ident>> {
+    take(parser, &["from", "in"]).then(|| parser.parse_identifier()).transpose()
+}
+
+/// `FROM table [FROM database]`.
+fn table(parser: &mut Parser<'_>) -> Parse<ObjectName> {
+    parser.expect_one_of_keywords(&[Keyword::FROM, Keyword::IN])?;
+    let mut name = parser.parse_object_name(false)?;
+    if let Some(database) = database(parser)? {
+        name.0.splice(..name.0.len() - 1, ObjectName::from(database).0);
+    }
+    Ok(name)
 }

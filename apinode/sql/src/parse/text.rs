@@ -1,20 +1,24 @@
 //! The bytes of a query before it is parsed: cut into statements, stripped of comments and converted to UTF-8.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, vec};
 
 use super::{
     hint,
     lexer::{self, is_name_byte, quoted_length, starts_line_comment},
     operand::is_introducer,
+    quoting::Quoting,
     syntax_error,
 };
 use crate::{
     charset::Charset,
     error::{SqlError, codes},
+    sql_mode::SqlMode,
 };
 
 /// Words, literals and signs of a statement. The parser's tokens take many times the memory of their text.
 pub const TOKENS_MAX: usize = 262_144;
+/// Each change of `ANSI_QUOTES` or `NO_BACKSLASH_ESCAPES` costs a pass over the rest of the query.
+const QUOTING_CHANGES_MAX: usize = 64;
 /// The announced server version, up to which `/*!80036 … */` is executed.
 const COMMENT_VERSION: u32 = 80_036;
 
@@ -23,7 +27,16 @@ const COMMENT_VERSION: u32 = 80_036;
 /// # Errors
 /// 1300 for text that is not UTF-8, 1064 for an unclosed quote or comment.
 pub fn split(query: &[u8]) -> Result<Vec<String>, SqlError> {
-    cut(query)?.iter().map(|statement| decode(statement, Charset::Utf8mb4).map(Cow::into_owned)).collect()
+    split_in(query, SqlMode::default())
+}
+
+/// Like [`split`], and rewrites the quotes from this mode to the default one.
+///
+/// # Errors
+/// As [`split`].
+pub fn split_in(query: &[u8], mode: SqlMode) -> Result<Vec<String>, SqlError> {
+    let statements = cut_with(query, mode.into())?;
+    statements.iter().map(|(statement, _)| decode(statement, Charset::Utf8mb4).map(Cow::into_owned)).collect()
 }
 
 /// Cuts a query into its statements and removes comments and empty statements. This is the same in every supported character set.
@@ -31,9 +44,63 @@ pub fn split(query: &[u8]) -> Result<Vec<String>, SqlError> {
 /// # Errors
 /// 1064 for an unclosed quote or comment.
 pub fn cut(query: &[u8]) -> Result<Vec<Vec<u8>>, SqlError> {
+    Ok(cut_with(query, Quoting::default())?.into_iter().map(|(statement, _)| statement).collect())
+}
+
+/// The statements of a query, one of which may change the `sql_mode` that the later ones are read in.
+#[derive(Debug)]
+pub struct Script<'q> {
+    /// The text after the last statement that was returned.
+    rest: &'q [u8],
+    quoting: Quoting,
+    statements: vec::IntoIter<(Vec<u8>, usize)>,
+    /// How often the rest was cut again.
+    changes: usize,
+}
+
+impl<'q> Script<'q> {
+    /// Cuts a query as [`cut`] does, and rewrites its quotes from this mode to the default one.
+    ///
+    /// # Errors
+    /// 1064 for an unclosed quote or comment.
+    pub fn new(query: &'q [u8], mode: SqlMode) -> Result<Script<'q>, SqlError> {
+        let quoting = mode.into();
+        Ok(Script { rest: query, quoting, statements: cut_with(query, quoting)?.into_iter(), changes: 0 })
+    }
+
+    /// The number of statements that have not been returned.
+    pub fn remaining(&self) -> usize {
+        self.statements.len()
+    }
+
+    /// The next statement, for a session that has this mode now.
+    ///
+    /// # Errors
+    /// 1064 if the rest of the query is invalid in a changed mode.
+    pub fn next(&mut self, mode: SqlMode) -> Result<Option<Vec<u8>>, SqlError> {
+        if self.remaining() > 0 && self.quoting != mode.into() {
+            if self.changes == QUOTING_CHANGES_MAX {
+                return Err(SqlError::not_supported(format_args!(
+                    "more than {QUOTING_CHANGES_MAX} changes of quoting modes in one query"
+                )));
+            }
+            *self = Script { changes: self.changes + 1, ..Script::new(self.rest, mode)? };
+            if self.remaining() == 0 {
+                return Err(SqlError::new(codes::EMPTY_QUERY, "Query was empty"));
+            }
+        }
+        let Some((statement, left)) = self.statements.next() else { return Ok(None) };
+        self.rest = &self.rest[self.rest.len() - left..];
+        Ok(Some(statement))
+    }
+}
+
+/// The statements of a query, each with the number of the query's bytes after it.
+fn cut_with(query: &[u8], quoting: Quoting) -> Result<Vec<(Vec<u8>, usize)>, SqlError> {
     let (mut statements, mut current) = (Vec::new(), Vec::with_capacity(query.len()));
-    let mut finish = |current: &mut Vec<u8>| {
-        statements.extend(Some(current.trim_ascii().to_vec()).filter(|statement| !statement.is_empty()));
+    let mut finish = |current: &mut Vec<u8>, left: usize| {
+        let statement = current.trim_ascii();
+        statements.extend((!statement.is_empty()).then(|| (statement.to_vec(), left)));
         current.clear();
     };
     let (mut rest, mut executable) = (query, false);
@@ -48,14 +115,13 @@ pub fn cut(query: &[u8]) -> Result<Vec<Vec<u8>>, SqlError> {
             if current.ends_with(b"--") {
                 return Err(syntax_error("expected an expression after '--'"));
             }
-            finish(&mut current);
+            finish(&mut current, tail.len());
             1
+        } else if is_quote(*first) {
+            quoting.copy(rest, &mut current).ok_or_else(|| unclosed(rest))?
         } else {
             let is_special = |byte: &u8| is_quote(*byte) || matches!(byte, b'#' | b'-' | b'/' | b'*' | b';');
-            let length = match is_quote(*first) {
-                true => closed_quote(rest)?,
-                false => 1 + tail.iter().position(is_special).unwrap_or(tail.len()),
-            };
+            let length = 1 + tail.iter().position(is_special).unwrap_or(tail.len());
             current.extend_from_slice(&rest[..length]);
             length
         };
@@ -64,7 +130,7 @@ pub fn cut(query: &[u8]) -> Result<Vec<Vec<u8>>, SqlError> {
     if executable {
         return Err(syntax_error("unclosed comment"));
     }
-    finish(&mut current);
+    finish(&mut current, 0);
     Ok(statements)
 }
 
@@ -127,10 +193,12 @@ fn is_quote(byte: u8) -> bool {
 }
 
 fn closed_quote(text: &[u8]) -> Result<usize, SqlError> {
-    quoted_length(text).ok_or_else(|| {
-        let near = String::from_utf8_lossy(&text[..text.len().min(40)]);
-        syntax_error(format_args!("unclosed quote near '{near}'"))
-    })
+    quoted_length(text).ok_or_else(|| unclosed(text))
+}
+
+fn unclosed(text: &[u8]) -> SqlError {
+    let near = String::from_utf8_lossy(&text[..text.len().min(40)]);
+    syntax_error(format_args!("unclosed quote near '{near}'"))
 }
 
 /// The length of the comment at the start of the text. Of an executable comment only the two delimiters count; `executable` is true

@@ -200,7 +200,8 @@ impl Lowering<'_> {
         let mut scope = Scope::new(&select.given, outer, select.from.width(), &select.applied);
         let bounds = needed_bounds(select, purpose);
         let is_limited = bounds.limit.is_some() || bounds.offset.is_some();
-        let is_ordered = is_limited || matches!(purpose, Purpose::Visible | Purpose::Ordered);
+        let assigns = select.output.iter().any(|output| output.expr.assigns());
+        let is_ordered = is_limited || assigns || matches!(purpose, Purpose::Visible | Purpose::Ordered);
         let is_visible = is_limited || purpose == Purpose::Visible;
         // As in MySQL, a query that only reads one derived table returns the rows in that table's order.
         let inherited = match select.from.sources.len() == 1 && select.order.is_empty() {
@@ -224,10 +225,14 @@ impl Lowering<'_> {
         }
         // Subqueries of the select list need to run only for the rows that LIMIT returns.
         let is_volatile = select.output.iter().any(|output| output.expr.is_volatile());
-        if is_limited && select.distinct.is_none() && !is_volatile {
+        // Variables are assigned in the order of the result.
+        let assigns_in_order = assigns && !order.iter().any(|key| key.expr.is_volatile());
+        if (is_limited && !is_volatile || assigns_in_order) && select.distinct.is_none() {
             block = Block::of(sorted(block.into_plan(), order, bounds), true);
-            let output = self.select_list(select, &mut scope, &mut block)?;
-            return Ok(Lowered { plan: block.into_plan(), output });
+            let mut output = self.select_list(select, &mut scope, &mut block)?;
+            let plan = block.into_plan();
+            let plan = if assigns { self.computed_once(plan, &mut output, &mut [])? } else { plan };
+            return Ok(Lowered { plan, output });
         }
         let mut output = self.select_list(select, &mut scope, &mut block)?;
         let mut plan = block.into_plan();

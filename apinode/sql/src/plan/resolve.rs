@@ -59,6 +59,14 @@ fn in_place(plan: &mut Plan, resolved: impl FnOnce(Plan) -> Result<Plan, SqlErro
 
 /// Resolves a plan whose rows must include the `wanted` columns.
 fn resolve(mut plan: Plan, wanted: &[ColumnId]) -> Result<Plan, SqlError> {
+    // Assignments to variables are evaluated in the order written, even if their values are not needed.
+    let with_assignments = match &plan.node {
+        Node::Project { exprs, .. } if exprs.iter().any(|(_, expr)| expr.assigns()) => {
+            Some(distinct(exprs.iter().map(|(id, _)| *id).chain(wanted.iter().copied()).collect()))
+        }
+        _ => None,
+    };
+    let wanted = with_assignments.as_deref().unwrap_or(wanted);
     if let Node::Project { input, exprs } = &mut plan.node {
         exprs.retain(|(id, _)| wanted.contains(id));
         if exprs.is_empty() {

@@ -283,7 +283,8 @@ fn date_time(kind: u8, payload: &mut Payload<'_>) -> Result<Datum, SqlError> {
     if length == 11 {
         micros = parts.u32()?;
     }
-    let days = temporal::days(date.0.into(), date.1.into(), date.2.into());
+    let days = temporal::days(date.0.into(), date.1.into(), date.2.into())
+        .or((date == (0, 0, 0)).then_some(temporal::ZERO_DAY));
     let micros = temporal::micros_of_day(time.0.into(), time.1.into(), time.2.into(), micros);
     match (days, micros) {
         (Some(days), Some(_)) if Kind::from_wire(kind) == Some(Kind::Date) => Ok(Datum::Date(days)),
@@ -375,7 +376,7 @@ mod tests {
         assert_eq!(read(12, &[4, 232, 7, 2, 29]), Ok(Datum::DateTime(temporal::date_time(day, 0))));
         let long = [11, 232, 7, 2, 29, 0, 0, 1, 0x20, 0xa1, 7, 0];
         assert_eq!(read(7, &long), Ok(Datum::DateTime(temporal::date_time(day, micros))));
-        assert_eq!(read(10, &[0]).unwrap_err().number(), 1292, "there is no day 0");
+        assert_eq!(read(10, &[0]), Ok(Datum::Date(temporal::ZERO_DAY)));
         assert_eq!(read(10, &[4, 231, 7, 2, 29]).unwrap_err().number(), 1292);
         assert_eq!(read(10, &[5, 231, 7, 2, 29, 1]).unwrap_err().number(), 1835);
         assert_eq!(read(11, &[8, 0, 0, 0, 0, 0, 30, 0, 0]), Ok(Datum::Time(108_000_000_000)));

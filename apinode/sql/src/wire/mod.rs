@@ -14,6 +14,8 @@ pub mod capability {
     pub const FOUND_ROWS: u32 = 1 << 1;
     /// The handshake may name a database.
     pub const CONNECT_WITH_DB: u32 = 1 << 3;
+    /// The client sends files for LOAD DATA LOCAL.
+    pub const LOCAL_FILES: u32 = 1 << 7;
     /// The handshake and all after it have the layout of MySQL 4.1.
     pub const PROTOCOL_41: u32 = 1 << 9;
     /// The client goes on with TLS.
@@ -35,6 +37,7 @@ pub mod capability {
     /// names (256), interactive clients (1024), transactions (8192), several results (17), also of prepared ones (18).
     pub const OFFERED: u32 = FOUND_ROWS
         | CONNECT_WITH_DB
+        | LOCAL_FILES
         | PROTOCOL_41
         | SECURE_CONNECTION
         | MULTI_STATEMENTS
@@ -64,6 +67,8 @@ pub mod status {
     pub const CURSOR_EXISTS: u16 = 1 << 6;
     /// The cursor is exhausted and closed.
     pub const LAST_ROW_SENT: u16 = 1 << 7;
+    /// The session has `NO_BACKSLASH_ESCAPES`, so drivers must escape strings by doubling quotes.
+    pub const NO_BACKSLASH_ESCAPES: u16 = 1 << 9;
     /// The open transaction is read-only.
     pub const IN_READ_ONLY_TRANSACTION: u16 = 1 << 13;
 }

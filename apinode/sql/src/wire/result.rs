@@ -2,7 +2,7 @@
 
 pub use twofold_expr::kind::Kind;
 
-use twofold_proto::collation::Collation;
+use twofold_proto::collation::{Collation, Repertoire};
 
 use super::{
     capability, flag,
@@ -232,8 +232,10 @@ fn put_definition(out: &mut Vec<u8>, column: &ResultColumn, encoding: Option<Enc
     }
     let (sql_type, is_computed) = (column.sql_type, column.details.flags.is_none());
     let (id, width) = if sql_type.is_text() && (sql_type != SqlType::Json || is_computed) {
-        let sent =
-            encoding.unwrap_or_else(|| column.details.collation.map(Encoding::from).unwrap_or_default());
+        // Unconverted text is UTF-8, also that of a latin1 column.
+        let stored =
+            column.details.collation.filter(|collation| collation.repertoire() != Repertoire::Latin1);
+        let sent = encoding.unwrap_or_else(|| stored.map(Encoding::from).unwrap_or_default());
         let width = match sql_type {
             SqlType::Text(bytes) => bytes.saturating_mul(charset.char_bytes()),
             _ => sql_type.display_width() / 4 * sent.charset.char_bytes(),
@@ -355,6 +357,7 @@ fn put_binary_time(out: &mut Vec<u8>, datum: &Datum) {
     let seconds = micros / 1_000_000;
     let micros = (micros % 1_000_000) as u32;
     let length = match (seconds, micros) {
+        (0, 0) if days == temporal::ZERO_DAY => return out.push(0),
         (0, 0) => 4,
         (_, 0) => 7,
         _ => 11,

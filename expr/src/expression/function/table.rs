@@ -18,8 +18,14 @@ use super::{
     hash, math, network, random, regexp, search, str_to_date, text, uuid, zone,
 };
 use crate::{
-    expression::{json, numeric, string, time, typing::second_digits, user_lock},
+    charset::Charset,
+    expression::{
+        json, numeric, string, time,
+        typing::{characters, second_digits},
+        user_lock, variable,
+    },
     types::SqlType,
+    value::Datum,
 };
 
 macro_rules! functions {
@@ -181,6 +187,16 @@ functions! {
     SetInsertId = "last_insert_id" => define(choice::set_insert_id, &[Count], UNSIGNED).nulls(Nulls::Handled);
     /// `LAST_INSERT_ID()`. The argument is the session's insert id before the statement.
     InsertId = "+ last_insert_id" => define(choice::insert_id, &[Any], UNSIGNED).nulls(Nulls::Handled);
+    /// A user variable that the statement also assigns.
+    Variable = "+ variable" => define(variable::read, &[Any, Any], By(|call| call.types[1])).nulls(Nulls::Handled).volatile();
+    /// `@name := value`.
+    Assign = "+ assign" => define(variable::assign, &[Any, Any], By(|call| call.types[1])).nulls(Nulls::Handled).volatile();
+    /// The bytes of a text in latin1.
+    Latin1Bytes = "+ latin1" => define(
+        |call| Ok(Datum::Binary(Charset::Latin1.encode(&call.text(0)).into_owned())),
+        &[Any],
+        By(|call| SqlType::Varbinary(characters(call.types[0]))),
+    ).strings(Strings::Binary);
     /// `GET_LOCK`. The first argument of each lock function is the call's position in the statement.
     GetLock = "+ get_lock" => define(user_lock::call, &[Any, Text, Count], BIGINT).nulls(Nulls::Handled);
     /// `RELEASE_LOCK`.

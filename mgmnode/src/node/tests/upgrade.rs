@@ -106,12 +106,14 @@ fn old_programs_are_refused_afterwards_except_angels() {
 
 #[test]
 fn new_collations_wait_for_the_cluster_version() {
-    let (mut driver, _, api) = upgraded_from(ClusterVersion::V3);
-    let column = Column {
-        collation: Collation::PaddedBinary,
-        nullable: true,
-        ..Column::new("padded", ColumnType::Text { max_chars: 9 })
-    };
+    collation_waits(ClusterVersion::V3, Collation::PaddedBinary);
+    collation_waits(ClusterVersion::V6, Collation::UnicodeCi);
+}
+
+fn collation_waits(version: ClusterVersion, collation: Collation) {
+    let (mut driver, _, api) = upgraded_from(version);
+    let column =
+        Column { collation, nullable: true, ..Column::new("padded", ColumnType::Text { max_chars: 9 }) };
     let mut with_column = table("u");
     with_column.columns.push(column.clone());
     let mut request = 0;

@@ -1,0 +1,44 @@
+//! Gathers the rows of `information_schema`.
+
+use twofold_apinode::sql::{
+    error::SqlError,
+    expression::{Context, Expr},
+    information::{Catalog, View, privileges},
+    session::OWN_DATABASE,
+    value::Datum,
+};
+
+use super::run::Runner;
+
+impl Runner {
+    /// The rows of a view. It leaves out tables whose names fail `filter`; the caller applies the rest of it.
+    pub(super) async fn view_rows(
+        &mut self,
+        view: View,
+        filter: Option<&Expr>,
+        context: &Context<'_>,
+    ) -> Result<Vec<Vec<Datum>>, SqlError> {
+        let identity = &self.session.identity;
+        match view {
+            _ if view.is_empty() => return Ok(Vec::new()),
+            View::Processlist => return Ok(self.thread.server.connections.told(identity, true)),
+            View::UserPrivileges => return Ok(privileges::user_rows(identity)),
+            View::SchemaPrivileges => return Ok(privileges::schema_rows(identity)),
+            _ => {}
+        }
+        let is_wanted = view.name_filter(filter, context);
+        let mut catalog = Catalog { databases: Vec::new(), tables: self.permitted_tables() };
+        catalog.tables.retain(|(name, _)| is_wanted(name));
+        if matches!(view, View::Schemata | View::Tables) {
+            catalog.databases = self.databases().await?;
+        }
+        let tables = catalog.tables.iter().map(|(_, schema)| &**schema).filter(|_| view == View::Tables);
+        let counters = self.thread.server.counters.next_ids(self.handle(), tables).await?;
+        let mut rows = view.rows_with_counters(&catalog, &counters);
+        rows.extend(self.rows_about_views(view, &is_wanted).await?);
+        if view == View::Columns {
+            rows.extend(View::own_column_rows(self.session.permit(OWN_DATABASE).is_ok(), &is_wanted));
+        }
+        Ok(rows)
+    }
+}

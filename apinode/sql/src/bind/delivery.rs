@@ -1,0 +1,120 @@
+//! Queries whose rows are not simply sent: SQL_CALC_FOUND_ROWS, SELECT … INTO, and SET with subqueries.
+
+use sqlparser::ast;
+
+use super::{Binder, From, Output, Select, Setting, Statement, names::Names, subquery::Frame};
+use crate::{
+    collation::Coercibility,
+    error::{SqlError, codes},
+    expression::Expr,
+    parse::Syntax,
+};
+
+/// What becomes of the rows of a statement's outermost query.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub enum Delivery {
+    /// They are sent to the client.
+    #[default]
+    Send,
+    /// SQL_CALC_FOUND_ROWS: the query runs without its LIMIT clause, which only selects the rows that are sent.
+    CountAll {
+        /// The most rows to send.
+        limit: Option<Expr>,
+        /// The rows to skip first.
+        offset: Option<Expr>,
+    },
+    /// There must be at most one row, which the expressions of these settings read.
+    Assign(Vec<Setting>),
+}
+
+impl Binder<'_> {
+    /// Binds a query that is a statement.
+    pub(super) fn select_statement(&self, query: &ast::Query) -> Result<Statement, SqlError> {
+        let mut select = self.query(query, None)?;
+        if !self.parsed.into.is_empty() {
+            select.delivery = Delivery::Assign(self.variables_of(&select)?);
+        } else if first_select(query).is_some_and(counts_all) {
+            select.delivery = Delivery::CountAll { limit: select.limit.take(), offset: select.offset.take() };
+        }
+        Ok(Statement::Select(Box::new(select)))
+    }
+
+    fn variables_of(&self, select: &Select) -> Result<Vec<Setting>, SqlError> {
+        if self.parsed.into.len() != select.output.len() {
+            let text = "The used SELECT statements have a different number of columns";
+            return Err(SqlError::new(codes::UNION_COLUMNS, text));
+        }
+        let assign = |(index, (name, output)): (usize, (&String, &Output))| {
+            Setting::User(name.clone(), variable_value(Expr::Column(index, output.expr.bound_type())))
+        };
+        Ok(self.parsed.into.iter().zip(&select.output).enumerate().map(assign).collect())
+    }
+
+    /// Refuses SQL_CALC_FOUND_ROWS anywhere but in the first SELECT of a statement that returns rows.
+    pub(super) fn check_found_rows(&self, select: &ast::Select) -> Result<(), SqlError> {
+        if !counts_all(select) {
+            return Ok(());
+        }
+        let Syntax::Tree(statement) = &self.parsed.statement else { return Err(misplaced_found_rows()) };
+        let statement =
+            if let ast::Statement::Explain { statement, .. } = &**statement { statement } else { statement };
+        match &**statement {
+            ast::Statement::Query(query)
+                if first_select(query).is_some_and(|first| std::ptr::eq(first, select)) =>
+            {
+                super::refuse([(!self.parsed.into.is_empty(), "SQL_CALC_FOUND_ROWS with INTO")])
+            }
+            _ => Err(misplaced_found_rows()),
+        }
+    }
+
+    /// Binds SET. If its values have subqueries, they become the select list of a query.
+    pub(super) fn set_statement(&self, set: &ast::Set) -> Result<Statement, SqlError> {
+        let (from, frame) = (From::default(), Frame::default());
+        frame.width.set(Some(0));
+        let mut settings = self.set(set, &Names { frame: Some(&frame), ..Names::of(&from, "field list") })?;
+        let (given, applied) = (frame.given.take(), frame.applied.take());
+        if given.is_empty() && applied.is_empty() {
+            return Ok(Statement::Set(settings));
+        }
+        let mut output = Vec::new();
+        for setting in &mut settings {
+            if let Setting::User(name, value) | Setting::Variable(name, Some(value)) = setting {
+                let expr = std::mem::replace(value, Expr::Column(output.len(), value.bound_type()));
+                output.push(Output {
+                    name: name.clone(),
+                    expr,
+                    column: None,
+                    coercibility: Coercibility::Coercible,
+                });
+            }
+        }
+        let delivery = Delivery::Assign(settings);
+        Ok(Statement::Select(Box::new(Select { given, applied, output, delivery, ..Select::of(from) })))
+    }
+}
+
+/// A value as a user variable holds it: a date or time becomes a string.
+pub(super) fn variable_value(value: Expr) -> Expr {
+    if value.bound_type().is_date_or_time() { value.into_string() } else { value }
+}
+
+fn counts_all(select: &ast::Select) -> bool {
+    select.select_modifiers.as_ref().is_some_and(|modifiers| modifiers.sql_calc_found_rows)
+}
+
+fn first_select(query: &ast::Query) -> Option<&ast::Select> {
+    let mut body = &query.body;
+    loop {
+        body = match &**body {
+            ast::SetExpr::Select(select) => return Some(select),
+            ast::SetExpr::Query(inner) => &inner.body,
+            ast::SetExpr::SetOperation { left, .. } => left,
+            _ => return None,
+        };
+    }
+}
+
+fn misplaced_found_rows() -> SqlError {
+    SqlError::new(codes::MISPLACED_OPTION, "Incorrect usage/placement of 'SQL_CALC_FOUND_ROWS'")
+}

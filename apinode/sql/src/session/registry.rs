@@ -1,0 +1,184 @@
+//! The system variables that have no field in [`Session`](super::Session): their defaults, and the values that they accept.
+
+use super::{PACKET_MAX, VERSION};
+use crate::{
+    error::{SqlError, codes},
+    expression::WARNINGS_MAX,
+    value::Datum,
+};
+
+/// How a variable may be set.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Settable {
+    /// Not at all.
+    No,
+    /// To what it is: what another value would change is not supported.
+    Same,
+    /// To ON or OFF.
+    Switch,
+    /// To an integer, which is moved into this range with a warning.
+    Range(u64, u64),
+    /// To anything, with a warning that it keeps its value. Dump tools set these, and no row depends on them.
+    Inert,
+    /// To one of these words.
+    Words(&'static [&'static str]),
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Initial {
+    Text(&'static str),
+    Number(i64),
+    /// ON or OFF.
+    Flag(bool),
+    Unlimited,
+    Null,
+}
+
+impl Initial {
+    pub fn value(self) -> Datum {
+        match self {
+            Text(text) => text.into(),
+            Number(number) => Datum::Int(number),
+            Flag(flag) => flag.into(),
+            Unlimited => Datum::UInt(u64::MAX),
+            Null => Datum::Null,
+        }
+    }
+}
+
+use Initial::{Flag, Null, Number, Text, Unlimited};
+use Settable::{Inert, No, Range, Same, Switch, Words};
+
+/// The longest timeout and the defaults, in seconds.
+pub(super) const YEAR: u64 = 31_536_000;
+pub(super) const WAIT_TIMEOUT: u64 = 28_800;
+pub(super) const READ_TIMEOUT: u64 = 30;
+pub(super) const WRITE_TIMEOUT: u64 = 60;
+/// The defaults of `cte_max_recursion_depth` and `group_concat_max_len`.
+pub(super) const RECURSION_DEPTH: u64 = 1000;
+pub(super) const GROUP_CONCAT_BYTES: u64 = 1024;
+
+/// By name, ascending.
+pub(super) const VARIABLES: &[(&str, Initial, Settable)] = &[
+    ("auto_increment_increment", Number(1), Same),
+    ("auto_increment_offset", Number(1), Same),
+    // Rows go to temporary files when they exceed `query_memory`.
+    ("big_tables", Flag(false), Switch),
+    ("binlog_format", Text("ROW"), Same),
+    ("binlog_row_image", Text("FULL"), Same),
+    ("character_set_database", Text("utf8mb4"), Same),
+    ("character_set_filesystem", Text("binary"), Same),
+    ("character_set_server", Text("utf8mb4"), Same),
+    ("character_set_system", Text("utf8mb3"), No),
+    ("collation_database", Text("utf8mb4_0900_ai_ci"), Same),
+    ("collation_server", Text("utf8mb4_0900_ai_ci"), Same),
+    ("completion_type", Text("NO_CHAIN"), Same),
+    ("connect_timeout", Number(10), No),
+    ("cte_max_recursion_depth", Number(RECURSION_DEPTH as i64), Range(0, u32::MAX as u64)),
+    ("default_collation_for_utf8mb4", Text("utf8mb4_0900_ai_ci"), Same),
+    ("default_storage_engine", Text("twofold"), Same),
+    ("default_tmp_storage_engine", Text("twofold"), Same),
+    ("div_precision_increment", Number(4), Same),
+    ("enforce_gtid_consistency", Text("OFF"), No),
+    ("event_scheduler", Text("OFF"), No),
+    ("explicit_defaults_for_timestamp", Flag(true), Same),
+    // There are no foreign keys to check.
+    ("foreign_key_checks", Flag(true), Switch),
+    ("general_log", Flag(false), No),
+    ("group_concat_max_len", Number(GROUP_CONCAT_BYTES as i64), Range(4, u64::MAX)),
+    ("gtid_executed", Text(""), No),
+    ("gtid_mode", Text("OFF"), No),
+    ("gtid_purged", Text(""), No),
+    ("have_query_cache", Text("NO"), No),
+    // An upper bound on staleness; statistics are never cached.
+    ("information_schema_stats_expiry", Number(86400), Range(0, YEAR)),
+    ("init_connect", Text(""), Same),
+    ("innodb_default_row_format", Text("dynamic"), No),
+    ("innodb_file_per_table", Flag(true), No),
+    ("innodb_lock_wait_timeout", Number(50), Same),
+    ("innodb_read_only", Flag(false), No),
+    ("innodb_stats_auto_recalc", Flag(false), No),
+    ("innodb_strict_mode", Flag(true), Same),
+    // As in MySQL, only the global value matters: it is an interactive client's first `wait_timeout`.
+    ("interactive_timeout", Number(WAIT_TIMEOUT as i64), Range(1, YEAR)),
+    ("join_buffer_size", Number(262144), Inert),
+    ("lc_messages", Text("en_US"), Same),
+    ("license", Text("Apache-2.0"), No),
+    ("local_infile", Flag(true), No),
+    // It limits waits for metadata locks, which do not exist.
+    ("lock_wait_timeout", Number(YEAR as i64), Range(1, YEAR)),
+    ("log_bin", Flag(false), No),
+    ("long_query_time", Number(10), Inert),
+    ("low_priority_updates", Flag(false), Same),
+    ("lower_case_file_system", Flag(false), No),
+    ("lower_case_table_names", Number(0), No),
+    ("max_allowed_packet", Number(PACKET_MAX as i64), Same),
+    ("max_error_count", Number(WARNINGS_MAX as i64), Same),
+    ("max_execution_time", Number(0), Range(0, u32::MAX as u64)),
+    ("max_heap_table_size", Number(16777216), Inert),
+    ("max_join_size", Unlimited, Same),
+    ("max_prepared_stmt_count", Number(16_382), No),
+    ("net_buffer_length", Number(16384), Same),
+    ("net_read_timeout", Number(READ_TIMEOUT as i64), Range(1, YEAR)),
+    ("net_write_timeout", Number(WRITE_TIMEOUT as i64), Range(1, YEAR)),
+    ("offline_mode", Flag(false), No),
+    ("optimizer_switch", Text(""), Inert),
+    ("performance_schema", Flag(false), No),
+    ("profiling", Flag(false), Same),
+    ("protocol_version", Number(10), No),
+    ("query_cache_size", Number(0), Same),
+    ("query_cache_type", Text("OFF"), Same),
+    ("read_only", Flag(false), No),
+    // No statement reads or writes a file on the server.
+    ("secure_file_priv", Null, No),
+    ("server_id", Number(0), No),
+    ("session_track_gtids", Text("OFF"), Same),
+    ("session_track_schema", Flag(false), Same),
+    ("session_track_state_change", Flag(false), Same),
+    ("session_track_system_variables", Text(""), Same),
+    ("session_track_transaction_info", Text("OFF"), Same),
+    // There are no secondary engines and no generated primary keys.
+    ("show_create_table_skip_secondary_engine", Flag(false), Switch),
+    ("show_gipk_in_create_table_and_information_schema", Flag(true), Switch),
+    ("skip_name_resolve", Flag(true), No),
+    ("skip_networking", Flag(false), No),
+    ("slow_query_log", Flag(false), No),
+    ("sort_buffer_size", Number(262144), Inert),
+    ("sql_auto_is_null", Flag(false), Same),
+    ("sql_big_selects", Flag(true), Same),
+    ("sql_buffer_result", Flag(false), Same),
+    ("sql_generate_invisible_primary_key", Flag(false), Same),
+    // There is no binary log.
+    ("sql_log_bin", Flag(true), Switch),
+    // There is no general log.
+    ("sql_log_off", Flag(false), Switch),
+    ("sql_notes", Flag(true), Switch),
+    ("sql_quote_show_create", Flag(true), Inert),
+    ("sql_require_primary_key", Flag(true), Same),
+    ("sql_safe_updates", Flag(false), Same),
+    ("sql_select_limit", Unlimited, Range(0, u64::MAX)),
+    ("sql_warnings", Flag(false), Inert),
+    ("super_read_only", Flag(false), No),
+    ("system_time_zone", Text("UTC"), No),
+    // It renames terms of replication, which no result contains.
+    ("terminology_use_previous", Text("NONE"), Words(&["none", "before_8_0_26", "before_8_2_0"])),
+    ("time_zone", Text("SYSTEM"), Same),
+    ("tmp_table_size", Number(16777216), Inert),
+    // These two permit a shortcut and do not require it.
+    ("transaction_allow_batching", Flag(false), Switch),
+    ("unique_checks", Flag(true), Switch),
+    ("version", Text(VERSION), No),
+    ("version_comment", Text("Twofold"), No),
+    ("version_compile_machine", Text("x86_64"), No),
+    ("version_compile_os", Text("Linux"), No),
+    ("wait_timeout", Number(WAIT_TIMEOUT as i64), Range(1, YEAR)),
+    ("warning_count", Number(0), No),
+    ("windowing_use_high_precision", Flag(true), Same),
+];
+
+pub(super) fn known(name: &str) -> Result<(&'static str, Initial, Settable), SqlError> {
+    let found = VARIABLES.binary_search_by_key(&name, |(known, ..)| known);
+    found
+        .map(|index| VARIABLES[index])
+        .map_err(|_| SqlError::new(codes::UNKNOWN_VARIABLE, format!("Unknown system variable '{name}'")))
+}

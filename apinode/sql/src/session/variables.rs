@@ -1,0 +1,316 @@
+//! Reads and sets system variables.
+
+use std::time::Duration;
+
+use twofold_cluster_client::request::Durability;
+
+use super::{
+    Charsets, Isolation, QUERY_MEMORY, QUERY_MEMORY_MAX, Session,
+    registry::{
+        Initial,
+        Settable::{Inert, No, Range, Same, Switch, Words},
+        VARIABLES, known,
+    },
+};
+use crate::{
+    budget::STATEMENT_MIN,
+    charset::{Charset, Encoding},
+    collation,
+    error::{Code, SqlError, codes},
+    expression::{Context, Level},
+    parse::rewrite,
+    sql_mode::SqlMode,
+    value::Datum,
+};
+
+const REPEATABLE_READ: &str = "repeatable_read";
+const LOCK_WAIT_TIMEOUT: &str = "innodb_lock_wait_timeout";
+/// Its highest value in seconds, which is 49 days.
+const LOCK_WAIT_TIMEOUT_MAX: u64 = u32::MAX as u64 / 1000;
+
+impl Session {
+    /// The value of a variable of the system.
+    ///
+    /// # Errors
+    /// 1193 if there is no such variable.
+    pub fn variable(&self, name: &str) -> Result<Datum, SqlError> {
+        let name = name.to_lowercase();
+        let name = match name.split_once('.') {
+            // SET GLOBAL changes nothing, so global values are the defaults.
+            Some(("global", name)) if !name.contains('.') => {
+                return Session { connection: 0, ..self.with_defaults() }.variable(name);
+            }
+            Some(("session" | "local", name)) => name,
+            _ => &name,
+        };
+        Ok(match name {
+            "character_set_client" => self.charsets.client.name().into(),
+            "character_set_connection" => self.charsets.connection.charset.name().into(),
+            "character_set_results" => {
+                self.charsets.results.map_or(Datum::Null, |results| results.charset.name().into())
+            }
+            "collation_connection" => self.charsets.connection.name.into(),
+            "character_set_database" => collation::charset(self.database_collation).name.into(),
+            "collation_database" => collation::name(self.database_collation).into(),
+            "autocommit" => self.autocommit.into(),
+            QUERY_MEMORY => Datum::UInt(self.query_memory() as u64),
+            REPEATABLE_READ if self.is_repeatable_read_snapshot() => "SNAPSHOT".into(),
+            REPEATABLE_READ => "SERIALIZABLE".into(),
+            LOCK_WAIT_TIMEOUT if let Some(cluster) = self.cluster => {
+                let timeout = self.lock_wait_timeout.unwrap_or(cluster.lock_wait_timeout);
+                Datum::Int(timeout.as_millis().div_ceil(1000) as i64)
+            }
+            "transaction_isolation" | "tx_isolation" => self.isolation.name().into(),
+            "transaction_read_only" | "tx_read_only" => self.read_only.into(),
+            "durability" => match self.durability {
+                Durability::Memory => "MEMORY".into(),
+                Durability::Disk => "DISK".into(),
+            },
+            "last_insert_id" | "identity" => Datum::UInt(self.last_insert_id),
+            "pseudo_thread_id" => Datum::UInt(self.connection.into()),
+            "warning_count" => Datum::UInt(self.warnings.count as u64),
+            "error_count" => Datum::UInt(
+                self.warnings.kept.iter().filter(|(level, _)| *level == Level::Error).count() as u64,
+            ),
+            "sql_mode" => Datum::Text(self.sql_mode.to_string()),
+            _ if let Some((_, value)) = self.node_variables.iter().find(|(known, _)| *known == name) => {
+                value.clone()
+            }
+            _ => {
+                let (known, default, _) = known(name)?;
+                self.variables.get(known).map_or_else(|| default.value(), Datum::clone)
+            }
+        })
+    }
+
+    /// All that have a name like that of SHOW VARIABLES, ascending.
+    pub fn variables(&self) -> Vec<(&'static str, Datum)> {
+        let own = [
+            "autocommit",
+            "character_set_client",
+            "character_set_connection",
+            "character_set_results",
+            "collation_connection",
+            "durability",
+            QUERY_MEMORY,
+            REPEATABLE_READ,
+            "sql_mode",
+            "transaction_isolation",
+            "transaction_read_only",
+        ];
+        let mut names: Vec<&str> = VARIABLES.iter().map(|(name, ..)| *name).chain(own).collect();
+        names.extend(self.node_variables.iter().map(|(name, _)| *name));
+        names.sort_unstable();
+        names.into_iter().filter_map(|name| Some((name, self.variable(name).ok()?))).collect()
+    }
+
+    /// The rows of SHOW VARIABLES: names and values as text.
+    pub fn shown_variables(&self) -> Vec<(&'static str, String)> {
+        let shown = |(name, value): (&'static str, Datum)| {
+            let is_flag = matches!(name, "autocommit" | "require_secure_transport" | "transaction_read_only")
+                || matches!(known(name), Ok((_, Initial::Flag(_), _)));
+            match value {
+                Datum::Null => (name, String::new()),
+                _ if is_flag => (name, if value == Datum::Int(1) { "ON" } else { "OFF" }.to_owned()),
+                _ => (name, value.text()),
+            }
+        };
+        self.variables().into_iter().map(shown).collect()
+    }
+
+    /// Sets a variable of the session; `None`: to its default. What has no effect is warned of.
+    ///
+    /// # Errors
+    /// 1193 for one that there is not, 1238 for one that cannot be set, 1231 for a value that makes no sense, 1235 for one that
+    /// is not supported.
+    pub fn set(&mut self, name: &str, value: Option<&Datum>, context: &Context<'_>) -> Result<(), SqlError> {
+        let name = name.to_lowercase();
+        let wrong = |value: &Datum| {
+            let text = format!("Variable '{name}' can't be set to the value of '{}'", value.text());
+            SqlError::new(codes::WRONG_VARIABLE_VALUE, text)
+        };
+        let flag = |value: Option<&Datum>, default: bool| match value {
+            None => Ok(default),
+            Some(value) => switch(value).ok_or_else(|| wrong(value)),
+        };
+        let encoding = |session: &Session| match value {
+            None => Ok(Encoding::default()),
+            Some(null @ Datum::Null) => Err(wrong(null)),
+            Some(value) if name == "collation_connection" => {
+                session.usable(Encoding::from_name(&value.text())?)
+            }
+            Some(value) => session.usable(Charset::from_name(&value.text())?.into()),
+        };
+        match name.as_str() {
+            // Dumps set global variables to the values that they have here.
+            _ if name.starts_with("global.") => {
+                let current = self.variable(&name)?;
+                if !self.identity.grants.all || value.is_some_and(|value| !is_same(&current, value)) {
+                    return Err(SqlError::not_supported("SET GLOBAL"));
+                }
+            }
+            "autocommit" => self.autocommit = flag(value, true)?,
+            "time_zone" if value == Some(&Datum::Null) => return Err(wrong(&Datum::Null)),
+            "time_zone" => self.set_time_zone(value.unwrap_or(&"SYSTEM".into()))?,
+            QUERY_MEMORY => self.set_query_memory(value, context)?,
+            "character_set_client" => self.charsets.client = encoding(self)?.charset,
+            "character_set_connection" | "collation_connection" => self.charsets.connection = encoding(self)?,
+            "character_set_results"
+                if value.is_some_and(|value| value.text().eq_ignore_ascii_case("null")) =>
+            {
+                self.charsets.results = None
+            }
+            "character_set_results" => self.charsets.results = Some(encoding(self)?),
+            rewrite::CHARACTER_SET => {
+                self.charsets = Charsets { connection: Encoding::default(), ..encoding(self)?.into() }
+            }
+            "sql_mode" => self.set_sql_mode(value, context)?,
+            _ if self.node_variables.iter().any(|(known, _)| *known == name) => {
+                let text =
+                    format!("Variable '{name}' is a GLOBAL variable, which is set when the API node starts");
+                return Err(SqlError::new(codes::GLOBAL_VARIABLE, text));
+            }
+            "transaction_read_only" | "tx_read_only" => self.read_only = flag(value, false)?,
+            "durability" => {
+                let word = value.map_or("memory".into(), Datum::text);
+                self.durability = match word.to_lowercase().as_str() {
+                    "memory" => Durability::Memory,
+                    "disk" => Durability::Disk,
+                    _ => return Err(wrong(&Datum::Text(word))),
+                };
+            }
+            "transaction_isolation" | "tx_isolation" => {
+                let level = value.map_or("READ-COMMITTED".into(), Datum::text);
+                self.set_isolation(Isolation::from_name(&level).ok_or_else(|| wrong(&Datum::Text(level)))?);
+            }
+            REPEATABLE_READ => {
+                self.snapshot_repeatable_read = match value {
+                    None => self.cluster.map(|cluster| cluster.snapshot_repeatable_read),
+                    Some(value) => match value.text().to_lowercase().as_str() {
+                        "serializable" => Some(false),
+                        "snapshot" if self.cluster.is_some() => Some(true),
+                        "snapshot" => return Err(needs_version_6(&name, value)),
+                        _ => return Err(wrong(value)),
+                    },
+                };
+            }
+            LOCK_WAIT_TIMEOUT => {
+                self.lock_wait_timeout = match value {
+                    None => None,
+                    Some(value) if self.cluster.is_some() => {
+                        let seconds = clamped(&name, value, 1, LOCK_WAIT_TIMEOUT_MAX, context)?;
+                        seconds.to_i128().map(|seconds| Duration::from_secs(seconds as u64))
+                    }
+                    Some(value) if is_same(&self.variable(&name)?, value) => None,
+                    Some(value) => return Err(needs_version_6(&name, value)),
+                };
+            }
+            _ => {
+                let (known, _, settable) = known(&name)?;
+                let value = match (settable, value) {
+                    (No, _) => {
+                        let text = format!("Variable '{name}' is a read only variable");
+                        return Err(SqlError::new(codes::READ_ONLY_VARIABLE, text));
+                    }
+                    (_, None) => None,
+                    (Switch, _) => Some(flag(value, true)?.into()),
+                    (Range(least, most), Some(value)) => Some(clamped(known, value, least, most, context)?),
+                    (Words(words), Some(value)) if words.contains(&value.text().to_lowercase().as_str()) => {
+                        Some(value.clone())
+                    }
+                    (Same | Inert, Some(value)) if is_same(&self.variable(known)?, value) => None,
+                    (Inert, Some(_)) => {
+                        warn(
+                            context,
+                            codes::NOT_SUPPORTED,
+                            format!("{name} is not supported and keeps its value"),
+                        );
+                        None
+                    }
+                    (Words(_) | Same, Some(value)) => {
+                        return Err(SqlError::not_supported(format_args!("{name} = '{}'", value.text())));
+                    }
+                };
+                match value {
+                    Some(value) => self.variables.insert(known, value),
+                    None => self.variables.remove(known),
+                };
+            }
+        }
+        Ok(())
+    }
+
+    fn set_query_memory(&mut self, value: Option<&Datum>, context: &Context<'_>) -> Result<(), SqlError> {
+        let Some(value) = value else {
+            self.variables.remove(QUERY_MEMORY);
+            return Ok(());
+        };
+        let bytes = clamped(QUERY_MEMORY, value, STATEMENT_MIN as u64, QUERY_MEMORY_MAX as u64, context)?;
+        let most = self.node_query_memory;
+        if !self.identity.grants.all && bytes.to_i128() > Some(most as i128) {
+            let text =
+                format!("Access denied; you need ALL PRIVILEGES ON *.* to raise query_memory above {most}");
+            return Err(SqlError::new(codes::PRIVILEGE_NEEDED, text));
+        }
+        self.variables.insert(QUERY_MEMORY, bytes);
+        Ok(())
+    }
+
+    fn set_sql_mode(&mut self, value: Option<&Datum>, context: &Context<'_>) -> Result<(), SqlError> {
+        let dropped = |warning| context.warnings.borrow_mut().push(Level::Warning, warning);
+        self.sql_mode =
+            value.map_or(Ok(SqlMode::default()), |value| SqlMode::parse(&value.text(), dropped))?;
+        self.no_auto_value_on_zero = self.sql_mode.has(SqlMode::NO_AUTO_VALUE_ON_ZERO);
+        if !self.sql_mode.has(SqlMode::ONLY_FULL_GROUP_BY) && !self.is_grouping_lenient() {
+            warn(
+                context,
+                codes::NOT_SUPPORTED,
+                "ONLY_FULL_GROUP_BY stays in effect before cluster version 7".into(),
+            );
+        }
+        Ok(())
+    }
+}
+
+fn needs_version_6(name: &str, value: &Datum) -> SqlError {
+    SqlError::new(codes::NOT_SUPPORTED, format!("{name} = '{}' requires cluster version 6", value.text()))
+}
+
+fn warn(context: &Context<'_>, code: Code, text: String) {
+    context.warnings.borrow_mut().push(Level::Warning, SqlError::new(code, text));
+}
+
+fn is_same(current: &Datum, value: &Datum) -> bool {
+    switch(current).is_some() && switch(current) == switch(value)
+        || current.text().eq_ignore_ascii_case(&value.text())
+}
+
+/// The nearest value in the range of an integer variable.
+fn clamped(
+    name: &str,
+    value: &Datum,
+    least: u64,
+    most: u64,
+    context: &Context<'_>,
+) -> Result<Datum, SqlError> {
+    let Ok(wanted) = value.text().parse::<i128>() else {
+        return Err(SqlError::new(
+            codes::WRONG_VARIABLE_TYPE,
+            format!("Incorrect argument type to variable '{name}'"),
+        ));
+    };
+    let nearest = wanted.clamp(least.into(), most.into());
+    if nearest != wanted {
+        warn(context, codes::WRONG_VALUE, format!("Truncated incorrect {name} value: '{wanted}'"));
+    }
+    Ok(i64::try_from(nearest).map_or(Datum::UInt(nearest as u64), Datum::Int))
+}
+
+/// ON or OFF.
+fn switch(value: &Datum) -> Option<bool> {
+    match value.text().to_lowercase().as_str() {
+        "1" | "on" | "true" => Some(true),
+        "0" | "off" | "false" => Some(false),
+        _ => None,
+    }
+}
