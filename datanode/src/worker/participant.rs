@@ -241,7 +241,8 @@ impl Worker {
         partition: PartitionId,
     ) {
         let lacks = || {
-            let text = format!("node {} does not have all of the transaction's operations", self.own.node);
+            let text =
+                format!("node {} has lost its lease, or some of the transaction's operations", self.own.node);
             Error::new(ErrorCode::PrimaryChanged, text)
         };
         let error = self.refused.get(&transaction).map_or_else(lacks, |(_, error)| error.clone());

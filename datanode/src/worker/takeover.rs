@@ -646,12 +646,17 @@ impl Worker {
     /// The table is dropped. Who has locked rows of it and is not prepared loses all that it has: else the rest would be committed without
     /// them. Entries that go with their index alone are missed by nobody.
     fn fail_users_of(&mut self, table: TableId, known: &BTreeSet<TableId>) {
-        let is_of = |schema: &&Arc<Schema>| schema.indexes.iter().any(|index| index.entries == Some(table));
+        let is_of = |schema: &&Arc<Schema>| {
+            schema.parts() == Some(table) || schema.indexes.iter().any(|index| index.entries == Some(table))
+        };
         let owner = self.schemas.values().find(is_of).unwrap_or(&self.schemas[&table]);
         if known.contains(&owner.id) {
             return;
         }
-        let text = format!("table `{}`, in which the transaction has locked rows, was dropped", owner.name);
+        let text = format!(
+            "table `{}`, in which the transaction has locked rows, was dropped or truncated",
+            owner.name
+        );
         let mut users: Vec<(u32, PartitionId)> = self.ranges.of_table(table).collect();
         for (slot, local) in self.locals.iter() {
             let has_table =

@@ -22,7 +22,7 @@ pub(super) fn check_length(bytes: usize) -> Result<(), SqlError> {
     if bytes <= STRING_MAX {
         return Ok(());
     }
-    let text = format!("Result of a string function is longer than max_allowed_packet ({STRING_MAX})");
+    let text = format!("Result of a string function is longer than {STRING_MAX} bytes");
     Err(SqlError::new(codes::OUT_OF_SORT_MEMORY, text))
 }
 

@@ -132,6 +132,11 @@ impl Runner {
             if !self.again(&mut attempt, &statement, &result, output).await {
                 let result = match result {
                     Err(Stop::Failed(error))
+                        if in_transaction && self.is_rolled_back_by(&statement, &error) =>
+                    {
+                        Err(self.explain_rollback(error).into())
+                    }
+                    Err(Stop::Failed(error))
                         if error.code == codes::NO_SUCH_TABLE && uses_rows(&statement) =>
                     {
                         Err(Box::pin(self.explain_missing(&mut source, parameters, error)).await.into())
@@ -237,6 +242,23 @@ impl Runner {
         attempt.version = self.version();
         // Binding again would forget a KILL QUERY that came meanwhile.
         self.presence.check().is_ok() && output.rewind()
+    }
+
+    /// Whether a schema change has cost the session its transaction.
+    fn is_rolled_back_by(&self, statement: &Statement, error: &SqlError) -> bool {
+        [codes::TABLE_CHANGED, codes::NO_SUCH_TABLE].contains(&error.code)
+            && error.failure.is_some()
+            && (uses_rows(statement) || matches!(statement, Statement::Transaction(_)))
+            && self.open.as_ref().is_none_or(|open| open.has_ended())
+    }
+
+    /// Applications expect to lose their transaction only with error 1213. After any other, they would go on without it.
+    fn explain_rollback(&mut self, error: SqlError) -> SqlError {
+        let cause = error.failure.as_ref().map_or("", |failure| &failure.error.text);
+        let text = format!("The transaction was rolled back: {cause}; try restarting transaction");
+        let error = SqlError { failure: error.failure.clone(), ..SqlError::new(codes::DEADLOCK, text) };
+        self.session.warnings = error_warnings(&error);
+        error
     }
 
     /// The error of a statement that cannot be repeated after a data node has refused one of its table IDs. If all its

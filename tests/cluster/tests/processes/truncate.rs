@@ -61,12 +61,19 @@ fn concurrent_work_neither_fails_nor_loses_later_writes() {
         }
 
         // A transaction that has written to the table commits nothing.
-        for statement in ["BEGIN", "INSERT INTO other VALUES (1)", "INSERT INTO t VALUES (3, 3, 3)"] {
-            b.done(statement).await;
+        for next in ["COMMIT", "INSERT INTO other VALUES (2)"] {
+            for statement in ["BEGIN", "INSERT INTO other VALUES (1)", "INSERT INTO t VALUES (3, 3, 3)"] {
+                b.done(statement).await;
+            }
+            a.done("TRUNCATE t").await;
+            let failed = b.query(next).await.and(b.query("COMMIT").await);
+            assert_eq!(
+                failed,
+                Err(1213),
+                "only this error tells an application that its transaction is gone"
+            );
+            assert_eq!(b.done("SELECT COUNT(*) FROM other").await, "0");
         }
-        a.done("TRUNCATE t").await;
-        assert_eq!(b.query("COMMIT").await, Err(1412));
-        assert_eq!(b.done("SELECT COUNT(*) FROM other").await, "0");
         b.done("INSERT INTO t VALUES (4, 4, 4)").await;
         client.close().await;
     });
