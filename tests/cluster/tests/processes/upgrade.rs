@@ -148,6 +148,16 @@ fn truncated_tables_and_settings_of_cluster_version_6_are_kept() {
     assert_eq!(rows, read(fixture("version-6", "expected-transactions.txt")));
 }
 
+#[test]
+fn large_values_and_collations_of_cluster_version_7_are_kept() {
+    let cluster = open("version-7");
+    assert_eq!(versions(&cluster), [7, NEWEST]);
+    check(&cluster, "version-7");
+    let read = |path| fs::read_to_string(path).unwrap();
+    let rows = sql(&cluster, &read(fixture("sql", "check-large.sql")));
+    assert_eq!(rows, read(fixture("version-7", "expected-large.txt")));
+}
+
 fn contents(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     match fs::read_dir(path) {
         Ok(entries) => entries.flat_map(|entry| contents(&entry.unwrap().path())).collect(),
