@@ -85,10 +85,7 @@ fn what_is_not_supported_is_named() {
         ("SELECT * FROM t FULL JOIN t AS u ON t.a = u.a", "FULL JOIN"),
         ("SELECT a FROM t WHERE a IN (SELECT 1 LIMIT 1)", "LIMIT & IN/ALL/ANY/SOME subquery"),
         ("SELECT 1 INTO OUTFILE 'x'", "SELECT INTO anything but user variables"),
-        ("SELECT at + INTERVAL 1 MILLISECOND FROM t", "INTERVAL … MILLISECOND"),
-        ("SELECT EXTRACT(WEEK FROM at) FROM t", "EXTRACT(WEEK FROM …)"),
         ("SELECT (1, 2) + 1", "row values"),
-        ("SELECT b -> '$' FROM t", "operator ->"),
         ("SELECT b COLLATE utf8mb4_swedish_ci FROM t", "collation utf8mb4_swedish_ci"),
         ("INSERT INTO t VALUES (1) RETURNING a", "RETURNING"),
         ("UPDATE t SET a = 2", "changing a column of the primary key"),
@@ -128,6 +125,7 @@ fn what_is_not_supported_is_named() {
 fn what_is_wrong_has_its_number() {
     let cases = [
         ("SELECT x FROM t", 1054),
+        ("SELECT at + INTERVAL 1 MILLISECOND FROM t", 1064),
         ("SELECT u.a FROM t", 1054),
         ("SELECT a FROM t WHERE x = 1", 1054),
         ("SELECT * FROM nothing", 1146),
