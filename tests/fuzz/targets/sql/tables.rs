@@ -86,7 +86,11 @@ impl Tables {
 
 impl Backend for Tables {
     fn cluster(&self) -> ClusterState {
-        ClusterState { partitions: 4, has_query_scans: true, version: twofold_proto::format::ClusterVersion::NEWEST }
+        ClusterState {
+            partitions: 4,
+            has_query_scans: true,
+            version: twofold_proto::format::ClusterVersion::NEWEST,
+        }
     }
 
     fn transaction(&self) -> Option<Transaction<'_>> {
