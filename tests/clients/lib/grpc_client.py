@@ -16,7 +16,7 @@ import twofold_pb2 as tf
 import twofold_pb2_grpc
 
 # As large as answers to the largest requests.
-LIMITS = [("grpc.max_receive_message_length", 64 << 20), ("grpc.max_send_message_length", 64 << 20)]
+LIMITS = [("grpc.max_receive_message_length", 96 << 20), ("grpc.max_send_message_length", 96 << 20)]
 CHANNEL = grpc.insecure_channel(f"127.0.0.1:{os.environ['GRPC_PORT']}", options=LIMITS)
 API = twofold_pb2_grpc.TwofoldStub(CHANNEL)
 PATIENCE = 60
@@ -396,7 +396,7 @@ def wrong_requests(table):
     refused(lambda: execute(*many), wrong, "TF-1004")
     # More bytes than a message may have: said before it is read.
     huge = insert(table, "bob", 1)
-    huge.insert.row["note"].CopyFrom(text("x" * (63 << 20)))
+    huge.insert.row["note"].CopyFrom(text("x" * (89 << 20)))
     error = suite.raises(grpc.RpcError, lambda: execute(huge))
     assert error.code() in (grpc.StatusCode.OUT_OF_RANGE, grpc.StatusCode.RESOURCE_EXHAUSTED), error
     bad_table = tf.TableDefinition(
