@@ -353,7 +353,8 @@ impl Client {
         std::mem::take(&mut self.transactions.get_mut(&handle).expect("it has a statement").queue)
     }
 
-    /// Hands a statement with large values to a job. That begins the transaction anew if no coordinator knows it yet.
+    /// Runs a statement with large values as a job. If no statement has reached a coordinator yet, the job begins the
+    /// transaction, with the same isolation level and timestamp.
     fn start_large_statement(&mut self, token: u64, terms: Terms, statement: request::Statement) {
         let later = self.take_queue(statement.handle);
         let Interactive { token: known, serializable, timestamp, .. } = self.transactions[&statement.handle];

@@ -95,7 +95,7 @@ fn is_ordinary(schema: Option<&Schema>, operation: &OperationRef<'_>) -> bool {
         && operation.key.len() + operation.body.len() <= ROW_BYTES_MAX
 }
 
-fn encoded(operations: &[OperationRef<'_>]) -> Operations {
+pub(super) fn encode_borrowed(operations: &[OperationRef<'_>]) -> Operations {
     let mut bytes = Vec::new();
     operations.iter().for_each(|operation| operation.encode(&mut bytes));
     Operations { bytes, count: operations.len() as u16 }
@@ -156,7 +156,7 @@ impl Job {
     async fn read_alone(&mut self, operation: &OperationRef<'_>) -> Result<Vec<u8>, Failure> {
         let via =
             Via::Direct(if let Within::Snapshot(_) = self.within { self.within } else { Within::Nothing });
-        let stored = self.read_stored(std::slice::from_ref(operation), via).await?.remove(0);
+        let stored = self.read_one(operation, via).await?;
         Ok(self.complete(operation, stored, via).await?.0)
     }
 
@@ -166,8 +166,7 @@ impl Job {
         self.transaction = Transaction { handle: self.port.id, begin, number: 1, ..Transaction::default() };
         for attempt in 1.. {
             let written = async {
-                let stored =
-                    self.read_stored(std::slice::from_ref(operation), Via::Transaction).await?.remove(0);
+                let stored = self.read_one(operation, Via::Transaction).await?;
                 let (result, refusal) = self.complete(operation, stored, Via::Transaction).await?;
                 let end = if refusal.is_some() { End::Rollback } else { End::Commit };
                 self.send(Operations::default(), end, Within::Nothing).await.map(|_| result)
@@ -201,7 +200,7 @@ impl Job {
                     **is_ordinary && bytes <= RUN_BYTES
                 };
                 let run = &operations[start..][..rest.take_while(fits).count()];
-                let done = self.send(encoded(run), End::Stay, self.within).await.map_err(place)?;
+                let done = self.send(encode_borrowed(run), End::Stay, self.within).await.map_err(place)?;
                 for (offset, result) in done.iter().enumerate() {
                     results.set(start + offset, result.map_err(Failure::clone)?);
                 }

@@ -20,7 +20,7 @@ use twofold_proto::{
     wire::{Malformed, Reader},
 };
 
-use super::job::{Job, Via, unexpected};
+use super::job::{Job, Via, encode_borrowed, unexpected};
 use crate::{
     client::calls::Within,
     request::{Answer, End, Failure, Operations, Request},
@@ -212,6 +212,15 @@ impl Job {
         results.iter().map(|result| Ok(Stored::parse(result.map_err(Failure::clone)?)?)).collect()
     }
 
+    /// Like [`Job::read_stored`], for a single operation.
+    pub async fn read_one(
+        &mut self,
+        operation: &OperationRef<'_>,
+        via: Via,
+    ) -> Result<Option<Stored>, Failure> {
+        Ok(self.read_stored(std::slice::from_ref(operation), via).await?.remove(0))
+    }
+
     /// Runs an operation whose row [`Job::read_stored`] has read.
     pub async fn complete(
         &mut self,
@@ -247,7 +256,7 @@ impl Job {
         let read = async {
             let number = self.port.with(move |client| client.snapshots.number(handle)).await?;
             let via = Via::Direct(Within::Snapshot(number));
-            let stored = self.read_stored(std::slice::from_ref(operation), via).await?.remove(0);
+            let stored = self.read_one(operation, via).await?;
             self.try_complete(operation, stored, via).await
         };
         let completed = read.await;
@@ -301,11 +310,10 @@ impl Job {
                 OperationKind::Write
             }
         };
-        let (mut encoded, mut bytes) = (Vec::new(), Vec::new());
-        write.encode(&mut encoded);
-        OperationRef { kind, schema_version: schema.version, body: &encoded, ..*operation }
-            .encode(&mut bytes);
-        match self.send(Operations { bytes, count: 1 }, End::Stay, self.within).await {
+        let mut body = Vec::new();
+        write.encode(&mut body);
+        let write = OperationRef { kind, schema_version: schema.version, body: &body, ..*operation };
+        match self.send(encode_borrowed(&[write]), End::Stay, self.within).await {
             Ok(_) => Ok(Some((result, None))),
             // A data node cannot add columns to a row with references.
             Err(failure)
