@@ -13,6 +13,7 @@ use twofold_proto::{
         CatalogChange, QueryConf, QueryReq, QueryTarget, Report, Status, Subject, TransactionState,
         WhenLocked,
     },
+    operation::Operation,
     partition_set::PartitionSet,
     placement::KeyHash,
     time::Duration,
@@ -26,6 +27,18 @@ pub struct Operations {
     pub bytes: Vec<u8>,
     /// How many they are.
     pub count: u16,
+}
+
+impl Operations {
+    /// Encodes operations in the given order.
+    pub fn encode(operations: impl IntoIterator<Item = impl std::borrow::Borrow<Operation>>) -> Operations {
+        let mut encoded = Operations::default();
+        for operation in operations {
+            operation.borrow().encode(&mut encoded.bytes);
+            encoded.count += 1;
+        }
+        encoded
+    }
 }
 
 /// Which commits count as answered.

@@ -8,7 +8,7 @@ use std::{
 
 use twofold_apinode::{
     query::Query,
-    request::{End, Failure, Results},
+    request::{End, Failure, Operations, Results},
     sql::{
         bind::Statement,
         budget::KeptRows,
@@ -35,7 +35,6 @@ use super::{
     SpillFile, Stop, counters,
     output::Output,
     run::{Outcome, Runner, uses_tables},
-    transaction::encoded,
 };
 
 /// How long a statement runs before it lets the other connections of its thread have a turn.
@@ -157,9 +156,9 @@ impl Backend for Runner {
                 (None, Some(open)) => {
                     open.stay(&self.thread.handle).await?;
                     // A transaction may hold locks, so it does not wait for admission.
-                    handle.execute_admitted(encoded(operations), options, Ok(None)).await
+                    handle.execute_admitted(Operations::encode(operations), options, Ok(None)).await
                 }
-                (None, None) => handle.execute(encoded(operations), options).await,
+                (None, None) => handle.execute(Operations::encode(operations), options).await,
             };
             Ok(results)
         })

@@ -9,7 +9,7 @@ use std::{
 use tokio::time::{sleep, timeout};
 use twofold_apinode::{
     client::DEFAULT_DEADLINE,
-    request::Options,
+    request::{Operations, Options},
     sql::{
         auto_increment::{IdCache, LEASE, exhausted, type_max},
         error::{SqlError, codes},
@@ -30,7 +30,7 @@ use twofold_proto::{
     wire::Reader,
 };
 
-use super::{define, transaction::encoded};
+use super::define;
 
 /// Holds, by table id, the lowest id that no API node has reserved. A missing row means 1.
 const TABLE: &str = "mysql.auto_increment";
@@ -155,7 +155,7 @@ impl Counters {
         for tables in tables.chunks(KEYS_AT_ONCE) {
             let reads = tables.iter().map(|(table, _)| operation(&schema, OperationKind::Read, table, 0));
             let reads = reads.collect::<Result<Vec<_>, _>>()?;
-            let (results, _held) = handle.execute(encoded(&reads), Options::default()).await;
+            let (results, _held) = handle.execute(Operations::encode(&reads), Options::default()).await;
             for (index, (table, max)) in tables.iter().enumerate() {
                 if let Some(value) = returned_number(results.get(index)?)? {
                     found.insert(table.id, self.counter(handle, table).cache().next_id(value).min(*max));
@@ -208,7 +208,7 @@ fn operation(schema: &Schema, kind: OperationKind, table: &Schema, next: u64) ->
 }
 
 async fn run(handle: &Handle, operation: Operation) -> Result<Option<u64>, SqlError> {
-    let (results, _held) = handle.execute(encoded(&[operation]), Options::default()).await;
+    let (results, _held) = handle.execute(Operations::encode([operation]), Options::default()).await;
     returned_number(results.get(0)?)
 }
 

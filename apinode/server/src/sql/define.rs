@@ -461,8 +461,7 @@ impl Runner {
                 continue;
             }
             let handle = self.locking_handle(WhenLocked::Wait).unwrap_or_else(|| self.handle().clone());
-            let (results, _held) =
-                handle.execute(super::transaction::encoded(&operations), self.options()).await;
+            let (results, _held) = handle.execute(Operations::encode(&operations), self.options()).await;
             // That someone else has deleted one meanwhile is a result, not a failure.
             if let Some(failure) = results.iter().find_map(Result::err) {
                 return Err(failure.into());

@@ -4,7 +4,7 @@ use std::{rc::Rc, time::Instant};
 
 use twofold_apinode::{
     query::Query,
-    request::{Durability, Failure, Results},
+    request::{Durability, Failure, Operations, Results},
     sql::{
         exec::{Consistency, IndexScan, Pending, Replies, Snapshot},
         session::Isolation,
@@ -16,7 +16,7 @@ use twofold_proto::{format::ClusterVersion, ids::TableSet, operation::Operation}
 use super::{
     backend::{index_scan, query_scan},
     run::Runner,
-    transaction::{encoded, options},
+    transaction::options,
 };
 
 /// An open snapshot. It is closed when this and its scans are dropped.
@@ -33,8 +33,8 @@ impl Snapshot for OpenSnapshot {
         Box::pin(async move {
             let options = options(Durability::Memory, self.deadline);
             let (results, _held) = match self.is_admitted {
-                true => self.handle.execute_admitted(encoded(reads), options, Ok(None)).await,
-                false => self.handle.execute(encoded(reads), options).await,
+                true => self.handle.execute_admitted(Operations::encode(reads), options, Ok(None)).await,
+                false => self.handle.execute(Operations::encode(reads), options).await,
             };
             results
         })

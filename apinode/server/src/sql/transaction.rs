@@ -75,16 +75,6 @@ fn ended(failure: Failure) -> Failure {
     Failure { error, ..failure }
 }
 
-/// Operations as requests have them.
-pub(super) fn encoded(operations: &[Operation]) -> Operations {
-    let mut encoded = Operations::default();
-    for operation in operations {
-        operation.encode(&mut encoded.bytes);
-        encoded.count += 1;
-    }
-    encoded
-}
-
 impl Open {
     /// Begins one; the cluster hears of it with the first statement. Each has to be answered by `deadline`.
     pub fn new(
@@ -137,7 +127,7 @@ impl Open {
         end: End,
     ) -> Result<(Results, Option<Held>), Failure> {
         let number = self.number;
-        let (results, held) = self.send(handle, encoded(operations), end, None).await?;
+        let (results, held) = self.send(handle, Operations::encode(operations), end, None).await?;
         if end == End::Stay {
             self.written.record(number, operations, &results);
         }

@@ -11,8 +11,7 @@ use twofold_proto::{
     limits::{LARGE_ROW_BYTES_MAX, ROW_BYTES_MAX, VALUE_BYTES_MAX},
     message::{CatalogChange, WhenLocked},
     operation::{
-        BodyRef, Operation, OperationKind, OperationRef, Projection, Refusal, ResultCode, ResultRef,
-        ReturnedRow,
+        BodyRef, OperationKind, OperationRef, Projection, Refusal, ResultCode, ResultRef, ReturnedRow,
     },
     row::RowRef,
     schema::Schema,
@@ -78,15 +77,6 @@ impl Stored {
 
 /// An operation's result, and its error if that is a refusal.
 type Completed = (Vec<u8>, Option<Error>);
-
-fn encoded(operations: impl Iterator<Item = Operation>) -> Operations {
-    let mut encoded = Operations::default();
-    for operation in operations {
-        operation.encode(&mut encoded.bytes);
-        encoded.count += 1;
-    }
-    encoded
-}
 
 fn parts_schema(schema: &Schema) -> Schema {
     let id = schema.parts().expect("the job has waited for the table of parts");
@@ -343,7 +333,7 @@ impl Job {
         let (parts, mut value) = (parts_schema(schema), Vec::with_capacity(reference.length as usize));
         for first in (0..reference.parts()).step_by(PARTS_AT_ONCE as usize) {
             let indexes = first..reference.parts().min(first + PARTS_AT_ONCE);
-            let reads = encoded(indexes.map(|index| reference.read(&parts, index)));
+            let reads = Operations::encode(indexes.map(|index| reference.read(&parts, index)));
             for result in self.read(reads, via, Within::Nothing).await?.iter() {
                 let result = ResultRef::parse(&mut Reader::new(result.map_err(Failure::clone)?, "part"));
                 let Some(part) = result.map_err(Error::from)?.before else { return Ok(None) };
@@ -415,7 +405,8 @@ impl Job {
         let reference = reference.await;
         for (number, some) in value.chunks(PARTS_AT_ONCE as usize * PART_BYTES).enumerate() {
             let indexed = some.chunks(PART_BYTES).zip(number as u32 * PARTS_AT_ONCE..);
-            let inserts = encoded(indexed.map(|(data, index)| reference.insert(parts, index, data)));
+            let inserts =
+                Operations::encode(indexed.map(|(data, index)| reference.insert(parts, index, data)));
             self.send(inserts, End::Stay, Within::Nothing).await?;
         }
         Ok(reference)

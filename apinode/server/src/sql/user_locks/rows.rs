@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use twofold_apinode::{
-    request::Options,
+    request::{Operations, Options},
     sql::{error::SqlError, expression::user_lock::NAME_MAX},
 };
 use twofold_client::handle::Handle;
@@ -20,7 +20,7 @@ use twofold_proto::{
     wire::Reader,
 };
 
-use crate::sql::{define, transaction::encoded};
+use crate::sql::define;
 
 /// How long a row lasts after its last write, in cluster time.
 pub(super) const LEASE: Duration = Duration::from_secs(5);
@@ -103,7 +103,7 @@ impl LockRows {
         (write.row, write.expiry) = (Some(body), Some(self.expiry()));
         write.conditions.any(|any| any.absent().compare(TOKEN, Comparison::Equal, &ValueRef::UInt(token)));
         let (results, _held) =
-            self.handle.execute_admitted(encoded(&[write]), Options::default(), Ok(None)).await;
+            self.handle.execute_admitted(Operations::encode([write]), Options::default(), Ok(None)).await;
         Ok(applied(results.get(0).map_err(|failure| failure.error.clone())?)?.is_some())
     }
 
@@ -132,7 +132,7 @@ impl LockRows {
         let mut read = self.operation(OperationKind::Read, name)?;
         read.before = Columns::List(vec![PROCESS, CONNECTION, WAITS_FOR, WAIT_ID]);
         let (results, _held) =
-            self.handle.execute_admitted(encoded(&[read]), Options::default(), Ok(None)).await;
+            self.handle.execute_admitted(Operations::encode([read]), Options::default(), Ok(None)).await;
         let result = applied(results.get(0).map_err(|failure| failure.error.clone())?)?;
         let Some(row) = result.and_then(|result| result.before) else { return Ok(None) };
         let values = row.values().collect::<Result<Vec<_>, _>>()?;
@@ -165,7 +165,7 @@ impl LockRows {
         };
         // Waiting for admission behind the statements of an overloaded node would cost sessions their locks.
         let (results, _held) =
-            self.handle.execute_admitted(encoded(&operations), Options::default(), Ok(None)).await;
+            self.handle.execute_admitted(Operations::encode(&operations), Options::default(), Ok(None)).await;
         results
             .iter()
             .map(|result| Ok(applied(result.map_err(|failure| failure.error.clone())?)?.is_some()))
