@@ -41,6 +41,8 @@ impl ClusterVersion {
     pub const V6: ClusterVersion = ClusterVersion(6);
     /// Adds large values, zero dates, and the `unicode_ci`, `latin1` and `ascii` collations.
     pub const V7: ClusterVersion = ClusterVersion(7);
+    /// Adds foreign keys, CHECK constraints, table rebuilds and the remaining forms of ALTER TABLE.
+    pub const V8: ClusterVersion = ClusterVersion(8);
     /// The oldest version that this build supports.
     pub const OLDEST: ClusterVersion = ClusterVersion::V3;
     /// The newest version that this build supports. It announces this number in its handshakes.
