@@ -26,6 +26,7 @@ use twofold_proto::{
     config::MemcachedPrefix,
     error::{Error, ErrorCode},
     format::ClusterVersion,
+    hidden::is_hidden,
     ids::{Epoch, TableId, TableSet},
     message::{Catalog, FailedBuild},
     schema::Schema,
@@ -187,9 +188,14 @@ impl Tables {
         self.views.values()
     }
 
-    /// All names, ascending.
+    /// The names of all tables that are not [hidden](twofold_proto::hidden), ascending.
     pub fn names(&self) -> impl Iterator<Item = &str> {
-        self.by_name.keys().map(String::as_str)
+        self.by_name.keys().map(String::as_str).filter(|name| !is_hidden(name))
+    }
+
+    /// The names of the [hidden](twofold_proto::hidden) tables, ascending.
+    pub fn hidden_names(&self) -> impl Iterator<Item = &str> {
+        self.by_name.keys().map(String::as_str).filter(|name| is_hidden(name))
     }
 }
 

@@ -37,7 +37,8 @@ impl Tables {
 
     /// The table with this ID. Takes linear time.
     pub fn with_id(&self, id: TableId) -> Option<&Arc<Schema>> {
-        self.names().filter_map(|name| self.table(name).ok()).find(|schema| schema.id == id)
+        let names = self.names().chain(self.hidden_names());
+        names.filter_map(|name| self.table(name).ok()).find(|schema| schema.id == id)
     }
 
     /// Makes a data node's refusal of an old table ID a temporary error, unless one of the tables that the request

@@ -11,6 +11,7 @@ pub mod failure;
 pub mod figure;
 pub mod filter;
 pub mod format;
+pub mod hidden;
 pub mod ids;
 pub mod index;
 pub mod key;

@@ -6,6 +6,7 @@ use twofold_proto::{
     config::Address,
     error::{Error, ErrorCode},
     format::{self, ClusterVersion},
+    hidden::is_hidden,
     ids::{Endpoint, Incarnation, NodeId},
     links::LinkId,
     message::{CatalogChange, CatalogConf, CatalogReq, Kind, Life, ReportOrd},
@@ -105,6 +106,12 @@ pub(super) struct PendingChange {
 /// What the log says of a change that people have made.
 fn catalog_event(change: &CatalogChange) -> Option<Event> {
     let text = match change {
+        // Applications create temporary tables routinely.
+        CatalogChange::CreateTable(Table { name, .. }) | CatalogChange::DropTable(name)
+            if is_hidden(name) =>
+        {
+            return None;
+        }
         CatalogChange::CreateTable(table) => format!("table `{}` was created", table.name),
         CatalogChange::DropTable(table) => format!("table `{table}` was dropped"),
         CatalogChange::CreateIndex { table, index } => {

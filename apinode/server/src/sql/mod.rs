@@ -7,6 +7,8 @@ mod counters;
 mod cursor;
 mod define;
 mod delivery;
+#[expect(dead_code, reason = "its users follow")]
+mod hidden;
 mod host;
 mod information;
 mod load;
@@ -36,7 +38,7 @@ use std::{
     rc::Rc,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::{Duration, Instant},
 };
@@ -102,6 +104,8 @@ pub struct Server {
     counters: Counters,
     /// Distinguishes this process from other API nodes in the rows of user locks.
     process: u64,
+    /// Whether a thread has taken on the sweep of hidden tables.
+    is_sweeping: AtomicBool,
     statistics: statistics::Statistics,
     query_memory: usize,
     /// The system variables that describe this node.
@@ -139,6 +143,7 @@ impl Server {
             connections: Connections::default(),
             counters: Counters::new(),
             process: twofold_runtime::clock::random_seed(),
+            is_sweeping: AtomicBool::new(false),
             statistics: statistics::Statistics::default(),
             statements: AtomicU64::new(0),
             errors: AtomicU64::new(0),
@@ -159,13 +164,17 @@ impl Server {
     /// What sessions of one thread share.
     pub(crate) fn thread(self: Arc<Server>, handle: Handle) -> Rc<Thread> {
         tokio::task::spawn_local(self.auth.clone().poll_accounts(handle.clone()));
-        Rc::new(Thread {
+        let thread = Rc::new(Thread {
             server: self,
             handle,
             plans: RefCell::default(),
             retained_plans: RefCell::default(),
             settings: Cell::new(None),
-        })
+        });
+        if !thread.server.is_sweeping.swap(true, Ordering::Relaxed) {
+            tokio::task::spawn_local(hidden::sweep_hidden_tables(thread.clone()));
+        }
+        thread
     }
 
     /// What all connections together have counted.

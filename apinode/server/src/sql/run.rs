@@ -38,6 +38,7 @@ use super::{
     Stop, Thread,
     connections::Presence,
     define,
+    hidden::HiddenNames,
     output::Output,
     table_locks::TableLocks,
     transaction::{Open, options, unknown_savepoint},
@@ -75,6 +76,7 @@ pub(crate) struct Runner {
     /// When the running statement last let the thread's other connections run.
     pub(super) yielded: Instant,
     pub(super) user_locks: UserLocks,
+    pub(super) hidden_names: HiddenNames,
 }
 
 impl Runner {
@@ -99,6 +101,7 @@ impl Runner {
             time_limit: None,
             yielded: Instant::now(),
             user_locks: UserLocks::default(),
+            hidden_names: HiddenNames::default(),
         }
     }
 

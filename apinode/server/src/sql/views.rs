@@ -34,7 +34,7 @@ impl Runner {
         definers: &BTreeMap<Account, Arc<Grants>>,
     ) -> (Bound, Vec<Account>) {
         let tables = self.handle().tables().newest();
-        let find_table = |name: &str| tables.table(name).ok().cloned();
+        let find_table = |name: &str| tables.table(name).ok().filter(|_| self.can_see(name)).cloned();
         let find_view = |name: &str| tables.view(name).cloned();
         let views = Views::new(&find_view, definers);
         let binder = Binder::new(&find_table, &self.session, Runner::now(), parsed)

@@ -195,7 +195,7 @@ impl Binder<'_> {
 
     fn create_table(&self, create: &ast::CreateTable) -> Result<Define, SqlError> {
         let name = self.changed(&create.name)?;
-        check_name(&name.table)?;
+        name.check_new()?;
         let (collation, counts_from, comment) = self.check_rest(create)?;
         let mut columns =
             Columns { collation, is_native: name.database == OWN_DATABASE, ..Columns::default() };

@@ -62,7 +62,7 @@ pub use twofold_expr::{
     aggregate::{Aggregate, AggregateKind},
     expression::Quantified,
 };
-use twofold_proto::schema::Schema;
+use twofold_proto::{hidden::is_hidden, schema::Schema};
 
 pub(super) use self::literal::checked_number;
 pub use self::{
@@ -124,6 +124,16 @@ impl TableName {
             OWN_DATABASE => self.table.clone(),
             database => format!("{database}.{}", self.table),
         }
+    }
+
+    /// Checks that a statement may give a table this name.
+    fn check_new(&self) -> Result<(), SqlError> {
+        define::check_name(&self.table)?;
+        if is_hidden(&self.catalog()) {
+            let text = format!("Incorrect table name '{}'", self.table);
+            return Err(SqlError::new(codes::WRONG_TABLE_NAME, text));
+        }
+        Ok(())
     }
 }
 

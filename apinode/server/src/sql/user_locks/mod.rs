@@ -4,6 +4,7 @@
 //! Its session renews it ([`leases`]), and is closed if that fails for too long.
 
 mod leases;
+mod owner;
 mod rows;
 
 use std::{rc::Rc, time::Duration};
@@ -21,6 +22,7 @@ use twofold_apinode::sql::{
 use twofold_proto::error::{Error, ErrorClass, ErrorCode};
 use twofold_runtime::clock::random_seed;
 
+pub(super) use self::owner::OwnerLease;
 use self::{
     leases::Leases,
     rows::{LockRows, Owner, Wait},

@@ -1,0 +1,132 @@
+//! [Hidden tables](twofold_proto::hidden), which belong to one connection.
+//!
+//! A [`HiddenTable`] removes its table when it goes out of scope. If its API node fails first, the owner's lease ends, and
+//! any other API node [sweeps](sweep_hidden_tables) the table away. A lease is acquired before the first of its tables is
+//! created, and released after the last is gone.
+
+use std::{
+    collections::BTreeMap,
+    rc::{Rc, Weak},
+    sync::Arc,
+    time::Duration,
+};
+
+use tokio::{sync::oneshot, task::spawn_local, time::sleep};
+use twofold_apinode::sql::{bind::TableName, error::SqlError};
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    format::ClusterVersion,
+    hidden::{hidden_name, hidden_owner},
+    message::CatalogChange,
+    schema::{Schema, Table},
+};
+
+use super::{Runner, Thread, define::changed, user_locks::OwnerLease};
+
+const SWEEP_EVERY: Duration = Duration::from_secs(2);
+
+/// A session's source of hidden names.
+#[derive(Debug, Default)]
+pub(super) struct HiddenNames {
+    /// Alive while the session has a hidden table.
+    lease: Weak<OwnerLease>,
+    count: u64,
+}
+
+/// Owns a hidden name. Dropping this drops the table that has the name then, if any, in the background. To keep the
+/// table, rename it first.
+pub(super) struct HiddenTable {
+    pub name: TableName,
+    thread: Rc<Thread>,
+    /// Wakes the task that drops the table.
+    _dropped: oneshot::Sender<()>,
+}
+
+impl HiddenTable {
+    /// The table's current definition.
+    pub fn schema(&self) -> Result<Arc<Schema>, Error> {
+        self.thread.handle.tables().newest().table(&self.name.catalog()).cloned()
+    }
+
+    /// Drops the table, if it exists, and waits for that.
+    pub async fn remove(self) -> Result<(), Error> {
+        remove(&self.thread, self.name.catalog()).await
+    }
+}
+
+impl Runner {
+    /// Reserves a hidden name in a database, without creating a table.
+    pub(super) async fn reserve_hidden(&mut self, database: &str) -> Result<HiddenTable, SqlError> {
+        let version = self.handle().cluster_version();
+        if version < ClusterVersion::V8 {
+            return Err(version.unsupported("this statement", ClusterVersion::V8).into());
+        }
+        let lease = match self.hidden_names.lease.upgrade() {
+            Some(lease) => lease,
+            None => Rc::new(OwnerLease::acquire(self).await?),
+        };
+        self.hidden_names = HiddenNames { lease: Rc::downgrade(&lease), count: self.hidden_names.count + 1 };
+        let name = TableName {
+            database: database.to_owned(),
+            table: hidden_name(lease.id, self.hidden_names.count),
+        };
+        let (_dropped, dropped) = oneshot::channel();
+        let (thread, catalog_name) = (self.thread.clone(), name.catalog());
+        spawn_local(async move {
+            _ = dropped.await;
+            // After a failure, the table is left to the sweep.
+            _ = remove(&thread, catalog_name).await;
+            drop(lease);
+        });
+        Ok(HiddenTable { name, thread: self.thread.clone(), _dropped })
+    }
+
+    /// Creates a table under a hidden name, in the database of `table.name`.
+    pub(super) async fn create_hidden(&mut self, table: Table) -> Result<HiddenTable, SqlError> {
+        let hidden = self.reserve_hidden(&TableName::from_catalog(&table.name).database).await?;
+        let table = Table { name: hidden.name.catalog(), ..table };
+        changed(self.handle(), CatalogChange::CreateTable(table)).await?;
+        Ok(hidden)
+    }
+
+    /// Whether this session's statements can use the table with this catalog name. Internal sessions can use all.
+    pub(super) fn can_see(&self, name: &str) -> bool {
+        hidden_owner(name).is_none_or(|owner| {
+            self.presence.number == 0
+                || self.hidden_names.lease.upgrade().is_some_and(|lease| lease.id == owner)
+        })
+    }
+}
+
+async fn remove(thread: &Thread, name: String) -> Result<(), Error> {
+    let Ok(schema) = thread.handle.tables().newest().table(&name).cloned() else { return Ok(()) };
+    match changed(&thread.handle, CatalogChange::DropTable(name)).await {
+        Ok(()) => thread.server.counters.discard(&thread.handle, &schema).await,
+        // It was dropped or renamed meanwhile.
+        Err(error) if error.code == ErrorCode::NoSuchTable => {}
+        Err(error) => return Err(error),
+    }
+    Ok(())
+}
+
+/// Drops the hidden tables whose owners have no lease, forever. Sends no request while there are no hidden tables.
+pub(super) async fn sweep_hidden_tables(thread: Rc<Thread>) {
+    loop {
+        sleep(SWEEP_EVERY).await;
+        let mut by_owner: BTreeMap<u64, Vec<String>> = BTreeMap::new();
+        for name in thread.handle.tables().newest().hidden_names() {
+            hidden_owner(name).into_iter().for_each(|id| by_owner.entry(id).or_default().push(name.into()));
+        }
+        for (owner, names) in by_owner {
+            if OwnerLease::is_held(&thread.handle, owner).await != Ok(false) {
+                continue;
+            }
+            for name in names {
+                match remove(&thread, name.clone()).await {
+                    Ok(()) => tracing::info!("SQL: dropped the abandoned table `{name}`"),
+                    Err(error) => tracing::debug!("SQL: cannot drop the abandoned table `{name}`: {error}"),
+                }
+            }
+        }
+    }
+}
