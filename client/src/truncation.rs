@@ -10,6 +10,7 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     ids::TableId,
     operation::OperationRef,
+    redefine::keeps_values,
     schema::Schema,
     wire::Reader,
 };
@@ -30,9 +31,15 @@ impl Tables {
             return None;
         }
         let present = self.table(&old.name).ok()?;
-        // IDs ascend, and the name has belonged to this table since its first ID was assigned.
+        // IDs ascend. If the table got its name by a rename, an ID in this range can be that of an earlier table with the
+        // name, whose operations may not fit.
         let first = *self.first_ids.get(&present.id)?;
-        (first..present.id).contains(&old.id).then_some(present)
+        let fits = || {
+            (&old.primary_key, &old.distribution_key) == (&present.primary_key, &present.distribution_key)
+                && old.columns.len() <= present.columns.len()
+                && old.columns.iter().zip(&present.columns).all(|(old, new)| keeps_values(old, new))
+        };
+        ((first..present.id).contains(&old.id) && fits()).then_some(present)
     }
 
     /// The table with this ID. Takes linear time.

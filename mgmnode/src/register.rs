@@ -1,6 +1,7 @@
 //! The replicated state: config, views, catalog, the cluster's log. Commands are applied in the log's order and give the same everywhere.
 
 mod large;
+mod redefine;
 mod sql_views;
 mod truncate;
 
@@ -344,6 +345,7 @@ impl Register {
                     CatalogChange::DropView(name) => self.drop_view(&name),
                     CatalogChange::TruncateTable(name) => self.truncate(&name),
                     CatalogChange::AddParts(table) => self.add_parts(table),
+                    CatalogChange::Redefine { tables, views } => self.redefine(tables, views),
                 };
                 Applied::Catalog(origin, result)
             }

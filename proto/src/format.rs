@@ -90,6 +90,10 @@ impl ClusterVersion {
                 return (self < ClusterVersion::V7)
                     .then(|| ("a row of more than 1 MiB".into(), ClusterVersion::V7));
             }
+            CatalogChange::Redefine { .. } => {
+                return (self < ClusterVersion::V8)
+                    .then(|| ("altering or renaming a table".into(), ClusterVersion::V8));
+            }
             CatalogChange::DropTable(_)
             | CatalogChange::CreateIndex { .. }
             | CatalogChange::DropIndex { .. }

@@ -27,6 +27,7 @@ pub mod placement;
 pub mod prefetch;
 pub mod random;
 pub mod range_lock;
+pub mod redefine;
 pub mod reply;
 pub mod result;
 pub mod row;

@@ -1290,6 +1290,17 @@ pub enum CatalogChange {
     /// Give this table a table for the parts of large values, unless it has one. Requires cluster version 7.
     #[n(10)]
     AddParts(#[n(0)] TableId),
+    /// Change or rename tables and views, all at once and without touching rows. Fails with `TableChanged` if one of them
+    /// no longer has the expected definition. Requires cluster version 8.
+    #[n(15)]
+    Redefine {
+        /// The tables.
+        #[n(0)]
+        tables: Vec<crate::redefine::Redefinition>,
+        /// The views.
+        #[n(1)]
+        views: Vec<crate::redefine::ViewRename>,
+    },
 }
 
 /// Whether it was done. By then every `up` data node knows the new catalog.

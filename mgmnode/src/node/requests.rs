@@ -10,6 +10,7 @@ use twofold_proto::{
     ids::{Endpoint, Incarnation, NodeId},
     links::LinkId,
     message::{CatalogChange, CatalogConf, CatalogReq, Kind, Life, ReportOrd},
+    redefine::Redefinition,
     schema::{Index, IndexState, Table},
     time::{Duration, Time},
     view::{Member, MemberState},
@@ -121,6 +122,17 @@ fn catalog_event(change: &CatalogChange) -> Option<Event> {
             format!("index `{index}` of table `{table}` was dropped")
         }
         CatalogChange::AddColumns { table, .. } => format!("adding columns to table `{table}`"),
+        CatalogChange::Redefine { tables, .. } => match tables.first()? {
+            Redefinition { new, .. } if is_hidden(&new.name) => return None,
+            Redefinition { old, new } if is_hidden(&old.name) => format!("table `{}` was created", new.name),
+            Redefinition { old, new } if old.name == new.name => format!("table `{}` was altered", old.name),
+            Redefinition { old, new } if tables.len() == 1 => {
+                format!("table `{}` was renamed to `{}`", old.name, new.name)
+            }
+            Redefinition { old, .. } => {
+                format!("{} tables were renamed, including `{}`", tables.len(), old.name)
+            }
+        },
         CatalogChange::CreateView { view, .. } => format!("view `{}` was defined", view.name),
         CatalogChange::DropView(view) => format!("view `{view}` was dropped"),
         // Applications truncate tables routinely, which would push important events out of the bounded log.

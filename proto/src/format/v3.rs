@@ -18,6 +18,7 @@ use crate::{
     error::{Error, ErrorCode},
     ids::{Epoch, GroupId, Incarnation, IndexId, NodeId, TableId, ViewNumber, WorkerId},
     message::{Catalog, CatalogChange, CatalogReq, FailedBuild, RegisterConf},
+    redefine::{Redefinition, ViewRename},
     schema::{Column, ColumnType, Index, IndexState, Table},
     sql_view::SqlView,
     value::Value,
@@ -99,6 +100,8 @@ v3_structs! {
     Epoch { 0 };
     Range<u64> { start, end };
     Error { code, text };
+    Redefinition { old, new };
+    ViewRename { old, name };
 
     Address { host, port };
     ManagementNodeConfig { id, address, web_port };
@@ -148,7 +151,8 @@ v3_enums! {
     CatalogChange {
         0 CreateTable(table), 1 DropTable(name), 2 CreateIndex { table, index }, 3 DropIndex { table, index },
         4 EndBuild { index, view, failure }, 5 AddColumns { table, columns }, 6 Advance { view, catalog },
-        7 CreateView { view, replace }, 8 DropView(name), 9 TruncateTable(name), 10 AddParts(table)
+        7 CreateView { view, replace }, 8 DropView(name), 9 TruncateTable(name), 10 AddParts(table),
+        15 Redefine { tables, views }
     };
     ErrorCode {
         0 Malformed, 1 NoSuchTable, 2 StaleSchema, 3 TooLarge, 4 RowTooLarge, 5 KeyTooLarge, 6 BadColumn,

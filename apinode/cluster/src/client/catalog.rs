@@ -4,7 +4,9 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     links::LinkId,
     message::{CatalogChange, CatalogConf, CatalogReq, Kind},
+    redefine::ViewRename,
     schema::{Column, Index, Table},
+    sql_view::SqlView,
     time::{Duration, Time},
 };
 
@@ -225,6 +227,15 @@ fn was_done(catalog: &twofold_proto::message::Catalog, change: &CatalogChange, c
             code == ErrorCode::TableExists && catalog.view(&view.name) == Some(view)
         }
         CatalogChange::DropView(name) => code == ErrorCode::NoSuchTable && catalog.view(name).is_none(),
+        CatalogChange::Redefine { tables, views } => {
+            let is_renamed = |rename: &ViewRename| {
+                catalog.view(&rename.name)
+                    == Some(&SqlView { name: rename.name.clone(), ..rename.old.clone() })
+            };
+            code == ErrorCode::TableChanged
+                && tables.iter().all(|change| catalog.tables.iter().any(|table| change.has_made(table)))
+                && views.iter().all(is_renamed)
+        }
         CatalogChange::TruncateTable(_)
         | CatalogChange::AddParts(_)
         | CatalogChange::EndBuild { .. }

@@ -1,0 +1,193 @@
+//! In-place changes and renames of tables and views, several at once.
+
+use std::collections::BTreeSet;
+
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    redefine::{Redefinition, ViewRename},
+    schema::{Index, IndexState, Table},
+};
+
+use super::{Register, check, number_index, withdraw};
+
+impl Register {
+    /// Applies all changes or none. They are simultaneous, so names can be swapped.
+    pub(super) fn redefine(
+        &mut self,
+        tables: Vec<Redefinition>,
+        views: Vec<ViewRename>,
+    ) -> Result<u64, Error> {
+        let before = self.catalog.clone();
+        self.redefine_all(tables, views).inspect_err(|_| self.catalog = before)?;
+        Ok(self.changed())
+    }
+
+    fn redefine_all(&mut self, tables: Vec<Redefinition>, views: Vec<ViewRename>) -> Result<(), Error> {
+        let changed =
+            |name: &str| Error::new(ErrorCode::TableChanged, format!("`{name}` was changed concurrently"));
+        for change in tables {
+            let place = self.catalog.tables.iter().position(|table| *table == change.old);
+            self.redefine_table(place.ok_or_else(|| changed(&change.old.name))?, change)?;
+        }
+        let place = |rename: &ViewRename| {
+            self.catalog
+                .views
+                .iter()
+                .position(|view| *view == rename.old)
+                .ok_or_else(|| changed(&rename.old.name))
+        };
+        let places = views.iter().map(place).collect::<Result<Vec<_>, _>>()?;
+        for (place, rename) in places.into_iter().zip(views) {
+            self.catalog.views[place].name = rename.name;
+        }
+        let mut seen = BTreeSet::new();
+        let tables = self.catalog.tables.iter().map(|table| &table.name);
+        let mut names = tables.chain(self.catalog.views.iter().map(|view| &view.name));
+        if let Some(name) = names.find(|name| !seen.insert(*name)) {
+            return Err(Error::new(ErrorCode::TableExists, format!("table or view `{name}` already exists")));
+        }
+        self.check_size("the new definitions")
+    }
+
+    fn redefine_table(&mut self, place: usize, change: Redefinition) -> Result<(), Error> {
+        if !change.keeps_rows() {
+            let text =
+                format!("table `{}`: the new definition does not fit the stored rows", change.old.name);
+            return Err(Error::new(ErrorCode::BadTable, text));
+        }
+        let Redefinition { old, mut new } = change;
+        let wanted = std::mem::take(&mut new.indexes);
+        let mut table = Table { indexes: old.indexes, ..new };
+        for at in (0..table.indexes.len()).rev() {
+            match wanted.iter().find(|index| index.id == table.indexes[at].id) {
+                Some(kept) => table.indexes[at].name.clone_from(&kept.name),
+                None => withdraw(&mut table, at),
+            }
+        }
+        for index in wanted.into_iter().filter(|index| index.id.0 == 0) {
+            let state = match index.is_unique() {
+                true => IndexState::Announced,
+                false => IndexState::Building { since: self.catalog.version + 1 },
+            };
+            let mut index = Index { state, ..index };
+            self.catalog.next_table = number_index(self.catalog.next_table, &mut index);
+            self.catalog
+                .failed_builds
+                .retain(|failed| (failed.table, &failed.index) != (table.id, &index.name));
+            table.indexes.push(index);
+        }
+        check(&table)?;
+        // Clients find the successor of a truncated table by its name.
+        if table.name != old.name {
+            self.catalog.first_ids.remove(&table.id);
+        }
+        self.catalog.tables[place] = table;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use twofold_proto::{
+        format::ClusterVersion,
+        message::CatalogChange,
+        schema::{Column, ColumnType},
+        sql_view::SqlView,
+        value::Value,
+    };
+
+    use super::*;
+
+    fn register() -> Register {
+        let mut register = Register { version: ClusterVersion::V8, ..Register::default() };
+        for name in ["a", "b"] {
+            let columns = vec![
+                Column::new("id", ColumnType::I64),
+                Column::new("text", ColumnType::Text { max_chars: 10 }).nullable(),
+            ];
+            let indexes = vec![Index::new("ordered", vec![1]), Index::unique("unique", vec![1])];
+            register.create(Table { indexes, ..Table::new(name, columns, vec![0]) }).unwrap();
+        }
+        register
+    }
+
+    fn edit(register: &Register, name: &str, change: impl Fn(&mut Table)) -> Redefinition {
+        let old = register.catalog.table(name).unwrap().clone();
+        let mut new = old.clone();
+        change(&mut new);
+        Redefinition { old, new }
+    }
+
+    #[test]
+    fn names_are_swapped_once_and_stay_unique() {
+        let mut register = register();
+        let view = SqlView { name: "v".into(), ..SqlView::default() };
+        register.create_view(view.clone(), false).unwrap();
+        let rename = |from, to: &str| edit(&register, from, |table| table.name = to.into());
+        let (swap, clash) =
+            (vec![rename("a", "b"), rename("b", "v")], vec![rename("a", "c"), rename("b", "v")]);
+        let before = register.clone();
+        assert_eq!(register.redefine(clash, vec![]).unwrap_err().code, ErrorCode::TableExists);
+        assert_eq!(register, before);
+        let views = vec![ViewRename { old: view, name: "a".into() }];
+        register.redefine(swap.clone(), views.clone()).unwrap();
+        assert_eq!(register.catalog.table("b").unwrap().id, before.catalog.table("a").unwrap().id);
+        assert!(
+            register.catalog.view("a").is_some() && swap[1].has_made(register.catalog.table("v").unwrap())
+        );
+        assert_eq!(register.redefine(swap, views).unwrap_err().code, ErrorCode::TableChanged);
+    }
+
+    #[test]
+    fn columns_and_indexes_change_together() {
+        let mut register = register();
+        let change = edit(&register, "a", |table| {
+            table.columns[1].column_type = ColumnType::Text { max_chars: 20 };
+            table.columns.push(Column { since: 2, ..Column::new("added", ColumnType::I8).nullable() });
+            table.indexes[0].name = "renamed".into();
+            table.indexes[1] = Index::new("unique", vec![0]);
+        });
+        assert_eq!(register.redefine(vec![change.clone()], vec![]), Ok(3));
+        let table = register.catalog.table("a").unwrap();
+        assert!(change.has_made(table));
+        assert_eq!((table.version, table.newest_version()), (1, 2));
+        let indexes: Vec<_> = table.indexes.iter().map(|index| (&*index.name, index.state)).collect();
+        let expected = [
+            ("renamed", IndexState::Public),
+            ("dropped 3", IndexState::Withdrawn),
+            ("unique", IndexState::Building { since: 3 }),
+        ];
+        assert_eq!(indexes, expected);
+    }
+
+    #[test]
+    fn changes_that_invalidate_rows_are_refused() {
+        let mut register = register();
+        register.add_columns("a", vec![Column::new("added", ColumnType::I8).nullable()]).unwrap();
+        register.advance(register.view().number, register.catalog.version).unwrap();
+        let changes: [fn(&mut Table); 9] = [
+            |table| table.columns[0].column_type = ColumnType::I32,
+            |table| table.columns[1].column_type = ColumnType::Text { max_chars: 9 },
+            |table| table.columns[1].nullable = false,
+            |table| table.columns[2].default = Some(Value::Int(1)),
+            |table| drop(table.columns.pop()),
+            |table| table.columns.push(Column { since: 2, ..Column::new("new", ColumnType::I8).nullable() }),
+            |table| table.indexes[0].columns = vec![0],
+            |table| table.primary_key = vec![0, 1],
+            |table| table.version = 3,
+        ];
+        let before = register.clone();
+        for (number, change) in changes.into_iter().enumerate() {
+            let refused = register.redefine(vec![edit(&before, "a", change)], vec![]);
+            assert_eq!(refused.unwrap_err().code, ErrorCode::BadTable, "change {number}");
+        }
+        assert_eq!(register, before);
+    }
+
+    #[test]
+    fn redefining_needs_cluster_version_8() {
+        let change = CatalogChange::Redefine { tables: Vec::new(), views: Vec::new() };
+        assert!(ClusterVersion::V7.objection(&change).unwrap().text.contains("requires cluster version 8"));
+        assert_eq!(ClusterVersion::V8.objection(&change), None);
+    }
+}

@@ -1,0 +1,88 @@
+//! Changes of a table's definition that leave its stored rows valid. See `docs/sql-alter.md`.
+//!
+//! The table keeps its ID and the layout of its rows. Nodes and clients that still have the old definition therefore read
+//! and write its rows correctly.
+
+use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    schema::{Column, ColumnType, Table},
+    sql_view::SqlView,
+};
+
+/// The replacement of a table's definition.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, Encode, Decode)]
+pub struct Redefinition {
+    /// The definition that the catalog must still have.
+    #[n(0)]
+    pub old: Table,
+    /// Its replacement. Each old column keeps its position, and must satisfy [`keeps_values`]. Further columns form the
+    /// table's next version. Indexes are identified by their IDs: missing ones are dropped, and those with ID 0 are built.
+    #[n(1)]
+    pub new: Table,
+}
+
+/// A new name for a view.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, Encode, Decode)]
+pub struct ViewRename {
+    /// The view that the catalog must still have.
+    #[n(0)]
+    pub old: SqlView,
+    /// Its new name.
+    #[n(1)]
+    pub name: String,
+}
+
+impl Redefinition {
+    /// Changes only the table's name.
+    pub fn rename(old: &Table, name: String) -> Redefinition {
+        Redefinition { old: old.clone(), new: Table { name, ..old.clone() } }
+    }
+
+    /// Whether the rows and index entries of the old table are valid for the new one.
+    pub fn keeps_rows(&self) -> bool {
+        let Redefinition { old, new } = self;
+        let keeps_index = |index: &crate::schema::Index| {
+            let before = old.indexes.iter().find(|before| before.id == index.id);
+            index.id.0 == 0
+                || before.is_some_and(|before| {
+                    (&before.columns, before.entries) == (&index.columns, index.entries)
+                })
+        };
+        (old.id, old.version, old.copies) == (new.id, new.version, new.copies)
+            && (&old.primary_key, &old.distribution_key) == (&new.primary_key, &new.distribution_key)
+            && old.columns.len() <= new.columns.len()
+            && old.columns.iter().zip(&new.columns).all(|(old, new)| keeps_values(old, new))
+            && new.columns[old.columns.len()..].iter().all(|column| column.since == old.version + 1)
+            && new.indexes.iter().all(keeps_index)
+    }
+
+    /// Whether `table` looks like the result of this change.
+    pub fn has_made(&self, table: &Table) -> bool {
+        let Redefinition { new, .. } = self;
+        let names = |table: &Table| {
+            let staying = table.indexes.iter().filter(|index| !index.state.is_going());
+            staying.map(|index| index.name.clone()).collect::<std::collections::BTreeSet<_>>()
+        };
+        (table.id, &table.name, &table.columns, &table.comment)
+            == (new.id, &new.name, &new.columns, &new.comment)
+            && names(table) == names(new)
+    }
+}
+
+/// Whether every value of `old` is a value of `new`, with the same bytes in rows, keys and indexes. That includes the value
+/// in rows that predate the column.
+pub fn keeps_values(old: &Column, new: &Column) -> bool {
+    let is_wider = match (old.column_type, new.column_type) {
+        (ColumnType::Text { .. }, ColumnType::Text { .. })
+        | (ColumnType::Binary { .. }, ColumnType::Binary { .. }) => {
+            old.column_type.length_max() <= new.column_type.length_max()
+                && old.column_type.is_large() == new.column_type.is_large()
+        }
+        (old, new) => old == new,
+    };
+    is_wider
+        && (old.collation, old.nullable, old.since) == (new.collation, new.nullable, new.since)
+        && (old.since == 1 || old.initial_value() == new.initial_value())
+}
