@@ -402,7 +402,7 @@ impl Assembled {
             };
             assembled.locks |= assembly.locks();
             let Assembly { operation, shape, bytes, .. } = assembly;
-            if bytes > ROW_BYTES_MAX {
+            if bytes > ROW_BYTES_MAX && shape.schema.owns_parts() {
                 most = LARGE_REQUEST_BYTES_MAX;
             }
             operation.encode(&mut assembled.operations.bytes);
