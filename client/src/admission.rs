@@ -63,6 +63,7 @@ pub fn operations(request: &Request) -> usize {
         Request::Statement(_)
         | Request::OpenSnapshot { .. }
         | Request::Status(_)
+        | Request::AwaitDurable(_)
         | Request::Change(_)
         | Request::Inspect(_)
         | Request::Primaries => 0,

@@ -137,7 +137,8 @@ impl Tables {
             let schema =
                 Schema::new(table.clone()).map_err(|invalid| Error::new(ErrorCode::BadTable, invalid.0))?;
             let parts = catalog.parts.get(&table.id).copied();
-            by_name.insert(table.name.clone(), Arc::new(schema.with_parts(parts)));
+            let is_closed = catalog.closed.contains_key(&table.id);
+            by_name.insert(table.name.clone(), Arc::new(schema.with_parts(parts).with_closed(is_closed)));
         }
         let version = CatalogVersion { begun, number: catalog.version };
         let failed_builds = catalog.failed_builds.clone();

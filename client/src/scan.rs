@@ -17,6 +17,7 @@ use twofold_proto::{
     filter::{FILTER_DEPTH_MAX, FilterBuilder},
     ids::{IndexId, PartitionId},
     index::EntryRange,
+    message::changes_through,
     operation::ResultRef,
     schema::{Index, Schema},
     value::{Value, ValueRef},
@@ -35,6 +36,8 @@ use crate::{
 
 /// Partitions that are asked for rows at a time.
 const AHEAD: usize = 8;
+/// The same for a scan of changed keys, whose replies are small and which writers may be waiting for.
+const CHANGES_AHEAD: usize = 128;
 /// How long all workers together are tried before partitions are asked: an index may be unfit for a while, and a worker gone.
 const AT_ONCE: Duration = Duration::from_millis(100);
 
@@ -79,8 +82,8 @@ impl Steps {
         Steps {
             handle: handle.clone(),
             schema: schema.clone(),
+            whole: whole.filter(|_| batch == 0 && changes_through(&program).is_none()).map(|index| index.id),
             program,
-            whole: whole.filter(|_| batch == 0).map(|index| index.id),
             left: if limit == 0 { u64::MAX } else { limit },
             batch,
             deadline: None,
@@ -145,7 +148,8 @@ impl Steps {
             self.partitions = 0..0;
             return Ok(Some(all));
         }
-        while self.ahead.len() < AHEAD
+        let ahead = if changes_through(&self.program).is_some() { CHANGES_AHEAD } else { AHEAD };
+        while self.ahead.len() < ahead
             && let Some(partition) = self.partitions.next().map(PartitionId)
         {
             let pending = self.ask(partition, 0).await;

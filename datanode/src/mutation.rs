@@ -113,6 +113,14 @@ pub enum Mutation {
     WaitForCongestion,
     /// An SQL scan takes its own statement's writes for those of earlier statements. The simulator's backend has this fault.
     RevisitOwnWrites,
+    /// A rebuild's catch-up omits the changes of the first epoch after its snapshot.
+    SkipFirstChanges,
+    /// A table accepts writes between its closing and its swap.
+    WriteClosedTable,
+    /// A rebuild swaps its table before the copy is durable. The simulator's host has this fault.
+    SwapBeforeDurable,
+    /// A rebuild swaps its table although the lock was lost. The simulator's host has this fault.
+    SwapWithoutLock,
 }
 
 impl Mutation {
@@ -171,5 +179,9 @@ impl Mutation {
         Mutation::HideSealedEpochs,
         Mutation::WaitForCongestion,
         Mutation::RevisitOwnWrites,
+        Mutation::SkipFirstChanges,
+        Mutation::WriteClosedTable,
+        Mutation::SwapBeforeDurable,
+        Mutation::SwapWithoutLock,
     ];
 }

@@ -408,6 +408,8 @@ codes! {
     JSON_VALUES_SEVERAL = 3967, "22034";
     /// The same text twice among those of an ENUM.
     DUPLICATE_MEMBER = 1291, "HY000";
+    /// A column that becomes NOT NULL has a NULL.
+    INVALID_NULL = 1138, "22004";
     /// A pattern that makes no sense.
     BAD_PATTERN = 1139, "42000";
     /// A numeric literal that no DOUBLE can hold.

@@ -5,6 +5,7 @@
 //! they have to mend, `signs` who of them hangs, `telling` the cluster's log, `settings` what people change of the config, `guard` what keeps a leader from deciding that has lost its register, `rebuild` how it gets one
 //! from the data nodes, `enquiry` how a voter comes back that has lost its own.
 
+mod cutover;
 mod enquiry;
 mod guard;
 mod peers;
@@ -125,6 +126,7 @@ pub struct ManagementNode {
     awake_since: Time,
     /// The term in which this node leads and may decide, and since when.
     leading: Option<(u64, Time)>,
+    cutovers: cutover::Cutovers,
     /// The leader as it was told in the log.
     told_leader: (u64, Option<NodeId>),
     /// A view is proposed and not decided yet.
@@ -230,6 +232,7 @@ impl ManagementNode {
             last_step: Time::default(),
             awake_since: Time::default(),
             leading: None,
+            cutovers: cutover::Cutovers::default(),
             told_leader: (0, None),
             view_proposed: false,
             remembered: ViewNumber::default(),
@@ -557,7 +560,7 @@ impl ManagementNode {
             return false;
         }
         self.order_stops(now);
-        if self.end_change() {
+        if self.end_change(now) {
             return true;
         }
         if self.view_proposed {

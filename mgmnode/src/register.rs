@@ -1,5 +1,6 @@
 //! The replicated state: config, views, catalog, the cluster's log. Commands are applied in the log's order and give the same everywhere.
 
+mod cutover;
 mod large;
 mod redefine;
 mod sql_views;
@@ -346,6 +347,8 @@ impl Register {
                     CatalogChange::TruncateTable(name) => self.truncate(&name),
                     CatalogChange::AddParts(table) => self.add_parts(table),
                     CatalogChange::Redefine { tables, views } => self.redefine(tables, views),
+                    CatalogChange::CloseTable { table, shadow } => self.close_table(table, shadow),
+                    CatalogChange::SwapTable(swap) => self.swap_table(*swap),
                 };
                 Applied::Catalog(origin, result)
             }
@@ -471,6 +474,7 @@ impl Register {
     }
 
     fn changed(&mut self) -> u64 {
+        self.reopen_abandoned();
         self.catalog.version += 1;
         self.catalog.version
     }
@@ -538,6 +542,7 @@ impl Register {
                 "the membership view or the catalog changed concurrently",
             ));
         }
+        self.catalog.closed.retain(|_, shadow| shadow.is_some());
         for table in &mut self.catalog.tables {
             table.version = table.newest_version();
             table.indexes.retain(|index| index.state != IndexState::Leaving);
@@ -580,11 +585,14 @@ impl Register {
     }
 
     fn drop(&mut self, name: &str) -> Result<u64, Error> {
-        let place = self.place(name)?;
+        self.remove_table(self.place(name)?);
+        Ok(self.changed())
+    }
+
+    fn remove_table(&mut self, place: usize) {
         let dropped = self.catalog.tables.remove(place);
         self.catalog.first_ids.remove(&dropped.id);
         self.catalog.parts.remove(&dropped.id);
-        Ok(self.changed())
     }
 }
 

@@ -94,6 +94,10 @@ impl ClusterVersion {
                 return (self < ClusterVersion::V8)
                     .then(|| ("altering or renaming a table".into(), ClusterVersion::V8));
             }
+            CatalogChange::CloseTable { .. } | CatalogChange::SwapTable(_) => {
+                return (self < ClusterVersion::V8)
+                    .then(|| ("rebuilding a table".into(), ClusterVersion::V8));
+            }
             CatalogChange::DropTable(_)
             | CatalogChange::CreateIndex { .. }
             | CatalogChange::DropIndex { .. }

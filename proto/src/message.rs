@@ -40,7 +40,7 @@ pub use inspect::{
 pub use locking::{CycleOrd, LockOptions, LockWait, ProbeOrd, WhenLocked, YieldOrd};
 pub use query::{ALL_TAGS, QueryConf, QueryRef, QueryReq, QueryTarget, StepRange, StepSource};
 pub use scan::{RangeConf, RangeReq, ScanConf, ScanReq};
-pub use snapshot::{PinConf, PinReq, Pinned, SealReq, SnapshotReq};
+pub use snapshot::{PinConf, PinReq, Pinned, SealReq, SnapshotReq, changes_program, changes_through};
 
 macro_rules! kinds {
     ($($(#[$doc:meta])* $name:ident = $number:literal;)*) => {
@@ -1141,6 +1141,11 @@ pub struct Catalog {
     #[cbor(n(6), default)]
     #[serde(skip)]
     pub parts: std::collections::BTreeMap<TableId, TableId>,
+    /// The tables that refuse locks and writes during the cutover of a rebuild. Each has the shadow that is to replace it, or
+    /// `None` if it is such a replacement. Requires cluster version 8.
+    #[cbor(n(9), default)]
+    #[serde(skip)]
+    pub closed: std::collections::BTreeMap<TableId, Option<TableId>>,
 }
 
 /// An index that could not be built, and was dropped.
@@ -1301,6 +1306,33 @@ pub enum CatalogChange {
         #[n(1)]
         views: Vec<crate::redefine::ViewRename>,
     },
+    /// Close a table until it is swapped or its shadow is dropped. Requires cluster version 8.
+    #[n(19)]
+    CloseTable {
+        /// The table.
+        #[n(0)]
+        table: TableId,
+        /// Its rebuilt copy.
+        #[n(1)]
+        shadow: TableId,
+    },
+    /// Replace a closed table by its shadow. Requires cluster version 8.
+    #[n(20)]
+    SwapTable(#[n(0)] Box<Swap>),
+}
+
+/// See [`CatalogChange::SwapTable`].
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, Encode, Decode)]
+pub struct Swap {
+    /// The table that is dropped. The change is refused unless it still has this definition.
+    #[n(0)]
+    pub old: Table,
+    /// The table that replaces it.
+    #[n(1)]
+    pub shadow: TableId,
+    /// The name that the shadow gets.
+    #[n(2)]
+    pub name: String,
 }
 
 /// Whether it was done. By then every `up` data node knows the new catalog.

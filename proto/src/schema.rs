@@ -833,6 +833,7 @@ pub struct Schema {
     parts: Option<TableId>,
     /// Whether rows own the parts that they refer to. The copies of a fully replicated table do not.
     owns_parts: bool,
+    is_closed: bool,
     row_bytes_max: usize,
     pub(crate) distribution: Distribution,
 }
@@ -857,7 +858,17 @@ impl Schema {
         let has_unique = table.indexes.iter().any(Index::is_unique);
         let owns_parts = table.columns.iter().any(|column| column.column_type.is_large());
         let (parts, row_bytes_max) = (None, ROW_BYTES_MAX);
-        Ok(Schema { table, next, layouts, has_unique, parts, owns_parts, row_bytes_max, distribution })
+        Ok(Schema {
+            table,
+            next,
+            layouts,
+            has_unique,
+            parts,
+            owns_parts,
+            is_closed: false,
+            row_bytes_max,
+            distribution,
+        })
     }
 
     /// Changes this version and the next.
@@ -871,6 +882,17 @@ impl Schema {
     #[must_use]
     pub fn with_parts(self, parts: Option<TableId>) -> Schema {
         self.changed(|schema| schema.parts = parts)
+    }
+
+    /// The same schema for a table that is in [`Catalog::closed`](crate::message::Catalog::closed), or is not.
+    #[must_use]
+    pub fn with_closed(self, is_closed: bool) -> Schema {
+        self.changed(|schema| schema.is_closed = is_closed)
+    }
+
+    /// Whether the table refuses locks and writes.
+    pub fn is_closed(&self) -> bool {
+        self.is_closed
     }
 
     /// The same schema for a table of [copies](crate::copies).

@@ -22,6 +22,7 @@ use crate::{
     versions::Versions,
 };
 
+mod changes;
 mod steps;
 mod walk;
 

@@ -299,6 +299,23 @@ impl Versions {
         AsOf { epoch, table: self.tables.get(&table) }
     }
 
+    /// The keys of a partition that have retained versions, from a tag on. Each comes with its tag and with the epoch in which
+    /// the latest of them was replaced.
+    pub(crate) fn replaced(
+        &self,
+        table: TableId,
+        partition: PartitionId,
+        first: u32,
+    ) -> impl Iterator<Item = (u32, &[u8], Epoch)> {
+        let from = fragment_position(partition, first, &[]).into_boxed_slice();
+        let positions =
+            self.tables.get(&table).into_iter().flat_map(move |table| table.by_place.0.range(from.clone()..));
+        positions
+            .filter_map(|(_, versions)| versions.iter().max_by_key(|old| old.until))
+            .take_while(move |old| old.place.partition == partition)
+            .map(|old| (old.place.tag, old.row().key(), old.until))
+    }
+
     /// Panics where an invariant is broken.
     pub fn check(&self) {
         assert_eq!(self.pins.len(), self.sealed.len() + self.unsealed.len(), "pins by epoch");

@@ -236,6 +236,8 @@ pub enum Request {
     RangeStep(RangeStep),
     /// What became of a transaction? [`Answer::Status`] or [`Answer::Failed`].
     Status(TransactionToken),
+    /// Waits until an epoch is on all disks. [`Answer::Status`], as for a commit in that epoch, or [`Answer::Failed`].
+    AwaitDurable(Epoch),
     /// Change the catalog. [`Answer::Catalog`] or [`Answer::Failed`].
     Change(CatalogChange),
     /// What the client knows of the cluster, and what every worker tells of this. [`Answer::Inspected`] or [`Answer::Failed`].

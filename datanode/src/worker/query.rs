@@ -275,6 +275,19 @@ impl Worker {
         Progress::Done
     }
 
+    /// Refuses an operation on a closed table if it takes a lock. Its client repeats it when the catalog has changed.
+    #[cold]
+    fn check_closed(&self, slot: u32, schema: &Schema, operation: &OperationRef<'_>) -> Result<(), Error> {
+        let statement = self.locals.get(slot).and_then(|local| local.statement.as_ref()).expect("it runs");
+        if operation.kind == OperationKind::Read && lock_mode(operation, statement.serializable).is_none() {
+            return Ok(());
+        }
+        Err(Error::new(
+            ErrorCode::StaleSchema,
+            format!("table `{}` is being replaced by ALTER TABLE", schema.name),
+        ))
+    }
+
     /// Runs one operation. The error says whether the transaction can go on.
     fn run_operation(
         &mut self,
@@ -285,6 +298,9 @@ impl Worker {
         let partition = operation.hash.partition(self.config.partitions);
         self.check_serving(partition).map_err(|error| (false, error))?;
         let schema = self.schema(operation.table, operation.schema_version).map_err(|error| (true, error))?;
+        if schema.is_closed() {
+            self.check_closed(slot, &schema, operation).map_err(|error| (true, error))?;
+        }
         if operation.kind == OperationKind::LockRange {
             return self.lock_range(slot, index, &schema, operation);
         }

@@ -2,7 +2,7 @@
 
 use twofold_proto::{
     error::{Error, ErrorCode},
-    ids::{PartitionId, TableId},
+    ids::{Epoch, PartitionId, TableId},
     limits::SCAN_BATCH_BYTES,
     links::LinkId,
     message::{Kind, RangeConf, RangeReq, ScanConf, ScanReq},
@@ -111,6 +111,24 @@ impl Worker {
         }
         self.scratch = rows;
         scanned.map(drop).map_err(|refusal| in_program(&refusal))
+    }
+
+    /// Runs a step of a scan for the keys of a partition that have changed after an epoch.
+    pub(super) fn answer_changes(&mut self, client: LinkId, scan: &ScanReq<'_>, since: Epoch) {
+        self.counters.scans += 1;
+        let &ScanReq { request, table, schema_version, partition, cursor, program, .. } = scan;
+        let step = ScanStep { schema_version, partition, cursor, program, limit: limit(scan.rows) };
+        #[cfg(feature = "mutations")]
+        let since =
+            if self.mutated(crate::mutation::Mutation::SkipFirstChanges) { since.next() } else { since };
+        self.scratch.clear();
+        let (cursor, rows) = self.store.scan_changes(table, since, &step, &mut self.scratch);
+        if let Some(link) = self.links.get_mut(client) {
+            link.send(Kind::ScanConf as u8, 0, |out| {
+                ScanConf { request, cursor, rows }.encode(out);
+                out.put(&self.scratch);
+            });
+        }
     }
 
     /// A step of a scan by index. It waits as a step of a scan of a partition does.

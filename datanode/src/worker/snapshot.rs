@@ -7,7 +7,7 @@ use twofold_proto::{
     format::ClusterVersion,
     ids::{Epoch, IndexId, PartitionId, TableId, TableSet},
     links::LinkId,
-    message::{Kind, PinConf, PinReq, Pinned, RangeReq, ScanReq, SealReq, SnapshotReq},
+    message::{Kind, PinConf, PinReq, Pinned, RangeReq, ScanReq, SealReq, SnapshotReq, changes_through},
     operation::{LockMode, OperationKind, OperationRef},
     partition_set::PartitionSet,
     time::ClusterTime,
@@ -286,6 +286,9 @@ impl Worker {
             Read::Range(range) => (range.table, range.schema_version, Some(range.index), range.partition),
         };
         let moment = self.moment(client, request.pin)?;
+        let through = if let Read::Scan(scan) = read { changes_through(scan.program) } else { None };
+        // A scan for changes must see the commits of the later snapshot.
+        let (since, moment) = (moment.epoch, Moment { epoch: through.unwrap_or(moment.epoch), ..moment });
         let partitions = request.partitions.as_ref().filter(|_| index.is_some());
         match partitions {
             Some(partitions) => self.check_all_complete(partitions, moment)?,
@@ -323,6 +326,10 @@ impl Worker {
         self.counters.backup_reads +=
             u64::from(!self.partitions.get(usize::from(partition.0)).is_some_and(|state| state.serving));
         let operation = match read {
+            Read::Scan(scan) if through.is_some() => {
+                self.answer_changes(client, scan, since);
+                return Ok(());
+            }
             Read::Scan(scan) => return self.answer_scan(client, &schema, scan, Some(moment)),
             Read::Range(range) => {
                 return self.answer_range(client, &schema, range, Some(moment), |_, other| is_read(other));

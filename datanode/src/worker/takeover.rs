@@ -617,9 +617,15 @@ impl Worker {
         let copies: BTreeSet<TableId> = catalog.tables.iter().filter_map(|table| table.copies).collect();
         for table in catalog.stored() {
             let (known, parts) = (self.schemas.get(&table.id), catalog.parts.get(&table.id).copied());
-            if known.is_none_or(|schema| *schema.table() != *table || schema.parts() != parts) {
+            let is_closed = catalog.closed.contains_key(&table.id);
+            #[cfg(feature = "mutations")]
+            let is_closed = is_closed && !self.mutated(crate::mutation::Mutation::WriteClosedTable);
+            if known.is_none_or(|schema| {
+                *schema.table() != *table || schema.parts() != parts || schema.is_closed() != is_closed
+            }) {
                 let version = known.map_or(0, |schema| schema.version);
                 let schema = Schema::new(table.into_owned()).expect("the register checks tables");
+                let schema = schema.with_closed(is_closed);
                 let schema =
                     if copies.contains(&schema.id) { schema.of_copies() } else { schema.with_parts(parts) };
                 let next = schema.next().filter(|_| version > schema.version).cloned();

@@ -135,6 +135,8 @@ fn catalog_event(change: &CatalogChange) -> Option<Event> {
         },
         CatalogChange::CreateView { view, .. } => format!("view `{}` was defined", view.name),
         CatalogChange::DropView(view) => format!("view `{view}` was dropped"),
+        CatalogChange::SwapTable(swap) => format!("table `{}` was rebuilt", swap.name),
+        CatalogChange::CloseTable { .. } => return None,
         // Applications truncate tables routinely, which would push important events out of the bounded log.
         CatalogChange::TruncateTable(_) | CatalogChange::AddParts(_) => return None,
         CatalogChange::EndBuild { .. } | CatalogChange::Advance { .. } => return None,
@@ -251,12 +253,15 @@ impl ManagementNode {
     }
 
     /// As leader: proposes the end of a change of the catalog that waits for data nodes. Returns whether it did.
-    pub(super) fn end_change(&mut self) -> bool {
+    pub(super) fn end_change(&mut self, now: Time) -> bool {
         // A view without members says nothing of those who will have the rows again.
         if self.end_proposed || self.register.view().members.is_empty() {
             return false;
         }
-        let Some(change) = self.end_of_build().or_else(|| self.next_step()) else { return false };
+        let overdue = self.cutovers.overdue(self.register.catalog(), now);
+        let Some(change) = overdue.or_else(|| self.end_of_build()).or_else(|| self.next_step()) else {
+            return false;
+        };
         self.last_change += 1;
         let (node, incarnation) = (self.id, self.links.incarnation());
         let origin = Origin { node, incarnation, number: self.last_change };
@@ -277,7 +282,7 @@ impl ManagementNode {
         let waits = |index: &Index| !matches!(index.state, IndexState::Building { .. } | IndexState::Public);
         let is_to_come =
             |table: &Table| table.newest_version() > table.version || table.indexes.iter().any(waits);
-        if !catalog.tables.iter().any(is_to_come) {
+        if !catalog.tables.iter().any(is_to_come) && catalog.closed.values().all(Option::is_some) {
             return None;
         }
         let view = self.register.view();

@@ -17,7 +17,7 @@ use crate::{
     },
     error::{Error, ErrorCode},
     ids::{Epoch, GroupId, Incarnation, IndexId, NodeId, TableId, ViewNumber, WorkerId},
-    message::{Catalog, CatalogChange, CatalogReq, FailedBuild, RegisterConf},
+    message::{Catalog, CatalogChange, CatalogReq, FailedBuild, RegisterConf, Swap},
     redefine::{Redefinition, ViewRename},
     schema::{Column, ColumnType, Index, IndexState, Table},
     sql_view::SqlView,
@@ -127,9 +127,10 @@ v3_structs! {
     Index { id, name, columns, state, entries };
     Table { id, name, version, columns, primary_key, distribution_key, copies, indexes, comment };
     FailedBuild { table, index, error };
-    Catalog { version, tables, next_table, failed_builds } later { views, first_ids, parts };
+    Catalog { version, tables, next_table, failed_builds } later { views, first_ids, parts, closed };
     // Never stored at version 3. A client that has not learned the cluster version yet may send it so.
     SqlView { name, query, columns, lists_columns, collation, algorithm, definer_user, definer_host, invoker };
+    Swap { old, shadow, name };
     CatalogReq { request, change };
     RegisterConf { view, catalog, took_part, config };
 }
@@ -152,7 +153,8 @@ v3_enums! {
         0 CreateTable(table), 1 DropTable(name), 2 CreateIndex { table, index }, 3 DropIndex { table, index },
         4 EndBuild { index, view, failure }, 5 AddColumns { table, columns }, 6 Advance { view, catalog },
         7 CreateView { view, replace }, 8 DropView(name), 9 TruncateTable(name), 10 AddParts(table),
-        15 Redefine { tables, views }
+        15 Redefine { tables, views },
+        19 CloseTable { table, shadow }, 20 SwapTable(swap)
     };
     ErrorCode {
         0 Malformed, 1 NoSuchTable, 2 StaleSchema, 3 TooLarge, 4 RowTooLarge, 5 KeyTooLarge, 6 BadColumn,

@@ -57,6 +57,18 @@ pub struct SealReq {
     pub confirm: bool,
 }
 
+/// The program of a `ScanReq` in a snapshot that returns, instead of rows, the keys that have changed since the snapshot. It
+/// returns at least those that have changed up to the sealed epoch `through`. Requires cluster version 8.
+pub fn changes_program(through: Epoch) -> Vec<u8> {
+    // The body of a read that declares no parts cannot continue, so this is no other program.
+    [&[0][..], &through.0.to_le_bytes()].concat()
+}
+
+/// The epoch in a [`changes_program`]; `None` for other programs.
+pub fn changes_through(program: &[u8]) -> Option<Epoch> {
+    Some(Epoch(u64::from_le_bytes(program.strip_prefix(&[0])?.try_into().ok()?)))
+}
+
 /// A read, or a step of a scan, in a snapshot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SnapshotReq<'a> {

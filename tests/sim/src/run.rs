@@ -78,8 +78,8 @@ struct User {
     asked: usize,
     /// The transaction that it has asked about.
     question: Option<TransactionId>,
-    /// The handle of the snapshot that it has opened last.
-    snapshot: Option<u64>,
+    /// The handles of its open snapshots.
+    snapshots: Vec<u64>,
     /// Counts its requests and its sleeps: answers and wakes of another number are old.
     serial: u32,
     busy: bool,
@@ -295,7 +295,7 @@ impl Run<'_> {
 
     fn close_snapshot(&mut self, place: usize) {
         let user = &mut self.users[place];
-        if let Some(handle) = user.snapshot.take() {
+        for handle in user.snapshots.drain(..) {
             self.world.abandon(user.client, handle);
         }
     }
@@ -450,7 +450,7 @@ impl Run<'_> {
             }
             Step::Ask(request) => {
                 if let Request::OpenSnapshot { handle, .. } = request {
-                    user.snapshot = Some(handle);
+                    user.snapshots.push(handle);
                 }
                 user.busy = true;
                 self.world.submit(client, token, request);
@@ -498,7 +498,7 @@ impl Run<'_> {
                     client,
                     asked,
                     question,
-                    snapshot: None,
+                    snapshots: Vec::new(),
                     serial,
                     busy: false,
                 });

@@ -28,7 +28,7 @@ use crate::{
         scans::Scans,
         seals::Seals,
         snapshots::Snapshots,
-        sql::Sql,
+        sql::{Sql, rebuilds::Rebuilds},
         uniques::Uniques,
         users::Users,
     },
@@ -56,6 +56,11 @@ pub fn has_isolation_checks(seed: u64) -> bool {
 /// Whether the scenario of a seed reads and writes large values.
 pub fn has_large_values(seed: u64) -> bool {
     seed > STABLE_SEEDS && matches!(seed % 10, 2 | 3) && seed % 8 != 5
+}
+
+/// Whether the scenario of a seed rebuilds a table.
+pub fn has_rebuilds(seed: u64) -> bool {
+    seed > STABLE_SEEDS && seed % 10 == 4
 }
 
 /// Which faults there are.
@@ -102,6 +107,8 @@ pub enum Mix {
     Expiry,
     /// [`Uniques`].
     Uniques,
+    /// [`Rebuilds`].
+    Rebuilds,
     /// [`Remade`].
     Remade,
     /// [`Replies`].
@@ -197,6 +204,9 @@ impl Scenario {
         if has_queries(self.seed) {
             self.mix.extend([(Mix::Queries, 5), (Mix::Sql, 4)]);
         }
+        if has_rebuilds(self.seed) {
+            self.mix.push((Mix::Rebuilds, 6));
+        }
         let mut random = Random::new(self.seed ^ 0x9ace);
         let is_bulk = has_isolation_checks(self.seed) && self.seed.is_multiple_of(10);
         if is_bulk || !random.one_in(4) {
@@ -282,6 +292,10 @@ impl Scenario {
                 }
                 self.config.redo_bytes = 2 << 20;
             }
+            Mutation::SkipFirstChanges
+            | Mutation::WriteClosedTable
+            | Mutation::SwapBeforeDurable
+            | Mutation::SwapWithoutLock => self.mix = vec![(Mix::Rebuilds, 12), (Mix::Registers(1000), 4)],
             Mutation::KeepParts => self.add_large_values(false),
             Mutation::WaitForCongestion => {
                 self.add_large_values(false);
@@ -329,6 +343,9 @@ impl Scenario {
             | Mutation::WaitForCongestion
             | Mutation::RevisitOwnWrites
             | Mutation::OvertakeUnapplied => Profile::Calm,
+            Mutation::SkipFirstChanges | Mutation::WriteClosedTable => Profile::Calm,
+            Mutation::SwapWithoutLock => Profile::Deaths,
+            Mutation::SwapBeforeDurable => Profile::Loss,
             Mutation::CopyUnapplied => Profile::Deaths,
             Mutation::DurableBeforeFlush
             | Mutation::RestorePastCut
@@ -557,6 +574,10 @@ impl Scenario {
                 Box::new(Users::new(users, patience(3, 5, 100), Duties::new(self.config.partitions)))
             }
             Mix::Uniques => Box::new(Users::new(users, patience(3, 2, 60), Uniques::default())),
+            Mix::Rebuilds => {
+                let fault = self.mutation.filter(|_| !self.control);
+                Box::new(Users::new(users, None, Rebuilds::new(self.config.partitions, fault)))
+            }
             Mix::Remade => Box::new(Users::new(users, None, Remade::new(self.config.partitions))),
             Mix::Replies => Box::new(Users::new(users, patience(6, 2, 60), Replies::default())),
             Mix::Queries => Box::new(Users::new(users, None, Queries::new(self.config.partitions))),

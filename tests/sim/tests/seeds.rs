@@ -20,7 +20,7 @@ use twofold_sim::{
     many::{find, run_many, spread, try_run},
     scenario::{
         FAULTS_MIN, Profile, STABLE_SEEDS, Scenario, TRANSACTIONS_MIN, has_isolation_checks,
-        has_large_values, has_queries,
+        has_large_values, has_queries, has_rebuilds,
     },
 };
 
@@ -34,6 +34,8 @@ const QUERY_SEEDS: u64 = SEEDS + 100;
 const ISOLATION_SEEDS: u64 = SEEDS + 60;
 /// A fourth has those with large values up to this one.
 const LARGE_VALUE_SEEDS: u64 = SEEDS + 40;
+/// A fifth has those with rebuilds up to this one.
+const REBUILD_SEEDS: u64 = SEEDS + 60;
 /// Fresh ones, besides.
 const FRESH: u64 = 20;
 /// A deliberate fault has to be found with one of so many.
@@ -252,6 +254,17 @@ fn the_fixed_set_of_seeds_with_large_values() {
         "a statement with large values was undone",
     ];
     run_all((1..=LARGE_VALUE_SEEDS).filter(|&seed| has_large_values(seed))).assert_passed_through(&rare);
+}
+
+#[test]
+fn the_fixed_set_of_seeds_with_rebuilds() {
+    let rare = [
+        "a table was rebuilt",
+        "a rebuild caught up with concurrent writes",
+        "a rebuild failed",
+        "a rebuild stopped with its table closed",
+    ];
+    run_all((1..=REBUILD_SEEDS).filter(|&seed| has_rebuilds(seed))).assert_passed_through(&rare);
 }
 
 /// `SIM_SEEDS` says how many, else there are some.

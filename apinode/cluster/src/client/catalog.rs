@@ -238,6 +238,8 @@ fn was_done(catalog: &twofold_proto::message::Catalog, change: &CatalogChange, c
         }
         CatalogChange::TruncateTable(_)
         | CatalogChange::AddParts(_)
+        | CatalogChange::CloseTable { .. }
+        | CatalogChange::SwapTable(_)
         | CatalogChange::EndBuild { .. }
         | CatalogChange::Advance { .. } => false,
     }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use twofold_proto::{
     error::{Error, ErrorCode},
-    ids::{Endpoint, Epoch, WorkerId},
+    ids::{Endpoint, Epoch, PartitionId, WorkerId},
     links::LinkId,
     message::{Kind, Outcome, Status, TransactionState},
     time::{Duration, Time},
@@ -74,6 +74,19 @@ impl Client {
         self.ask_durable();
     }
 
+    pub(super) fn await_durable(&mut self, token: u64, epoch: Epoch) {
+        match self.open_call(
+            Work::Question,
+            Owner::Request(token),
+            self.deadline(None),
+            PartitionId(0),
+            |_| (),
+        ) {
+            Ok(slot) => self.hold(slot, epoch, Results::new(0)),
+            Err(error) => self.answer_error(token, error),
+        }
+    }
+
     /// The cluster was begun anew: what was not known to be durable will never be.
     pub(super) fn lose_held(&mut self) {
         self.held.lost = true;
@@ -108,7 +121,9 @@ impl Client {
             let call = self.calls.get_mut(slot);
             // It waits for nothing any more.
             call.durability = Durability::Memory;
-            if call.owner == Owner::Nobody {
+            if call.owner == Owner::Nobody && call.work == Work::Question {
+                self.release(slot);
+            } else if call.owner == Owner::Nobody {
                 match fate {
                     Fate::Durable => self.learn(slot, Outcome::Committed(epoch)),
                     Fate::Undone => self.learn(slot, Outcome::Aborted),

@@ -537,6 +537,7 @@ impl Client {
             Request::ScanStep { .. } => self.submit_scan(token, request, within),
             Request::RangeStep(step) => self.submit_range(token, step, within),
             Request::Status(question) => self.submit_question(token, question),
+            Request::AwaitDurable(epoch) => self.await_durable(token, epoch),
             Request::Change(change) => self.submit_change(token, change),
             Request::Inspect(subject) => self.submit_inspection(token, subject),
             Request::Primaries => self.submit_primaries(token, within),

@@ -51,6 +51,8 @@ struct Doing {
     command: &'static str,
     since: Instant,
     text: String,
+    /// The progress of a long schema change.
+    state: String,
 }
 
 impl Doing {
@@ -128,7 +130,7 @@ impl Connections {
                     doing.database.as_deref().map_or(Datum::Null, Datum::from),
                     doing.command.into(),
                     Datum::Int(doing.since.elapsed().as_secs() as i64),
-                    "".into(),
+                    doing.state.as_str().into(),
                     if doing.text.is_empty() { Datum::Null } else { text(&doing.text) },
                 ]
             })
@@ -152,6 +154,7 @@ impl Presence {
             command: "Connect",
             since: Instant::now(),
             text: String::new(),
+            state: String::new(),
         };
         Presence {
             number: 0,
@@ -177,6 +180,11 @@ impl Presence {
         }
         doing.text.clear();
         doing.text.push_str(&text[..text.floor_char_boundary(TEXT_MAX)]);
+    }
+
+    /// Sets the state that SHOW PROCESSLIST shows.
+    pub fn set_state(&self, state: String) {
+        lock(&self.doing).state = state;
     }
 
     /// What it runs, which was slow.

@@ -408,7 +408,7 @@ impl Runner {
     }
 
     /// Waits for something that others do. Meanwhile the statement can be killed.
-    async fn patiently<T>(&mut self, what: impl Future<Output = T>) -> Result<T, SqlError> {
+    pub(super) async fn patiently<T>(&mut self, what: impl Future<Output = T>) -> Result<T, SqlError> {
         let mut what = pin!(what);
         loop {
             match timeout(BREATH, &mut what).await {

@@ -14,6 +14,7 @@ mod information;
 mod load;
 mod output;
 mod prepared;
+mod rebuild;
 mod run;
 mod serializable;
 mod settings;

@@ -22,10 +22,10 @@ use super::{
 /// An open snapshot. It is closed when this and its scans are dropped.
 #[derive(Debug)]
 pub(super) struct OpenSnapshot {
-    handle: Handle,
-    deadline: Option<Instant>,
+    pub handle: Handle,
+    pub deadline: Option<Instant>,
     /// A transaction may hold locks, so its reads do not wait for admission.
-    is_admitted: bool,
+    pub is_admitted: bool,
 }
 
 impl Snapshot for OpenSnapshot {

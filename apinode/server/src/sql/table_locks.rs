@@ -82,7 +82,7 @@ fn lost() -> SqlError {
 }
 
 /// The operation that locks a whole table.
-fn lock_of(schema: &Schema, lock: LockMode) -> Operation {
+pub(super) fn lock_of(schema: &Schema, lock: LockMode) -> Operation {
     let mut operation = scan::locks(schema, None).pop().expect("a table is one range");
     operation.lock = lock;
     operation
@@ -151,7 +151,7 @@ impl Runner {
     ///
     /// A table is locked at each worker separately, so this can deadlock with a writer that has rows at one worker and needs
     /// another. It then starts again as the youngest transaction, until the lock timeout has passed.
-    async fn take_locks(&self, locks: &[Operation]) -> Result<Open, SqlError> {
+    pub(super) async fn take_locks(&self, locks: &[Operation]) -> Result<Open, SqlError> {
         let timeout =
             self.session.lock_wait_timeout.or(self.session.cluster.map(|cluster| cluster.lock_wait_timeout));
         let (began, scoped) = (Instant::now(), self.locking_handle(WhenLocked::Wait));

@@ -10,6 +10,7 @@ mod collate;
 mod column;
 mod command;
 mod comparison;
+mod conversion;
 mod define;
 mod delivery;
 mod dependence;
@@ -68,6 +69,7 @@ pub(super) use self::literal::checked_number;
 pub use self::{
     charset::{inherit_collation, settle_default_collation},
     command::{Setting, Transaction},
+    conversion::{ColumnSource, Conversion},
     define::{Define, PRIMARY, check_members},
     delivery::Delivery,
     describe::{

@@ -21,6 +21,7 @@ mod local_join;
 mod lookup;
 mod pipeline;
 mod read;
+mod rebuild;
 mod recursive;
 mod rows;
 mod sample;
@@ -46,6 +47,7 @@ pub use self::{
         Transaction,
     },
     read::KEYS_AT_ONCE,
+    rebuild::{Progress, Rebuild, RebuildHost},
     rows::row_count,
     statement::{Compiled, Execution, PLAN_LIFETIME, execute},
     transaction::Entered,

@@ -10,6 +10,7 @@
 //! | [`scans`] | insert and delete rows that others scan | each row once |
 //! | [`queries`] | run query scans in tiny steps, while rows change | each row once; acknowledged writes are seen |
 //! | [`sql`] | run SQL queries and transfers | known results; the total |
+//! | [`sql::rebuilds`] | rebuild a table while its rows are written and read | each row's last acknowledged write |
 //! | [`remade`] | drop a table, and make it anew | no row of the dropped one |
 //! | [`duties`] | look at ranges under locks, change them, and look again | how many there are |
 //! | [`uniques`] | give rows values of which a unique index has each once | what was acknowledged; who had what others were refused |
@@ -70,7 +71,7 @@ pub enum Step {
     Ask(Request),
     /// An answer to this single encoded operation.
     Operate(Vec<u8>),
-    /// To close its snapshot, and then to rest.
+    /// To close its snapshots, and then to rest.
     CloseSnapshot,
     /// To go on at once, or after a while: its transaction is over.
     Rest,

@@ -13,7 +13,7 @@ use std::{
 
 use twofold_apinode::{
     query::{Query, StepLimits, Streams},
-    request::{Answer, Begin, End, Failure, Isolation, Options, Request, Results, Statement},
+    request::{Answer, Begin, End, Failure, Isolation, Options, Request, Results, Scope, Statement},
     sql::{
         budget::KeptRows,
         error::SqlError,
@@ -52,7 +52,7 @@ pub struct Port {
 }
 
 impl Port {
-    async fn ask(&self, request: Request) -> Result<Answer, Failure> {
+    pub async fn ask(&self, request: Request) -> Result<Answer, Failure> {
         assert!(self.request.replace(Some(request)).is_none(), "two requests are in flight");
         match poll_fn(|_| self.answer.take().map_or(Poll::Pending, Poll::Ready)).await {
             Answer::Failed(failure) => Err(failure),
@@ -234,7 +234,7 @@ impl Backend for SimulatedBackend {
                 if descending { cursors.rev().collect() } else { cursors.collect() }
             }
         };
-        Box::new(PlainScan { port: self.port.clone(), scan, cursors })
+        Box::new(PlainScan { port: self.port.clone(), scan, cursors, scope: None })
     }
 
     fn query(&mut self, query: Query) -> Box<dyn Replies<Vec<u8>>> {
@@ -291,18 +291,22 @@ impl Backend for SimulatedBackend {
     }
 }
 
-struct PlainScan {
-    port: Rc<Port>,
-    scan: IndexScan,
-    cursors: VecDeque<Cursor>,
+pub struct PlainScan {
+    pub port: Rc<Port>,
+    pub scan: IndexScan,
+    pub cursors: VecDeque<Cursor>,
+    pub scope: Option<Scope>,
 }
 
 impl Replies<Results> for PlainScan {
     fn next(&mut self, rows: u32) -> Pending<'_, Result<Option<Results>, Failure>> {
         Box::pin(async move {
             let Some(cursor) = self.cursors.front_mut() else { return Ok(None) };
-            let answer =
-                self.port.ask(cursor.run(&self.scan.schema, rows, self.scan.program.clone())).await?;
+            let mut step = cursor.run(&self.scan.schema, rows, self.scan.program.clone());
+            if let Some(scope) = self.scope {
+                step = Request::Within(scope, Box::new(step));
+            }
+            let answer = self.port.ask(step).await?;
             let results = cursor.take(&answer).cloned();
             if cursor.is_through() {
                 self.cursors.pop_front();

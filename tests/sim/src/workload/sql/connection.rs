@@ -38,6 +38,11 @@ pub fn table(text: &str) -> Table {
     table
 }
 
+/// The context of a statement with the least `query_memory`.
+pub fn context() -> Context<'static> {
+    Context::new(&[], Kept::with_limit(Rc::new(NoQuota), STATEMENT_MIN))
+}
+
 /// A session whose statements have the least `query_memory`.
 pub struct Connection {
     pub backend: SimulatedBackend,
@@ -48,7 +53,7 @@ impl Connection {
     /// Runs a statement. The result of a write is one row with the number of affected rows.
     pub async fn run(&mut self, text: &str) -> Result<Rows, SqlError> {
         let statement = bind(text, &self.schemas).into();
-        let context = Context::new(&[], Kept::with_limit(Rc::new(NoQuota), STATEMENT_MIN));
+        let context = context();
         let mut rows = Collector(Vec::new());
         match execute(&statement, Execution::default(), &context, &mut self.backend, &mut rows).await {
             Ok(Some(done)) => Ok(vec![vec![done.affected as i64]]),

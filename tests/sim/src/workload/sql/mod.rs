@@ -3,6 +3,7 @@
 
 mod backend;
 mod connection;
+pub mod rebuilds;
 mod reports;
 
 use std::{
@@ -142,14 +143,19 @@ impl fmt::Debug for Waits {
 }
 
 impl Waits {
-    fn poll(mut self, user: &mut User<'_, Waits>) -> Step {
+    fn poll(self, user: &mut User<'_, Waits>) -> Step {
+        self.poll_as(user, |waits| waits)
+    }
+
+    /// Runs the script up to its next request. `state` makes it the state of a waiting user.
+    fn poll_as<W>(mut self, user: &mut User<'_, W>, state: fn(Waits) -> W) -> Step {
         self.port.now.set(user.now.since(Time(0)));
         let polled = self.script.as_mut().poll(&mut task::Context::from_waker(Waker::noop()));
         self.port.marks.take().into_iter().for_each(|name| user.record.mark(name));
         match polled {
             Poll::Pending => {
                 let request = self.port.request.take().expect("a script waits only for answers");
-                return user.ask(self, request);
+                return user.ask(state(self), request);
             }
             Poll::Ready(Ok(())) => {}
             Poll::Ready(Err(Problem::Wrong(text))) => user.record.blame("wrong SQL result", text),

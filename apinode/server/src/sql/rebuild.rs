@@ -1,0 +1,174 @@
+//! Runs a table rebuild for ALTER TABLE. See `docs/rebuild.md`.
+
+use std::{rc::Rc, sync::Arc};
+
+use twofold_apinode::{
+    request::{Answer, Failure, Request},
+    sql::{
+        bind::{Binder, TableName},
+        error::{SqlError, codes},
+        exec::{self, Backend, Pending, Progress, RebuildHost, Snapshot},
+        expression::Context,
+        parse::parse,
+        sql_mode::SqlMode,
+    },
+};
+use twofold_proto::{
+    error::ErrorCode,
+    format::ClusterVersion,
+    ids::{Epoch, TableId, TableSet},
+    message::Swap,
+    operation::LockMode,
+    schema::{Schema, Table},
+};
+
+use super::{Stop, run::Runner, snapshot::OpenSnapshot, table_locks::lock_of};
+
+/// Copying this many changed rows takes a few milliseconds, for which writers wait.
+const LAST_PASS_ROWS: usize = 2000;
+
+/// A new definition for a table whose stored rows do not fit it.
+pub(super) struct Rebuild {
+    pub old: Arc<Schema>,
+    pub new: Table,
+    /// Columns of `new`, each with the column of `old` that has its values.
+    pub copied: Vec<(u16, u16)>,
+    /// Whether writers wait throughout.
+    pub blocks_writes: bool,
+}
+
+impl Runner {
+    /// Replaces a table by a converted copy, and returns the number of its rows. On failure the table is unchanged.
+    pub(super) async fn rebuild(&mut self, rebuild: Rebuild, context: &Context<'_>) -> Result<u64, Stop> {
+        let (handle, version) = (self.handle().clone(), self.handle().cluster_version());
+        if version < ClusterVersion::V8 {
+            return Err(version.unsupported("rebuilding a table", ClusterVersion::V8).into());
+        }
+        let hidden = self.create_hidden(rebuild.new.clone()).await?;
+        let shadow = hidden.schema()?;
+        let result = self.fill_and_swap(&rebuild, &shadow, context).await;
+        // Dropping the transaction releases the lock.
+        self.open = None;
+        self.presence.set_state(String::new());
+        if result.is_err() {
+            // If this fails too, the management leader reopens the table.
+            _ = hidden.remove().await;
+        }
+        let rows = result.map_err(|error| explain(error, &shadow.name, &rebuild.old.name))?;
+        self.thread.server.counters.discard(&handle, &rebuild.old).await;
+        self.await_open(shadow.id).await?;
+        Ok(rows as u64)
+    }
+
+    async fn fill_and_swap(
+        &mut self,
+        rebuild: &Rebuild,
+        shadow: &Arc<Schema>,
+        context: &Context<'_>,
+    ) -> Result<usize, SqlError> {
+        let (now, parsed) = (Runner::now(), parse("DO 0")?);
+        let conversion = Binder::new(&|_| None, &self.session, now, &parsed).conversion(
+            &rebuild.old,
+            shadow,
+            &rebuild.copied,
+        );
+        context.strict.set(true);
+        context.ignore.set(!context.sql_mode.has(SqlMode::STRICT));
+        let swap =
+            Swap { old: rebuild.old.table().clone(), shadow: shadow.id, name: rebuild.new.name.clone() };
+        let blocks_writes = rebuild.blocks_writes;
+        let steps = exec::Rebuild { conversion, swap, blocks_writes, last_pass_rows: LAST_PASS_ROWS, now };
+        steps.run(context, &mut Host { runner: self, old: &rebuild.old, shadow }).await
+    }
+
+    /// Waits until all data nodes accept writes to a table that has just been swapped in.
+    async fn await_open(&mut self, table: TableId) -> Result<(), SqlError> {
+        let handle = self.handle().clone();
+        loop {
+            let tables = handle.tables().newest();
+            if tables.with_id(table).is_none_or(|schema| !schema.is_closed()) {
+                // A snapshot opens only once every worker has this node's catalog.
+                let _ = handle.open_snapshot(TableSet::EMPTY, false).await;
+                return Ok(());
+            }
+            if self.patiently(handle.tables().wait_for(tables.version.next())).await.is_err() {
+                // It is too late to cancel the statement.
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// Words the error of a rebuild for the table that the user has named.
+fn explain(error: SqlError, hidden: &str, name: &str) -> SqlError {
+    let [hidden, name] = [hidden, name].map(|name| TableName::from_catalog(name).table);
+    let text = error.text.replace(&hidden, &name);
+    match error.failure.as_ref().map(|failure| failure.error.code) {
+        Some(ErrorCode::NoSuchTable | ErrorCode::StaleSchema) => SqlError::new(
+            codes::TABLE_CHANGED,
+            format!("Table '{name}' was changed by another statement: {text}"),
+        ),
+        _ => SqlError { text, ..error },
+    }
+}
+
+struct Host<'r> {
+    runner: &'r mut Runner,
+    old: &'r Schema,
+    shadow: &'r Schema,
+}
+
+impl RebuildHost for Host<'_> {
+    fn submit(&mut self, request: Request) -> Pending<'_, Answer> {
+        Box::pin(async move {
+            let handle = self.runner.handle();
+            let answer = handle.submit(request).await;
+            if let Answer::Catalog(version) = answer {
+                handle.tables().wait_for(version).await;
+            }
+            answer
+        })
+    }
+
+    fn snapshot(&mut self, table: TableId) -> Pending<'_, Result<(Rc<dyn Snapshot>, Epoch), Failure>> {
+        Box::pin(async move {
+            let (handle, epoch) =
+                self.runner.handle().open_snapshot(TableSet::from_iter([table]), true).await?;
+            let snapshot = OpenSnapshot { handle, deadline: self.runner.deadline, is_admitted: true };
+            Ok((Rc::new(snapshot) as Rc<dyn Snapshot>, epoch))
+        })
+    }
+
+    fn lock<'a>(&'a mut self, table: &'a Schema) -> Pending<'a, Result<(), SqlError>> {
+        Box::pin(async move {
+            self.runner.open = Some(self.runner.take_locks(&[lock_of(table, LockMode::Exclusive)]).await?);
+            Ok(())
+        })
+    }
+
+    fn unlock(&mut self) -> Pending<'_, Result<(), SqlError>> {
+        Box::pin(async move {
+            match self.runner.open {
+                Some(_) => self.runner.commit().await,
+                None => Err(SqlError::new(codes::DEADLOCK, "The lock on the table was lost")),
+            }
+        })
+    }
+
+    fn carry_counter(&mut self, largest_id: u64) -> Pending<'_, Result<(), SqlError>> {
+        Box::pin(async move {
+            let (counters, handle) = (&self.runner.thread.server.counters, self.runner.handle());
+            let next = counters.next_ids(handle, [self.old, self.shadow]).await?;
+            let used = next.get(&self.old.id).map_or(0, |next| next - 1).max(largest_id);
+            if used > 0 && next.contains_key(&self.shadow.id) {
+                counters.pass(handle, self.shadow, used).await?;
+            }
+            Ok(())
+        })
+    }
+
+    fn pause(&mut self, progress: Progress) -> Pending<'_, Result<(), SqlError>> {
+        self.runner.presence.set_state(progress.to_string());
+        Backend::pause(self.runner)
+    }
+}

@@ -1,0 +1,59 @@
+//! Binds the conversion of a table's rows to a new definition.
+
+use std::sync::Arc;
+
+use twofold_proto::schema::Schema;
+
+use super::{Binder, BoundTable, From, TableName, names::Names};
+use crate::{expression::Expr, plan::local_time::localized, types::members};
+
+/// How a row of one table becomes a row of another.
+#[derive(Clone, Debug)]
+pub struct Conversion {
+    /// The source.
+    pub old: BoundTable,
+    /// The destination. It has the source's name, which error messages show.
+    pub new: BoundTable,
+    /// For each column of `new`, where its value comes from.
+    pub sources: Vec<ColumnSource>,
+}
+
+/// See [`Conversion::sources`].
+#[derive(Clone, PartialEq, Debug)]
+pub enum ColumnSource {
+    /// The stored value of this old column. It is not validated again, so it may be one that the session's mode refuses.
+    Unchanged(usize),
+    /// An expression of the old row.
+    Converted(Expr),
+    /// The value that the column has in a new row.
+    Added,
+}
+
+impl Binder<'_> {
+    /// Converts values as `INSERT INTO new SELECT … FROM old` does. `copied` pairs new columns with old ones.
+    pub fn conversion(&self, old: &Arc<Schema>, new: &Arc<Schema>, copied: &[(u16, u16)]) -> Conversion {
+        let name = TableName::from_catalog(&old.name);
+        let renamed =
+            Schema::new(twofold_proto::schema::Table { name: old.name.clone(), ..new.table().clone() });
+        let new = renamed.map_or_else(|_| new.clone(), Arc::new);
+        let [old, new] = [old.clone(), new].map(|schema| BoundTable::new(name.clone(), None, schema));
+        let from = From::of_table(old.clone());
+        let mut sources = vec![ColumnSource::Added; new.columns.len()];
+        for (to, source) in copied.iter().map(|&(to, source)| (usize::from(to), usize::from(source))) {
+            let (before, after) = (&old.schema.columns[source], &new.schema.columns[to]);
+            let is_unchanged = old.sql_type(source) == new.sql_type(to)
+                && (before.column_type, before.collation) == (after.column_type, after.collation)
+                && members(&before.declared) == members(&after.declared)
+                && (after.nullable || !before.nullable)
+                && (old.columns[source].auto_increment || !new.columns[to].auto_increment);
+            sources[to] = if is_unchanged {
+                ColumnSource::Unchanged(source)
+            } else {
+                let column = Expr::Column(source, old.sql_type(source));
+                let assigned = self.assigned(column, new.sql_type(to), &Names::of(&from, "field list"));
+                ColumnSource::Converted(localized(assigned, self.session.time_zone()))
+            };
+        }
+        Conversion { old, new, sources }
+    }
+}

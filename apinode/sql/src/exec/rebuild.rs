@@ -1,0 +1,297 @@
+//! Copies a table into a shadow with another definition while it serves, and swaps the two. See `docs/rebuild.md`.
+
+mod rows;
+
+use std::{fmt, rc::Rc};
+
+use twofold_cluster_client::{
+    request::{Answer, Failure, Operations, Options, Request},
+    scan::Ranges,
+};
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    ids::{Epoch, TableId},
+    index::EntryRange,
+    limits::TRANSACTION_BYTES_MAX,
+    message::{CatalogChange, Outcome, Status, Swap, changes_program},
+    operation::{Operation, ResultCode, ResultRef},
+    schema::Schema,
+    wire::Reader,
+};
+
+use self::rows::{Converter, OldRow};
+use super::{
+    IndexScan, Pending, Replies, Snapshot,
+    transaction::{head, refused},
+};
+use crate::{bind::Conversion, error::SqlError, expression::Context};
+
+/// The rows, and their bytes, at which writes to the shadow are sent.
+const WRITE_ROWS: usize = 1024;
+const WRITE_BYTES: usize = TRANSACTION_BYTES_MAX / 4;
+/// Changed rows that are read together. With large values, each is read alone.
+const READ_ROWS: usize = 256;
+/// Catch-up passes without the lock. If writers are faster than the copy, they then wait for the rest.
+const PASSES_MAX: u32 = 8;
+
+/// What a rebuild needs from its surroundings. The API node and the simulator each implement it.
+pub trait RebuildHost {
+    /// Sends a request to the cluster. The client knows a catalog change by the time that it is answered.
+    fn submit(&mut self, request: Request) -> Pending<'_, Answer>;
+
+    /// Opens an exact snapshot of a table, and returns it with its epoch.
+    fn snapshot(&mut self, table: TableId) -> Pending<'_, Result<(Rc<dyn Snapshot>, Epoch), Failure>>;
+
+    /// Begins a transaction that locks a table for writing, and waits for the lock.
+    fn lock<'a>(&'a mut self, table: &'a Schema) -> Pending<'a, Result<(), SqlError>>;
+
+    /// Commits that transaction, which fails if the lock was ever lost.
+    fn unlock(&mut self) -> Pending<'_, Result<(), SqlError>>;
+
+    /// Moves the shadow's AUTO_INCREMENT counter past `largest_id` and past the old table's counter.
+    fn carry_counter(&mut self, largest_id: u64) -> Pending<'_, Result<(), SqlError>>;
+
+    /// Publishes the progress, keeps the lock alive and lets other sessions run. Fails if the statement was killed.
+    fn pause(&mut self, progress: Progress) -> Pending<'_, Result<(), SqlError>>;
+}
+
+/// The state of a rebuild, as SHOW PROCESSLIST has it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Progress {
+    /// So many rows have been copied.
+    Copying(usize),
+    /// Rows that have changed during the copy are being copied again.
+    CatchingUp,
+    /// Open transactions still have writes in the table.
+    Locking,
+    /// The copy is complete.
+    Swapping,
+}
+
+impl fmt::Display for Progress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Progress::Copying(rows) => write!(f, "copy to tmp table: {rows} rows"),
+            Progress::CatchingUp => f.write_str("applying concurrent changes"),
+            Progress::Locking => f.write_str("Waiting for table level lock"),
+            Progress::Swapping => f.write_str("rename result table"),
+        }
+    }
+}
+
+/// A rebuild whose shadow table exists and is empty.
+#[derive(Clone, Debug)]
+pub struct Rebuild {
+    /// The table, its shadow and the conversion of their rows.
+    pub conversion: Conversion,
+    /// The change that completes the rebuild.
+    pub swap: Swap,
+    /// Whether writers wait throughout, even if the rebuild could run beside them.
+    pub blocks_writes: bool,
+    /// The most changed rows that are left for the last pass, during which writers wait, unless passes do not get there.
+    pub last_pass_rows: usize,
+    /// The time for CURRENT_TIMESTAMP defaults, in microseconds since 1970.
+    pub now: i64,
+}
+
+impl Rebuild {
+    /// Runs the rebuild, and returns the number of rows in the first copy.
+    ///
+    /// # Errors
+    /// If a row cannot be converted, or the cluster fails. The caller then releases the lock and drops the shadow. The old
+    /// table is intact unless the error says that the outcome is unknown.
+    pub async fn run(&self, context: &Context<'_>, host: &mut dyn RebuildHost) -> Result<usize, SqlError> {
+        let (conversion, old) = (&self.conversion, &self.conversion.old.schema);
+        let converter = Converter { conversion, context, now: self.now, rows: 0, largest_id: 0 };
+        let is_online = !self.blocks_writes && converter.is_repeatable();
+        let mut copier = Copier { converter, host, pending: Vec::new(), pending_bytes: 0 };
+        if !is_online {
+            copier.lock().await?;
+        }
+        let mut copied = copier.host.snapshot(old.id).await?;
+        let rows = copier.copy(&*copied.0).await?;
+        if is_online {
+            let mut changed = rows;
+            for _ in 0..PASSES_MAX {
+                if changed <= self.last_pass_rows {
+                    break;
+                }
+                changed = copier.catch_up(&mut copied).await?;
+            }
+            copier.lock().await?;
+            copier.catch_up(&mut copied).await?;
+        }
+        drop(copied);
+
+        let Copier { converter, host, .. } = copier;
+        host.pause(Progress::Swapping).await?;
+        host.carry_counter(converter.largest_id).await?;
+        // A system restart rolls rows back, but not the catalog.
+        let (_, written) = host.snapshot(old.id).await?;
+        match host.submit(Request::AwaitDurable(written)).await {
+            Answer::Status(Status::Decided(Outcome::Committed(_))) => {}
+            Answer::Failed(failure) => return Err(failure.into()),
+            _ => {
+                return Err(
+                    Error::new(ErrorCode::Timeout, "the rebuilt table did not reach the disks").into()
+                );
+            }
+        }
+        // The lock can be lost at any time. Once the table is closed, the commit proves that nothing has changed.
+        change(host, CatalogChange::CloseTable { table: old.id, shadow: self.swap.shadow }).await?;
+        host.unlock().await?;
+        change(host, CatalogChange::SwapTable(Box::new(self.swap.clone()))).await?;
+        Ok(rows)
+    }
+}
+
+async fn change(host: &mut dyn RebuildHost, change: CatalogChange) -> Result<(), Failure> {
+    match host.submit(Request::Change(change)).await {
+        Answer::Catalog(_) => Ok(()),
+        other => Err(unexpected(other)),
+    }
+}
+
+fn unexpected(answer: Answer) -> Failure {
+    match answer {
+        Answer::Failed(failure) => failure,
+        other => Error::new(ErrorCode::Internal, format!("unexpected response: {other:?}")).into(),
+    }
+}
+
+struct Copier<'a> {
+    converter: Converter<'a>,
+    host: &'a mut dyn RebuildHost,
+    /// Writes to the shadow that have not been sent, and their size.
+    pending: Vec<Operation>,
+    pending_bytes: usize,
+}
+
+impl Copier<'_> {
+    async fn lock(&mut self) -> Result<(), SqlError> {
+        self.host.pause(Progress::Locking).await?;
+        self.host.lock(&self.converter.conversion.old.schema).await
+    }
+
+    fn scan(
+        &self,
+        snapshot: &dyn Snapshot,
+        program: Vec<u8>,
+        ranges: Option<Ranges>,
+    ) -> Box<dyn Replies<twofold_cluster_client::request::Results>> {
+        snapshot.scan(IndexScan { schema: self.converter.conversion.old.schema.clone(), program, ranges })
+    }
+
+    /// Copies all rows of a snapshot, and returns their number.
+    async fn copy(&mut self, snapshot: &dyn Snapshot) -> Result<usize, SqlError> {
+        // Generated ids follow the old primary key, as in MySQL.
+        let indexes = &self.converter.conversion.old.schema.indexes;
+        let by_key = indexes.iter().find(|index| index.columns.is_empty() && index.is_public());
+        let ranges = by_key.filter(|_| !self.converter.is_repeatable()).map(|index| Ranges {
+            index: index.id,
+            ranges: vec![EntryRange::default()],
+            descending: false,
+            partition: None,
+        });
+        let mut replies = self.scan(snapshot, self.converter.program(), ranges);
+        while let Some(results) = replies.next(0).await? {
+            for result in results.iter() {
+                let Some(row) = OldRow::parse(result?)? else { continue };
+                let insert = self.converter.insert(&row)?;
+                self.queue(insert).await?;
+            }
+            self.host.pause(Progress::Copying(self.converter.rows)).await?;
+        }
+        self.flush().await?;
+        Ok(self.converter.rows)
+    }
+
+    /// Brings the shadow from the snapshot that it has `copied` to a new one. Returns the number of changed rows.
+    ///
+    /// All deletes precede all inserts, so the shadow reports a duplicate only if the new snapshot has one.
+    async fn catch_up(&mut self, copied: &mut (Rc<dyn Snapshot>, Epoch)) -> Result<usize, SqlError> {
+        let schema = &self.converter.conversion.old.schema;
+        let next = self.host.snapshot(schema.id).await?;
+        let (mut keys, mut memory) = (Vec::new(), self.converter.context.keep());
+        let mut replies = self.scan(&*copied.0, changes_program(next.1), None);
+        while let Some(results) = replies.next(0).await? {
+            for result in results.iter() {
+                let head = ResultRef::parse(&mut Reader::new(result?, "key")).map_err(Error::from)?.head;
+                let key = head.key.unwrap_or_default().to_vec();
+                memory.more(key.len() + size_of_val(&key))?;
+                keys.push(key);
+            }
+            self.host.pause(Progress::CatchingUp).await?;
+        }
+        let at_once = if schema.owns_parts() { READ_ROWS / 32 } else { READ_ROWS };
+        for (snapshot, inserts) in [(&copied.0, false), (&next.0, true)] {
+            for keys in keys.chunks(at_once) {
+                for row in self.read(&**snapshot, keys).await? {
+                    let write =
+                        if inserts { self.converter.insert(&row) } else { self.converter.delete(&row) };
+                    self.queue(write?).await?;
+                }
+                self.host.pause(Progress::CatchingUp).await?;
+            }
+            self.flush().await?;
+        }
+        *copied = next;
+        Ok(keys.len())
+    }
+
+    /// The rows that a snapshot has for these keys.
+    async fn read(&self, snapshot: &dyn Snapshot, keys: &[Vec<u8>]) -> Result<Vec<OldRow>, SqlError> {
+        let reads = keys.iter().map(|key| self.converter.read(key)).collect::<Result<Vec<_>, _>>()?;
+        let (results, mut rows) = (snapshot.read(&reads).await, Vec::new());
+        for (read, result) in reads.chunks(1).zip(results.iter()) {
+            rows.extend(match result {
+                // The large values of several rows can exceed the size of a reply.
+                Err(failure) if failure.error.code == ErrorCode::TooLarge => {
+                    OldRow::parse(snapshot.read(read).await.get(0)?)?
+                }
+                result => OldRow::parse(result?)?,
+            });
+        }
+        Ok(rows)
+    }
+
+    async fn queue(&mut self, write: Operation) -> Result<(), SqlError> {
+        let bytes = write.key.len() + write.body_bytes();
+        if self.pending.len() == WRITE_ROWS || self.pending_bytes + bytes > WRITE_BYTES {
+            self.flush().await?;
+        }
+        self.pending.push(write);
+        self.pending_bytes += bytes;
+        Ok(())
+    }
+
+    async fn flush(&mut self) -> Result<(), SqlError> {
+        let writes = std::mem::take(&mut self.pending);
+        self.pending_bytes = 0;
+        if writes.is_empty() {
+            return Ok(());
+        }
+        let request =
+            Request::Independent { operations: Operations::encode(&writes), options: Options::default() };
+        let results = match self.host.submit(request).await {
+            Answer::Operations(results) => results,
+            other => return Err(unexpected(other).into()),
+        };
+        let table = &self.converter.conversion.new;
+        for (write, result) in writes.iter().zip(results.iter()) {
+            let code = match result {
+                Err(failure) if failure.error.code == ErrorCode::DuplicateKey => ResultCode::AlreadyExists,
+                // The statement's own outcome is known: it has failed.
+                Err(failure) if failure.error.code == ErrorCode::OutcomePending => {
+                    return Err(Error::new(ErrorCode::Timeout, failure.error.text.clone()).into());
+                }
+                result => head(result?)?.0,
+            };
+            // A copy is missing if it has expired.
+            if !matches!(code, ResultCode::Ok | ResultCode::NotFound) {
+                return Err(refused(table, write, code));
+            }
+        }
+        Ok(())
+    }
+}
