@@ -20,8 +20,10 @@ use super::{
     report,
 };
 
-/// How long nodes of one kind may take to end before they are killed.
+/// The least time that nodes of one kind get to exit before they are killed.
 const STOP_PATIENCE: Duration = Duration::from_secs(20);
+/// The last data node of a group can take this many times `failure_ms` to leave, flush its redo and say goodbye.
+const STOP_FAILURE_TIMES: u32 = 16;
 /// Between two looks at a process.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
@@ -47,7 +49,7 @@ fn running(directory: &Directory, name: &str, kind: NodeKind) -> Result<Vec<Proc
 }
 
 /// Asks processes to end, and kills what has not ended in time.
-pub async fn end(nodes: &[(String, Process)]) -> Result<(), Failure> {
+pub async fn end(config: &ClusterConfig, nodes: &[(String, Process)]) -> Result<(), Failure> {
     for (_, process) in nodes {
         // One that is paused, or whose child is, would not hear it.
         for member in process.children().iter().chain([process]) {
@@ -57,13 +59,14 @@ pub async fn end(nodes: &[(String, Process)]) -> Result<(), Failure> {
         }
         process.signal(Signal::TERM)?;
     }
-    let until = Instant::now() + STOP_PATIENCE;
+    let patience = STOP_PATIENCE.max(config.failure() * STOP_FAILURE_TIMES);
+    let until = Instant::now() + patience;
     for (name, process) in nodes {
         while process.activity() != Activity::Gone && Instant::now() < until {
             sleep(LOOK_AGAIN).await;
         }
         if process.activity() != Activity::Gone {
-            eprintln!("{name} did not exit within {} s; killing it", STOP_PATIENCE.as_secs());
+            eprintln!("{name} did not exit within {} s; killing it", patience.as_secs());
             // First the angel: it would start another.
             let children = process.children();
             for member in [process].into_iter().chain(&children) {
@@ -102,7 +105,7 @@ pub async fn stop_all(directory: &Directory, config: &ClusterConfig) -> Result<(
         let of_kind = status::nodes(config).filter(|(_, other, _)| *other == kind);
         let processes: Vec<(String, Process)> =
             of_kind.filter_map(|(_, _, name)| Some((name.clone(), directory.process(&name)?))).collect();
-        end(&processes).await?;
+        end(config, &processes).await?;
     }
     Ok(())
 }

@@ -146,7 +146,7 @@ pub async fn restart(path: &Path, node: &str, initial: bool, patience: Duration)
         guard_last(&current(&directory, &config).await, &config, &name)?;
     }
     if let Some(process) = directory.process(&name) {
-        commands::end(&[(name.clone(), process)]).await?;
+        commands::end(&config, &[(name.clone(), process)]).await?;
     }
     let id = status::find(&config, &name).map_err(|error| Failure(error.text))?;
     let _reserved = reserve_ports(&config, &[id], patience).await?;
