@@ -10,6 +10,7 @@ pub mod deadlock;
 pub mod large_value;
 mod properties;
 pub mod query_scan;
+pub mod rebuild;
 mod register;
 pub mod snapshot;
 pub mod state;

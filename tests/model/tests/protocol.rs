@@ -212,3 +212,18 @@ fn a_large_value_is_read_whole_and_needs_every_rule() {
         assert!(check(Some(rule)).discovery(property).is_some(), "{rule:?}");
     }
 }
+
+#[test]
+fn a_rebuild_loses_no_write_and_needs_every_rule() {
+    use stateright::{Checker, Model};
+    use twofold_model::rebuild::{Rebuild, Rule::*};
+
+    let check = |rule| Rebuild(rule).checker().spawn_bfs().join();
+    check(None).assert_properties();
+    for rule in
+        [CatchUpUnderLock, AwaitDurable, CloseBeforeUnlock, VerifyLock, SwapOnlyClosed, OpenWhenAllKnow]
+    {
+        let found = check(Some(rule)).discovery("every table that answers reads has the latest write");
+        assert!(found.is_some(), "{rule:?}");
+    }
+}
