@@ -314,6 +314,11 @@ impl Client {
         if error.code == ErrorCode::RowTooLarge && self.repeat_as_job(slot, state) {
             return;
         }
+        // The row may well fit in parts, but the deadline has passed.
+        if error.code == ErrorCode::RowTooLarge && self.calls.get(slot).cancelled {
+            let timeout = Error::new(ErrorCode::Timeout, "the deadline passed before a large row was written");
+            return self.conclude_failed(slot, timeout, None, state);
+        }
         self.conclude_failed(slot, error, operation, state);
     }
 
