@@ -7,6 +7,7 @@
 use hashbrown::HashTable;
 use twofold_proto::{
     error::{Error, ErrorCode},
+    format::ClusterVersion,
     ids::{Epoch, PartitionId, TableId},
     limits::{KEY_BYTES_MAX, REQUEST_OPERATIONS_MAX, TRANSACTION_BYTES_MAX},
     links::LinkId,
@@ -473,7 +474,10 @@ impl Client {
                 format!("a program of {} bytes exceeds the limit of {OPERATION_BODY_MAX}", program.len());
             return Err(Error::new(ErrorCode::TooLarge, text));
         }
-        BodyRef::parse(OperationKind::Read, program)?;
+        match message::changes_through(program) {
+            Some(_) => self.require(ClusterVersion::V8, "scans for changed keys")?,
+            None => drop(BodyRef::parse(OperationKind::Read, program)?),
+        }
         Ok(())
     }
 
