@@ -319,6 +319,10 @@ impl ByIndex {
             error::Error::new(ErrorCode::BadColumn, text)
         };
         let index = found.ok_or_else(missing)?;
+        if twofold_proto::index::truncation(schema, index).is_some() {
+            let text = format!("index `{}` has only prefixes of long values; search it with SQL", index.name);
+            return Err(error::Error::new(ErrorCode::NotSupported, text));
+        }
         let equal: Vec<ValueRef<'_>> = self.equal.iter().map(Value::borrowed).collect();
         let range = EntryRange::new(schema, index, &equal, self.lower.as_ref(), self.upper.as_ref())
             .map_err(|refusal| refusal.error(schema, None))?;

@@ -252,6 +252,48 @@ codes! {
     PACKETS_OUT_OF_ORDER = 1156, "08S01";
     /// A column's type that cannot be in a key.
     BLOB_KEY = 1170, "42000";
+    /// A key prefix on a column that is no string, or longer than the column.
+    WRONG_PREFIX = 1089, "HY000";
+    /// A literal default for a TEXT, BLOB or JSON column.
+    BLOB_DEFAULT = 1101, "42000";
+    /// A SET with more than 64 members.
+    TOO_MANY_SET_MEMBERS = 1097, "HY000";
+    /// A key prefix of length 0.
+    EMPTY_PREFIX = 1391, "HY000";
+    /// A display width or number of bits is too large.
+    TOO_BIG_DISPLAY_WIDTH = 1439, "42000";
+    /// PARTITION BY HASH of a column that is no integer.
+    PARTITION_COLUMN_TYPE = 1659, "HY000";
+    /// The comment of an index is too long.
+    LONG_INDEX_COMMENT = 1688, "HY000";
+    /// A join changes the primary key of a table that it updates under two names.
+    KEY_UPDATED_TWICE = 1706, "HY000";
+    /// BIT(0).
+    INVALID_COLUMN_SIZE = 3013, "HY000";
+    /// The expression of a generated column has a subquery or a variable.
+    GENERATED_FUNCTION = 3102, "HY000";
+    /// A statement gives a value for a generated column.
+    GENERATED_VALUE = 3105, "HY000";
+    /// A virtual generated column in a primary key.
+    GENERATED_UNSUPPORTED = 3106, "HY000";
+    /// A generated column reads a later one.
+    GENERATED_ORDER = 3107, "HY000";
+    /// A generated column reads the AUTO_INCREMENT column.
+    GENERATED_AUTO_INCREMENT = 3109, "HY000";
+    /// A JSON column in an index.
+    JSON_KEY = 3152, "42000";
+    /// The expression of a generated column depends on more than its row.
+    GENERATED_NONDETERMINISTIC = 3763, "HY000";
+    /// A default reads a later computed column.
+    DEFAULT_ORDER = 3767, "HY000";
+    /// A default reads the AUTO_INCREMENT column.
+    DEFAULT_AUTO_INCREMENT = 3768, "HY000";
+    /// A default has a subquery or another construct that it cannot have.
+    DEFAULT_FUNCTION = 3769, "HY000";
+    /// The expression of a column reads a variable.
+    EXPRESSION_VARIABLE = 3772, "HY000";
+    /// DEFAULT() of a column whose default is an expression.
+    DEFAULT_OF_EXPRESSION = 3773, "HY000";
     /// A key column that may be NULL.
     NULLABLE_KEY = 1171, "42000";
     /// The table has no primary key.

@@ -30,6 +30,8 @@ pub enum Kind {
     DateTime = 12,
     /// Years; two bytes on the wire.
     Year = 13,
+    /// BIT, as big-endian bytes.
+    Bit = 16,
     /// JSON, as text.
     Json = 245,
     /// Decimals, as text.

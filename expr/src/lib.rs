@@ -10,6 +10,7 @@ pub mod codec;
 pub mod collation;
 pub mod date_format;
 pub mod decimal;
+pub mod declared;
 pub mod error;
 pub mod expression;
 pub mod group;

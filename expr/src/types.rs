@@ -7,11 +7,11 @@ use twofold_proto::{
     schema::{Column, ColumnType},
 };
 
-use super::{decimal, kind::Kind};
+use super::{decimal, kind::Kind, wide};
+pub use crate::declared::{Computed, Declared, NumberFormat, declared_type, list_of, members};
 
-/// Digits of a DECIMAL column.
-pub const COLUMN_DIGITS_MAX: u8 = decimal::DIGITS_MAX;
-/// Those of one that is kept as an integer of 64 bits; with more it is kept as [`decimal::Decimal::to_bytes`] has it.
+/// Digits of a DECIMAL column that is stored as a 64-bit integer. A wider one is stored as [`decimal::Decimal::to_bytes`] or
+/// [`wide::Wide::to_bytes`].
 const NARROW_DIGITS_MAX: u8 = 18;
 /// The number of decimals by which a float is told to have none that are fixed.
 pub const NOT_FIXED: u8 = 31;
@@ -30,6 +30,8 @@ pub enum SqlType {
         /// No negative ones.
         unsigned: bool,
     },
+    /// BIT of 1 to 64 bits. It computes as an unsigned integer, and is sent as bytes.
+    Bit(u8),
     /// Exact numbers.
     Decimal {
         /// Digits in all.
@@ -53,7 +55,7 @@ pub enum SqlType {
     Varbinary(u32),
     /// TINYBLOB, BLOB, MEDIUMBLOB or LONGBLOB, by the bytes that it may have there.
     Blob(u32),
-    /// One of some texts, of so many characters at most. Which they are, is told by the column's declaration ([`members`]).
+    /// ENUM or SET: one of some texts, of so many characters at most. Which they are, is told by the column's declaration ([`members`]).
     Enum(u32),
     /// JSON, as it was written.
     Json,
@@ -113,12 +115,15 @@ impl SqlType {
             Integer { bytes: 2, unsigned: true } => ColumnType::U16,
             Integer { bytes: 3 | 4, unsigned: false } => ColumnType::I32,
             Integer { bytes: 3 | 4, unsigned: true } => ColumnType::U32,
+            Decimal { precision, .. } if precision > decimal::DIGITS_MAX => {
+                ColumnType::Binary { max_bytes: wide::BYTES }
+            }
             Decimal { precision, .. } if precision > NARROW_DIGITS_MAX => {
                 ColumnType::Binary { max_bytes: decimal::BYTES }
             }
             Integer { unsigned: false, .. } | Decimal { .. } | Time(_) => ColumnType::I64,
             Year => ColumnType::U16,
-            Integer { unsigned: true, .. } => ColumnType::U64,
+            Integer { unsigned: true, .. } | Bit(_) => ColumnType::U64,
             Float => ColumnType::F32,
             Double => ColumnType::F64,
             Char(chars) | Varchar(chars) | Text(chars) | Enum(chars) => {
@@ -138,6 +143,7 @@ impl SqlType {
             Bool => (1, false),
             Integer { bytes, unsigned } => (bytes, unsigned),
             Year => return Some((0, 2155)),
+            Bit(bits) => return Some((0, (1 << bits) - 1)),
             _ => return None,
         };
         let values = 1i128 << (8 * u32::from(bytes));
@@ -168,6 +174,7 @@ impl SqlType {
             Text(_) | Blob(_) => Kind::Blob,
             Json => Kind::Json,
             Year => Kind::Year,
+            Bit(_) => Kind::Bit,
             Time(_) => Kind::Time,
             Date => Kind::Date,
             DateTime(_) => Kind::DateTime,
@@ -192,6 +199,7 @@ impl SqlType {
             Char(chars) | Varchar(chars) | Text(chars) | Enum(chars) => chars.saturating_mul(4),
             Json => u32::MAX,
             Year => 4,
+            Bit(bits) => bits.into(),
             Time(digits) => 10 + fraction(digits),
             Blob(bytes) | Binary(bytes) | Varbinary(bytes) => bytes,
             Date => 10,
@@ -231,7 +239,7 @@ impl SqlType {
 
     /// Whole numbers.
     pub fn is_integer(self) -> bool {
-        matches!(self, Bool | Integer { .. } | Year)
+        matches!(self, Bool | Integer { .. } | Year | Bit(_))
     }
 
     /// Days and times.
@@ -251,7 +259,7 @@ impl SqlType {
 
     /// Numbers that are not negative.
     pub fn is_unsigned(self) -> bool {
-        matches!(self, Integer { unsigned: true, .. } | Year)
+        matches!(self, Integer { unsigned: true, .. } | Year | Bit(_))
     }
 }
 
@@ -296,152 +304,12 @@ impl fmt::Display for SqlType {
             Enum(_) => f.write_str("enum"),
             Json => f.write_str("json"),
             Year => f.write_str("year"),
+            Bit(bits) => write!(f, "bit({bits})"),
             Time(digits) => with_digits(f, "time", digits),
             Date => f.write_str("date"),
             DateTime(digits) => with_digits(f, "datetime", digits),
             Timestamp(digits) => with_digits(f, "timestamp", digits),
         }
-    }
-}
-
-/// What SQL has declared of a column, as the catalog keeps it with the column: a type, and what it does by itself.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Declared {
-    /// The type.
-    pub sql_type: SqlType,
-    /// It counts by itself.
-    pub auto_increment: bool,
-    /// It is now where nothing is said.
-    pub default_now: bool,
-    /// It is now after each change of its row.
-    pub update_now: bool,
-}
-
-const AUTO_INCREMENT: &str = " auto_increment";
-const DEFAULT_NOW: &str = " default now";
-const UPDATE_NOW: &str = " on update now";
-
-impl Declared {
-    /// A column of this type that does nothing by itself.
-    pub fn new(sql_type: SqlType) -> Declared {
-        Declared { sql_type, auto_increment: false, default_now: false, update_now: false }
-    }
-
-    /// Of a column of the cluster, by whomever it was made.
-    pub fn of_column(column: &Column) -> Declared {
-        Declared::parse(&column.declared).unwrap_or_else(|| Declared::new(SqlType::of_column(column)))
-    }
-
-    /// Reads what [`Declared`] writes; `None` for anything else.
-    pub fn parse(text: &str) -> Option<Declared> {
-        let mut rest = text;
-        let mut ends_with = |part: &str| match rest.strip_suffix(part) {
-            Some(before) => {
-                rest = before;
-                true
-            }
-            None => false,
-        };
-        let update_now = ends_with(UPDATE_NOW);
-        let default_now = ends_with(DEFAULT_NOW);
-        let auto_increment = ends_with(AUTO_INCREMENT);
-        Some(Declared { sql_type: parse_type(rest)?, auto_increment, default_now, update_now })
-    }
-}
-
-impl fmt::Display for Declared {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let part = |said: bool, part: &'static str| if said { part } else { "" };
-        let auto_increment = part(self.auto_increment, AUTO_INCREMENT);
-        let (default, update) = (part(self.default_now, DEFAULT_NOW), part(self.update_now, UPDATE_NOW));
-        write!(f, "{}{auto_increment}{default}{update}", self.sql_type)
-    }
-}
-
-/// The type of a column as SHOW CREATE TABLE has it.
-pub fn declared_type(column: &Column) -> String {
-    match SqlType::of_column(column) {
-        Enum(_) => column.declared.clone(),
-        other => other.to_string(),
-    }
-}
-
-/// How a column that takes one of these texts is declared.
-pub fn enum_of(members: &[String]) -> String {
-    let quoted: Vec<String> =
-        members.iter().map(|member| format!("'{}'", member.replace('\'', "''"))).collect();
-    format!("enum({})", quoted.join(","))
-}
-
-/// The texts that such a column takes.
-pub fn members(declared: &str) -> Vec<String> {
-    let mut members = Vec::new();
-    let mut rest = declared.strip_prefix("enum(").unwrap_or_default();
-    while let Some(quoted) = rest.strip_prefix('\'') {
-        let mut member = String::new();
-        rest = quoted;
-        while let Some((part, behind)) = rest.split_once('\'') {
-            member += part;
-            rest = behind;
-            match rest.strip_prefix('\'') {
-                Some(more) => {
-                    member.push('\'');
-                    rest = more;
-                }
-                None => break,
-            }
-        }
-        members.push(member);
-        rest = rest.strip_prefix(',').unwrap_or_default();
-    }
-    members
-}
-
-fn parse_type(text: &str) -> Option<SqlType> {
-    let (text, unsigned) = match text.strip_suffix(" unsigned") {
-        Some(rest) => (rest, true),
-        None => (text, false),
-    };
-    let (name, arguments) = match text.strip_suffix(')') {
-        Some(open) => open.split_once('(')?,
-        None => (text, ""),
-    };
-    let one = || arguments.parse::<u32>().ok();
-    let digits = || if arguments.is_empty() { Some(0) } else { arguments.parse::<u8>().ok() };
-    let integer = |bytes| Some(Integer { bytes, unsigned });
-    match name {
-        "tinyint" if arguments == "1" => Some(Bool),
-        "tinyint" => integer(1),
-        "smallint" => integer(2),
-        "mediumint" => integer(3),
-        "int" => integer(4),
-        "bigint" => integer(8),
-        "decimal" => {
-            let (precision, scale) = arguments.split_once(',')?;
-            Some(Decimal { precision: precision.parse().ok()?, scale: scale.parse().ok()? })
-        }
-        "float" => Some(Float),
-        "double" => Some(Double),
-        "char" => Some(Char(one()?)),
-        "varchar" => Some(Varchar(one()?)),
-        "binary" => Some(Binary(one()?)),
-        "varbinary" => Some(Varbinary(one()?)),
-        "tinytext" => Some(Text(0xff)),
-        "text" => Some(Text(0xffff)),
-        "mediumtext" => Some(Text(0xff_ffff)),
-        "longtext" => Some(Text(u32::MAX)),
-        "tinyblob" => Some(Blob(0xff)),
-        "blob" => Some(Blob(0xffff)),
-        "mediumblob" => Some(Blob(0xff_ffff)),
-        "longblob" => Some(Blob(u32::MAX)),
-        "enum" => Some(Enum(members(text).iter().map(|member| member.chars().count()).max()? as u32)),
-        "json" => Some(Json),
-        "year" => Some(Year),
-        "time" => Some(Time(digits()?)),
-        "date" => Some(Date),
-        "datetime" => Some(DateTime(digits()?)),
-        "timestamp" => Some(Timestamp(digits()?)),
-        _ => None,
     }
 }
 
@@ -479,7 +347,8 @@ pub(crate) mod tests {
             for bits in 0..8 {
                 let flag = |bit: u8| bits & bit != 0;
                 let (auto_increment, default_now, update_now) = (flag(1), flag(2), flag(4));
-                let declared = Declared { sql_type, auto_increment, default_now, update_now };
+                let declared =
+                    Declared { auto_increment, default_now, update_now, ..Declared::new(sql_type) };
                 assert_eq!(Declared::parse(&declared.to_string()), Some(declared));
             }
             let column = Column::new("c", sql_type.column_type());
@@ -491,9 +360,21 @@ pub(crate) mod tests {
     }
 
     #[test]
+    fn numeric_attributes_survive_the_catalog() {
+        for text in [
+            "tinyint(1) unsigned zerofill",
+            "float(7,3) unsigned",
+            "decimal(65,30) unsigned zerofill",
+            "bit(64)",
+        ] {
+            assert_eq!(Declared::parse(text).unwrap().to_string(), text);
+        }
+    }
+
+    #[test]
     fn members_survive_their_declaration() {
         let all: Vec<String> = ["a", "b,c", ""].map(str::to_owned).into();
-        let column = Column { declared: enum_of(&all), ..Column::new("c", ColumnType::Bool) };
+        let column = Column { declared: list_of(&all, false), ..Column::new("c", ColumnType::Bool) };
         assert_eq!(members(&column.declared), all);
         assert_eq!(SqlType::of_column(&column), Enum(3));
         assert_eq!(declared_type(&column), "enum('a','b,c','')");

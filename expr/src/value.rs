@@ -35,7 +35,7 @@ pub enum Datum {
     DateTime(i64),
     /// Microseconds: a span, or a time of day.
     Time(i64),
-    /// An exact number that does not fit a [`Decimal`]. No column holds one.
+    /// An exact number that does not fit a [`Decimal`].
     Wide(Box<Wide>),
 }
 
@@ -152,12 +152,31 @@ impl Datum {
             ValueRef::Float(value) => Datum::Double(value),
             ValueRef::Text(text) => Datum::Text(text.into_owned()),
             ValueRef::Binary(bytes) => match sql_type {
+                SqlType::Decimal { precision, scale } if precision > super::decimal::DIGITS_MAX => {
+                    Wide::from_bytes(&bytes, scale).map_or(Datum::Null, Datum::from)
+                }
                 SqlType::Decimal { scale, .. } => {
                     Decimal::from_bytes(&bytes, scale).map_or(Datum::Null, Datum::Decimal)
                 }
                 _ => Datum::Binary(bytes.into_owned()),
             },
         }
+    }
+
+    /// An exact number as a DECIMAL column with this storage and scale holds it; `None` if no stored value equals it.
+    pub fn to_stored_decimal(&self, column_type: ColumnType, scale: u8) -> Option<ValueRef<'static>> {
+        let scaled = self.rescaled(scale).filter(|scaled| scaled.sort_order(self).is_eq())?;
+        Some(match column_type {
+            ColumnType::Binary { max_bytes: super::wide::BYTES } => scaled.to_wide()?.to_bytes()?.into(),
+            ColumnType::Binary { .. } => scaled.to_decimal()?.to_bytes().to_vec().into(),
+            _ => ValueRef::Int(scaled.to_decimal()?.digits.try_into().ok()?),
+        })
+    }
+
+    /// The bytes of a BIT value of this many bits.
+    pub fn bit_bytes(&self, bits: u8) -> Vec<u8> {
+        let bytes = (self.to_i128().unwrap_or(0) as u64).to_be_bytes();
+        bytes[bytes.len().saturating_sub(bits.div_ceil(8).into())..].to_vec()
     }
 
     /// The whole number that is nearest; `None` for strings and NULL.

@@ -14,6 +14,8 @@ pub const DIGITS_MAX: u32 = 81;
 /// Digits of the type of an expression.
 pub const PRECISION_MAX: u8 = 65;
 const GROUP_DIGITS: u32 = 9;
+/// Bytes of a stored value.
+pub const BYTES: u32 = 32;
 
 /// `digits` × 10^−`scale`.
 #[derive(Clone, Debug)]
@@ -90,6 +92,23 @@ impl Wide {
     pub(crate) fn from_digit_bytes(bytes: &[u8], scale: u32) -> Option<Wide> {
         (bytes.len() <= DIGITS_MAX as usize && scale <= 2 * DIGITS_MAX)
             .then(|| Wide { digits: BigInt::from_signed_bytes_le(bytes), scale })
+    }
+
+    /// The digits as a big-endian integer with the sign bit inverted, so that the bytes sort numerically; `None` if they do not fit.
+    pub fn to_bytes(&self) -> Option<Vec<u8>> {
+        let digits = self.digits.to_signed_bytes_be();
+        let mut bytes =
+            vec![if self.sign().is_lt() { 0xff } else { 0 }; (BYTES as usize).checked_sub(digits.len())?];
+        bytes.extend(digits);
+        bytes[0] ^= 0x80;
+        Some(bytes)
+    }
+
+    /// Reverses [`Wide::to_bytes`]; `None` for another number of bytes.
+    pub fn from_bytes(bytes: &[u8], scale: u8) -> Option<Wide> {
+        let mut bytes = <[u8; BYTES as usize]>::try_from(bytes).ok()?;
+        bytes[0] ^= 0x80;
+        Some(Wide { digits: BigInt::from_signed_bytes_be(&bytes), scale: scale.into() })
     }
 
     /// The same number in the compact representation, if it fits.

@@ -17,6 +17,7 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     format::{self, ClusterVersion},
     ids::{Epoch, Incarnation, IndexId, NodeId, TableId, ViewNumber},
+    key_part::KeyPart,
     limits::{MESSAGE_BYTES_MAX, TABLES_MAX},
     message::{Catalog, CatalogChange, FailedBuild},
     schema::{Column, Index, IndexState, Table},
@@ -337,7 +338,10 @@ impl Register {
                 let result = match change {
                     CatalogChange::CreateTable(table) => self.create(table),
                     CatalogChange::DropTable(name) => self.drop(&name),
-                    CatalogChange::CreateIndex { table, index } => self.create_index(&table, index),
+                    CatalogChange::CreateIndex { table, index } => self.create_index(&table, index, &[]),
+                    CatalogChange::CreateIndexWith { table, index, parts } => {
+                        self.create_index(&table, index, &parts)
+                    }
                     CatalogChange::DropIndex { table, index } => self.drop_index(&table, &index),
                     CatalogChange::EndBuild { index, view, failure } => self.end_build(index, view, failure),
                     CatalogChange::AddColumns { table, columns } => self.add_columns(&table, columns),
@@ -484,7 +488,7 @@ impl Register {
         place.ok_or_else(|| Error::new(ErrorCode::NoSuchTable, format!("there is no table `{name}`")))
     }
 
-    fn create_index(&mut self, table: &str, index: Index) -> Result<u64, Error> {
+    fn create_index(&mut self, table: &str, index: Index, parts: &[KeyPart]) -> Result<u64, Error> {
         let place = self.place(table)?;
         let mut changed = self.catalog.tables[place].clone();
         if changed.index_named(&index.name).is_some() {
@@ -499,7 +503,7 @@ impl Register {
         let mut index = Index { state, ..index };
         let next = number_index(self.catalog.next_table, &mut index);
         let (id, name) = (changed.id, index.name.clone());
-        changed.indexes.push(index);
+        changed.add_index(index, parts);
         check(&changed)?;
         let before = std::mem::replace(&mut self.catalog.tables[place], changed);
         self.check_size(&what).inspect_err(|_| self.catalog.tables[place] = before)?;
@@ -545,7 +549,7 @@ impl Register {
         self.catalog.closed.retain(|_, shadow| shadow.is_some());
         for table in &mut self.catalog.tables {
             table.version = table.newest_version();
-            table.indexes.retain(|index| index.state != IndexState::Leaving);
+            table.retain_indexes(|index| index.state != IndexState::Leaving);
             for index in &mut table.indexes {
                 index.state = match index.state {
                     IndexState::Announced => IndexState::DeleteOnly,
@@ -644,7 +648,7 @@ fn number_index(number: u32, index: &mut Index) -> u32 {
 fn withdraw(table: &mut Table, place: usize) {
     let index = &mut table.indexes[place];
     if !index.is_unique() {
-        table.indexes.remove(place);
+        table.remove_index(place);
         return;
     }
     index.state = match index.state {
@@ -652,7 +656,8 @@ fn withdraw(table: &mut Table, place: usize) {
         IndexState::Announced | IndexState::DeleteOnly | IndexState::Leaving => IndexState::Leaving,
     };
     // Another one may have its name at once.
-    index.name = format!("dropped {}", index.id);
+    let name = format!("dropped {}", index.id);
+    table.rename_index(place, name);
 }
 
 fn check(table: &Table) -> Result<(), Error> {

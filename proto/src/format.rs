@@ -98,6 +98,10 @@ impl ClusterVersion {
                 return (self < ClusterVersion::V8)
                     .then(|| ("rebuilding a table".into(), ClusterVersion::V8));
             }
+            CatalogChange::CreateIndexWith { index, .. } => {
+                let feature = || format!("the prefix, direction or options of index `{}`", index.name);
+                return (self < ClusterVersion::V8).then(|| (feature(), ClusterVersion::V8));
+            }
             CatalogChange::DropTable(_)
             | CatalogChange::CreateIndex { .. }
             | CatalogChange::DropIndex { .. }
@@ -105,6 +109,9 @@ impl ClusterVersion {
             | CatalogChange::Advance { .. } => return None,
         };
         columns.iter().find_map(|column| {
+            if self < ClusterVersion::V8 && column.annotations().next().is_some() {
+                return Some((format!("the definition of column `{}`", column.name), ClusterVersion::V8));
+            }
             let since = column.collation.since();
             let feature = || format!("the collation of column `{}`", column.name);
             (since > self).then(|| (feature(), since))

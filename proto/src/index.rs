@@ -8,12 +8,16 @@
 //!
 //! NULL comes first, and both zeros of floats are one. So what a range of columns selects is a range of bytes, and whoever looks
 //! through an index needs to know of bytes alone.
+//!
+//! A prefix index whose whole columns would be too long is *truncated*: its entries have only the first bytes of each string's sort
+//! key. Unlike a number of characters, that keeps equal texts equal in every collation. A range of such an index can contain rows
+//! outside its bounds, and entries are not in the order of their values.
 
 use std::ops::Bound;
 
 use crate::{
     key::encode_value,
-    limits::ENTRY_BYTES_MAX,
+    limits::{ENTRY_BYTES_MAX, KEY_BYTES_MAX},
     result::{Refusal, ResultCode},
     row::RowRef,
     schema::{Column, Index, Schema},
@@ -23,6 +27,44 @@ use crate::{
 
 const NULL: u8 = 0;
 const NOT_NULL: u8 = 1;
+/// The most bytes of a sort key in a truncated index. It is part of the format of messages, which carry entries.
+const TRUNCATED_BYTES_MAX: usize = 256;
+
+/// How many bytes of each string's sort key the entries of an index have; `None` unless the index is truncated.
+#[inline]
+pub fn truncation(schema: &Schema, index: &Index) -> Option<usize> {
+    let lengths =
+        index.columns.iter().map(|&at| schema.columns[usize::from(at)].column_type.index_bytes_max());
+    (lengths.sum::<usize>() > KEY_BYTES_MAX)
+        .then(|| TRUNCATED_BYTES_MAX.min(KEY_BYTES_MAX / index.columns.len()))
+}
+
+/// A value as an index with this [`truncation`] holds it.
+fn truncated<'v>(column: &Column, value: ValueRef<'v>, truncation: Option<usize>) -> ValueRef<'v> {
+    let Some(length) = truncation else { return value };
+    let mut key = match &value {
+        ValueRef::Text(text) => {
+            // The end of a text affects only the end of its sort key, so a long text need not be read in full.
+            let mut read = 4 * length;
+            loop {
+                let key = column.collation.sort_key(&text[..text.floor_char_boundary(read)]);
+                if read >= text.len() || key.len() >= length + TRUNCATED_BYTES_MAX {
+                    break key;
+                }
+                read *= 4;
+            }
+        }
+        ValueRef::Binary(bytes) => bytes[..length.min(bytes.len())].to_vec(),
+        _ => return value,
+    };
+    key.truncate(length);
+    key.into()
+}
+
+/// Stands for a value that is [stored in parts](crate::large), which a data node cannot read. It sorts after all other values.
+fn in_parts() -> ValueRef<'static> {
+    vec![0xff; TRUNCATED_BYTES_MAX + 1].into()
+}
 
 /// Appends the entry of a row.
 ///
@@ -34,8 +76,14 @@ pub fn encode_entry(
     row: &RowRef<'_>,
     out: &mut Vec<u8>,
 ) -> Result<(), Malformed> {
-    for &column in &index.columns {
-        encode_column(&schema.columns[usize::from(column)], &row.get(column)?, out);
+    let truncation = truncation(schema, index);
+    for &at in &index.columns {
+        let column = &schema.columns[usize::from(at)];
+        let value = match row.get(at) {
+            Err(crate::large::IN_PARTS) => in_parts(),
+            value => truncated(column, value?, truncation),
+        };
+        encode_column(column, &value, out);
     }
     out.extend_from_slice(row.key());
     Ok(())
@@ -89,6 +137,9 @@ impl EntryRange {
             return Ok(EntryRange { from: prefix, to });
         }
         let (column, _) = columns.next().ok_or(ResultCode::WrongType)?;
+        // Other values can have the same truncated form as an excluded one.
+        let is_lossy = columns.truncation().is_some();
+        let (lower, upper) = if is_lossy { (inclusive(lower), inclusive(upper)) } else { (lower, upper) };
         let mut values = prefix.clone();
         if columns.has_mark() {
             values.push(NOT_NULL);
@@ -120,6 +171,18 @@ impl EntryRange {
             Bound::Excluded(value) => Some(bound(value)?.1),
         };
         Ok(EntryRange { from, to })
+    }
+
+    /// The rows of a truncated index whose first columns have these values, and whose next column is stored in parts.
+    ///
+    /// # Errors
+    /// As [`EntryRange::new`].
+    pub fn in_parts(schema: &Schema, index: &Index, equal: &[ValueRef<'_>]) -> Result<EntryRange, Refusal> {
+        let mut from = EntryRange::new(schema, index, equal, Bound::Unbounded, Bound::Unbounded)?.from;
+        let column = index.columns.get(equal.len()).map(|&at| &schema.columns[usize::from(at)]);
+        let column = column.filter(|column| column.column_type.is_large()).ok_or(ResultCode::WrongType)?;
+        encode_column(column, &in_parts(), &mut from);
+        Ok(EntryRange { to: successor(&from), from })
     }
 
     /// What is left of it from this entry on; of a range that is gone through from its end, up to this entry.
@@ -185,6 +248,13 @@ impl EntryRange {
     }
 }
 
+fn inclusive<T>(bound: Bound<T>) -> Bound<T> {
+    match bound {
+        Bound::Excluded(value) => Bound::Included(value),
+        other => other,
+    }
+}
+
 /// The columns of an index and then of the primary key, from a position on.
 #[derive(Clone, Copy)]
 struct Columns<'a> {
@@ -204,6 +274,11 @@ impl Columns<'_> {
         })
     }
 
+    /// The [`truncation`] of the next column.
+    fn truncation(&self) -> Option<usize> {
+        truncation(self.schema, self.index).filter(|_| self.position < self.index.columns.len())
+    }
+
     /// Whether the next column's value begins with a mark that it is none.
     fn has_mark(&self) -> bool {
         let of_index = self.index.columns.get(self.position);
@@ -218,7 +293,7 @@ impl Columns<'_> {
         if raw {
             encode_value(column, &value, true, out);
         } else {
-            encode_column(column, &value, out);
+            encode_column(column, &truncated(column, value, self.truncation()), out);
         }
         self.position += 1;
         if out.len() > ENTRY_BYTES_MAX {
@@ -255,7 +330,9 @@ mod tests {
 
     use super::*;
     use crate::{
+        collation::Collation,
         ids::TableId,
+        key_part::KeyPart,
         row::encode_row,
         schema::{
             ColumnType, Table,
@@ -410,6 +487,29 @@ mod tests {
                 prop_assert_eq!(has, same && within(&row[equal], lower, upper), "{:?} {:?}", range, entry);
                 prop_assert!(!has || !range.is_empty());
             }
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn a_truncated_index_finds_every_row_within_the_bounds(
+            collation in proptest::sample::select(vec![Collation::Binary, Collation::AiCi, Collation::PaddedBinary, Collation::UnicodeCi]),
+            start in proptest::sample::select(vec![0, 250, 2000]), run in "[aß \u{301}]", ends in ["[asß \t]{0,9}", "[asß \t]{0,9}"],
+        ) {
+            let text = Column::new("v", ColumnType::Text { max_chars: 9000 }).with_collation(collation);
+            let mut table = Table::new("t", vec![text, Column::new("k", ColumnType::U8)], vec![1]);
+            table.add_index(Index::new("i", vec![0]), &[KeyPart { prefix: Some(5), ..KeyPart::default() }]);
+            let schema = Schema::new(table).unwrap();
+            let [row, bound] = ends.map(|end| run.repeat(start) + &end);
+            let order = collation.compare(&row, &bound);
+            let bound = Value::from(bound);
+            let (lower, upper) = match order {
+                Ordering::Less => (Bound::Unbounded, Bound::Excluded(&bound)),
+                Ordering::Equal => (Bound::Included(&bound), Bound::Included(&bound)),
+                Ordering::Greater => (Bound::Excluded(&bound), Bound::Unbounded),
+            };
+            let range = EntryRange::new(&schema, &schema.indexes[0], &[], lower, upper).unwrap();
+            prop_assert!(range.contains(&entry(&schema, &[row.into(), Value::UInt(1)])));
         }
     }
 

@@ -51,14 +51,18 @@ pub fn hash_distribution_key(schema: &Schema, values: &[ValueRef<'_>]) -> Result
     }
     let mut bytes = Vec::new();
     encode_columns(schema, &schema.distribution_key, values, true, &mut bytes)?;
-    Ok(KeyHash::of(&bytes))
+    Ok(hash(schema, &bytes))
+}
+
+fn hash(schema: &Schema, distribution_key: &[u8]) -> KeyHash {
+    if schema.is_spread() { KeyHash::spread(distribution_key) } else { KeyHash::of(distribution_key) }
 }
 
 /// The hash of the key's distribution key: it places the row.
 pub fn distribution_hash(schema: &Schema, key: &[u8]) -> Result<KeyHash, Malformed> {
     match schema.distribution {
-        Distribution::WholeKey => Ok(KeyHash::of(key)),
-        Distribution::Prefix(bytes) => Ok(KeyHash::of(key.get(..bytes).ok_or(BAD_KEY)?)),
+        Distribution::WholeKey => Ok(hash(schema, key)),
+        Distribution::Prefix(bytes) => Ok(hash(schema, key.get(..bytes).ok_or(BAD_KEY)?)),
         Distribution::Columns => {
             let (mut bytes, mut left) = (Vec::with_capacity(key.len()), schema.distribution_key.len());
             for (index, value) in schema.primary_key.iter().zip(KeyReader::new(schema, key)) {
@@ -68,7 +72,7 @@ pub fn distribution_hash(schema: &Schema, key: &[u8]) -> Result<KeyHash, Malform
                     encode_value(&schema.columns[usize::from(*index)], &value, left == 0, &mut bytes);
                 }
             }
-            Ok(KeyHash::of(&bytes))
+            Ok(hash(schema, &bytes))
         }
     }
 }

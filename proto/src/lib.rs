@@ -2,6 +2,7 @@
 //! and the step contract. Pure: no IO, no clock, no global state.
 
 pub mod aggregate;
+pub mod annotation;
 pub mod collation;
 pub mod config;
 pub mod copies;
@@ -15,6 +16,7 @@ pub mod hidden;
 pub mod ids;
 pub mod index;
 pub mod key;
+pub mod key_part;
 pub mod large;
 pub mod limits;
 pub mod link;

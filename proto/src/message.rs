@@ -1319,6 +1319,19 @@ pub enum CatalogChange {
     /// Replace a closed table by its shadow. Requires cluster version 8.
     #[n(20)]
     SwapTable(#[n(0)] Box<Swap>),
+    /// Like [`CatalogChange::CreateIndex`], with the options of the index's columns. Requires cluster version 8.
+    #[n(23)]
+    CreateIndexWith {
+        /// The table's name.
+        #[n(0)]
+        table: String,
+        /// The index.
+        #[n(1)]
+        index: Index,
+        /// The options of each of its columns.
+        #[n(2)]
+        parts: Vec<crate::key_part::KeyPart>,
+    },
 }
 
 /// See [`CatalogChange::SwapTable`].

@@ -22,6 +22,19 @@ impl KeyHash {
         KeyHash(md5::compute(distribution_key).0)
     }
 
+    /// Like [`KeyHash::of`] for one integer column, but consecutive values are spread evenly over node groups and workers.
+    pub fn spread(distribution_key: &[u8]) -> KeyHash {
+        /// Of the numbers that are coprime to the 3,840 partitions, this one balances the ids 1 to n best in the worst case,
+        /// over clusters of up to 8 groups and 16 workers. It is part of the stored format.
+        const STRIDE: u64 = 2743;
+        let number = distribution_key.iter().fold(0u64, |number, byte| number << 8 | u64::from(*byte));
+        // A multiple of the partition count keeps the cycle unbroken, and the product within 64 bits.
+        let head = number % (u64::from(crate::limits::PARTITIONS) << 32) * STRIDE;
+        let mut hash = KeyHash::of(distribution_key);
+        hash.0[..8].copy_from_slice(&head.to_be_bytes());
+        hash
+    }
+
     /// The partition, of `partitions`.
     pub fn partition(&self, partitions: u16) -> PartitionId {
         PartitionId((self.head() % u64::from(partitions)) as u16)

@@ -9,6 +9,7 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    annotation::SPREAD,
     collation::{Collation, Repertoire},
     ids::{IndexId, TableId},
     limits::{COLUMNS_MAX, INDEXES_MAX, KEY_BYTES_MAX, LARGE_ROW_BYTES_MAX, ROW_BYTES_MAX, VALUE_BYTES_MAX},
@@ -308,7 +309,7 @@ pub struct Column {
     #[n(6)]
     pub since: u32,
     /// What SQL has declared of it beyond its type, in SQL's own words; empty for columns that were made otherwise. Only the
-    /// SQL frontend reads it.
+    /// SQL frontend reads it, except for some [annotations](crate::annotation).
     #[n(7)]
     pub declared: String,
     /// What people say of it.
@@ -654,7 +655,12 @@ impl Table {
                 if index.columns[..position].contains(&column) {
                     return fault(format!("column `{}` is listed twice; list it once", found.name));
                 }
-                bytes += found.column_type.index_bytes_max();
+                let indexed = match (found.column_type, found.key_part(&index.name).prefix) {
+                    (ColumnType::Text { .. }, Some(max_chars)) => ColumnType::Text { max_chars },
+                    (ColumnType::Binary { .. }, Some(max_bytes)) => ColumnType::Binary { max_bytes },
+                    (whole, _) => whole,
+                };
+                bytes += indexed.index_bytes_max();
             }
             if bytes > KEY_BYTES_MAX {
                 return fault(format!(
@@ -836,6 +842,10 @@ pub struct Schema {
     is_closed: bool,
     row_bytes_max: usize,
     pub(crate) distribution: Distribution,
+    /// Whether the distribution key is one integer column with the annotation [`SPREAD`].
+    is_spread: bool,
+    /// The name of the index, the column and the length of each prefix in a unique index.
+    unique_prefixes: Vec<(String, u16, u32)>,
 }
 
 impl Schema {
@@ -858,6 +868,16 @@ impl Schema {
         let has_unique = table.indexes.iter().any(Index::is_unique);
         let owns_parts = table.columns.iter().any(|column| column.column_type.is_large());
         let (parts, row_bytes_max) = (None, ROW_BYTES_MAX);
+        let is_spread = matches!(table.distribution_key[..], [only] if {
+            let column = &table.columns[usize::from(only)];
+            column.column_type.width().is_some() && column.annotation(SPREAD).is_some()
+        });
+        let mut unique_prefixes = Vec::new();
+        for index in table.indexes.iter().filter(|index| index.is_unique()) {
+            for (&column, part) in index.columns.iter().zip(table.key_parts(index)) {
+                unique_prefixes.extend(part.prefix.map(|length| (index.name.clone(), column, length)));
+            }
+        }
         Ok(Schema {
             table,
             next,
@@ -868,7 +888,20 @@ impl Schema {
             is_closed: false,
             row_bytes_max,
             distribution,
+            is_spread,
+            unique_prefixes,
         })
+    }
+
+    /// Whether rows are placed by [`KeyHash::spread`](crate::placement::KeyHash::spread), as PARTITION BY HASH asks.
+    pub fn is_spread(&self) -> bool {
+        self.is_spread
+    }
+
+    /// The length of the prefix by which a unique index compares this column; `None` if it compares whole values.
+    pub(crate) fn unique_prefix(&self, index: &Index, column: u16) -> Option<u32> {
+        let found = self.unique_prefixes.iter().find(|(name, at, _)| *at == column && *name == index.name);
+        found.map(|(.., length)| *length)
     }
 
     /// Changes this version and the next.

@@ -55,12 +55,26 @@ pub fn encode_entry_key<'v>(
         let definition = &schema.columns[usize::from(column)];
         let fault = Refusal::of_column(column);
         let value = definition.fit_key(value).map_err(&fault)?;
-        encode_column(definition, &value, out);
+        match schema.unique_prefix(index, column) {
+            Some(length) => encode_column(definition, &prefix(&value, length as usize), out),
+            None => encode_column(definition, &value, out),
+        }
         if out.len() - start > KEY_BYTES_MAX {
             return Err(fault(ResultCode::RowTooBig));
         }
     }
     Ok(true)
+}
+
+/// The first `length` characters of a text, or bytes of a binary value.
+fn prefix<'v>(value: &'v ValueRef<'_>, length: usize) -> ValueRef<'v> {
+    match value {
+        ValueRef::Text(text) => {
+            text[..text.char_indices().nth(length).map_or(text.len(), |(end, _)| end)].into()
+        }
+        ValueRef::Binary(bytes) => bytes[..length.min(bytes.len())].into(),
+        other => other.borrowed(),
+    }
 }
 
 /// The primary key in an entry of which [`ROW_COLUMN`] was read; `None` if there is no entry.

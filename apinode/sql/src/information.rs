@@ -15,12 +15,15 @@ use twofold_proto::{
 
 use self::layout::ALL;
 use super::{
-    bind::{PRIMARY, TableName, describe, shown_indexes, table_collation, table_comment},
+    bind::{
+        PRIMARY, TableName, describe, is_keyless, shown_columns, shown_indexes, table_collation,
+        table_comment,
+    },
     collation,
     expression::{Context, Expr},
     session::OWN_DATABASE,
     system::System,
-    types::{Declared, SqlType},
+    types::{Computed, Declared, SqlType},
     value::Datum,
 };
 
@@ -301,10 +304,13 @@ pub fn column_rows(name: &TableName, schema: &Schema) -> Vec<Vec<Datum>> {
 
 /// Like [`column_rows`], for a definition that need not be that of a valid table.
 pub fn table_column_rows(name: &TableName, schema: &Table) -> Vec<Vec<Datum>> {
-    let described = describe(schema).into_iter().zip(&schema.columns).enumerate();
+    let described =
+        describe(schema).into_iter().zip(shown_columns(schema).map(|(_, column)| column)).enumerate();
     let row = |(place, (described, column)): (usize, (Vec<Datum>, &Column))| {
-        let sql_type = Declared::of_column(column).sql_type;
-        let words = sql_type.to_string();
+        let declared = Declared::of_column(column);
+        let (sql_type, words) = (declared.sql_type, declared.type_text());
+        let generation =
+            Computed::of_column(column).filter(|_| declared.is_generated()).map(|(_, text)| text);
         let data_type = words.split(['(', ' ']).next().unwrap_or_default();
         let text = sql_type.is_text() && sql_type != SqlType::Json;
         let charset = collation::charset(column.collation);
@@ -322,6 +328,10 @@ pub fn table_column_rows(name: &TableName, schema: &Table) -> Vec<Vec<Datum>> {
         };
         let (precision, scale) = match sql_type {
             SqlType::Decimal { precision, scale } => (Some(precision.into()), Some(scale.into())),
+            SqlType::Float | SqlType::Double if let Some((precision, scale)) = declared.format.digits => {
+                (Some(precision.into()), Some(scale.into()))
+            }
+            SqlType::Bit(bits) => (Some(bits.into()), None),
             SqlType::Float => (Some(12), None),
             SqlType::Double => (Some(22), None),
             SqlType::Year => (None, None),
@@ -352,7 +362,7 @@ pub fn table_column_rows(name: &TableName, schema: &Table) -> Vec<Vec<Datum>> {
             extra.clone(),
             "select,insert,update,references".into(),
             column.comment.as_str().into(),
-            "".into(),
+            Datum::Text(generation.unwrap_or_default()),
             Datum::Null,
         ]
     };
@@ -385,7 +395,7 @@ fn keys(schema: &Schema) -> Vec<(&str, &[u16], bool, &'static str)> {
     let primary = (PRIMARY, &schema.primary_key[..], true, if ordered { "BTREE" } else { "HASH" });
     let others = shown_indexes(schema)
         .map(|index| (index.name.as_str(), &index.columns[..], index.is_unique(), "BTREE"));
-    iter::once(primary).chain(others).collect()
+    iter::once(primary).filter(|_| !is_keyless(schema)).chain(others).collect()
 }
 
 /// The columns of a table's keys, as the view `STATISTICS` has them.
@@ -393,6 +403,7 @@ pub fn statistics_rows(name: &TableName, schema: &Schema) -> Vec<Vec<Datum>> {
     let rows = keys(schema).into_iter().flat_map(|(key, columns, unique, kind)| {
         columns.iter().enumerate().map(move |(place, &column)| {
             let column = &schema.columns[usize::from(column)];
+            let part = column.key_part(key);
             vec![
                 "def".into(),
                 name.database.as_str().into(),
@@ -402,14 +413,14 @@ pub fn statistics_rows(name: &TableName, schema: &Schema) -> Vec<Vec<Datum>> {
                 key.into(),
                 Datum::UInt(place as u64 + 1),
                 column.name.as_str().into(),
-                "A".into(),
+                if part.descending { "D" } else { "A" }.into(),
                 Datum::Null,
-                Datum::Null,
+                part.prefix.map_or(Datum::Null, |length| Datum::Int(length.into())),
                 Datum::Null,
                 if column.nullable { "YES" } else { "" }.into(),
-                kind.into(),
+                if part.method.is_empty() { kind } else { &part.method }.into(),
                 "".into(),
-                "".into(),
+                part.comment.as_str().into(),
                 "YES".into(),
                 Datum::Null,
             ]

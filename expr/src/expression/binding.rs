@@ -54,6 +54,13 @@ impl Expr {
     pub fn into_string(self) -> Expr {
         match self.bound_type() {
             from if from.is_string() || from == SqlType::Null => self,
+            SqlType::Bit(bits) => {
+                let digits = Expr::Constant(Datum::Int(2 * i64::from(bits.div_ceil(8))), SqlType::BIGINT);
+                let zero = Expr::Constant("0".into(), SqlType::Varchar(1));
+                let hex =
+                    Expr::Call(Function::LPad, vec![Expr::Call(Function::Hex, vec![self]), digits, zero]);
+                Expr::Call(Function::Unhex, vec![hex])
+            }
             SqlType::Decimal { scale, .. } if self.chooses_branch() => {
                 self.converted(Conversion::RenderUnpadded(scale))
             }

@@ -10,15 +10,15 @@ use twofold_proto::{
 pub use super::cast::cast;
 use super::{
     Context, Level,
-    convert::{escaped, read_date, read_span, to_year},
+    convert::{escaped, hex_number, read_date, read_span, to_year},
 };
 use crate::{
     charset::Charset,
-    decimal::Decimal,
+    declared::is_set,
     error::{Code, SqlError, codes},
     sql_mode::SqlMode,
     temporal,
-    types::{SqlType, members},
+    types::{Declared, NumberFormat, SqlType, members},
     value::{Datum, double_text_within, split_number},
     wide::Wide,
 };
@@ -48,7 +48,8 @@ pub fn store(
         }
         SqlType::Null => Ok(Value::Null),
         SqlType::Bool | SqlType::Integer { .. } | SqlType::Year => target.integer(datum),
-        SqlType::Decimal { scale, .. } => target.decimal(datum, scale),
+        SqlType::Bit(bits) => target.bits(datum, bits),
+        SqlType::Decimal { precision, scale } => target.decimal(datum, precision, scale),
         SqlType::Float | SqlType::Double => target.float(datum),
         SqlType::Char(length) | SqlType::Varchar(length) | SqlType::Text(length) => {
             target.text(datum, length as usize)
@@ -56,6 +57,7 @@ pub fn store(
         SqlType::Binary(length) | SqlType::Varbinary(length) | SqlType::Blob(length) => {
             target.binary(datum, length as usize)
         }
+        SqlType::Enum(_) if is_set(&column.declared) => target.set(datum),
         SqlType::Enum(_) => target.member(datum),
         SqlType::Json => target.json(datum),
         SqlType::Time(digits) => target.time(datum, digits),
@@ -193,7 +195,27 @@ impl Target<'_> {
         })
     }
 
-    fn decimal(&self, datum: &Datum, scale: u8) -> Result<Value, SqlError> {
+    fn bits(&self, datum: &Datum, bits: u8) -> Result<Value, SqlError> {
+        let number = match datum {
+            Datum::Int(value) => Some(*value as u64),
+            Datum::Double(value) => Some(*value as i64 as u64),
+            _ => datum
+                .as_bytes()
+                .map_or(Some(datum.clone()), hex_number)
+                .and_then(|number| number.to_i128()?.try_into().ok()),
+        };
+        let most = u64::MAX >> (64 - bits);
+        match number.filter(|number| *number <= most) {
+            Some(number) => Ok(Value::UInt(number)),
+            None => self.misfit(self.too_long()).map(|()| Value::UInt(most)),
+        }
+    }
+
+    fn format(&self) -> NumberFormat {
+        Declared::parse(&self.column.declared).map(|declared| declared.format).unwrap_or_default()
+    }
+
+    fn decimal(&self, datum: &Datum, precision: u8, scale: u8) -> Result<Value, SqlError> {
         let exact = match datum {
             Datum::Double(value) => Wide::from_f64(*value).map(Datum::from),
             Datum::Text(_) | Datum::Binary(_) => {
@@ -207,24 +229,33 @@ impl Target<'_> {
             }
             other => Some(other.clone()),
         };
-        let most = self.sql_type.decimal_bound().map_or(0, |bound| bound.digits);
-        let rounded = exact.as_ref().and_then(|exact| exact.rescaled(scale)?.to_decimal());
-        let value = match exact.zip(rounded) {
-            Some((exact, rounded)) if (-most..=most).contains(&rounded.digits) => {
-                if exact.sort_order(&Datum::Decimal(rounded)).is_ne() {
+        let fits = |rounded: &Datum| match (rounded, self.sql_type.decimal_bound()) {
+            (Datum::Decimal(value), Some(most)) => value.digits.unsigned_abs() <= most.digits.unsigned_abs(),
+            _ => rounded
+                .to_wide()
+                .is_some_and(|value| value.integer_digits() + u32::from(scale) <= precision.into()),
+        };
+        let rounded = exact.as_ref().and_then(|exact| exact.rescaled(scale)).filter(fits);
+        let is_negative = || {
+            exact
+                .as_ref()
+                .map_or_else(|| datum.to_f64() < 0.0, |exact| exact.sort_order(&Datum::Int(0)).is_lt())
+        };
+        let value = match exact.as_ref().zip(rounded) {
+            _ if is_negative() && self.format().unsigned => {
+                self.misfit(self.out_of_range()).map(|()| Datum::Int(0))?
+            }
+            Some((exact, rounded)) => {
+                if exact.sort_order(&rounded).is_ne() {
                     self.context.warnings.borrow_mut().push(Level::Note, self.truncated());
                 }
                 rounded
             }
-            _ => {
-                self.misfit(self.out_of_range())?;
-                Decimal { digits: if datum.to_f64() < 0.0 { -most } else { most }, scale }
-            }
+            None => self
+                .misfit(self.out_of_range())
+                .map(|()| Wide::limit(precision, scale, is_negative()).into())?,
         };
-        Ok(match self.column.column_type {
-            ColumnType::Binary { .. } => Value::from(value.to_bytes().to_vec()),
-            _ => Value::Int(value.digits as i64),
-        })
+        value.to_stored_decimal(self.column.column_type, scale).ok_or_else(|| self.out_of_range())
     }
 
     fn float(&self, datum: &Datum) -> Result<Value, SqlError> {
@@ -237,11 +268,19 @@ impl Target<'_> {
                 self.misfit(self.truncated())?;
             }
         }
-        let most = if self.sql_type == SqlType::Float { f32::MAX.into() } else { f64::MAX };
-        if value.abs() > most {
+        let mut most = if self.sql_type == SqlType::Float { f32::MAX.into() } else { f64::MAX };
+        let format = self.format();
+        let is_negative = format.unsigned && value < 0.0;
+        if let Some((precision, scale)) = format.digits.filter(|_| value.is_finite()) {
+            let unit = 10f64.powi(scale.into());
+            value = value.floor() + ((value - value.floor()) * unit).round_ties_even() / unit;
+            most = most.min(10f64.powi(i32::from(precision) - i32::from(scale)) - 1.0 / unit).abs();
+        }
+        if value.abs() > most || is_negative {
             self.misfit(self.out_of_range())?;
         }
-        self.column.column_type.fit(Value::Float(value.clamp(-most, most))).map_err(|_| self.out_of_range())
+        let least = if format.unsigned { 0.0 } else { -most };
+        self.column.column_type.fit(Value::Float(value.clamp(least, most))).map_err(|_| self.out_of_range())
     }
 
     fn text(&self, datum: &Datum, length: usize) -> Result<Value, SqlError> {
@@ -308,6 +347,30 @@ impl Target<'_> {
             self.misfit(self.truncated())?;
         }
         Ok(member.cloned().unwrap_or_default().into())
+    }
+
+    /// The members that a text lists or a number's bits select, in the order of the declaration.
+    fn set(&self, datum: &Datum) -> Result<Value, SqlError> {
+        let (text, members) = (datum.text(), members(&self.column.declared));
+        let (mut chosen, mut is_valid) = (0u128, true);
+        if super::datum_type(datum).is_number() {
+            chosen = datum.to_i128().unwrap_or(0) as u128;
+        } else if !text.trim_end_matches(' ').is_empty() {
+            for item in text.trim_end_matches(' ').split(',') {
+                match members.iter().position(|member| self.column.collation.compare(member, item).is_eq()) {
+                    Some(position) => chosen |= 1 << position.min(127),
+                    None => is_valid = false,
+                }
+            }
+            if let (0, Ok(number)) = (chosen, text.parse()) {
+                (chosen, is_valid) = (number, true);
+            }
+        }
+        if !is_valid || chosen >> members.len().min(127) != 0 {
+            self.misfit(self.truncated())?;
+        }
+        let listed = members.iter().zip(0..64).filter(|(_, bit)| chosen >> bit & 1 == 1);
+        Ok(listed.map(|(member, _)| &**member).collect::<Vec<_>>().join(",").into())
     }
 
     fn json(&self, datum: &Datum) -> Result<Value, SqlError> {

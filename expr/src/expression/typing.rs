@@ -237,6 +237,7 @@ pub fn common_type(a: SqlType, b: SqlType) -> SqlType {
         (Null, other) | (other, Null) => other,
         (Enum(a), Enum(b)) => Varchar(a.max(b)),
         _ if a == b => a,
+        (Bit(a), Bit(b)) => Bit(a.max(b)),
         _ if a.is_integer() && b.is_integer() => common_integer(a, b),
         (Float, Bool | Year | Integer { bytes: ..4 | 8, .. })
         | (Bool | Year | Integer { bytes: ..4, .. }, Float) => Float,

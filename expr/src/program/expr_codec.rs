@@ -105,6 +105,8 @@ pub(super) fn put_type(sql_type: SqlType, out: &mut Vec<u8>) {
         Enum(length) => (13, length),
         Json => (14, 0),
         Year => (15, 0),
+        // Only the API node formats a BIT.
+        Bit(_) => (3, 8),
         Time(digits) => (16, digits.into()),
         Date => (17, 0),
         DateTime(digits) => (18, digits.into()),

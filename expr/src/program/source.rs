@@ -1,7 +1,5 @@
 //! Conversion between stored values and the values of expressions.
 
-use std::borrow::Cow;
-
 use twofold_proto::{
     row::{Accessor, RowRef},
     schema::{ColumnType, Schema},
@@ -114,14 +112,10 @@ impl Source {
 /// The stored form of a value for a lookup in a column of these types; `None` if no stored value equals it.
 pub(super) fn stored_form(value: &Datum, column_type: ColumnType, sql_type: SqlType) -> Option<ValueRef<'_>> {
     Some(match (value, sql_type) {
-        (Datum::Int(_) | Datum::UInt(_) | Datum::Decimal(_), SqlType::Decimal { scale, .. }) => {
-            let exact = value.to_decimal()?;
-            let scaled = exact.rescale(scale).filter(|scaled| *scaled == exact)?;
-            match column_type {
-                ColumnType::Binary { .. } => ValueRef::Binary(Cow::Owned(scaled.to_bytes().to_vec())),
-                _ => ValueRef::Int(scaled.digits.try_into().ok()?),
-            }
-        }
+        (
+            Datum::Int(_) | Datum::UInt(_) | Datum::Decimal(_) | Datum::Wide(_),
+            SqlType::Decimal { scale, .. },
+        ) => value.to_stored_decimal(column_type, scale)?,
         (Datum::Int(value @ (0 | 1)), _) if column_type == ColumnType::Bool => ValueRef::Bool(*value == 1),
         (Datum::Int(value) | Datum::DateTime(value) | Datum::Time(value), _) => ValueRef::Int(*value),
         (Datum::UInt(value), _) => ValueRef::UInt(*value),

@@ -115,7 +115,7 @@ fn catalog_event(change: &CatalogChange) -> Option<Event> {
         }
         CatalogChange::CreateTable(table) => format!("table `{}` was created", table.name),
         CatalogChange::DropTable(table) => format!("table `{table}` was dropped"),
-        CatalogChange::CreateIndex { table, index } => {
+        CatalogChange::CreateIndex { table, index } | CatalogChange::CreateIndexWith { table, index, .. } => {
             format!("creating index `{}` on table `{table}`", index.name)
         }
         CatalogChange::DropIndex { table, index } => {

@@ -14,7 +14,7 @@ impl Register {
         let id = TableId(self.catalog.next_table);
         let mut table = Table { id, ..self.catalog.tables[place].clone() };
         // No row predates the new table's indexes, so unfinished builds and drops need no further steps.
-        table.indexes.retain(|index| !index.state.is_going());
+        table.retain_indexes(|index| !index.state.is_going());
         table.indexes.iter_mut().for_each(|index| index.state = IndexState::Public);
         let next = number_parts(&mut table);
 

@@ -18,6 +18,7 @@ use crate::{
     error::{Error, ErrorCode},
     ids::{Epoch, GroupId, Incarnation, IndexId, NodeId, TableId, ViewNumber, WorkerId},
     message::{Catalog, CatalogChange, CatalogReq, FailedBuild, RegisterConf, Swap},
+    key_part::KeyPart,
     redefine::{Redefinition, ViewRename},
     schema::{Column, ColumnType, Index, IndexState, Table},
     sql_view::SqlView,
@@ -125,6 +126,7 @@ v3_structs! {
 
     Column { name, column_type, collation, nullable, default, initial, since, declared, comment };
     Index { id, name, columns, state, entries };
+    KeyPart { prefix, descending, method, comment };
     Table { id, name, version, columns, primary_key, distribution_key, copies, indexes, comment };
     FailedBuild { table, index, error };
     Catalog { version, tables, next_table, failed_builds } later { views, first_ids, parts, closed };
@@ -154,7 +156,8 @@ v3_enums! {
         4 EndBuild { index, view, failure }, 5 AddColumns { table, columns }, 6 Advance { view, catalog },
         7 CreateView { view, replace }, 8 DropView(name), 9 TruncateTable(name), 10 AddParts(table),
         15 Redefine { tables, views },
-        19 CloseTable { table, shadow }, 20 SwapTable(swap)
+        19 CloseTable { table, shadow }, 20 SwapTable(swap),
+        23 CreateIndexWith { table, index, parts }
     };
     ErrorCode {
         0 Malformed, 1 NoSuchTable, 2 StaleSchema, 3 TooLarge, 4 RowTooLarge, 5 KeyTooLarge, 6 BadColumn,

@@ -205,7 +205,7 @@ fn was_done(catalog: &twofold_proto::message::Catalog, change: &CatalogChange, c
                 && catalog.table(&table.name).is_some_and(|found| same_table(found, table))
         }
         CatalogChange::DropTable(name) => code == ErrorCode::NoSuchTable && catalog.table(name).is_none(),
-        CatalogChange::CreateIndex { table, index } => {
+        CatalogChange::CreateIndex { table, index } | CatalogChange::CreateIndexWith { table, index, .. } => {
             let found =
                 catalog.table(table).and_then(|table| Some(&table.indexes[table.index_named(&index.name)?]));
             let same =

@@ -212,6 +212,10 @@ impl Backend for Runner {
         Box::pin(self.thread.server.counters.reserve(self.handle(), table, count))
     }
 
+    fn reserve_row_ids(&mut self, count: u64) -> Pending<'_, Result<u64, SqlError>> {
+        Box::pin(self.thread.server.counters.reserve_row_ids(self.handle(), count))
+    }
+
     fn pass_id<'a>(&'a mut self, table: &'a Schema, id: u64) -> Pending<'a, Result<(), SqlError>> {
         Box::pin(self.thread.server.counters.pass(self.handle(), table, id))
     }

@@ -12,9 +12,10 @@ use twofold_apinode::{
     request::{Operations, Options},
     sql::{
         auto_increment::{IdCache, LEASE, exhausted, type_max},
+        bind::auto_increment_column,
         error::{SqlError, codes},
         exec::KEYS_AT_ONCE,
-        types::Declared,
+        types::SqlType,
     },
 };
 use twofold_client::{handle::Handle, scan};
@@ -36,6 +37,10 @@ use super::define;
 const TABLE: &str = "mysql.auto_increment";
 /// The column of [`TABLE`] that holds the counter.
 const NEXT: u16 = 1;
+/// The counter of the hidden keys of all tables without a primary key. No table has this id.
+const ROW_IDS: TableId = TableId(0);
+/// Added to that counter. Smaller keys are left to the clients of other protocols, which choose their own.
+const ROW_ID_BASE: u64 = 1 << 63;
 
 /// One table's counter, as this process knows it.
 #[derive(Debug, Default)]
@@ -64,13 +69,33 @@ impl Counters {
         Counters { known: Mutex::default(), clock: Instant::now() }
     }
 
-    fn counter(&self, handle: &Handle, table: &Schema) -> Arc<Counter> {
-        let key = (handle.tables().newest().version.begun, table.id);
+    fn counter(&self, handle: &Handle, table: TableId) -> Arc<Counter> {
+        let key = (handle.tables().newest().version.begun, table);
         self.known.lock().unwrap_or_else(PoisonError::into_inner).entry(key).or_default().clone()
     }
 
     /// Reserves `count` consecutive ids and returns the first. They may exceed the column's type.
     pub async fn reserve(&self, handle: &Handle, table: &Schema, count: u64) -> Result<u64, SqlError> {
+        // Only a primary key of one column reveals that another node stored a cached id explicitly. Otherwise none are cached.
+        let prefetch_below = || {
+            let is_key = auto_increment_column(table).is_some_and(|column| table.primary_key == [column]);
+            id_max(table).filter(|_| is_key).unwrap_or(0)
+        };
+        self.reserve_from(handle, table.id, count, prefetch_below).await
+    }
+
+    /// Reserves `count` consecutive hidden keys and returns the first.
+    pub async fn reserve_row_ids(&self, handle: &Handle, count: u64) -> Result<u64, SqlError> {
+        Ok(self.reserve_from(handle, ROW_IDS, count, || u64::MAX).await? | ROW_ID_BASE)
+    }
+
+    async fn reserve_from(
+        &self,
+        handle: &Handle,
+        table: TableId,
+        count: u64,
+        prefetch_below: impl FnOnce() -> u64,
+    ) -> Result<u64, SqlError> {
         let counter = self.counter(handle, table);
         if let Some(first) = counter.cache().take(count, self.clock.elapsed()) {
             return Ok(first);
@@ -79,8 +104,7 @@ impl Counters {
         let waits =
             |_| SqlError::new(codes::LOCK_WAIT_TIMEOUT, format!("timed out waiting for table `{TABLE}`"));
         let _refilling = timeout(DEFAULT_DEADLINE, counter.refilling.lock()).await.map_err(waits)?;
-        // A composite key does not reveal that another node stored a cached id explicitly, so none are cached.
-        let prefetch_below = id_max(table).filter(|_| table.primary_key.len() == 1).unwrap_or(0);
+        let prefetch_below = prefetch_below();
         let mut reusable = counter.cache().available();
         loop {
             let asked = self.clock.elapsed();
@@ -106,12 +130,12 @@ impl Counters {
     /// Moves the counter past an id that is in use.
     pub async fn pass(&self, handle: &Handle, table: &Schema, id: u64) -> Result<(), SqlError> {
         let (counter, next, asked) =
-            (self.counter(handle, table), id.saturating_add(1), self.clock.elapsed());
+            (self.counter(handle, table.id), id.saturating_add(1), self.clock.elapsed());
         if counter.cache().skip_to(next, asked) {
             return Ok(());
         }
         let schema = define::ensure(handle, definition).await?;
-        let mut raise = operation(&schema, OperationKind::Write, table, next)?;
+        let mut raise = operation(&schema, OperationKind::Write, table.id, next)?;
         raise.conditions.any(|any| any.absent().compare(NEXT, Comparison::Less, &ValueRef::UInt(next)));
         let before = run(handle, raise).await?;
         counter.cache().saw_counter(before.unwrap_or(0).max(next), asked);
@@ -122,8 +146,8 @@ impl Counters {
     pub async fn reset(&self, handle: &Handle, table: &Arc<Schema>, next: u64) -> Result<(), SqlError> {
         let next = next.max(largest_id(handle, table).await?.saturating_add(1));
         let schema = define::ensure(handle, definition).await?;
-        let before = run(handle, operation(&schema, OperationKind::Write, table, next)?).await?;
-        *self.counter(handle, table).cache() = IdCache::default();
+        let before = run(handle, operation(&schema, OperationKind::Write, table.id, next)?).await?;
+        *self.counter(handle, table.id).cache() = IdCache::default();
         if before != Some(1) {
             sleep(LEASE).await;
         }
@@ -136,7 +160,7 @@ impl Counters {
         self.known.lock().unwrap_or_else(PoisonError::into_inner).remove(&(tables.version.begun, table.id));
         if id_max(table).is_some()
             && let Ok(schema) = tables.table(TABLE)
-            && let Ok(mut delete) = operation(schema, OperationKind::Delete, table, 0)
+            && let Ok(mut delete) = operation(schema, OperationKind::Delete, table.id, 0)
         {
             delete.row = None;
             _ = run(handle, delete).await;
@@ -153,12 +177,12 @@ impl Counters {
         let mut found: BTreeMap<_, _> = tables.iter().map(|(table, _)| (table.id, 1)).collect();
         let Ok(schema) = handle.tables().newest().table(TABLE).cloned() else { return Ok(found) };
         for tables in tables.chunks(KEYS_AT_ONCE) {
-            let reads = tables.iter().map(|(table, _)| operation(&schema, OperationKind::Read, table, 0));
+            let reads = tables.iter().map(|(table, _)| operation(&schema, OperationKind::Read, table.id, 0));
             let reads = reads.collect::<Result<Vec<_>, _>>()?;
             let (results, _held) = handle.execute(Operations::encode(&reads), Options::default()).await;
             for (index, (table, max)) in tables.iter().enumerate() {
                 if let Some(value) = returned_number(results.get(index)?)? {
-                    found.insert(table.id, self.counter(handle, table).cache().next_id(value).min(*max));
+                    found.insert(table.id, self.counter(handle, table.id).cache().next_id(value).min(*max));
                 }
             }
         }
@@ -171,23 +195,25 @@ fn definition() -> Table {
     Table::new(TABLE, columns, vec![0])
 }
 
-/// The largest value of a table's AUTO_INCREMENT column, which is always the first of its primary key; `None` if it has none.
+/// The largest value of a table's AUTO_INCREMENT column; `None` if it has none.
 pub(super) fn id_max(table: &Schema) -> Option<u64> {
-    let declared = Declared::of_column(&table.columns[usize::from(table.primary_key[0])]);
-    declared.auto_increment.then(|| type_max(declared.sql_type))
+    auto_increment_column(table)
+        .map(|column| type_max(SqlType::of_column(&table.columns[usize::from(column)])))
 }
 
 /// The largest committed id of a table; 0 if none is positive. Takes no locks.
 pub(super) async fn largest_id(handle: &Handle, table: &Arc<Schema>) -> Result<u64, SqlError> {
-    let program = scan::program(&table.primary_key[..1], &FilterBuilder::new(), None);
-    let mut steps = match table.indexes.iter().find(|index| index.columns.is_empty() && index.is_public()) {
-        Some(index) => {
-            let ranges = vec![EntryRange::default()];
-            let from_end = scan::Ranges { index: index.id, ranges, descending: true, partition: None };
-            scan::Steps::new(handle, table, program, 1, 0).by_index(from_end)
-        }
-        None => scan::Steps::new(handle, table, program, 0, 0),
-    };
+    let Some(column) = auto_increment_column(table) else { return Ok(0) };
+    let program = scan::program(&[column], &FilterBuilder::new(), None);
+    let mut steps =
+        match table.indexes.iter().find(|index| table.key_columns(index)[0] == column && index.is_public()) {
+            Some(index) => {
+                let ranges = vec![EntryRange::default()];
+                let from_end = scan::Ranges { index: index.id, ranges, descending: true, partition: None };
+                scan::Steps::new(handle, table, program, 1, 0).by_index(from_end)
+            }
+            None => scan::Steps::new(handle, table, program, 0, 0),
+        };
     let mut largest = 0;
     while let Some(step) = steps.next().await? {
         for result in step.rows.iter().take(step.count) {
@@ -198,8 +224,8 @@ pub(super) async fn largest_id(handle: &Handle, table: &Arc<Schema>) -> Result<u
 }
 
 /// An operation that returns the previous value of a table's counter. A write stores `next`.
-fn operation(schema: &Schema, kind: OperationKind, table: &Schema, next: u64) -> Result<Operation, Error> {
-    let values = [ValueRef::UInt(table.id.0.into()), ValueRef::UInt(next)];
+fn operation(schema: &Schema, kind: OperationKind, table: TableId, next: u64) -> Result<Operation, Error> {
+    let values = [ValueRef::UInt(table.0.into()), ValueRef::UInt(next)];
     let (key, body) = encode_row(schema, &values).map_err(|refusal| refusal.error(schema, None))?;
     let mut operation = Operation::new(kind, schema, key)?;
     operation.row = kind.writes().then_some(body);

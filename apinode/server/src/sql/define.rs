@@ -29,6 +29,7 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     format::ClusterVersion,
     key::encode_key,
+    key_part::KeyPart,
     message::{CatalogChange, WhenLocked},
     operation::{Columns, Operation, OperationKind, ResultCode, ResultRef},
     row::encode_row,
@@ -339,14 +340,16 @@ impl Runner {
                             self.inherit(&name.database, &mut columns, inherits).await?;
                             moved |= self.add_columns(name, columns).await? != *behind;
                         }
-                        TableChange::CreateIndex(index) if moved => {
+                        TableChange::CreateIndex(index, _) if moved => {
                             let text = format!(
                                 "Columns were added to '{name}' concurrently: index '{}' was not created",
                                 index.name
                             );
                             return Err(SqlError::new(codes::TABLE_CHANGED, text).into());
                         }
-                        TableChange::CreateIndex(index) => self.create_index(name, index).await?,
+                        TableChange::CreateIndex(index, parts) => {
+                            self.create_index(name, index, parts).await?
+                        }
                         TableChange::DropIndex(index) => self.drop_index(name, index).await?,
                         TableChange::AutoIncrement(next) => self.reset_counter(name, *next).await?,
                         TableChange::Keep => note(SqlError::new(
@@ -388,10 +391,22 @@ impl Runner {
     }
 
     /// Gives a table an index, and waits until it is built.
-    async fn create_index(&mut self, name: &TableName, index: &Index) -> Result<(), SqlError> {
+    async fn create_index(
+        &mut self,
+        name: &TableName,
+        index: &Index,
+        parts: &[KeyPart],
+    ) -> Result<(), SqlError> {
         let handle = self.handle().clone();
         let before = handle.tables().newest().table(&name.catalog())?.clone();
-        let change = CatalogChange::CreateIndex { table: name.catalog(), index: index.clone() };
+        let change = match parts.iter().all(|part| *part == KeyPart::default()) {
+            true => CatalogChange::CreateIndex { table: name.catalog(), index: index.clone() },
+            false => CatalogChange::CreateIndexWith {
+                table: name.catalog(),
+                index: index.clone(),
+                parts: parts.to_vec(),
+            },
+        };
         changed(&handle, change).await.map_err(|error| of_index(error, &index.name))?;
         self.patiently(handle.tables().wait_for_index(&before, &index.name)).await??;
         Ok(())

@@ -41,8 +41,9 @@ impl Binder<'_> {
             Statement::Insert(insert) => {
                 let types: Vec<SqlType> =
                     insert.columns.iter().map(|column| insert.table.sql_type(*column)).collect();
-                self.convert_new_rows(&mut insert.source, &types);
-                insert.more.set_column_types(types, self.session.charsets.connection.charset);
+                self.convert_new_rows(&insert.table, &mut insert.source, &types);
+                insert.more.bind(types, self.session.charsets.connection.charset, self.local_now());
+                self.volatile.set(self.volatile.get() || insert.more.reads_clock());
                 if let Conflict::Update(assignments) = &mut insert.conflict {
                     self.convert_assignments(&insert.table, assignments, true);
                     // These run as they are bound. The planner does the same for all other expressions.
@@ -56,7 +57,9 @@ impl Binder<'_> {
         statement
     }
 
-    fn convert_new_rows(&self, rows: &mut NewRows, types: &[SqlType]) {
+    fn convert_new_rows(&self, table: &BoundTable, rows: &mut NewRows, types: &[SqlType]) {
+        let from = From::of_table(table.clone());
+        let names = Names::of(&from, "field list");
         for (index, &to) in types.iter().enumerate() {
             match rows {
                 NewRows::Select(select) => {
@@ -64,7 +67,9 @@ impl Binder<'_> {
                 }
                 NewRows::Rows(rows) => {
                     for value in rows.iter_mut().filter_map(|row| row.get_mut(index)?.as_mut()) {
-                        convert(value, |expr| self.assigned(expr, to, &Names::none("field list")));
+                        convert(value, |expr| {
+                            localized(self.assigned(expr, to, &names), self.session.time_zone())
+                        });
                     }
                 }
             }

@@ -81,9 +81,10 @@ impl Binder<'_> {
                     "You have an error in your SQL syntax: VALUES() takes a column",
                 ));
             };
+            let names = Names { sources: &names.sources[..1], ..*names };
             let (index, sql_type) =
                 names.own(&[], &column.value)?.ok_or_else(|| names.unknown(&[], &column.value))?;
-            return Ok(Expr::Column(names.star.len() + index, sql_type));
+            return Ok(Expr::Column(names.sources[0].width() + index, sql_type));
         }
         if name == "mod"
             && let [left, right] = plain[..]
@@ -101,6 +102,7 @@ impl Binder<'_> {
         let bind = |argument: &Ast| self.expr(argument, names);
         match (&*name, &plain[..]) {
             ("grouping", keys) => self.grouping(keys, names),
+            ("default", [column]) => self.default_of(column, names),
             ("any_value", [value]) => self.any_value(value, names),
             ("isnull", [value]) => Ok(Expr::Unary(Unary::IsNull, Box::new(bind(value)?))),
             ("charset" | "collation" | "coercibility", [value]) => {

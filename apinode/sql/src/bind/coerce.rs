@@ -17,13 +17,21 @@ use crate::{
     value::Datum,
 };
 
-/// Converts `value`, which holds the given column, to its position in the ENUM's list.
+/// Converts `value`, which holds the given column, to its position in the ENUM's list, or to the bits of a SET's members.
 pub(super) fn enum_position(value: &Expr, column: Option<(&BoundTable, usize)>) -> Option<Expr> {
     let (table, column) =
         column.filter(|(table, column)| matches!(table.sql_type(*column), SqlType::Enum(_)))?;
     let members = members(&table.schema.columns[column].declared)
         .into_iter()
         .map(|member| constant(&Datum::Text(member)));
+    if table.columns[column].is_set {
+        let bit = |(member, position): (Expr, i64)| {
+            let found = Expr::Call(Function::FindInSet, vec![member, value.clone()]);
+            let is_found = Expr::binary(Binary::Greater, found, constant(&Datum::Int(0)));
+            Expr::binary(Binary::ShiftLeft, is_found, constant(&Datum::Int(position)))
+        };
+        return members.zip(0..).map(bit).reduce(|all, next| Expr::binary(Binary::BitOr, all, next));
+    }
     Some(Expr::Call(Function::Field, [value.clone()].into_iter().chain(members).collect()))
 }
 
@@ -218,6 +226,7 @@ impl Binder<'_> {
             (SqlType::Json, SqlType::Time(_)) => self.dated(expr),
             _ if to.is_temporal() => self.dated(expr),
             (SqlType::Year, SqlType::Enum(_)) => expr,
+            (SqlType::Bit(_), _) if to.is_binary() => expr.into_string(),
             (SqlType::Float, _) if to.is_long() => expr.into_string(),
             (SqlType::Year, _) if to.is_string() => expr.into_string(),
             (from, _) if to.is_string() && from.is_date_or_time() => expr.into_string(),

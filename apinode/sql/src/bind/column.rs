@@ -8,7 +8,9 @@ use twofold_proto::{
 
 use super::{
     Binder,
-    define::{Columns, auto_increment_error, find_column},
+    column_def::Columns,
+    define::find_column,
+    key::{Key, auto_increment_error},
     refuse,
 };
 use crate::{
@@ -33,18 +35,19 @@ impl Binder<'_> {
         let mut columns = Columns {
             list: table.columns.clone(),
             // There is a primary key, and no second.
-            key: Some(Vec::new()),
+            key: Some(Key::default()),
             collation,
             ..Columns::default()
         };
         self.define_column(definition, &mut columns)?;
-        if columns.counts {
-            return Err(auto_increment_error());
-        }
         refuse([(!columns.indexes.is_empty(), "ADD COLUMN … UNIQUE: add the column, then ADD UNIQUE")])?;
         let mut column = columns.list.pop().expect("it was just defined");
         column.since = table.version;
         let declared = Declared::of_column(&column);
+        if declared.auto_increment {
+            return Err(auto_increment_error());
+        }
+        refuse([(declared.computed.is_some(), "ADD COLUMN with an expression")])?;
         if declared.default_now {
             self.volatile.set(true);
             column.initial = Some(current_time(
@@ -56,7 +59,7 @@ impl Binder<'_> {
             let implied = Some(store(&implied, &column, declared.sql_type, 1, &Context::default())?);
             match declared.sql_type {
                 // In new rows, too.
-                SqlType::Enum(_) => column.default = implied,
+                SqlType::Enum(_) if !declared.is_set => column.default = implied,
                 _ => column.initial = implied,
             }
         }
@@ -83,7 +86,9 @@ fn check_position(table: &Table, position: Option<&MySQLColumnPosition>) -> Resu
 /// What MySQL gives rows in a new column that is NOT NULL and has no default. Days and times have none that is right.
 fn implied(column: &Column, sql_type: SqlType) -> Datum {
     match sql_type {
-        SqlType::Enum(_) => members(&column.declared).into_iter().next().unwrap_or_default().as_str().into(),
+        SqlType::Enum(_) if !Declared::of_column(column).is_set => {
+            members(&column.declared).into_iter().next().unwrap_or_default().as_str().into()
+        }
         SqlType::Json => "null".into(),
         SqlType::Date => "0000-00-00".into(),
         SqlType::DateTime(_) | SqlType::Timestamp(_) => "0000-00-00 00:00:00".into(),

@@ -1,34 +1,30 @@
 //! Databases and tables: CREATE, DROP.
 
-use std::collections::BTreeMap;
-
-use sqlparser::ast::{self, ColumnOption, DataType, ExactNumberInfo};
+use sqlparser::ast;
 use twofold_proto::{
+    annotation::SPREAD,
     collation::Collation,
-    limits::ROW_BYTES_MAX,
-    schema::{Column, Index, Table},
+    format::ClusterVersion,
+    schema::{Column, Table},
     sql_view::SqlView,
-    value::Value,
 };
 
 use super::{
     Binder, NAME_MAX, TableName,
     charset::{CharsetClauses, record_default},
+    column_def::Columns,
     describe::FULLY_REPLICATED,
     identifier,
-    index::{TableChange, check_options, index_name, key_of, names_of, unique_key},
-    names::Names,
+    index::TableChange,
+    key::{Key, auto_increment_column, check_auto_increment, is_keyless, keyed_table, positions},
     refuse,
 };
 use crate::{
-    budget::Kept,
-    collation, decimal,
+    collation,
     error::{SqlError, codes},
-    expression::{Expr, store::store},
-    parse::rewrite::BINARY_ATTRIBUTE,
-    session::{OWN_DATABASE, Session},
-    sql_mode::SqlMode,
-    types::{COLUMN_DIGITS_MAX, Declared, SqlType, enum_of, members},
+    parse::partition::Partitioning,
+    session::OWN_DATABASE,
+    types::{Declared, SqlType},
 };
 
 /// A change of the catalog.
@@ -97,10 +93,6 @@ pub enum Define {
 pub const PRIMARY: &str = "PRIMARY";
 /// Characters of a table's comment.
 const TABLE_COMMENT_MAX: usize = 2048;
-/// Characters of a column's comment.
-const COLUMN_COMMENT_MAX: usize = 1024;
-/// Values of an ENUM.
-const MEMBERS_MAX: usize = 65_535;
 /// Databases that are not to be changed.
 const SYSTEM_DATABASES: [&str; 4] = ["mysql", "information_schema", "performance_schema", "sys"];
 
@@ -204,34 +196,26 @@ impl Binder<'_> {
         }
         for constraint in &create.constraints {
             match constraint {
-                ast::TableConstraint::PrimaryKey(key) => columns.add_key(&key.columns)?,
-                ast::TableConstraint::Unique(unique) => {
-                    let (name, key) = unique_key(unique)?;
-                    columns.indexes.push(Key { name, columns: names_of(key)?, unique: true });
-                }
-                ast::TableConstraint::Index(index) => {
-                    check_options(index.index_type.as_ref(), &index.index_options)?;
-                    columns.indexes.push(Key {
-                        name: index.name.as_ref().map(|name| name.value.clone()),
-                        columns: names_of(&index.columns)?,
-                        unique: false,
-                    });
-                }
+                ast::TableConstraint::PrimaryKey(_) => columns.set_key(Key::of_constraint(constraint)?)?,
                 ast::TableConstraint::ForeignKey(_) => return Err(SqlError::not_supported("FOREIGN KEY")),
                 ast::TableConstraint::Check(_) => return Err(SqlError::not_supported("CHECK")),
-                other => return Err(SqlError::not_supported(other)),
+                other => columns.indexes.push(Key::of_constraint(other)?),
             }
         }
         if columns.list.is_empty() {
             return Err(SqlError::new(codes::NO_COLUMNS, "A table must have at least 1 column"));
         }
-        let primary_key = columns.primary_key()?;
-        let indexes = columns.indexes()?;
-        check_first_id(&columns.list, counts_from.unwrap_or(1))?;
-        let distribution_key = self.distribution_key(&columns.list, &primary_key)?;
-        let table =
-            Table { distribution_key, indexes, ..Table::new(name.catalog(), columns.list, primary_key) };
-        table.check().map_err(|invalid| SqlError::new(codes::UNKNOWN_ERROR, invalid.0))?;
+        let mut table = keyed_table(name.catalog(), columns.list, columns.key.as_ref())?;
+        for key in &columns.indexes {
+            let (index, parts) = key.index(&table)?;
+            table.add_index(index, &parts);
+        }
+        table.indexes[1..].sort_by_key(|index| !index.is_unique());
+        check_first_id(&table.columns, counts_from.unwrap_or(1))?;
+        if let Some(partitioning) = &self.parsed.partition_by {
+            partition(&mut table, partitioning)?;
+        }
+        self.check_table(&table)?;
         let mut table = match is_fully_replicated(&comment)? {
             true => table.fully_replicated(),
             false => Table { comment, ..table },
@@ -243,17 +227,26 @@ impl Binder<'_> {
         Ok(Define::CreateTable { table, if_not_exists, inherits, counts_from })
     }
 
-    /// The columns that place a row, in the primary key's order.
-    fn distribution_key(&self, columns: &[Column], primary_key: &[u16]) -> Result<Vec<u16>, SqlError> {
-        let named = match &self.parsed.partition_by {
-            Some(named) if !named.is_empty() => key_of(columns, named)?,
-            _ => return Ok(primary_key.to_vec()),
-        };
-        if named.iter().any(|column| !primary_key.contains(column)) {
-            let text = "A PRIMARY KEY must include all columns in the table's partitioning function";
-            return Err(SqlError::new(codes::PARTITION_OUTSIDE_KEY, text));
+    /// Checks the complete definition of a new or altered table.
+    pub(super) fn check_table(&self, table: &Table) -> Result<(), SqlError> {
+        check_auto_increment(table)?;
+        if auto_increment_column(table).is_some_and(|column| column != table.primary_key[0]) {
+            self.require_version_8("AUTO_INCREMENT on a column that does not start the primary key")?;
         }
-        Ok(primary_key.iter().copied().filter(|column| named.contains(column)).collect())
+        if is_keyless(table) {
+            self.require_version_8("a table without a primary key")?;
+        }
+        self.check_computed(table)
+    }
+
+    /// Refuses a feature that older nodes would misread.
+    pub(super) fn require_version_8(&self, feature: &str) -> Result<(), SqlError> {
+        let version = self.session.cluster_version;
+        if version < ClusterVersion::V8 {
+            Err(version.unsupported(feature, ClusterVersion::V8).into())
+        } else {
+            Ok(())
+        }
     }
 
     /// Refuses all but columns, keys, options that say what is so anyway, and the collation and the first number of
@@ -302,254 +295,36 @@ impl Binder<'_> {
         }
         Ok((clauses.resolve(self.session)?, counts_from, text))
     }
-
-    pub(super) fn define_column(
-        &self,
-        definition: &ast::ColumnDef,
-        columns: &mut Columns,
-    ) -> Result<(), SqlError> {
-        let name = &definition.name.value;
-        check_name(name)?;
-        if columns.find(name).is_some() {
-            return Err(SqlError::new(codes::DUPLICATE_COLUMN, format!("Duplicate column name '{name}'")));
-        }
-        let (sql_type, collation) = with_charset(
-            column_type(name, &definition.data_type, columns.is_native)?,
-            definition,
-            self.session,
-        )?;
-        let mut declared = Declared::new(sql_type);
-        let mut column = Column::new(name.clone(), sql_type.column_type()).nullable();
-        column.declared = match &definition.data_type {
-            DataType::Enum(members, _) => declared_enum(members)?,
-            _ => declared.to_string(),
-        };
-        let mut default = None;
-        for option in &definition.options {
-            match &option.option {
-                ColumnOption::Null => column.nullable = true,
-                ColumnOption::NotNull => column.nullable = false,
-                ColumnOption::Default(expr) => default = Some(expr),
-                ColumnOption::PrimaryKey(_) => columns.add_key_column(name)?,
-                ColumnOption::Collation(_) | ColumnOption::CharacterSet(_) => {}
-                ColumnOption::OnUpdate(expr) if is_now(expr, sql_type) => declared.update_now = true,
-                ColumnOption::OnUpdate(_) => {
-                    let text = format!("Invalid ON UPDATE clause for '{name}' column");
-                    return Err(SqlError::new(codes::INVALID_ON_UPDATE, text));
-                }
-                ColumnOption::DialectSpecific(tokens) => {
-                    let text: Vec<String> =
-                        tokens.iter().map(|token| token.to_string().to_lowercase()).collect();
-                    match text.join(" ").as_str() {
-                        "auto_increment" if matches!(sql_type, SqlType::Integer { .. } | SqlType::Bool) => {
-                            declared.auto_increment = true
-                        }
-                        "auto_increment" => {
-                            let text = format!("Incorrect column specifier for column '{name}'");
-                            return Err(SqlError::new(codes::WRONG_COLUMN_SPECIFIER, text));
-                        }
-                        other => return Err(SqlError::not_supported(other.to_uppercase())),
-                    }
-                }
-                ColumnOption::Unique(_) => {
-                    columns.indexes.push(Key { name: None, columns: vec![name.clone()], unique: true });
-                }
-                ColumnOption::ForeignKey(_) => return Err(SqlError::not_supported("FOREIGN KEY")),
-                ColumnOption::Check(_) => return Err(SqlError::not_supported("CHECK")),
-                ColumnOption::Comment(text) if text.chars().count() > COLUMN_COMMENT_MAX => {
-                    let text = format!("Comment for field '{name}' is too long (max = {COLUMN_COMMENT_MAX})");
-                    return Err(SqlError::new(codes::LONG_COLUMN_COMMENT, text));
-                }
-                ColumnOption::Comment(text) => column.comment.clone_from(text),
-                other => return Err(SqlError::not_supported(other)),
-            }
-        }
-        // JSON takes all of Unicode and is case-sensitive, whatever the table's default.
-        if sql_type.is_text() && sql_type != SqlType::Json {
-            let collation = collation.or(columns.collation);
-            if collation.is_none() {
-                columns.inherits.push(columns.list.len() as u16);
-            }
-            column.collation = collation.unwrap_or(collation::DEFAULT);
-            if definition.options.iter().any(|option| is_binary_attribute(&option.option)) {
-                column.collation = collation::binary_of(column.collation);
-            }
-        }
-        match default {
-            Some(expr) if is_now(expr, sql_type) => declared.default_now = true,
-            Some(expr) => column.default = self.default(expr, &column, sql_type)?,
-            None => {}
-        }
-        if declared.auto_increment {
-            if column.default.is_some() {
-                return Err(invalid_default(&column));
-            }
-            column.nullable = false;
-            if columns.counts {
-                return Err(auto_increment_error());
-            }
-            columns.counts = true;
-        }
-        if !matches!(sql_type, SqlType::Enum(_)) {
-            column.declared = declared.to_string();
-        }
-        columns.list.push(column);
-        Ok(())
-    }
-
-    /// The default of a column; `None` for NULL.
-    fn default(
-        &self,
-        expr: &ast::Expr,
-        column: &Column,
-        sql_type: SqlType,
-    ) -> Result<Option<Value>, SqlError> {
-        let invalid = || invalid_default(column);
-        // The time and the session's variables are bound as constants, but a default must not freeze them.
-        let was_volatile = self.volatile.replace(false);
-        let bound = self.expr(expr, &Names::none("field list"))?;
-        let varies = self.volatile.replace(was_volatile);
-        let is_literal = bound.is_hex_literal() || matches!(bound, Expr::Constant(..));
-        let datum = match self.assigned(bound, sql_type, &Names::none("field list")).literal_value() {
-            Some(datum) if is_literal && !varies => datum,
-            _ if varies && matches!(expr, ast::Expr::Function(_)) => return Err(invalid()),
-            _ => return Err(SqlError::not_supported("expressions as defaults")),
-        };
-        if datum.is_null() {
-            return if column.nullable { Ok(None) } else { Err(invalid()) };
-        }
-        if sql_type.is_long() {
-            return Err(SqlError::not_supported(format_args!(
-                "a default for column {} of type {sql_type}",
-                column.name
-            )));
-        }
-        // The column may yet inherit a collation that distinguishes members which are equal now.
-        if datum.is_string() && members(&column.declared).contains(&datum.text()) {
-            return Ok(Some(Value::from(datum.text())));
-        }
-        let mut context = self.session.context(&[], Kept::default());
-        if !context.sql_mode.has(SqlMode::STRICT) {
-            context.sql_mode = context.sql_mode.without(SqlMode::NO_ZERO_DATE);
-        }
-        match store(&datum, column, sql_type, 1, &context) {
-            Ok(value) => Ok(Some(value)),
-            Err(error) if error.code == codes::NOT_SUPPORTED => Err(error),
-            Err(_) => Err(invalid()),
-        }
-    }
 }
 
-fn invalid_default(column: &Column) -> SqlError {
-    SqlError::new(codes::INVALID_DEFAULT, format!("Invalid default value for '{}'", column.name))
-}
-
-fn is_binary_attribute(option: &ColumnOption) -> bool {
-    matches!(option, ColumnOption::Collation(name) if name.to_string() == BINARY_ATTRIBUTE)
-}
-
-/// Applies a column's CHARACTER SET and COLLATE clauses. The character set `binary` turns text into a byte string.
-fn with_charset(
-    sql_type: SqlType,
-    definition: &ast::ColumnDef,
-    session: &Session,
-) -> Result<(SqlType, Option<Collation>), SqlError> {
-    let mut clauses = CharsetClauses::default();
-    for option in &definition.options {
-        match &option.option {
-            option if is_binary_attribute(option) => {}
-            ColumnOption::Collation(name) => clauses.collation = Some(name.to_string()),
-            ColumnOption::CharacterSet(name) => clauses.charset = Some(name.to_string()),
-            _ => {}
-        }
+/// Sets the columns that place a table's rows.
+pub(super) fn partition(table: &mut Table, partitioning: &Partitioning) -> Result<(), SqlError> {
+    let named = positions(&table.columns, &partitioning.columns)?;
+    refuse([(
+        is_keyless(table) && !named.is_empty(),
+        "partitioning a table without a primary key by its columns",
+    )])?;
+    if named.iter().any(|column| !table.primary_key.contains(column)) {
+        let text = "A PRIMARY KEY must include all columns in the table's partitioning function";
+        return Err(SqlError::new(codes::PARTITION_OUTSIDE_KEY, text));
     }
-    Ok(match (sql_type, clauses.is_binary()) {
-        (_, false) | (SqlType::Enum(_), _) => (sql_type, clauses.resolve(session)?),
-        (SqlType::Char(length), true) => (SqlType::Binary(length), None),
-        (SqlType::Varchar(length), true) => (SqlType::Varbinary(length), None),
-        (SqlType::Text(length), true) => (SqlType::Blob(length), None),
-        (_, true) => (sql_type, None),
-    })
+    let is_named = |column: &u16| named.is_empty() || named.contains(column);
+    table.distribution_key = table.primary_key.iter().copied().filter(is_named).collect();
+    for (at, column) in (0..).zip(&mut table.columns) {
+        let is_spread = partitioning.is_hash && named.contains(&at);
+        if is_spread && !SqlType::of_column(column).is_integer() {
+            let text =
+                format!("Field '{}' is of a not allowed type for this type of partitioning", column.name);
+            return Err(SqlError::new(codes::PARTITION_COLUMN_TYPE, text));
+        }
+        column.annotate(SPREAD, is_spread.then_some(""));
+    }
+    Ok(())
 }
 
 /// The place of the column of this name.
 pub(super) fn find_column(columns: &[Column], name: &str) -> Option<usize> {
     columns.iter().position(|column| column.name.to_lowercase() == name.to_lowercase())
-}
-
-/// Columns as they are collected.
-#[derive(Default)]
-pub(super) struct Columns {
-    pub list: Vec<Column>,
-    pub key: Option<Vec<String>>,
-    pub counts: bool,
-    /// Whether the table is in the database of tables that other frontends create.
-    pub is_native: bool,
-    pub indexes: Vec<Key>,
-    /// By what text compares where a column does not say so itself, if the table says it.
-    pub collation: Option<Collation>,
-    /// The columns for which neither does.
-    pub inherits: Vec<u16>,
-}
-
-/// A key beside the primary one.
-pub(super) struct Key {
-    name: Option<String>,
-    columns: Vec<String>,
-    unique: bool,
-}
-
-impl Columns {
-    fn find(&self, name: &str) -> Option<usize> {
-        find_column(&self.list, name)
-    }
-
-    fn add_key_column(&mut self, name: &str) -> Result<(), SqlError> {
-        match self.key.replace(vec![name.to_owned()]) {
-            None => Ok(()),
-            Some(_) => Err(SqlError::new(codes::TWO_PRIMARY_KEYS, "Multiple primary key defined")),
-        }
-    }
-
-    fn add_key(&mut self, columns: &[ast::IndexColumn]) -> Result<(), SqlError> {
-        match self.key.replace(names_of(columns)?) {
-            None => Ok(()),
-            Some(_) => Err(SqlError::new(codes::TWO_PRIMARY_KEYS, "Multiple primary key defined")),
-        }
-    }
-
-    /// The indexes: that of the primary key, and those that were declared; unique ones first, as MySQL has them.
-    fn indexes(&self) -> Result<Vec<Index>, SqlError> {
-        let mut indexes = vec![Index::new(PRIMARY, Vec::new())];
-        for Key { name, columns, unique } in &self.indexes {
-            let key = key_of(&self.list, columns)?;
-            let name = index_name(name.as_ref(), &columns[0], &indexes)?;
-            indexes.push(if *unique { Index::unique(name, key) } else { Index::new(name, key) });
-        }
-        indexes[1..].sort_by_key(|index| !index.is_unique());
-        Ok(indexes)
-    }
-
-    /// The indexes of the key's columns, which are made NOT NULL.
-    fn primary_key(&mut self) -> Result<Vec<u16>, SqlError> {
-        let Some(names) = self.key.take() else {
-            return Err(SqlError::not_supported("tables without a primary key"));
-        };
-        let key = key_of(&self.list, &names)?;
-        for &index in &key {
-            let column = &mut self.list[usize::from(index)];
-            column.nullable = false;
-            let sql_type = SqlType::of_column(column);
-            if matches!(sql_type, SqlType::Float | SqlType::Double) {
-                return Err(SqlError::not_supported(format_args!("{sql_type} in a primary key")));
-            }
-        }
-        let counting = self.list.iter().position(|column| Declared::of_column(column).auto_increment);
-        if counting.is_some_and(|index| key.first() != Some(&(index as u16))) {
-            return Err(auto_increment_error());
-        }
-        Ok(key)
-    }
 }
 
 /// The value of the table option AUTO_INCREMENT.
@@ -563,29 +338,6 @@ pub(super) fn check_first_id(columns: &[Column], first: u64) -> Result<u64, SqlE
     let range = counted.and_then(|declared| declared.sql_type.integer_range());
     let beyond = range.is_some_and(|(_, max)| i128::from(first) > max + 1);
     refuse([(beyond, "an AUTO_INCREMENT value beyond the range of its column")]).map(|()| first)
-}
-
-pub(super) fn auto_increment_error() -> SqlError {
-    let text =
-        "Incorrect table definition; there can be only one auto column and it must be defined as a key";
-    SqlError::new(codes::BAD_AUTO_INCREMENT, text)
-}
-
-/// Whether an expression is the current time, at the column's precision if it specifies one.
-fn is_now(expr: &ast::Expr, sql_type: SqlType) -> bool {
-    let function = match expr {
-        ast::Expr::Nested(inner) => return is_now(inner, sql_type),
-        ast::Expr::Function(function) => function,
-        _ => return false,
-    };
-    let arguments = function.args.to_string();
-    let digits = arguments.trim_matches(['(', ')']);
-    if !digits.is_empty() && digits.parse() != Ok(sql_type.decimals()) {
-        return false;
-    }
-    let name = function.name.to_string().to_lowercase();
-    let now = ["current_timestamp", "now", "localtime", "localtimestamp"].contains(&name.as_str());
-    now && matches!(sql_type, SqlType::DateTime(_) | SqlType::Timestamp(_))
 }
 
 pub(super) fn check_name(name: &str) -> Result<(), SqlError> {
@@ -629,194 +381,4 @@ fn is_fully_replicated(comment: &str) -> Result<bool, SqlError> {
 /// The first two words, for errors.
 fn first_words(text: &str) -> String {
     text.split_whitespace().take(2).collect::<Vec<_>>().join(" ")
-}
-
-fn length(data_length: Option<&ast::CharacterLength>) -> Option<u64> {
-    match data_length {
-        None => None,
-        Some(ast::CharacterLength::IntegerLength { length, .. }) => Some(*length),
-        Some(ast::CharacterLength::Max) => Some(u64::MAX),
-    }
-}
-
-/// The type of a column of this name. Native tables have longer strings than MySQL allows, and their dumps must load.
-pub(super) fn column_type(name: &str, data_type: &DataType, is_native: bool) -> Result<SqlType, SqlError> {
-    let sql_type =
-        own_type(data_type)?.ok_or_else(|| SqlError::not_supported(format_args!("type {data_type}")))?;
-    let too_long = |most: u32| {
-        let text =
-            format!("Column length too big for column '{name}' (max = {most}); use BLOB or TEXT instead");
-        Err(SqlError::new(codes::COLUMN_TOO_LONG, text))
-    };
-    match sql_type {
-        SqlType::Varchar(length) | SqlType::Varbinary(length)
-            if is_native && length as usize <= ROW_BYTES_MAX =>
-        {
-            Ok(sql_type)
-        }
-        SqlType::Char(256..) | SqlType::Binary(256..) => too_long(255),
-        SqlType::Varchar(16_384..) => too_long(16_383),
-        SqlType::Varbinary(65_533..) => too_long(65_532),
-        SqlType::Decimal { precision, .. } if precision > COLUMN_DIGITS_MAX => {
-            let what = format!("DECIMAL of more than {COLUMN_DIGITS_MAX} digits");
-            Err(SqlError::not_supported(what))
-        }
-        SqlType::Decimal { precision, scale } if scale > precision => {
-            let text =
-                format!("For float(M,D), double(M,D) or decimal(M,D), M must be >= D (column '{name}').");
-            Err(SqlError::new(codes::SCALE_OVER_PRECISION, text))
-        }
-        SqlType::DateTime(7..) | SqlType::Timestamp(7..) | SqlType::Time(7..) => {
-            let text =
-                format!("Too-big precision {} specified for '{name}'. Maximum is 6.", sql_type.decimals());
-            Err(SqlError::new(codes::TOO_BIG_PRECISION, text))
-        }
-        good => Ok(good),
-    }
-}
-
-/// How an ENUM of these is declared; spaces at their ends do not count.
-fn declared_enum(members: &[ast::EnumMember]) -> Result<String, SqlError> {
-    if members.len() > MEMBERS_MAX {
-        return Err(SqlError::not_supported(format_args!("an ENUM of more than {MEMBERS_MAX} values")));
-    }
-    let text = |member: &ast::EnumMember| match member {
-        ast::EnumMember::Name(text) => Ok(text.trim_end_matches(' ').to_owned()),
-        ast::EnumMember::NamedValue(..) => Err(SqlError::not_supported("this form of ENUM")),
-    };
-    Ok(enum_of(&members.iter().map(text).collect::<Result<Vec<String>, SqlError>>()?))
-}
-
-/// Checks ENUM values and defaults against the final collations of their columns.
-///
-/// # Errors
-/// 1291 for two equal ENUM values; 1366 for an ENUM value and 1067 for a default outside the character set.
-pub fn check_members(columns: &[Column]) -> Result<(), SqlError> {
-    for column in columns {
-        if column.default.as_ref().is_some_and(|default| column.fit(default.borrowed()).is_err()) {
-            return Err(invalid_default(column));
-        }
-        let mut known = BTreeMap::new();
-        for member in members(&column.declared) {
-            collation::check_repertoire(&member, column, 1)?;
-            if let Some(first) = known.insert(column.collation.sort_key(&member), member) {
-                let text = format!("Column '{}' has duplicated value '{first}' in ENUM", column.name);
-                return Err(SqlError::new(codes::DUPLICATE_MEMBER, text));
-            }
-        }
-    }
-    Ok(())
-}
-
-/// The type that a name of the parser's is; `None` for those that there are not.
-///
-/// # Errors
-/// Of numbers of digits that make no sense.
-fn own_type(data_type: &DataType) -> Result<Option<SqlType>, SqlError> {
-    use DataType as Ast;
-    let integer = |bytes| SqlType::Integer { bytes, unsigned: false };
-    let unsigned = |bytes| SqlType::Integer { bytes, unsigned: true };
-    let most = |length: Option<u64>, default: u32| {
-        length.map_or(default, |length| length.min(u32::MAX.into()) as u32)
-    };
-    let fraction = |digits: &Option<u64>| digits.unwrap_or(0).min(255) as u8;
-    let decimal = |info: &ExactNumberInfo| {
-        let (precision, scale) = match *info {
-            ExactNumberInfo::None => (10, 0),
-            ExactNumberInfo::Precision(precision) => (precision, 0),
-            ExactNumberInfo::PrecisionAndScale(precision, scale) => {
-                (precision, u64::try_from(scale).unwrap_or(u64::MAX))
-            }
-        };
-        if precision > 65 || scale > decimal::SCALE_MAX.into() {
-            let text = format!(
-                "Too big precision {precision} or scale {scale}. Maximum is 65 and {}.",
-                decimal::SCALE_MAX
-            );
-            return Err(SqlError::new(codes::TOO_BIG_PRECISION, text));
-        }
-        Ok(SqlType::Decimal {
-            precision: if precision == 0 { 10 } else { precision as u8 },
-            scale: scale as u8,
-        })
-    };
-    Ok(Some(match data_type {
-        Ast::Bool | Ast::Boolean | Ast::TinyInt(Some(1)) => SqlType::Bool,
-        Ast::TinyInt(_) => integer(1),
-        Ast::TinyIntUnsigned(_) => unsigned(1),
-        Ast::SmallInt(_) | Ast::Int2(_) => integer(2),
-        Ast::SmallIntUnsigned(_) | Ast::Int2Unsigned(_) => unsigned(2),
-        Ast::MediumInt(_) => integer(3),
-        Ast::MediumIntUnsigned(_) => unsigned(3),
-        Ast::Int(_) | Ast::Integer(_) | Ast::Int4(_) => integer(4),
-        Ast::IntUnsigned(_) | Ast::IntegerUnsigned(_) | Ast::Int4Unsigned(_) => unsigned(4),
-        Ast::BigInt(_) | Ast::Int8(_) => integer(8),
-        Ast::BigIntUnsigned(_) | Ast::Int8Unsigned(_) => unsigned(8),
-        Ast::Decimal(info) | Ast::Numeric(info) | Ast::Dec(info) => decimal(info)?,
-        Ast::Float(ExactNumberInfo::None | ExactNumberInfo::Precision(0..=24)) | Ast::Float4 => {
-            SqlType::Float
-        }
-        Ast::Float(ExactNumberInfo::Precision(25..=53)) => SqlType::Double,
-        Ast::Double(ExactNumberInfo::None) | Ast::DoublePrecision | Ast::Real | Ast::Float8 => {
-            SqlType::Double
-        }
-        Ast::Char(chars) | Ast::Character(chars) => SqlType::Char(most(length(chars.as_ref()), 1)),
-        Ast::Varchar(chars @ Some(_))
-        | Ast::CharacterVarying(chars @ Some(_))
-        | Ast::CharVarying(chars @ Some(_)) => SqlType::Varchar(most(length(chars.as_ref()), 0)),
-        Ast::Binary(bytes) => SqlType::Binary(most(*bytes, 1)),
-        Ast::Varbinary(Some(ast::BinaryLength::IntegerLength { length })) => {
-            SqlType::Varbinary(most(Some(*length), 0))
-        }
-        Ast::TinyText => SqlType::Text(0xff),
-        Ast::Text => SqlType::Text(0xffff),
-        Ast::MediumText => SqlType::Text(0xff_ffff),
-        Ast::LongText => SqlType::Text(u32::MAX),
-        Ast::TinyBlob => SqlType::Blob(0xff),
-        Ast::Blob(None) => SqlType::Blob(0xffff),
-        Ast::MediumBlob => SqlType::Blob(0xff_ffff),
-        Ast::LongBlob => SqlType::Blob(u32::MAX),
-        Ast::Enum(members, None) => {
-            let chars = members.iter().map(|member| match member {
-                ast::EnumMember::Name(name) => name.chars().count(),
-                ast::EnumMember::NamedValue(..) => 0,
-            });
-            SqlType::Enum(chars.max().unwrap_or(0) as u32)
-        }
-        Ast::JSON => SqlType::Json,
-        Ast::Custom(name, width)
-            if name.to_string().eq_ignore_ascii_case("year") && width.iter().all(|width| width == "4") =>
-        {
-            SqlType::Year
-        }
-        Ast::Time(digits, ast::TimezoneInfo::None) => SqlType::Time(fraction(digits)),
-        Ast::Date => SqlType::Date,
-        Ast::Datetime(digits) => SqlType::DateTime(fraction(digits)),
-        Ast::Timestamp(digits, ast::TimezoneInfo::None) => SqlType::Timestamp(fraction(digits)),
-        _ => return Ok(None),
-    }))
-}
-
-/// The type that CAST makes.
-pub(super) fn cast_type(data_type: &DataType) -> Result<SqlType, SqlError> {
-    use DataType as Ast;
-    match data_type {
-        Ast::Signed | Ast::SignedInteger => Ok(SqlType::BIGINT),
-        Ast::Unsigned | Ast::UnsignedInteger => Ok(SqlType::UNSIGNED),
-        Ast::Char(None) | Ast::Character(None) => Ok(SqlType::Varchar(u32::MAX)),
-        Ast::Binary(None) => Ok(SqlType::Varbinary(u32::MAX)),
-        other => match own_type(other)? {
-            Some(SqlType::Char(chars)) => Ok(SqlType::Varchar(chars)),
-            Some(SqlType::Binary(bytes)) => Ok(SqlType::Varbinary(bytes)),
-            Some(
-                cast @ (SqlType::Decimal { .. }
-                | SqlType::Double
-                | SqlType::Float
-                | SqlType::Date
-                | SqlType::Time(0..=6)
-                | SqlType::DateTime(0..=6)),
-            ) => Ok(cast),
-            _ => Err(SqlError::not_supported(format_args!("CAST to {data_type}"))),
-        },
-    }
 }

@@ -92,7 +92,10 @@ impl<'s> Determined<'s> {
                 let is_not_null =
                     |at: usize| !schema.columns[at].nullable || self.not_null.contains(&(source.offset + at));
                 let is_key = |key: &[u16]| key.iter().all(|&at| has(at.into()) && is_not_null(at.into()));
-                let mut unique = schema.indexes.iter().filter(|index| index.is_unique() && index.is_public());
+                let mut unique = schema
+                    .indexes
+                    .iter()
+                    .filter(|index| index.is_unique() && index.is_public() && !schema.has_prefix(index));
                 is_key(&schema.primary_key) || unique.any(|index| is_key(&index.columns))
             }
             // `mariadb-dump` selects ungrouped columns of a view that never has rows.

@@ -1,15 +1,21 @@
 //! Tables as they are told: SHOW CREATE TABLE, DESCRIBE.
 
 use twofold_proto::{
+    annotation::SPREAD,
     collation::Collation,
     schema::{Column, Index, Table},
+    value::Value,
 };
 
-use super::charset::{default_collation, split_comment};
+use super::{
+    charset::{default_collation, split_comment},
+    define::PRIMARY,
+    key::is_keyless,
+};
 use crate::{
     collation,
     parse::text::quoted,
-    types::{Declared, SqlType, declared_type},
+    types::{Computed, Declared, SqlType, declared_type},
     value::Datum,
 };
 
@@ -34,9 +40,52 @@ fn current_timestamp(sql_type: SqlType) -> String {
     }
 }
 
+fn storage(generated: Declared) -> &'static str {
+    if generated.computed == Some(Computed::Stored) { "STORED" } else { "VIRTUAL" }
+}
+
 /// Escapes text for a string literal, except for its quotes.
 fn escaped(text: &str) -> String {
     text.replace('\\', "\\\\").replace('\n', "\\n").replace('\r', "\\r").replace('\0', "\\0")
+}
+
+fn literal(text: &str) -> String {
+    escaped(text).replace('\'', "''")
+}
+
+/// A column's literal default, without quotes.
+fn default_text(value: &Value, column: &Column, declared: Declared) -> String {
+    match (value.as_integer(), declared.sql_type) {
+        (Some(bits), SqlType::Bit(_)) => format!("b'{bits:b}'"),
+        (_, sql_type) => declared
+            .format
+            .render(&Datum::from_column(value.borrowed(), column.column_type, sql_type), sql_type),
+    }
+}
+
+/// The columns and options of the key with this name, as in `(`a`(10) DESC) USING BTREE`.
+fn key_definition(table: &Table, name: &str, columns: &[u16]) -> String {
+    let part = |&at: &u16| {
+        let column = &table.columns[usize::from(at)];
+        let part = column.key_part(name);
+        let prefix = part.prefix.map(|length| format!("({length})")).unwrap_or_default();
+        format!("{}{prefix}{}", quoted(&column.name), if part.descending { " DESC" } else { "" })
+    };
+    let mut text = format!("({})", columns.iter().map(part).collect::<Vec<_>>().join(","));
+    let options =
+        columns.first().map(|&at| table.columns[usize::from(at)].key_part(name)).unwrap_or_default();
+    if !options.method.is_empty() {
+        text += &format!(" USING {}", options.method);
+    }
+    if !options.comment.is_empty() {
+        text += &format!(" COMMENT '{}'", literal(&options.comment));
+    }
+    text
+}
+
+/// The columns that users see, with their positions.
+pub fn shown_columns(table: &Table) -> impl Iterator<Item = (usize, &Column)> {
+    table.columns.iter().enumerate().filter(|(_, column)| !Declared::of_column(column).is_hidden)
 }
 
 /// As SHOW CREATE TABLE has it, without the AUTO_INCREMENT counter.
@@ -46,10 +95,9 @@ pub fn show_create(name: &str, table: &Table) -> String {
 
 /// As SHOW CREATE TABLE has it, for a table whose next AUTO_INCREMENT value is `counter`.
 pub fn show_create_with_counter(name: &str, table: &Table, counter: Option<u64>) -> String {
-    let literal = |text: &str| escaped(text).replace('\'', "''");
     let default = table_collation(table);
     let mut lines: Vec<String> = Vec::new();
-    for column in &table.columns {
+    for (_, column) in shown_columns(table) {
         let declared = Declared::of_column(column);
         let mut line = format!("  {} {}", quoted(&column.name), escaped(&declared_type(column)));
         if declared.sql_type.is_text() && declared.sql_type != SqlType::Json {
@@ -62,6 +110,10 @@ pub fn show_create_with_counter(name: &str, table: &Table, counter: Option<u64>)
             }
         }
         let now = current_timestamp(declared.sql_type);
+        let expression = Computed::of_column(column).map(|(_, text)| text).unwrap_or_default();
+        if declared.is_generated() {
+            line += &format!(" GENERATED ALWAYS AS ({expression}) {}", storage(declared));
+        }
         if !column.nullable {
             line += " NOT NULL";
         } else if matches!(declared.sql_type, SqlType::Timestamp(_)) {
@@ -69,6 +121,8 @@ pub fn show_create_with_counter(name: &str, table: &Table, counter: Option<u64>)
         }
         match &column.default {
             _ if declared.default_now => line += &format!(" DEFAULT {now}"),
+            _ if declared.is_generated() => {}
+            _ if declared.computed.is_some() => line += &format!(" DEFAULT ({expression})"),
             Some(value) => {
                 let datum = Datum::from_column(value.borrowed(), column.column_type, declared.sql_type);
                 line += &match &datum {
@@ -76,7 +130,10 @@ pub fn show_create_with_counter(name: &str, table: &Table, counter: Option<u64>)
                         " DEFAULT x'{}'",
                         bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>()
                     ),
-                    datum => format!(" DEFAULT '{}'", literal(&datum.render(declared.sql_type))),
+                    _ if matches!(declared.sql_type, SqlType::Bit(_)) => {
+                        format!(" DEFAULT {}", default_text(value, column, declared))
+                    }
+                    _ => format!(" DEFAULT '{}'", literal(&default_text(value, column, declared))),
                 };
             }
             None if column.nullable && !matches!(declared.sql_type, SqlType::Text(_) | SqlType::Blob(_)) => {
@@ -95,12 +152,16 @@ pub fn show_create_with_counter(name: &str, table: &Table, counter: Option<u64>)
         }
         lines.push(line);
     }
-    let key = table.primary_key.iter().map(|&index| quoted(&table.columns[usize::from(index)].name));
-    lines.push(format!("  PRIMARY KEY ({})", key.collect::<Vec<_>>().join(",")));
+    if !is_keyless(table) {
+        lines.push(format!("  PRIMARY KEY {}", key_definition(table, PRIMARY, &table.primary_key)));
+    }
     for index in shown_indexes(table) {
-        let key = index.columns.iter().map(|&column| quoted(&table.columns[usize::from(column)].name));
         let unique = if index.is_unique() { "UNIQUE " } else { "" };
-        lines.push(format!("  {unique}KEY {} ({})", quoted(&index.name), key.collect::<Vec<_>>().join(",")));
+        lines.push(format!(
+            "  {unique}KEY {} {}",
+            quoted(&index.name),
+            key_definition(table, &index.name, &index.columns)
+        ));
     }
     let mut options = "ENGINE=twofold".to_owned();
     if let Some(next @ 2..) = counter {
@@ -114,10 +175,16 @@ pub fn show_create_with_counter(name: &str, table: &Table, counter: Option<u64>)
     if !comment.is_empty() {
         options += &format!(" COMMENT='{}'", literal(comment));
     }
-    if table.distribution_key != table.primary_key {
+    let is_spread =
+        table.distribution_key.iter().any(|&at| table.columns[usize::from(at)].annotation(SPREAD).is_some());
+    if is_spread || table.distribution_key != table.primary_key {
         let placing =
             table.distribution_key.iter().map(|&column| quoted(&table.columns[usize::from(column)].name));
-        options += &format!("\nPARTITION BY KEY ({})", placing.collect::<Vec<_>>().join(","));
+        options += &format!(
+            "\nPARTITION BY {} ({})",
+            if is_spread { "HASH" } else { "KEY" },
+            placing.collect::<Vec<_>>().join(",")
+        );
     }
     format!("CREATE TABLE {} (\n{}\n) {options}", quoted(name), lines.join(",\n"))
 }
@@ -138,30 +205,34 @@ pub fn index_rank(table: &Table, index: &Index) -> u8 {
 
 /// What DESCRIBE tells of each column: name, type, NULL, key, default, extra.
 pub fn describe(table: &Table) -> Vec<Vec<Datum>> {
+    // Like MySQL, this reports the first unique key without NULLs and prefixes in place of a missing primary key.
+    let promoted =
+        shown_indexes(table).find(|index| index_rank(table, index) == 0 && !table.has_prefix(index));
+    let primary = promoted.filter(|_| is_keyless(table)).map_or(&table.primary_key, |index| &index.columns);
     let row = |(index, column): (usize, &Column)| {
         let declared = Declared::of_column(column);
         let now = current_timestamp(declared.sql_type);
         let default = match &column.default {
             _ if declared.default_now => now.as_str().into(),
-            Some(value) => {
-                let datum = Datum::from_column(value.borrowed(), column.column_type, declared.sql_type);
-                Datum::Text(datum.render(declared.sql_type))
-            }
+            _ if let Some((Computed::Default, text)) = Computed::of_column(column) => Datum::Text(text),
+            Some(value) => Datum::Text(default_text(value, column, declared)),
             None => Datum::Null,
         };
         let extra = match declared {
             Declared { auto_increment: true, .. } => "auto_increment",
-            Declared { default_now: true, update_now: true, .. } => {
+            _ if declared.is_generated() => &format!("{} GENERATED", storage(declared)),
+            Declared { default_now: true, update_now: true, .. }
+            | Declared { computed: Some(_), update_now: true, .. } => {
                 &format!("DEFAULT_GENERATED on update {now}")
             }
-            Declared { default_now: true, .. } => "DEFAULT_GENERATED",
+            Declared { default_now: true, .. } | Declared { computed: Some(_), .. } => "DEFAULT_GENERATED",
             Declared { update_now: true, .. } => &format!("on update {now}"),
             _ => "",
         };
         let public = || table.indexes.iter().filter(|index| index.is_public());
         let begins = public().any(|found| found.columns.first() == Some(&(index as u16)));
         let unique = public().any(|found| found.is_unique() && found.columns == [index as u16]);
-        let key = match table.primary_key.contains(&(index as u16)) {
+        let key = match primary.contains(&(index as u16)) {
             true => "PRI",
             false if unique => "UNI",
             false if begins => "MUL",
@@ -176,5 +247,5 @@ pub fn describe(table: &Table) -> Vec<Vec<Datum>> {
             extra.into(),
         ]
     };
-    table.columns.iter().enumerate().map(row).collect()
+    shown_columns(table).map(row).collect()
 }

@@ -3,7 +3,7 @@
 use sqlparser::ast::{self, BinaryOperator, Expr as Ast, UnaryOperator};
 
 use super::{
-    Binder, comparison::Construct, constant, define::cast_type, json, names::Names, subquery::Answer,
+    Binder, comparison::Construct, constant, data_type::cast_type, json, names::Names, subquery::Answer,
 };
 use crate::{
     collation,

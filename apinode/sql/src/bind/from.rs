@@ -229,6 +229,11 @@ impl Source {
         }
     }
 
+    /// Whether a column is the hidden key of a table without a primary key.
+    pub fn is_hidden(&self, column: usize) -> bool {
+        self.table().is_some_and(|table| table.columns[column].is_hidden)
+    }
+
     /// The type of a column.
     pub fn sql_type(&self, column: usize) -> SqlType {
         match &self.rows {
@@ -687,7 +692,8 @@ fn common_columns(
         _ => {
             let name = |column: &usize| {
                 let source = sources.iter().find(|source| source.range().contains(column))?;
-                Some(source.name(column - source.offset).to_owned())
+                let at = column - source.offset;
+                (!source.is_hidden(at)).then(|| source.name(at).to_owned())
             };
             let mut names = Vec::new();
             for name in left.star.iter().filter_map(name) {

@@ -9,10 +9,13 @@ use crate::error::{SqlError, codes};
 pub(super) fn index_hints(factor: &ast::TableFactor, source: &Source) -> Result<IndexHints, SqlError> {
     let ast::TableFactor::Table { index_hints: hints, .. } = factor else { return Ok(IndexHints::default()) };
     let indexes = source.table().map_or(&[][..], |table| &table.schema.indexes);
+    let is_keyless = source.table().is_some_and(|table| super::is_keyless(&table.schema));
     let position = |name: &ast::Ident| {
-        let found = indexes
-            .iter()
-            .position(|index| index.is_public() && index.name.eq_ignore_ascii_case(&name.value));
+        let found = indexes.iter().position(|index| {
+            index.is_public()
+                && !(is_keyless && index.columns.is_empty())
+                && index.name.eq_ignore_ascii_case(&name.value)
+        });
         found.ok_or_else(|| {
             let text = format!("Key '{}' doesn't exist in table '{}'", name.value, source.alias);
             SqlError::new(codes::NO_SUCH_KEY, text)

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use sqlparser::ast::{self, JsonTableColumn, JsonTableColumnErrorHandling, TableFactor};
 
-use super::{Binder, Made, What, define::column_type, json, names::Names, syntax_error};
+use super::{Binder, Made, What, data_type::column_type, json, names::Names, syntax_error};
 use crate::{
     error::{SqlError, codes},
     expression::{
@@ -83,8 +83,11 @@ fn column(column: &JsonTableColumn) -> Result<JsonColumn, SqlError> {
         JsonTableColumn::ForOrdinality(name) => JsonColumn::Ordinal(name.value.clone()),
         JsonTableColumn::Nested(nested) => JsonColumn::Nested(table(&nested.path, &nested.columns)?),
         JsonTableColumn::Named(named) => {
-            let sql_type = column_type(&named.name.value, &named.r#type, false)?;
-            super::refuse([(matches!(sql_type, SqlType::Enum(_)), "ENUM columns in JSON_TABLE")])?;
+            let sql_type = column_type(&named.name.value, &named.r#type)?;
+            super::refuse([(
+                matches!(sql_type, SqlType::Enum(_) | SqlType::Bit(_)),
+                "ENUM, SET and BIT columns in JSON_TABLE",
+            )])?;
             JsonColumn::Value(ValueColumn {
                 name: named.name.value.clone(),
                 sql_type,

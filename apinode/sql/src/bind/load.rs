@@ -95,7 +95,7 @@ impl Binder<'_> {
         let columns = Names::of(&of_table, "field list");
         let mut targets: Vec<&str> = load.targets.iter().map(|target| &*target.value).collect();
         if targets.is_empty() {
-            targets.extend(table.schema.columns.iter().map(|column| &*column.name));
+            targets.extend(table.visible_columns().map(|column| &*table.schema.columns[column].name));
         }
         super::select::check_width(targets.len())?;
         // The column that each field is stored in, and the fields as the SET clause sees them.

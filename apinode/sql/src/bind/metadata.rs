@@ -33,7 +33,11 @@ impl Select {
         column.alias.clone_from(&source.alias);
         match &source.rows {
             Rows::Table(table) => {
-                column.details = Details { flags: Some(flags(table, index)), ..column.details };
+                column.details = Details {
+                    flags: Some(flags(table, index)),
+                    format: table.columns[index].format,
+                    ..column.details
+                };
                 column.origin = Some(Origin {
                     database: table.name.database.clone(),
                     table: table.name.table.clone(),
@@ -165,11 +169,15 @@ fn holds_null(source: &Source, column: usize) -> bool {
 /// The flags that follow from a column's declaration and indexes.
 fn flags(table: &BoundTable, index: usize) -> u16 {
     let (column, declared, number) = (&table.schema.columns[index], table.columns[index], index as u16);
-    let has_default =
-        column.nullable || column.default.is_some() || declared.default_now || declared.auto_increment;
+    let has_default = column.nullable
+        || column.default.is_some()
+        || declared.default_now
+        || declared.auto_increment
+        || declared.computed.is_some();
     let is_timestamp = matches!(declared.sql_type, SqlType::Timestamp(_));
     let mut flags = flag::when(!has_default, flag::NO_DEFAULT)
         | flag::when(is_timestamp && (declared.default_now || declared.update_now), flag::TIMESTAMP)
+        | flag::when(declared.is_set, flag::SET)
         | flag::when(is_timestamp && declared.update_now, flag::ON_UPDATE_NOW);
     for key in table.schema.indexes.iter().filter(|key| key.is_public() && key.columns.contains(&number)) {
         let first =

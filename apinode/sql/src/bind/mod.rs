@@ -8,9 +8,12 @@ mod charset;
 mod coerce;
 mod collate;
 mod column;
+mod column_def;
 mod command;
 mod comparison;
 mod conversion;
+mod computed;
+mod data_type;
 mod define;
 mod delivery;
 mod dependence;
@@ -23,6 +26,7 @@ mod hints;
 pub mod index;
 mod json;
 mod json_table;
+mod key;
 mod latin1;
 mod literal;
 mod load;
@@ -68,15 +72,17 @@ use twofold_proto::{hidden::is_hidden, schema::Schema};
 pub(super) use self::literal::checked_number;
 pub use self::{
     charset::{inherit_collation, settle_default_collation},
+    column_def::check_members,
     command::{Setting, Transaction},
     conversion::{ColumnSource, Conversion},
-    define::{Define, PRIMARY, check_members},
+    define::{Define, PRIMARY},
     delivery::Delivery,
     describe::{
-        describe, index_rank, show_create, show_create_with_counter, shown_indexes, table_collation,
-        table_comment,
+        describe, index_rank, show_create, show_create_with_counter, shown_columns, shown_indexes,
+        table_collation, table_comment,
     },
     from::{From, IndexHints, Item, Made, Part, Recursive, Rows, SetOperation, Source, What},
+    key::{ROW_ID, auto_increment_column, is_keyless},
     literal::number,
     load::Load,
     lock::TableLock,
@@ -93,6 +99,7 @@ pub use self::{
 use super::{
     account::AccountStatement,
     error::{SqlError, codes},
+    expression::Expr,
     parse::{Parsed, Syntax, syntax_error},
     session::{OWN_DATABASE, Session},
     system::System,
@@ -156,13 +163,22 @@ pub struct BoundTable {
     pub schema: Arc<Schema>,
     /// What SQL knows of its columns.
     pub columns: Vec<Declared>,
+    /// In a table that the statement writes: the expressions of the generated columns and of the defaults that it needs, each
+    /// after those that it reads.
+    pub computed: Vec<(usize, Expr)>,
 }
 
 impl BoundTable {
     /// The table of this name.
     pub fn new(name: TableName, alias: Option<String>, schema: Arc<Schema>) -> BoundTable {
         let columns = schema.columns.iter().map(Declared::of_column).collect();
-        BoundTable { alias: alias.unwrap_or_else(|| name.table.clone()), name, schema, columns }
+        BoundTable {
+            alias: alias.unwrap_or_else(|| name.table.clone()),
+            name,
+            schema,
+            columns,
+            computed: Vec::new(),
+        }
     }
 
     /// The type of a column.
@@ -173,6 +189,21 @@ impl BoundTable {
     /// The column that counts by itself.
     pub fn auto_increment(&self) -> Option<usize> {
         self.columns.iter().position(|column| column.auto_increment)
+    }
+
+    /// The columns that a statement means when it lists none: all but a hidden key.
+    pub fn visible_columns(&self) -> impl Iterator<Item = usize> + '_ {
+        (0..self.columns.len()).filter(|&column| !self.columns[column].is_hidden)
+    }
+
+    /// Whether these assignments can change the primary key.
+    pub fn may_move(&self, assignments: &[(usize, Option<Expr>)]) -> bool {
+        self.schema.primary_key.iter().map(|&column| usize::from(column)).any(|column| {
+            let declared = self.columns[column];
+            declared.update_now
+                || declared.is_generated()
+                || assignments.iter().any(|(assigned, _)| *assigned == column)
+        })
     }
 }
 
@@ -296,6 +327,7 @@ impl<'a> Binder<'a> {
             Syntax::Tree(statement) => {
                 let mut bound = self.statement(statement)?;
                 self.written_view.take().map_or(Ok(()), |view| view.retarget(&mut bound))?;
+                self.bind_computed(&mut bound)?;
                 self.check_user_locks(&bound)?;
                 Ok(bound)
             }
@@ -316,7 +348,9 @@ impl<'a> Binder<'a> {
                 self.check_user_locks(&bound).map(|()| bound)
             }
             Syntax::Load(load) => {
-                self.load(load).and_then(|bound| self.check_user_locks(&bound).map(|()| bound))
+                let mut bound = self.load(load)?;
+                self.bind_computed(&mut bound)?;
+                self.check_user_locks(&bound).map(|()| bound)
             }
             Syntax::View(definition) => self.define_view(definition),
             Syntax::Account(statement) => {
@@ -473,6 +507,6 @@ fn refuse<const N: usize>(parts: [(bool, &str); N]) -> Result<(), SqlError> {
 }
 
 /// The constant value of a default or a setting.
-fn constant(datum: &Datum) -> super::expression::Expr {
-    super::expression::Expr::Constant(datum.clone(), super::expression::datum_type(datum))
+fn constant(datum: &Datum) -> Expr {
+    Expr::Constant(datum.clone(), super::expression::datum_type(datum))
 }

@@ -6,13 +6,32 @@ use super::{
     Binder, BoundTable, From, Modify, Select, Source, Statement, Target, identifiers,
     names::Names,
     subquery::Frame,
-    write::{refuse_key_changes, refuse_reading},
+    write::{refuse_generated, refuse_reading},
 };
 use crate::error::{SqlError, codes};
 
 /// Error 1288 for a derived table or the like. `verb` is UPDATE or DELETE.
 pub(super) fn not_updatable(alias: &str, verb: &str) -> SqlError {
     SqlError::new(codes::NOT_UPDATABLE, format!("The target table {alias} of the {verb} is not updatable"))
+}
+
+/// A row that one alias of a table has moved could not be found through another.
+fn refuse_moving_twice(from: &From, targets: &[Target]) -> Result<(), SqlError> {
+    let tables = || targets.iter().filter_map(|target| Some((target, from.sources[target.source].table()?)));
+    for (moving, table) in
+        tables().filter(|(target, table)| table.may_move(target.assignments.as_deref().unwrap_or_default()))
+    {
+        if let Some((other, _)) =
+            tables().find(|(other, same)| other.source != moving.source && same.name == table.name)
+        {
+            let [first, second] = [moving, other].map(|target| &from.sources[target.source].alias);
+            let text = format!(
+                "Primary key/partition key update is not allowed since the table is updated both as '{first}' and '{second}'."
+            );
+            return Err(SqlError::new(codes::KEY_UPDATED_TWICE, text));
+        }
+    }
+    Ok(())
 }
 
 impl Binder<'_> {
@@ -30,12 +49,13 @@ impl Binder<'_> {
                 let column = column - from.sources[source].offset;
                 let assignment =
                     (column, value.map(|value| self.assigned(value, table.sql_type(column), names)));
-                refuse_key_changes(table, std::slice::from_ref(&assignment))?;
+                refuse_generated(table, std::slice::from_ref(&assignment))?;
                 match targets.iter_mut().find(|target| target.source == source) {
                     Some(target) => target.assignments.get_or_insert_default().push(assignment),
                     None => targets.push(Target { source, assignments: Some(vec![assignment]) }),
                 }
             }
+            refuse_moving_twice(from, &targets)?;
             let clause = match (update.order_by.is_empty(), &update.limit) {
                 (true, None) => return Ok(targets),
                 _ if from.sources.len() == 1 => {

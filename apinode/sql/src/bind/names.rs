@@ -144,7 +144,7 @@ impl<'n> Names<'n> {
             return frame.parent?.origin(outer);
         }
         if let (true, Expr::Column(column, _)) = (self.new_row, expr) {
-            return self.sources.first()?.origin(column % self.star.len());
+            return self.sources.first().and_then(|table| table.origin(column % table.width()));
         }
         let (source, at) = self.source_of(expr)?;
         source.origin(at)

@@ -431,7 +431,7 @@ fn all_columns(from: &From, of: Option<&[&str]>) -> Result<Vec<Output>, SqlError
         Some(_) => from.sources.iter().find(meant).map(|source| source.range().collect()).unwrap_or_default(),
     };
     let output = |column: usize| {
-        let (source, at) = from.source_of(column)?;
+        let (source, at) = from.source_of(column).filter(|(source, at)| !source.is_hidden(*at))?;
         let expr = Expr::Column(column, source.sql_type(at));
         let (name, coercibility) = (source.name(at).to_owned(), source.coercibility(at));
         Some(Output { name, expr, column: Some(column), coercibility })

@@ -30,7 +30,7 @@ impl Binder<'_> {
         };
         match sql_type {
             SqlType::Bool | SqlType::Integer { unsigned: false, .. } => read(SqlType::BIGINT),
-            SqlType::Integer { .. } | SqlType::Year => read(SqlType::UNSIGNED),
+            SqlType::Integer { .. } | SqlType::Year | SqlType::Bit(_) => read(SqlType::UNSIGNED),
             SqlType::Decimal { scale, .. } => read(SqlType::Decimal { precision: 65, scale }),
             SqlType::Float | SqlType::Double => read(SqlType::Double),
             _ if sql_type.is_binary() => Expr::Cast(Box::new(read(sql_type)), SqlType::Varbinary(u32::MAX)),

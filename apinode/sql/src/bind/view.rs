@@ -23,7 +23,7 @@ use crate::{
     },
     session::Session,
     sql_mode::SqlMode,
-    types::SqlType,
+    types::{SqlType, declared_type},
 };
 
 /// Bytes of the view queries that one statement parses. Views that use another twice grow exponentially.
@@ -247,10 +247,9 @@ impl<'a> Binder<'a> {
                 None => Column::new("", sql_type.column_type())
                     .with_collation(self.collation(output.coercibility)),
             };
-            // Keeps the members of an ENUM, and drops AUTO_INCREMENT and ON UPDATE.
-            if !column.declared.starts_with("enum(") {
-                column.declared = sql_type.to_string();
-            }
+            // Keeps the members and attributes of the type, and drops AUTO_INCREMENT, ON UPDATE and expressions.
+            let is_stored = !column.declared.is_empty() && SqlType::of_column(&column) == *sql_type;
+            column.declared = if is_stored { declared_type(&column) } else { sql_type.to_string() };
             Column { name: name.clone(), nullable: select.describe(output, *sql_type).nullable, ..column }
         };
         made.columns.iter().enumerate().map(column).collect()

@@ -1,15 +1,19 @@
 //! INSERT, REPLACE, UPDATE, DELETE.
 
+use std::sync::Arc;
+
 use sqlparser::ast;
+use twofold_proto::schema::Schema;
 
 use super::{
-    Apply, Binder, BoundTable, From, Given, Order, Select, Statement, TableName, modify::not_updatable,
-    names::Names, refuse, subquery::Frame, syntax_error,
+    Apply, Binder, BoundTable, From, Given, Order, Rows, Select, Source, Statement, TableName,
+    modify::not_updatable, names::Names, refuse, subquery::Frame, syntax_error,
 };
 use crate::{
     error::{SqlError, codes},
     expression::Expr,
     parse::rows::PlainRows,
+    plan::rows,
 };
 
 /// What comes of a row whose key is there already.
@@ -153,7 +157,7 @@ impl Binder<'_> {
             (partitioned.is_some(), "PARTITION"),
             (returning.is_some(), "RETURNING"),
             (priority.is_some(), "LOW_PRIORITY, DELAYED and HIGH_PRIORITY"),
-            (insert_alias.is_some() || table_alias.is_some(), "aliases in INSERT"),
+            (table_alias.is_some(), "an alias for the table of an INSERT"),
             (or.is_some() || *overwrite || output.is_some() || *has_table_keyword, "this form of INSERT"),
             (
                 !after_columns.is_empty() || settings.is_some() || format_clause.is_some(),
@@ -178,7 +182,7 @@ impl Binder<'_> {
         let (columns, source) = if assignments.is_empty() {
             let named: Result<Vec<usize>, SqlError> =
                 columns.iter().map(|name| column(&names, name)).collect();
-            let all = || self.written_view_columns().unwrap_or_else(|| (0..table.columns.len()).collect());
+            let all = || self.written_view_columns().unwrap_or_else(|| table.visible_columns().collect());
             let named = if columns.is_empty() { all() } else { named? };
             let source = source.as_ref().ok_or_else(|| SqlError::not_supported("INSERT without VALUES"))?;
             (named, self.source(source, &names)?)
@@ -200,8 +204,10 @@ impl Binder<'_> {
             };
         match &source {
             NewRows::Rows(rows) => {
-                let reads_columns = rows.iter().flatten().flatten().any(|value| reads(value, |_| true));
-                refuse([(reads_columns, "column references in the values of an INSERT")])?;
+                refuse([(
+                    !frame.applied.borrow().is_empty(),
+                    "a correlated subquery in the values of an INSERT",
+                )])?;
                 let empty = insert.columns.is_empty();
                 rows.iter()
                     .enumerate()
@@ -209,6 +215,11 @@ impl Binder<'_> {
             }
             NewRows::Select(select) => count(1, select.output.len(), false)?,
         }
+        let mut with_new_row = from.clone();
+        if let Some(alias) = insert_alias {
+            name_new_row(&mut with_new_row, &table, &columns, alias)?;
+        }
+        let names = Names { frame: Some(&frame), ..Names::of(&with_new_row, "field list") };
         let conflict = match on {
             Some(_) if *replace_into => {
                 return Err(SqlError::new(codes::SYNTAX, "REPLACE does not take ON DUPLICATE KEY UPDATE"));
@@ -246,6 +257,7 @@ impl Binder<'_> {
     ) -> Result<Vec<(usize, Option<Expr>)>, SqlError> {
         let before = frame.given.borrow().len();
         let assignments = self.assignments(list, &Names { new_row: true, ..*names })?;
+        refuse_generated(table, &assignments)?;
         refuse([(!frame.applied.borrow().is_empty(), "a correlated subquery in ON DUPLICATE KEY UPDATE")])?;
         refuse_reading(table, &frame.given.borrow()[before..], &[])?;
         Ok(assignments)
@@ -282,7 +294,9 @@ impl Binder<'_> {
     ) -> Result<Vec<(usize, Option<Expr>)>, SqlError> {
         let assignment = |assignment: &ast::Assignment| match &assignment.target {
             ast::AssignmentTarget::ColumnName(name) => {
-                Ok((column(names, name)?, self.or_default(&assignment.value, names)?))
+                // The row alias of an INSERT cannot be assigned.
+                let sources = if names.new_row { &names.sources[..1] } else { names.sources };
+                Ok((column(&Names { sources, ..*names }, name)?, self.or_default(&assignment.value, names)?))
             }
             ast::AssignmentTarget::Tuple(_) => Err(SqlError::not_supported("row values")),
         };
@@ -319,7 +333,7 @@ impl Binder<'_> {
         frame.width.set(Some(from.width()));
         let names = Names { frame: Some(&frame), ..Names::of(&from, "field list") };
         let assignments = self.assignments(assignments, &names)?;
-        refuse_key_changes(&table, &assignments)?;
+        refuse_generated(&table, &assignments)?;
         let (filter, order, limit) = self.which(&names, selection.as_ref(), order_by, limit.as_ref())?;
         let (given, applied) = (frame.given.take(), frame.applied.take());
         refuse_reading(&table, &given, &applied)?;
@@ -434,6 +448,40 @@ impl Binder<'_> {
     }
 }
 
+/// Adds the row alias of `INSERT … VALUES … AS alias` as a second source. It has only the inserted `columns`.
+fn name_new_row(
+    from: &mut From,
+    table: &BoundTable,
+    columns: &[usize],
+    alias: &ast::InsertAliases,
+) -> Result<(), SqlError> {
+    let name = super::identifier(&alias.row_alias)?;
+    if name == table.alias {
+        return Err(SqlError::new(codes::SAME_ALIAS, format!("Not unique table/alias: '{name}'")));
+    }
+    let renamed = alias.col_aliases.as_deref().unwrap_or_default();
+    if !renamed.is_empty() && renamed.len() != columns.len() {
+        let text = "In definition of view, derived table or common table expression, SELECT list and column names list have \
+                    different column counts";
+        return Err(SqlError::new(codes::NAME_COUNT, text));
+    }
+    let mut definition = table.schema.table().clone();
+    for (at, column) in definition.columns.iter_mut().enumerate() {
+        match columns.iter().position(|listed| *listed == at) {
+            Some(listed) if let Some(new) = renamed.get(listed) => column.name.clone_from(&new.value),
+            Some(_) => {}
+            None => column.name = format!("\0{at}"),
+        }
+    }
+    let schema =
+        Schema::new(definition).map_err(|invalid| SqlError::new(codes::DUPLICATE_COLUMN, invalid.0))?;
+    let row = BoundTable::new(table.name.clone(), Some(name.clone()), Arc::new(schema));
+    let source = Source::new(name, from.width(), Rows::Table(row));
+    from.star.extend(source.range());
+    from.sources.push(source);
+    Ok(())
+}
+
 /// The row with this number of an INSERT has more or fewer values than there are columns.
 pub fn value_count(row: usize) -> SqlError {
     SqlError::new(codes::VALUE_COUNT, format!("Column count doesn't match value count at row {row}"))
@@ -505,14 +553,14 @@ fn refuse_stale_subqueries(
     Ok(())
 }
 
-/// A row with another key is another row, in another place.
-pub(super) fn refuse_key_changes(
+/// A generated column can only be set to DEFAULT.
+pub(super) fn refuse_generated(
     table: &BoundTable,
     assignments: &[(usize, Option<Expr>)],
 ) -> Result<(), SqlError> {
-    let in_key = |column: usize| table.schema.primary_key.contains(&(column as u16));
-    match assignments.iter().find(|(column, _)| in_key(*column)) {
-        Some(_) => Err(SqlError::not_supported("changing a column of the primary key")),
+    match assignments.iter().find(|(column, value)| value.is_some() && table.columns[*column].is_generated())
+    {
+        Some((column, _)) => Err(rows::generated_value(table, *column)),
         None => Ok(()),
     }
 }

@@ -89,6 +89,9 @@ pub trait Backend {
     /// Reserves `count` consecutive AUTO_INCREMENT values and returns the first.
     fn reserve_ids<'a>(&'a mut self, table: &'a Schema, count: u64) -> Pending<'a, Result<u64, SqlError>>;
 
+    /// Reserves `count` consecutive keys for tables without a primary key, and returns the first.
+    fn reserve_row_ids(&mut self, count: u64) -> Pending<'_, Result<u64, SqlError>>;
+
     /// Moves a table's AUTO_INCREMENT counter past `id`.
     fn pass_id<'a>(&'a mut self, table: &'a Schema, id: u64) -> Pending<'a, Result<(), SqlError>>;
 

@@ -4,7 +4,7 @@
 //! node has cached. So a row with a generated id is only ever inserted, whatever the statement says about duplicates. If the
 //! id is taken, the statement is undone and runs again with ids above the table's largest.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, ops::Range};
 
 use twofold_cluster_client::request::{End, Failure};
 use twofold_proto::{
@@ -19,7 +19,8 @@ use super::{
     spill::Spool,
     transaction::{duplicate, failed, head, refused},
     unique::Placement,
-    write::{changed, pushed_changes, update_of},
+    update::RowUpdate,
+    write::{changed, pushed_changes},
 };
 use crate::{
     auto_increment::{StatementIds, exhausted, type_max},
@@ -40,6 +41,8 @@ use crate::{
 const REQUEST_BYTES: usize = TRANSACTION_BYTES_MAX / 4;
 /// Rows of a request.
 const REQUEST_ROWS: usize = REQUEST_OPERATIONS_MAX / 4;
+/// How many hidden keys an INSERT … SELECT reserves at a time.
+const ROW_IDS_AT_ONCE: u64 = 1 << 16;
 /// How often a statement runs before it gives up finding free ids.
 const ATTEMPTS_MAX: u32 = 12;
 /// How many requests a failed batch spends on finding its first duplicate.
@@ -63,8 +66,10 @@ pub(super) async fn insert<'e>(
 ) -> Result<Done, Halt> {
     let (mut source, mut kept) = (NewValues { listed: Vec::new(), selected: None }, env.context.keep());
     if let NewRows::Rows(rows) = &insert.source {
-        source.listed =
-            rows.iter().map(|row| evaluate(row, &mut kept, &env.context)).collect::<Result<_, _>>()?;
+        source.listed = rows
+            .iter()
+            .map(|row| evaluate(insert, row, execution.now, &mut kept, &env.context))
+            .collect::<Result<_, _>>()?;
     }
     if let Some(plan) = select {
         let spool = source.selected.insert(Spool::new(env));
@@ -112,6 +117,13 @@ struct Inserter<'i, 'c> {
     /// The AUTO_INCREMENT column and the largest value of its type.
     id_column: Option<(usize, u64)>,
     ids: StatementIds,
+    /// Whether that column is in the primary key.
+    id_is_key: bool,
+    /// The hidden key of a table without a primary key.
+    row_id_column: Option<usize>,
+    /// The values that are reserved for it, and how many to reserve at a time.
+    row_ids: Range<u64>,
+    row_ids_wanted: u64,
     /// `None` while the statement can be a single-row autocommit write.
     entered: Option<Entered>,
     /// Writes that have not been sent, the id of each, and their size.
@@ -137,6 +149,11 @@ impl<'i, 'c> Inserter<'i, 'c> {
             now,
             id_column: id_column.map(|column| (column, type_max(insert.table.sql_type(column)))),
             ids: StatementIds::new(count),
+            id_is_key: id_column
+                .is_some_and(|column| insert.table.schema.primary_key.contains(&(column as u16))),
+            row_id_column: insert.table.columns.iter().position(|column| column.is_hidden),
+            row_ids: 0..0,
+            row_ids_wanted: count.unwrap_or(ROW_IDS_AT_ONCE),
             pending: Vec::new(),
             pending_ids: Vec::new(),
             pending_bytes: 0,
@@ -212,8 +229,12 @@ impl<'i, 'c> Inserter<'i, 'c> {
                 }
             },
         };
+        let mut key_is_generated = id.is_generated() && self.id_is_key;
+        if let Some(column) = self.row_id_column.filter(|column| values[*column].is_none()) {
+            (values[column], key_is_generated) = (Some(Value::UInt(self.next_row_id().await?)), true);
+        }
         let values: Vec<Value> = values.into_iter().map(|value| value.unwrap_or(Value::Null)).collect();
-        if let Some(operation) = blind_write(insert, &values, id, &self.env.context)? {
+        if let Some(operation) = blind_write(insert, &values, key_is_generated, &self.env.context)? {
             self.pending_bytes += operation.key.len() + operation.row.as_ref().map_or(0, Vec::len);
             self.pending.push(operation);
             self.pending_ids.push(id);
@@ -223,7 +244,7 @@ impl<'i, 'c> Inserter<'i, 'c> {
         self.entered.get_or_insert_with(|| self.env.backend.enter());
         self.flush(End::Stay).await?;
         self.tally.attempted(insert, id);
-        let (id, effect) = self.read_and_write(&values, id, number).await?;
+        let (id, effect) = self.read_and_write(&values, id, key_is_generated, number).await?;
         self.ids.advance(id.unsigned().filter(|_| matches!(effect, Effect::Inserted(_))));
         self.tally.count(id, effect);
         Ok(())
@@ -241,6 +262,14 @@ impl<'i, 'c> Inserter<'i, 'c> {
         self.ids.peek().filter(|id| *id <= max).ok_or_else(exhausted)
     }
 
+    async fn next_row_id(&mut self) -> Result<u64, SqlError> {
+        if self.row_ids.is_empty() {
+            let first = self.env.backend.reserve_row_ids(self.row_ids_wanted).await?;
+            self.row_ids = first..first.saturating_add(self.row_ids_wanted);
+        }
+        self.row_ids.next().ok_or_else(exhausted)
+    }
+
     async fn pass_explicit_ids(&mut self) -> Result<(), SqlError> {
         let Some(id) = self.tally.largest_explicit.take() else { return Ok(()) };
         self.env.backend.pass_id(&self.insert.table.schema, id).await
@@ -248,7 +277,7 @@ impl<'i, 'c> Inserter<'i, 'c> {
 
     /// Records that a row's primary key is taken. If it was generated and larger ids exist, the statement runs again.
     fn note_duplicate(&mut self, id: RowId) {
-        if let (RowId::Generated(id), Some((_, max))) = (id, self.id_column) {
+        if let (RowId::Generated(id), Some((_, max)), true) = (id, self.id_column, self.id_is_key) {
             self.taken_id = (id < max).then_some(id);
         }
     }
@@ -339,10 +368,11 @@ impl<'i, 'c> Inserter<'i, 'c> {
         &mut self,
         values: &[Value],
         id: RowId,
+        key_is_generated: bool,
         number: usize,
     ) -> Result<(RowId, Effect), SqlError> {
         let (insert, table) = (self.insert, &self.insert.table);
-        match self.env.insert_among(insert, values, id.is_generated()).await? {
+        match self.env.insert_among(insert, values, key_is_generated).await? {
             Placement::Done(effect) => Ok((id, effect)),
             Placement::KeyTaken(error) => {
                 self.note_duplicate(id);
@@ -352,41 +382,70 @@ impl<'i, 'c> Inserter<'i, 'c> {
                 let id = self.id_column.and_then(|(column, _)| row[column].to_i128());
                 let id = id.map_or(RowId::Absent, RowId::Explicit);
                 let new = rows::datums(table, values);
-                let Some(changes) =
+                let Some(values) =
                     changed(table, assignments, &row, Some(&new), self.now, number, &self.env.context)?
                 else {
                     return Ok((id, Effect::Unchanged));
                 };
-                self.env.put(table, &[update_of(table, key, changes)?]).await?;
+                self.env.update_rows(table, vec![RowUpdate { key, values }]).await?;
                 Ok((id, Effect::Updated))
             }
         }
     }
 }
 
-/// Evaluates a row of a VALUES list.
-fn evaluate(row: &[Option<Expr>], kept: &mut Kept, context: &Context<'_>) -> Result<Given, SqlError> {
-    let value = |expr: &Option<Expr>| {
+/// Evaluates a row of a VALUES list. A value can read the columns that are set before it; the others have their defaults.
+fn evaluate(
+    insert: &Insert,
+    row: &[Option<Expr>],
+    now: i64,
+    kept: &mut Kept,
+    context: &Context<'_>,
+) -> Result<Given, SqlError> {
+    let (table, read) = (&insert.table, rows::needed(row.iter().flatten()));
+    let mut current = vec![Datum::Null; read.last().map_or(0, |last| usize::from(*last) + 1)];
+    // Storing the row reports the warnings and errors of its values.
+    let as_stored = |column: usize, value: Option<&Datum>| {
+        let (definition, sql_type) = (&table.schema.columns[column], table.sql_type(column));
+        let lenient = context.within(Vec::new())?;
+        lenient.ignore.set(true);
+        lenient.rejects_null.set(false);
+        let stored = match value {
+            Some(value) => store(value, definition, sql_type, 1, &lenient)?,
+            None => match rows::default(table, column, rows::clock_for(sql_type, now, &context.time_zone)) {
+                Ok(Some(default)) => default,
+                _ => store(&Datum::Null, definition, sql_type, 1, &lenient)?,
+            },
+        };
+        Ok::<_, SqlError>(Datum::from_column(stored, definition.column_type, sql_type))
+    };
+    for column in read.iter().map(|&column| usize::from(column)) {
+        current[column] = as_stored(column, None)?;
+    }
+    let value = |(expr, &column): (&Option<Expr>, &usize)| {
         let Some(expr) = expr else { return Ok(None) };
-        let value = expr.evaluate(&[], context)?;
+        let value = expr.evaluate(&current, context)?;
         kept.more_for(&value)?;
+        if read.contains(&(column as u16)) {
+            current[column] = as_stored(column, Some(&value))?;
+        }
         Ok(Some(value))
     };
-    row.iter().map(value).collect()
+    row.iter().zip(&insert.columns).map(value).collect()
 }
 
 /// The write of a new row; `None` if the rows that it may conflict with must be read first.
 fn blind_write(
     insert: &Insert,
     values: &[Value],
-    id: RowId,
+    key_is_generated: bool,
     context: &Context<'_>,
 ) -> Result<Option<Operation>, SqlError> {
     let table = &insert.table;
     if table.schema.has_unique() && insert.conflict != Conflict::Fail {
         return Ok(None);
     }
-    let conflict = if id.is_generated() { &Conflict::Fail } else { &insert.conflict };
+    let conflict = if key_is_generated { &Conflict::Fail } else { &insert.conflict };
     let kind = if *conflict == Conflict::Fail { OperationKind::Insert } else { OperationKind::Write };
     let (key, body) = rows::encode(table, values)?;
     let mut operation = Operation::new(kind, &table.schema, key).map_err(Error::from)?;

@@ -32,6 +32,7 @@ mod statement;
 mod trace;
 mod transaction;
 mod unique;
+mod update;
 mod window;
 mod write;
 mod written;

@@ -12,6 +12,7 @@ use super::{
     Demand, Env, Execution, Flow, Halt, open,
     spill::{Spool, replay},
     transaction::refused,
+    update::RowUpdate,
 };
 use crate::{
     bind::{Answer, BoundTable, Given, Statement},
@@ -149,7 +150,7 @@ async fn write_rows(
     counts: &mut Counts,
     env: &mut Env<'_>,
 ) -> Result<(), SqlError> {
-    let (table, mut operations) = (&target.table, Vec::new());
+    let (table, mut deletes, mut updates) = (&target.table, Vec::new(), Vec::new());
     for index in 0..batch.len() {
         let row = batch.row_mut(index);
         if (own.is_none() || row.last() == own.as_ref())
@@ -157,8 +158,7 @@ async fn write_rows(
         {
             counts.found += 1;
             let Some(assignments) = &target.assignments else {
-                operations
-                    .push(Operation::new(OperationKind::Delete, &table.schema, key).map_err(Error::from)?);
+                deletes.push(Operation::new(OperationKind::Delete, &table.schema, key).map_err(Error::from)?);
                 continue;
             };
             let row: Vec<Datum> = target
@@ -166,17 +166,21 @@ async fn write_rows(
                 .iter()
                 .map(|at| at.map(|at| std::mem::take(&mut row[at])).unwrap_or_default())
                 .collect();
-            let changes = changed(table, assignments, &row, None, now, counts.found as usize, &env.context)?;
-            operations.extend(changes.map(|changes| update_of(table, key, changes)).transpose()?);
+            let values = changed(table, assignments, &row, None, now, counts.found as usize, &env.context)?;
+            updates.extend(values.map(|values| RowUpdate { key, values }));
         }
     }
-    if !counts.skips_duplicates || !table.schema.has_unique() {
-        counts.changed += operations.len() as u64;
-        return env.put(table, &operations).await;
+    counts.changed += deletes.len() as u64;
+    env.put(table, &deletes).await?;
+    if !counts.skips_duplicates
+        || !table.schema.has_unique() && !updates.iter().any(|update| update.moves(table))
+    {
+        counts.changed += updates.len() as u64;
+        return env.update_rows(table, updates).await;
     }
-    for operation in operations.chunks(1) {
+    for update in updates {
         let entered = env.backend.enter();
-        let result = env.put(table, operation).await;
+        let result = env.update_rows(table, vec![update]).await;
         env.backend.leave(entered, result.is_ok()).await?;
         match result {
             Ok(()) => counts.changed += 1,
@@ -189,7 +193,7 @@ async fn write_rows(
     Ok(())
 }
 
-/// What assignments make of a row; `None` if it stays as it is.
+/// The [`RowUpdate::values`] that assignments give a row; `None` if it stays as it is.
 pub(super) fn changed(
     table: &BoundTable,
     assignments: &[(usize, Option<Expr>)],
@@ -198,7 +202,7 @@ pub(super) fn changed(
     now: i64,
     number: usize,
     context: &Context<'_>,
-) -> Result<Option<Vec<(u16, Change<'static>)>>, SqlError> {
+) -> Result<Option<Vec<Option<Value>>>, SqlError> {
     let (width, now) = (table.columns.len(), |of| rows::clock_for(of, now, &context.time_zone));
     // Each sees what those before it did, but for subqueries, whose answers stand behind the row.
     let mut current = row.to_vec();
@@ -217,6 +221,10 @@ pub(super) fn changed(
                 Value::Int(*at)
             }
             Some(expr) => store(&expr.evaluate(&current, context)?, definition, sql_type, number, context)?,
+            None if table.columns[*column].is_generated() => continue,
+            None if let Some(default) = table.computed.iter().find(|(computed, _)| computed == column) => {
+                rows::compute(table, default, &mut current, number, context)?
+            }
             None => rows::default(table, *column, now(sql_type))?.unwrap_or(Value::Null),
         };
         current[*column] = Datum::from_column(value.borrowed(), definition.column_type, sql_type);
@@ -225,19 +233,21 @@ pub(super) fn changed(
     if current[..width] == row[..width] {
         return Ok(None);
     }
-    for column in table.schema.primary_key.iter().map(|&column| usize::from(column)) {
-        // An upsert may assign a key column its own value.
-        if values[column].take().is_some() && current[column] != row[column] {
-            return Err(SqlError::not_supported("changing a column of the primary key"));
-        }
-    }
     for (index, declared) in table.columns.iter().enumerate() {
         if declared.update_now && values[index].is_none() {
-            values[index] = Some(rows::current_time(now(declared.sql_type), declared.sql_type));
+            let value = rows::current_time(now(declared.sql_type), declared.sql_type);
+            current[index] =
+                Datum::from_column(value.borrowed(), declared.sql_type.column_type(), declared.sql_type);
+            values[index] = Some(value);
         }
     }
-    let set = |(index, value): (usize, Option<Value>)| Some((index as u16, Change::Set(value?)));
-    Ok(Some(values.into_iter().enumerate().filter_map(set).collect()))
+    for generated in table.computed.iter().filter(|(column, _)| table.columns[*column].is_generated()) {
+        values[generated.0] = Some(rows::compute(table, generated, &mut current, number, context)?);
+    }
+    for column in table.schema.primary_key.iter().map(|&column| usize::from(column)) {
+        values[column].take_if(|_| current[column] == row[column]);
+    }
+    Ok(Some(values))
 }
 
 pub(super) fn update_of(
@@ -259,7 +269,10 @@ pub(super) fn pushed_changes(
     new: Option<&[Datum]>,
     context: &Context<'_>,
 ) -> Option<Vec<(u16, Change<'static>)>> {
-    if assignments.iter().any(|(column, _)| table.schema.primary_key.contains(&(*column as u16))) {
+    // A new id must advance the counter.
+    if table.may_move(assignments)
+        || assignments.iter().any(|(column, _)| table.columns[*column].auto_increment)
+    {
         return None;
     }
     if assignments.iter().any(|(_, value)| value.as_ref().is_some_and(Expr::assigns)) {

@@ -44,6 +44,13 @@ impl Dialect for MySql {
         MySqlDialect {}.parse_statement(parser)
     }
 
+    fn parse_column_option(
+        &self,
+        parser: &mut Parser,
+    ) -> Result<Option<Result<Option<ast::ColumnOption>, ParserError>>, ParserError> {
+        Ok(super::column::type_suffix(parser).map(|suffix| Ok(Some(suffix))))
+    }
+
     /// Compound units such as `DAY_HOUR`.
     fn allow_extract_custom(&self) -> bool {
         true

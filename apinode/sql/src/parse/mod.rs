@@ -1,6 +1,7 @@
 //! Text → syntax tree. Statements are parsed by the crate `sqlparser`; tokens and expressions follow MySQL's own rules.
 
 mod account;
+pub(crate) mod column;
 mod dialect;
 mod grammar;
 pub mod hint;
@@ -9,6 +10,7 @@ mod label;
 mod lexer;
 pub mod load;
 mod operand;
+pub mod partition;
 pub mod quoting;
 pub(super) mod rewrite;
 pub mod rows;
@@ -30,6 +32,7 @@ use sqlparser::{
 
 use self::{
     grammar::{CHAIN_MAX, HEIGHT_MAX},
+    partition::{Partitioning, take_partitioning},
     rows::PlainRows,
 };
 use super::{
@@ -107,8 +110,8 @@ pub struct Parsed {
     pub items: Vec<String>,
     /// The same for every SELECT in it, by the location of that keyword.
     select_lists: Vec<(Location, Vec<String>)>,
-    /// The columns by which a new table's rows are placed, where it says so; none: all of the primary key.
-    pub partition_by: Option<Vec<String>>,
+    /// The PARTITION BY clause of a table.
+    pub partition_by: Option<Partitioning>,
     /// Rows of an INSERT behind those of the syntax tree.
     pub rows: PlainRows,
     /// Whether an UPDATE or DELETE has IGNORE.
@@ -217,12 +220,12 @@ pub fn parse_in(text: &str, mode: SqlMode) -> Result<Parsed, SqlError> {
         "alter" => {
             check_comments(&tokens)?;
             known_keys(&mut tokens);
-            rewrite::definitions(&mut tokens)?;
+            rewrite::definitions(text, &mut tokens)?;
         }
         "create" => {
             known_comments(&mut tokens);
             rewrite::no_encryption(&mut tokens);
-            rewrite::definitions(&mut tokens)?;
+            rewrite::definitions(text, &mut tokens)?;
         }
         "show" if let Some(query) = show_query::as_query(text, &tokens) => return parse_in(&query, mode),
         "load" => load::prepare(&mut tokens)?,
@@ -416,60 +419,6 @@ fn known_scope(tokens: &mut Vec<TokenWithSpan>) -> Result<(), SqlError> {
     }
 }
 
-/// Takes out `PARTITION BY KEY (a, b)` at the end of a CREATE TABLE, which the parser does not know; the columns.
-fn take_partitioning(tokens: &mut Vec<TokenWithSpan>) -> Result<Option<Vec<String>>, SqlError> {
-    let mut depth = 0usize;
-    let visible: Vec<usize> = (0..tokens.len())
-        .filter(|&at| !matches!(tokens[at].token, Token::Whitespace(_) | Token::EOF))
-        .collect();
-    let is = |place: usize, keyword: Keyword| {
-        let token = visible.get(place).map(|&at| &tokens[at].token);
-        matches!(token, Some(Token::Word(word)) if word.quote_style.is_none() && word.keyword == keyword)
-    };
-    let begin = (0..visible.len()).find(|&place| {
-        match tokens[visible[place]].token {
-            Token::LParen => depth += 1,
-            Token::RParen => depth = depth.saturating_sub(1),
-            _ => {}
-        }
-        depth == 0 && is(place, Keyword::PARTITION) && is(place + 1, Keyword::BY)
-    });
-    let Some(begin) = begin else { return Ok(None) };
-    let mut rest = visible[begin + 2..].iter().map(|&at| &tokens[at].token);
-    let method = rest.next().map(Token::to_string).unwrap_or_default();
-    if !method.eq_ignore_ascii_case("key") {
-        return Err(SqlError::not_supported(format_args!("PARTITION BY {}", method.to_uppercase())));
-    }
-    let wanted = |what: &str, found: Option<&Token>| {
-        let found = found.map_or("end of statement".to_owned(), Token::to_string);
-        let text = format!("You have an error in your SQL syntax: Expected: {what}, found: {found}");
-        SqlError::new(codes::SYNTAX, text)
-    };
-    match rest.next() {
-        Some(Token::LParen) => {}
-        other => return Err(wanted("( after PARTITION BY KEY", other)),
-    }
-    let mut columns = Vec::new();
-    loop {
-        match rest.next() {
-            Some(Token::RParen) if columns.is_empty() => break,
-            Some(Token::Word(word)) => columns.push(word.value.clone()),
-            other => return Err(wanted("a column to partition by", other)),
-        }
-        match rest.next() {
-            Some(Token::RParen) => break,
-            Some(Token::Comma) => {}
-            other => return Err(wanted(", or )", other)),
-        }
-    }
-    if let Some(more) = rest.next() {
-        return Err(SqlError::not_supported(format_args!("{more} after PARTITION BY KEY")));
-    }
-    let (from, to) = (visible[begin], visible[visible.len() - 1]);
-    tokens.drain(from..=to);
-    Ok(Some(columns))
-}
-
 /// Refuses queries that are too many, or stand too deep in each other.
 fn check_queries(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
     // Of each parenthesis that is open: whether a query stands in it. The last ones may have opened just before this token.
@@ -552,21 +501,6 @@ mod tests {
             parse("RENAME  USER x TO y").unwrap_err().text,
             "This version of Twofold doesn't yet support 'RENAME'"
         );
-    }
-
-    #[test]
-    fn what_places_rows_is_taken_out() {
-        let columns = |text: &str| parse(text).map(|parsed| parsed.partition_by);
-        let by = |text: &str| columns(&format!("CREATE TABLE t (a INT, b INT, PRIMARY KEY (a, b)) {text}"));
-        assert_eq!(by(""), Ok(None));
-        assert_eq!(by("ENGINE=NDB PARTITION BY KEY (`a`, b)"), Ok(Some(vec!["a".into(), "b".into()])));
-        assert_eq!(by("partition by key ()"), Ok(Some(vec![])));
-        let number = |text: &str| by(text).unwrap_err().number();
-        assert_eq!(
-            (number("PARTITION BY HASH (a)"), number("PARTITION BY KEY (a) PARTITIONS 4")),
-            (1235, 1235)
-        );
-        assert_eq!((number("PARTITION BY KEY"), number("PARTITION BY KEY (a")), (1064, 1064));
     }
 
     #[test]

@@ -71,13 +71,9 @@ pub(super) fn no_encryption(tokens: &mut Vec<TokenWithSpan>) {
     });
 }
 
-/// In CREATE and ALTER: replaces the synonyms SCHEMA and CHARSET, and refuses the column attributes that `sqlparser` lacks.
-pub(super) fn definitions(tokens: &mut Vec<TokenWithSpan>) -> Result<(), SqlError> {
-    for pair in tokens.windows(2) {
-        if is_word(&pair[1].token, "zerofill") {
-            return Err(SqlError::not_supported("ZEROFILL"));
-        }
-    }
+/// In CREATE and ALTER: replaces the synonyms SCHEMA and CHARSET, the attribute BINARY and the expressions of columns.
+pub(super) fn definitions(text: &str, tokens: &mut Vec<TokenWithSpan>) -> Result<(), SqlError> {
+    super::column::quote_expressions(text, tokens)?;
     replace(tokens, |before, rest| {
         if before.len() == 1 && starts_with(rest, &["schema"]) {
             return Some((1, vec![Token::make_keyword("DATABASE")]));

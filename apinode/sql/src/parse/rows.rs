@@ -1,4 +1,4 @@
-//! The rows of a long INSERT, as dumps have them: literals alone. The parser would take a hundred times the memory of their text,
+//! The rows of a long INSERT, as dumps have them: literals and NOW() alone. The parser would take a hundred times the memory of their text,
 //! so it is given the first row, and the others are read when they are inserted.
 
 use std::sync::Arc;
@@ -21,12 +21,18 @@ pub struct PlainRows {
     types: Vec<SqlType>,
     /// The connection's character set, in which a string is stored in a binary column.
     charset: Charset,
+    /// Whether a value is NOW().
+    reads_clock: bool,
+    /// The value of NOW(6), once the statement is bound.
+    now: i64,
 }
 
 /// A value as it is written.
 enum Literal<'t> {
     Null,
     Default,
+    /// NOW() or CURRENT_TIMESTAMP, with its fractional digits.
+    Now(u8),
     Number(&'t str),
     /// A string with its quotes.
     Text(&'t str),
@@ -44,16 +50,19 @@ pub fn cut(text: &str) -> Option<(String, PlainRows)> {
     scanner.find_values()?;
     scanner.skip_group()?;
     let first = scanner.at;
-    let mut count = 0;
+    let (mut count, mut reads_clock) = (0, false);
     while scanner.takes(b',') {
-        scanner.row(&mut |_| {})?;
+        scanner.row(&mut |literal| reads_clock |= matches!(literal, Literal::Now(_)))?;
         count += 1;
     }
     if count == 0 {
         return None;
     }
     let rest = format!("{} {}", &text[..first], &text[scanner.at..]);
-    Some((rest, PlainRows { text: text[first..scanner.at].into(), count, ..PlainRows::default() }))
+    Some((
+        rest,
+        PlainRows { text: text[first..scanner.at].into(), count, reads_clock, ..PlainRows::default() },
+    ))
 }
 
 /// An INSERT or REPLACE of one row of literals with placeholders in their place, and what they were. Who writes values into the text
@@ -72,6 +81,7 @@ pub fn take_literals(text: &str) -> Option<(String, Vec<Datum>)> {
         {
             template.extend(["X'", digits, "',"]);
         }
+        _ if let Literal::Now(digits) = literal => template.push_str(&format!("NOW({digits}),")),
         Some(value) => {
             template.push_str("?,");
             values.push(value);
@@ -90,12 +100,22 @@ pub fn take_literals(text: &str) -> Option<(String, Vec<Datum>)> {
 }
 
 impl PlainRows {
-    /// Sets the types of the receiving columns, which decide whether a hexadecimal literal is a number.
-    pub(crate) fn set_column_types(&mut self, types: Vec<SqlType>, charset: Charset) {
-        (self.types, self.charset) = (types, charset);
+    /// Sets the types of the receiving columns, which decide whether a hexadecimal literal is a number, and the local time.
+    pub(crate) fn bind(&mut self, types: Vec<SqlType>, charset: Charset, now: i64) {
+        (self.types, self.charset, self.now) = (types, charset, now);
+    }
+
+    /// Whether the rows depend on when they are bound.
+    pub(crate) fn reads_clock(&self) -> bool {
+        self.reads_clock
     }
 
     fn value(&self, literal: &Literal<'_>, column: usize) -> Option<Datum> {
+        if let Literal::Now(digits) = *literal {
+            let now = Datum::DateTime(self.now - self.now.rem_euclid(10i64.pow(6 - u32::from(digits))));
+            let is_string = self.types.get(column).is_some_and(|to| to.is_string());
+            return Some(if is_string { Datum::Text(now.render(SqlType::DateTime(digits))) } else { now });
+        }
         let value = literal.datum()?;
         if matches!(literal, Literal::Digits(_)) && self.types.get(column).is_some_and(|to| to.is_number()) {
             return value.as_bytes().and_then(hex_number).or(Some(value));
@@ -126,7 +146,7 @@ impl PlainRows {
 impl Literal<'_> {
     fn datum(&self) -> Option<Datum> {
         Some(match self {
-            Literal::Default => return None,
+            Literal::Default | Literal::Now(_) => return None,
             Literal::Null => Datum::Null,
             Literal::Number(text) => number(text),
             Literal::Digits(text) | Literal::BinaryDigits(text) => {
@@ -239,6 +259,13 @@ impl<'t> Scanner<'t> {
         match self.word().to_ascii_lowercase().as_str() {
             "null" => Some(Literal::Null),
             "default" => Some(Literal::Default),
+            "now" | "current_timestamp" if self.takes(b'(') => {
+                let digits = self.while_is(|byte| byte.is_ascii_digit());
+                let digits =
+                    if digits.is_empty() { 0 } else { digits.parse().ok().filter(|digits| *digits <= 6)? };
+                self.takes(b')').then_some(Literal::Now(digits))
+            }
+            "current_timestamp" => Some(Literal::Now(0)),
             "_binary" => match self.string()? {
                 Literal::Text(text) => Some(Literal::Bytes(text)),
                 Literal::Digits(digits) => Some(Literal::BinaryDigits(digits)),

@@ -1,7 +1,8 @@
 //! How rows are found.
 
 use twofold_proto::{
-    collation::Collation, key::encode_key, schema::ColumnType, unique::encode_entry_key, value::ValueRef,
+    collation::Collation, index::truncation, key::encode_key, schema::ColumnType, unique::encode_entry_key,
+    value::ValueRef,
 };
 
 use super::{
@@ -86,6 +87,11 @@ impl Choice<'_> {
         table.schema.indexes[index].is_public() && !self.ignored.contains(&index)
     }
 
+    /// Likewise for a join, which needs an index whose entries have whole values.
+    pub(super) fn allows_exact(&self, table: &BoundTable, index: usize) -> bool {
+        self.allows(table, index) && truncation(&table.schema, &table.schema.indexes[index]).is_none()
+    }
+
     /// Whether rows may be read by their primary key.
     pub(super) fn allows_key(&self, table: &BoundTable) -> bool {
         !self.ignored.iter().any(|index| table.schema.indexes[*index].columns.is_empty())
@@ -156,6 +162,10 @@ fn unique(
             continue;
         }
         let Some(list) = values_of_all(table, &index.columns, filter, context)? else { continue };
+        // Equal texts can have different prefixes, as `ß` and `ss` do.
+        if table.schema.has_prefix(index) {
+            continue;
+        }
         let mut entries = Vec::with_capacity(list.len());
         for values in list {
             let mut entry = Vec::new();
@@ -282,13 +292,8 @@ pub fn held(table: &BoundTable, column: usize, datum: &Datum) -> Held {
         None => Held::Nothing,
     };
     let column_type = table.schema.columns[column].column_type;
-    let exact = |value: Decimal, scale: u8| {
-        let scaled = value.rescale(scale).filter(|scaled| scaled.compare(value).is_eq());
-        match (column_type, scaled) {
-            (ColumnType::Binary { .. }, Some(scaled)) => Held::Value(scaled.to_bytes().to_vec().into()),
-            (_, scaled) => number(scaled.map(|scaled| scaled.digits)),
-        }
-    };
+    let exact =
+        |value: Decimal| number(value.rescale(0).filter(|whole| *whole == value).map(|whole| whole.digits));
     let float = |value: f64| match value {
         value if value.fract() != 0.0 => Held::Nothing,
         value if value.abs() < EXACT_FLOAT => number(Some(value as i128)),
@@ -311,12 +316,13 @@ pub fn held(table: &BoundTable, column: usize, datum: &Datum) -> Held {
         (SqlType::Time(_), Datum::Text(text)) => {
             temporal::parse_span(text).map_or(Held::Several, |span| Held::Value(ValueRef::Int(span)))
         }
-        (SqlType::Bool | SqlType::Integer { .. }, Datum::Decimal(value)) => exact(*value, 0),
+        (SqlType::Bool | SqlType::Integer { .. }, Datum::Decimal(value)) => exact(*value),
         (SqlType::Bool | SqlType::Integer { .. }, Datum::Double(value)) => float(*value),
         (SqlType::Bool | SqlType::Integer { .. }, Datum::Text(text)) => float(number_prefix(text).0),
-        (SqlType::Decimal { scale, .. }, Datum::Int(_) | Datum::UInt(_) | Datum::Decimal(_)) => {
-            datum.to_decimal().map_or(Held::Several, |value| exact(value, scale))
-        }
+        (
+            SqlType::Decimal { scale, .. },
+            Datum::Int(_) | Datum::UInt(_) | Datum::Decimal(_) | Datum::Wide(_),
+        ) => datum.to_stored_decimal(column_type, scale).map_or(Held::Nothing, Held::Value),
         (sql_type, Datum::Text(text)) if sql_type.is_text() => Held::Value(text.clone().into()),
         (sql_type, Datum::Binary(bytes)) if sql_type.is_text() => match String::from_utf8(bytes.clone()) {
             Ok(text) => Held::Value(text.into()),

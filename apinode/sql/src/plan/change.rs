@@ -21,7 +21,7 @@ pub fn interpreted(
     new: Option<&[Datum]>,
     context: &Context<'_>,
 ) -> Result<Option<Vec<(u16, Change<'static>)>>, SqlError> {
-    if table.columns.iter().any(|column| column.update_now) {
+    if table.columns.iter().any(|column| column.update_now || column.is_generated()) {
         return Ok(None);
     }
     let width = table.columns.len();

@@ -420,7 +420,10 @@ fn colocated(driver: &Scan, scan: &Scan, keys: &[&Equality], input: usize) -> Op
     let is_paired = |(left, right): (&u16, &u16)| {
         key_of((*right).into()).is_some_and(|(_, other)| other == usize::from(*left))
     };
-    if outer.distribution_key.len() != inner.distribution_key.len() || !pairs.into_iter().all(is_paired) {
+    if outer.distribution_key.len() != inner.distribution_key.len()
+        || outer.is_spread() != inner.is_spread()
+        || !pairs.into_iter().all(is_paired)
+    {
         return None;
     }
     let choice = Choice { ignored: &scan.hints.ignored, ..Choice::default() };
@@ -429,8 +432,9 @@ fn colocated(driver: &Scan, scan: &Scan, keys: &[&Equality], input: usize) -> Op
     if let Some(keys) = by_key.filter(|_| choice.allows_key(&scan.table)) {
         return Some(JoinPushdown::Colocated { index: None, keys });
     }
-    let by_index =
-        (0..inner.indexes.len()).filter(|index| choice.allows(&scan.table, *index)).filter_map(|index| {
+    let by_index = (0..inner.indexes.len())
+        .filter(|index| choice.allows_exact(&scan.table, *index))
+        .filter_map(|index| {
             let prefix: Vec<usize> = columns_of(&scan.table, &inner.indexes[index])
                 .take_while(|own| key_of(*own).is_some())
                 .collect();

@@ -72,7 +72,7 @@ impl Lookup {
         }
         let mut best: Option<Lookup> = None;
         for (position, index) in
-            table.schema.indexes.iter().enumerate().filter(|(at, _)| choice.allows(table, *at))
+            table.schema.indexes.iter().enumerate().filter(|(at, _)| choice.allows_exact(table, *at))
         {
             let Some(prefix) = prefix(&mut columns_of(table, index))? else { continue };
             let next = columns_of(table, index).nth(prefix.len());

@@ -136,13 +136,18 @@ impl Query {
         let mut scans = 0;
         root.each_node(&mut |plan| scans += usize::from(matches!(plan.node, Node::Scan(_))));
         let Lowering { subqueries, slots, .. } = lowering;
+        let may_move =
+            |target: &Target| target.assignments.as_ref().is_some_and(|list| target.table.may_move(list));
+        // A scan could meet a row again under its new key.
+        let is_single_scan =
+            scans == 1 && !matches!(statement, Statement::Modify(_)) && !targets.iter().any(may_move);
         let mut query = Query {
             subqueries,
             root,
             columns,
             slots,
             targets,
-            is_single_scan: scans == 1 && !matches!(statement, Statement::Modify(_)),
+            is_single_scan,
             footprint: Footprint::default(),
         };
         if query.plans().any(|plan| depth(plan) > DEPTH_MAX) {
@@ -333,6 +338,10 @@ impl Lowering<'_> {
                 });
             });
             *value = lowered.with_columns(&|id, sql_type| Expr::Column(places[&id], sql_type));
+        }
+        for (computed, expr) in &table.computed {
+            places.insert(first + *computed, *computed);
+            expr.each_column(&mut |own| _ = places.insert(first + own, own));
         }
         let mut inputs = vec![None; length];
         for (id, place) in places {

@@ -5,7 +5,7 @@ use std::ops::Bound;
 use twofold_proto::{
     collation::Collation,
     filter::Comparison,
-    index::EntryRange,
+    index::{EntryRange, truncation},
     key::hash_distribution_key,
     placement::KeyHash,
     schema::Index,
@@ -145,7 +145,15 @@ pub(super) fn of_index(
     let mut prefixes: Vec<Vec<Value>> = vec![Vec::new()];
     let (mut fixed, mut columns) = (Vec::new(), 0);
     let (mut bounds, mut skip_null) = (Bounds::default(), false);
+    let is_truncated = truncation(&table.schema, index).is_some();
+    let mut in_parts = Vec::new();
     for column in columns_of(table, index) {
+        // A value that is stored in parts has a place of its own, and may match any condition.
+        if is_truncated {
+            in_parts.extend(
+                prefixes.iter().filter_map(|prefix| EntryRange::in_parts(&table.schema, index, prefix).ok()),
+            );
+        }
         if let Some(values) = equal_to(table, column, filter, context)?
             && prefixes.len() * values.len() <= ranges_max
         {
@@ -177,6 +185,8 @@ pub(super) fn of_index(
         }
         ranges.push(range);
     }
+    in_parts.retain(|extra| !ranges.iter().any(|range| range.covers(extra)));
+    ranges.append(&mut in_parts);
     ranges.retain(|range| !range.is_empty());
     ranges.sort_unstable_by(|a, b| a.from.cmp(&b.from));
     ranges.dedup();
@@ -193,6 +203,9 @@ pub(super) fn of_index(
 
 /// Whether an index gives the wished order, and whether from its end. `fixed` columns have one value.
 pub(super) fn direction(table: &BoundTable, index: &Index, fixed: &[usize], wish: &Wish) -> Option<bool> {
+    if truncation(&table.schema, index).is_some() {
+        return None;
+    }
     let mut ordered = columns_of(table, index);
     let mut direction = None;
     for &(column, descending) in &wish.order {

@@ -3,6 +3,7 @@
 use twofold_proto::{
     operation::ResultRef,
     row::{RowRef, encode_row},
+    schema::Column,
     value::{Value, ValueRef},
     wire::Reader,
 };
@@ -15,7 +16,7 @@ use crate::{
         store::{missing_value, store},
     },
     time_zone::TimeZone,
-    types::{SqlType, members},
+    types::{Declared, SqlType, members},
     value::Datum,
 };
 
@@ -78,14 +79,14 @@ pub fn current_time(now: i64, sql_type: SqlType) -> Value {
     ValueRef::Int(now - now.rem_euclid(unit))
 }
 
-/// What a column holds where nothing is said; `None` for one that counts by itself.
+/// A column's default; `None` if it comes from a counter or an expression.
 ///
 /// # Errors
 /// 1364 for a column that needs a value.
 pub fn default(table: &BoundTable, column: usize, now: i64) -> Result<Option<Value>, SqlError> {
     let declared = table.columns[column];
     let definition = &table.schema.columns[column];
-    if declared.auto_increment {
+    if declared.auto_increment || declared.is_hidden || declared.computed.is_some() {
         return Ok(None);
     }
     if declared.default_now {
@@ -94,14 +95,48 @@ pub fn default(table: &BoundTable, column: usize, now: i64) -> Result<Option<Val
     match &definition.default {
         Some(value) => Ok(Some(value.clone())),
         None if definition.nullable => Ok(Some(Value::Null)),
-        None => {
-            let text = format!("Field '{}' doesn't have a default value", definition.name);
-            Err(SqlError::new(codes::NO_DEFAULT, text))
-        }
+        None => Err(no_default(definition)),
     }
 }
 
-/// The values of a row as the cluster keeps them; `None` for the column that counts by itself. `given` are those of `columns`;
+/// Error 1364.
+pub fn no_default(column: &Column) -> SqlError {
+    SqlError::new(codes::NO_DEFAULT, format!("Field '{}' doesn't have a default value", column.name))
+}
+
+/// Error 3105.
+pub fn generated_value(table: &BoundTable, column: usize) -> SqlError {
+    let (column, table) = (&table.schema.columns[column].name, &table.name.table);
+    let text =
+        format!("The value specified for generated column '{column}' in table '{table}' is not allowed.");
+    SqlError::new(codes::GENERATED_VALUE, text)
+}
+
+/// Evaluates one of [`BoundTable::computed`] and puts the result into `row`. `number` is the row's in the statement.
+///
+/// # Errors
+/// Those of the expression, and of storing its value.
+pub fn compute(
+    table: &BoundTable,
+    (column, expr): &(usize, Expr),
+    row: &mut [Datum],
+    number: usize,
+    context: &Context<'_>,
+) -> Result<Value, SqlError> {
+    let (definition, declared) = (&table.schema.columns[*column], table.columns[*column]);
+    let mut own = context.within(Vec::new())?;
+    if declared.is_generated() {
+        own.time_zone = TimeZone::default();
+    }
+    let value =
+        expr.evaluate(row, &own).and_then(|value| store(&value, definition, declared.sql_type, number, &own));
+    context.warnings.borrow_mut().append(own.warnings.take());
+    let value = value?;
+    row[*column] = Datum::from_column(value.borrowed(), definition.column_type, declared.sql_type);
+    Ok(value)
+}
+
+/// The values of a row as the cluster keeps them; `None` for those that come from counters. `given` are those of `columns`;
 /// `number` is the row's in the statement.
 ///
 /// # Errors
@@ -124,6 +159,9 @@ pub fn stored(
         let counts = table.columns[column].auto_increment;
         values[column] = match datum {
             None => default(column)?,
+            // A file has a field for every column.
+            Some(_) if table.columns[column].is_generated() && context.loaded_rows.is_some() => None,
+            Some(_) if table.columns[column].is_generated() => return Err(generated_value(table, column)),
             // NULL, and whatever converts to 0, ask for the next id.
             Some(Datum::Null) if counts => None,
             Some(datum) => {
@@ -136,12 +174,23 @@ pub fn stored(
     }
     for (column, value) in values.iter_mut().enumerate().filter(|(_, value)| value.is_none()) {
         let definition = &table.schema.columns[column];
-        *value = match table.sql_type(column) {
-            SqlType::Enum(_) if !definition.nullable && definition.default.is_none() => {
+        *value = match table.columns[column] {
+            Declared { sql_type: SqlType::Enum(_), is_set: false, computed: None, .. }
+                if !definition.nullable && definition.default.is_none() =>
+            {
                 members(&definition.declared).into_iter().next().map(Value::from)
             }
             _ => default(column)?,
         };
+    }
+    if !table.computed.is_empty() {
+        let known: Vec<Value> = values.iter().map(|value| value.clone().unwrap_or(Value::Null)).collect();
+        let mut row = datums(table, &known);
+        for computed in &table.computed {
+            if values[computed.0].is_none() {
+                values[computed.0] = Some(compute(table, computed, &mut row, number, context)?);
+            }
+        }
     }
     Ok(values)
 }
@@ -158,10 +207,9 @@ pub fn encode(table: &BoundTable, values: &[Value]) -> Result<(Vec<u8>, Vec<u8>)
 /// The row's values as expressions know them.
 pub fn datums(table: &BoundTable, values: &[Value]) -> Vec<Datum> {
     let columns = table.schema.columns.iter().zip(&table.columns);
-    let datum =
-        |(value, (column, declared)): (&Value, (&twofold_proto::schema::Column, &crate::types::Declared))| {
-            Datum::from_column(value.borrowed(), column.column_type, declared.sql_type)
-        };
+    let datum = |(value, (column, declared)): (&Value, (&Column, &Declared))| {
+        Datum::from_column(value.borrowed(), column.column_type, declared.sql_type)
+    };
     values.iter().zip(columns).map(datum).collect()
 }
 

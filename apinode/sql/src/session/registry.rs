@@ -154,7 +154,7 @@ pub(super) const VARIABLES: &[(&str, Initial, Settable)] = &[
     ("sql_log_off", Flag(false), Switch),
     ("sql_notes", Flag(true), Switch),
     ("sql_quote_show_create", Flag(true), Inert),
-    ("sql_require_primary_key", Flag(true), Same),
+    ("sql_require_primary_key", Flag(false), Same),
     ("sql_safe_updates", Flag(false), Same),
     ("sql_select_limit", Unlimited, Range(0, u64::MAX)),
     ("sql_warnings", Flag(false), Inert),

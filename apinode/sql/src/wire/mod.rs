@@ -89,6 +89,7 @@ pub(crate) mod flag {
     pub const AUTO_INCREMENT: u16 = 1 << 9;
     /// A TIMESTAMP that is set automatically.
     pub const TIMESTAMP: u16 = 1 << 10;
+    pub const SET: u16 = 1 << 11;
     pub const NO_DEFAULT: u16 = 1 << 12;
     pub const ON_UPDATE_NOW: u16 = 1 << 13;
     pub const PART_OF_KEY: u16 = 1 << 14;

@@ -13,7 +13,7 @@ use crate::{
     charset::{Charset, Encoding},
     error::SqlError,
     temporal,
-    types::{NOT_FIXED, SqlType},
+    types::{NOT_FIXED, NumberFormat, SqlType},
     value::Datum,
 };
 
@@ -41,6 +41,8 @@ pub struct Details {
     pub(crate) flags: Option<u16>,
     /// The collation of text; `None` if it is made of literals.
     pub(crate) collation: Option<Collation>,
+    /// The attributes of a stored number.
+    pub(crate) format: NumberFormat,
 }
 
 /// The column of a table that a result's column shows.
@@ -242,15 +244,16 @@ fn put_definition(out: &mut Vec<u8>, column: &ResultColumn, encoding: Option<Enc
         };
         (sent.id, width)
     } else {
-        (super::collation::BINARY, sql_type.display_width())
+        (super::collation::BINARY, column.details.format.width(sql_type))
     };
     let is_string = sql_type.is_text() || sql_type.is_binary();
+    let decimals = column.details.format.digits.map_or(sql_type.decimals(), |(_, scale)| scale);
     out.push(0x0c);
     out.put_u16(id);
     out.put_u32(width);
     out.push(sql_type.kind() as u8);
     out.put_u16(flags(column, origin));
-    out.push(if is_string && is_computed { NOT_FIXED } else { sql_type.decimals() });
+    out.push(if is_string && is_computed { NOT_FIXED } else { decimals });
     out.put_u16(0);
 }
 
@@ -259,19 +262,20 @@ fn flags(column: &ResultColumn, origin: &Origin) -> u16 {
     let is_binary = match sql_type {
         SqlType::Json => true,
         // Connector/J returns a TINYINT(1) with this flag as bytes.
-        SqlType::Bool => false,
+        SqlType::Bool | SqlType::Bit(_) => false,
         _ if sql_type.is_text() => column.details.collation.is_some_and(Collation::is_by_code_point),
         _ => !(sql_type.is_number() && is_stored),
     };
-    column.details.flags.unwrap_or(0)
+    let (stored, format) = (column.details.flags.unwrap_or(0), column.details.format);
+    stored
         | flag::when(!column.nullable, flag::NOT_NULL)
         | flag::when(origin.in_key, flag::PRIMARY_KEY | flag::PART_OF_KEY)
         | flag::when(origin.auto_increment, flag::AUTO_INCREMENT)
         | flag::when(is_binary, flag::BINARY)
-        | flag::when(sql_type.is_unsigned(), flag::UNSIGNED)
+        | flag::when(sql_type.is_unsigned() || format.unsigned, flag::UNSIGNED)
         | flag::when(is_stored && sql_type.is_long(), flag::BLOB)
-        | flag::when(is_stored && sql_type == SqlType::Year, flag::ZEROFILL)
-        | flag::when(is_stored && matches!(sql_type, SqlType::Enum(_)), flag::ENUM)
+        | flag::when(is_stored && sql_type == SqlType::Year || format.zerofill, flag::ZEROFILL)
+        | flag::when(is_stored && matches!(sql_type, SqlType::Enum(_)) && stored & flag::SET == 0, flag::ENUM)
 }
 
 /// A row of a query's result.
@@ -293,7 +297,8 @@ fn put_text(out: &mut Vec<u8>, column: &ResultColumn, datum: &Datum, charset: Ch
         Datum::Text(text) if is_literal || sql_type.is_binary() => out.put_string(text.as_bytes()),
         Datum::Text(text) => out.put_string(&charset.encode(text)),
         Datum::Binary(bytes) => out.put_string(bytes),
-        other => out.put_string(other.render(sql_type).as_bytes()),
+        other if let SqlType::Bit(bits) = sql_type => out.put_string(&other.bit_bytes(bits)),
+        other => out.put_string(column.details.format.render(other, sql_type).as_bytes()),
     }
 }
 

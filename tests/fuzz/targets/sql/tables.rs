@@ -161,6 +161,10 @@ impl Backend for Tables {
         ready(Ok(1))
     }
 
+    fn reserve_row_ids(&mut self, _: u64) -> Pending<'_, Result<u64, SqlError>> {
+        ready(Ok(1))
+    }
+
     fn pass_id<'a>(&'a mut self, _: &'a Schema, _: u64) -> Pending<'a, Result<(), SqlError>> {
         ready(Ok(()))
     }

@@ -273,6 +273,10 @@ impl Backend for SimulatedBackend {
         unreachable!("table {} has no AUTO_INCREMENT column", table.name)
     }
 
+    fn reserve_row_ids(&mut self, _: u64) -> Pending<'_, Result<u64, SqlError>> {
+        unreachable!("every table has a primary key")
+    }
+
     fn pass_id<'a>(&'a mut self, table: &'a Schema, _: u64) -> Pending<'a, Result<(), SqlError>> {
         unreachable!("table {} has no AUTO_INCREMENT column", table.name)
     }

@@ -1,0 +1,320 @@
+//! The definition of one column.
+
+use std::collections::BTreeMap;
+
+use sqlparser::ast::{self, ColumnOption};
+use twofold_proto::{annotation::unannotated, collation::Collation, schema::Column, value::Value};
+
+use super::{
+    Binder,
+    charset::CharsetClauses,
+    computed::parse_expression,
+    data_type::{TypeName, wrong_specifier},
+    define::{check_name, find_column},
+    key::Key,
+    names::Names,
+    syntax_error,
+};
+use crate::{
+    budget::Kept,
+    collation, decimal,
+    error::{SqlError, codes},
+    expression::{Expr, store::store},
+    parse::{
+        column::{as_type_suffix, expression_text},
+        rewrite::BINARY_ATTRIBUTE,
+    },
+    session::Session,
+    sql_mode::SqlMode,
+    types::{Computed, Declared, NumberFormat, SqlType, list_of, members},
+};
+
+/// Characters of a column's comment.
+const COMMENT_MAX: usize = 1024;
+
+/// The columns of a table while they are collected, and the keys that are declared with them.
+#[derive(Default)]
+pub(super) struct Columns {
+    pub list: Vec<Column>,
+    /// The primary key.
+    pub key: Option<Key>,
+    pub indexes: Vec<Key>,
+    /// Whether the table is in the database of tables that other frontends create.
+    pub is_native: bool,
+    /// The table's default collation, if it specifies one.
+    pub collation: Option<Collation>,
+    /// The columns that take the collation of the database.
+    pub inherits: Vec<u16>,
+}
+
+impl Columns {
+    /// Records the primary key.
+    pub fn set_key(&mut self, key: Key) -> Result<(), SqlError> {
+        match self.key.replace(key) {
+            None => Ok(()),
+            Some(_) => Err(SqlError::new(codes::TWO_PRIMARY_KEYS, "Multiple primary key defined")),
+        }
+    }
+}
+
+impl Binder<'_> {
+    /// Appends a column. [`Binder::check_table`] checks its expression and AUTO_INCREMENT once the table is complete.
+    pub(super) fn define_column(
+        &self,
+        definition: &ast::ColumnDef,
+        columns: &mut Columns,
+    ) -> Result<(), SqlError> {
+        let name = &definition.name.value;
+        check_name(name)?;
+        if find_column(&columns.list, name).is_some() {
+            return Err(SqlError::new(codes::DUPLICATE_COLUMN, format!("Duplicate column name '{name}'")));
+        }
+        let type_name = TypeName::of_column(definition);
+        let declared = type_name.declared(name, columns.is_native)?;
+        let (sql_type, collation) =
+            with_charset(declared.sql_type, type_name.is_national(), definition, self.session)?;
+        let mut declared = Declared { sql_type, auto_increment: type_name.is_serial(), ..declared };
+        if is_new_in_version_8(declared) {
+            self.require_version_8(&format!("type {}", declared.type_text()))?;
+        }
+        let mut column = Column::new(name.clone(), sql_type.column_type()).nullable();
+        let (mut default, mut generated, mut is_unique) = (None, None, type_name.is_serial());
+        for (position, option) in definition.options.iter().enumerate() {
+            match &option.option {
+                suffix if as_type_suffix(suffix).is_some() => {
+                    if position > 0 {
+                        return Err(syntax_error(format_args!(
+                            "{suffix} must follow the type of column '{name}'"
+                        )));
+                    }
+                }
+                ColumnOption::Null => column.nullable = true,
+                ColumnOption::NotNull => column.nullable = false,
+                ColumnOption::Default(expr) => default = Some(expr),
+                ColumnOption::Generated { generation_expr: Some(expr), generation_expr_mode, .. } => {
+                    let is_stored = *generation_expr_mode == Some(ast::GeneratedExpressionMode::Stored);
+                    let text = expression_text(expr)
+                        .ok_or_else(|| syntax_error("Expected: an expression after AS"))?;
+                    generated = Some((if is_stored { Computed::Stored } else { Computed::Virtual }, text));
+                }
+                ColumnOption::PrimaryKey(_) => columns.set_key(Key::of_column(name))?,
+                ColumnOption::Collation(_) | ColumnOption::CharacterSet(_) => {}
+                ColumnOption::OnUpdate(expr) if is_now(expr, sql_type) => declared.update_now = true,
+                ColumnOption::OnUpdate(_) => {
+                    let text = format!("Invalid ON UPDATE clause for '{name}' column");
+                    return Err(SqlError::new(codes::INVALID_ON_UPDATE, text));
+                }
+                keyword @ ColumnOption::DialectSpecific(_)
+                    if keyword.to_string().eq_ignore_ascii_case("auto_increment") =>
+                {
+                    if !matches!(sql_type, SqlType::Integer { .. } | SqlType::Bool) {
+                        return Err(wrong_specifier(name));
+                    }
+                    declared.auto_increment = true;
+                }
+                ColumnOption::Unique(_) => is_unique = true,
+                ColumnOption::ForeignKey(_) => return Err(SqlError::not_supported("FOREIGN KEY")),
+                ColumnOption::Check(_) => return Err(SqlError::not_supported("CHECK")),
+                ColumnOption::Comment(text) if text.chars().count() > COMMENT_MAX => {
+                    let text = format!("Comment for field '{name}' is too long (max = {COMMENT_MAX})");
+                    return Err(SqlError::new(codes::LONG_COLUMN_COMMENT, text));
+                }
+                ColumnOption::Comment(text) => column.comment.clone_from(text),
+                other => return Err(SqlError::not_supported(other)),
+            }
+        }
+        columns.indexes.extend(is_unique.then(|| Key::of_column(name)));
+        // JSON takes all of Unicode and is case-sensitive, whatever the table's default.
+        if sql_type.is_text() && sql_type != SqlType::Json {
+            let collation = collation.or(columns.collation);
+            if collation.is_none() {
+                columns.inherits.push(columns.list.len() as u16);
+            }
+            column.collation = collation.unwrap_or(collation::DEFAULT);
+            if definition.options.iter().any(|option| is_binary_attribute(&option.option)) {
+                column.collation = collation::binary_of(column.collation);
+            }
+        }
+        column.declared = match sql_type {
+            SqlType::Enum(_) => list_of(&type_name.members, declared.is_set),
+            _ => declared.to_string(),
+        };
+        if let Some((role, text)) = generated {
+            if declared.auto_increment || declared.update_now {
+                return Err(not_with_generated(if declared.update_now {
+                    "ON UPDATE"
+                } else {
+                    "AUTO_INCREMENT"
+                }));
+            }
+            column.annotate(role.annotation(), Some(text));
+        }
+        if default.is_some() {
+            self.set_default(&mut column, default)?;
+        }
+        column.nullable &= !declared.auto_increment;
+        columns.list.push(column);
+        Ok(())
+    }
+
+    /// Replaces the default of a column by that of a DEFAULT clause, or removes it.
+    pub(super) fn set_default(
+        &self,
+        column: &mut Column,
+        default: Option<&ast::Expr>,
+    ) -> Result<(), SqlError> {
+        let mut declared = Declared { default_now: false, ..Declared::of_column(column) };
+        if declared.is_generated() {
+            return Err(not_with_generated("DEFAULT"));
+        }
+        let sql_type = declared.sql_type;
+        let text = if let Some(ast::Expr::Nested(inner)) = default { expression_text(inner) } else { None };
+        let inner = text.map(parse_expression).transpose()?.map(|(_, inner)| inner);
+        // A literal in parentheses is an ordinary default, which all protocols apply.
+        let is_literal =
+            |expr: &ast::Expr| text.is_none() || matches!(expr, ast::Expr::Value(_)) && !sql_type.is_long();
+        let mut expression = None;
+        column.default = None;
+        match inner.as_ref().or(default) {
+            Some(expr) if is_now(expr, sql_type) => declared.default_now = true,
+            Some(expr) if is_literal(expr) => column.default = self.default(expr, column, sql_type)?,
+            _ => expression = text,
+        }
+        if declared.auto_increment && (column.default.is_some() || expression.is_some()) {
+            return Err(invalid_default(column));
+        }
+        let type_length = unannotated(&column.declared).len();
+        if type_length > 0 && !matches!(sql_type, SqlType::Enum(_)) || declared.default_now {
+            column.declared.replace_range(..type_length, &declared.to_string());
+        }
+        column.annotate(Computed::Default.annotation(), expression);
+        Ok(())
+    }
+
+    /// The default of a column; `None` for NULL.
+    fn default(
+        &self,
+        expr: &ast::Expr,
+        column: &Column,
+        sql_type: SqlType,
+    ) -> Result<Option<Value>, SqlError> {
+        let invalid = || invalid_default(column);
+        // The time and the session's variables are bound as constants, but a default must not freeze them.
+        let was_volatile = self.volatile.replace(false);
+        let bound = self.expr(expr, &Names::none("field list"))?;
+        let varies = self.volatile.replace(was_volatile);
+        let is_literal = bound.is_hex_literal() || matches!(bound, Expr::Constant(..));
+        let datum = match self.assigned(bound, sql_type, &Names::none("field list")).literal_value() {
+            Some(datum) if is_literal && !varies => datum,
+            _ if varies && matches!(expr, ast::Expr::Function(_)) => return Err(invalid()),
+            _ => return Err(SqlError::not_supported("a default expression without parentheses")),
+        };
+        if datum.is_null() {
+            return if column.nullable { Ok(None) } else { Err(invalid()) };
+        }
+        if sql_type.is_long() {
+            let text =
+                format!("BLOB, TEXT, GEOMETRY or JSON column '{}' can't have a default value", column.name);
+            return Err(SqlError::new(codes::BLOB_DEFAULT, text));
+        }
+        // The column may yet inherit a collation that distinguishes members which are equal now.
+        if datum.is_string() && members(&column.declared).contains(&datum.text()) {
+            return Ok(Some(Value::from(datum.text())));
+        }
+        let mut context = self.session.context(&[], Kept::default());
+        if !context.sql_mode.has(SqlMode::STRICT) {
+            context.sql_mode = context.sql_mode.without(SqlMode::NO_ZERO_DATE);
+        }
+        match store(&datum, column, sql_type, 1, &context) {
+            Ok(value) => Ok(Some(value)),
+            Err(error) if error.code == codes::NOT_SUPPORTED => Err(error),
+            Err(_) => Err(invalid()),
+        }
+    }
+}
+
+fn is_new_in_version_8(declared: Declared) -> bool {
+    let is_wide =
+        matches!(declared.sql_type, SqlType::Decimal { precision, .. } if precision > decimal::DIGITS_MAX);
+    is_wide
+        || declared.is_set
+        || declared.format != NumberFormat::default()
+        || matches!(declared.sql_type, SqlType::Bit(_))
+}
+
+fn not_with_generated(clause: &str) -> SqlError {
+    SqlError::new(codes::WRONG_USAGE, format!("Incorrect usage of {clause} and generated column"))
+}
+
+fn invalid_default(column: &Column) -> SqlError {
+    SqlError::new(codes::INVALID_DEFAULT, format!("Invalid default value for '{}'", column.name))
+}
+
+fn is_binary_attribute(option: &ColumnOption) -> bool {
+    matches!(option, ColumnOption::Collation(name) if name.to_string() == BINARY_ATTRIBUTE)
+}
+
+/// Applies a column's CHARACTER SET and COLLATE clauses. The character set `binary` turns text into a byte string.
+fn with_charset(
+    sql_type: SqlType,
+    is_national: bool,
+    definition: &ast::ColumnDef,
+    session: &Session,
+) -> Result<(SqlType, Option<Collation>), SqlError> {
+    let mut clauses =
+        CharsetClauses { charset: is_national.then(|| collation::UTF8MB3.name.to_owned()), collation: None };
+    for option in &definition.options {
+        match &option.option {
+            option if is_binary_attribute(option) => {}
+            ColumnOption::Collation(name) => clauses.collation = Some(name.to_string()),
+            ColumnOption::CharacterSet(name) => clauses.charset = Some(name.to_string()),
+            _ => {}
+        }
+    }
+    Ok(match (sql_type, clauses.is_binary()) {
+        (_, false) | (SqlType::Enum(_), _) => (sql_type, clauses.resolve(session)?),
+        (SqlType::Char(length), true) => (SqlType::Binary(length), None),
+        (SqlType::Varchar(length), true) => (SqlType::Varbinary(length), None),
+        (SqlType::Text(length), true) => (SqlType::Blob(length), None),
+        (_, true) => (sql_type, None),
+    })
+}
+
+/// Whether an expression is the current time, at the column's precision if it specifies one.
+fn is_now(expr: &ast::Expr, sql_type: SqlType) -> bool {
+    let function = match expr {
+        ast::Expr::Nested(inner) => return is_now(inner, sql_type),
+        ast::Expr::Function(function) => function,
+        _ => return false,
+    };
+    let arguments = function.args.to_string();
+    let digits = arguments.trim_matches(['(', ')']);
+    if !digits.is_empty() && digits.parse() != Ok(sql_type.decimals()) {
+        return false;
+    }
+    let name = function.name.to_string().to_lowercase();
+    let now = ["current_timestamp", "now", "localtime", "localtimestamp"].contains(&name.as_str());
+    now && matches!(sql_type, SqlType::DateTime(_) | SqlType::Timestamp(_))
+}
+
+/// Checks ENUM and SET values and defaults against the final collations of their columns.
+///
+/// # Errors
+/// 1291 for two equal ENUM values; 1366 for an ENUM value and 1067 for a default outside the character set.
+pub fn check_members(columns: &[Column]) -> Result<(), SqlError> {
+    for column in columns {
+        if column.default.as_ref().is_some_and(|default| column.fit(default.borrowed()).is_err()) {
+            return Err(invalid_default(column));
+        }
+        let mut known = BTreeMap::new();
+        for member in members(&column.declared) {
+            collation::check_repertoire(&member, column, 1)?;
+            if let Some(first) = known.insert(column.collation.sort_key(&member), member) {
+                let kind = if Declared::of_column(column).is_set { "SET" } else { "ENUM" };
+                let text = format!("Column '{}' has duplicated value '{first}' in {kind}", column.name);
+                return Err(SqlError::new(codes::DUPLICATE_MEMBER, text));
+            }
+        }
+    }
+    Ok(())
+}

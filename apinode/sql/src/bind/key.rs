@@ -1,0 +1,268 @@
+//! The definitions of primary keys and indexes.
+
+use sqlparser::ast;
+use twofold_expr::declared::HIDDEN;
+use twofold_proto::{
+    key_part::KeyPart,
+    limits::KEY_BYTES_MAX,
+    schema::{Column, ColumnType, Index, Table},
+};
+
+use super::{
+    define::{PRIMARY, check_name, find_column},
+    index::duplicate_name,
+    refuse,
+};
+use crate::{
+    error::{SqlError, codes},
+    types::{Computed, Declared, SqlType},
+};
+
+/// The name of the generated key of a table without a primary key.
+pub const ROW_ID: &str = "twofold_row_id";
+/// Characters of an index's comment.
+const COMMENT_MAX: usize = 1024;
+
+/// A primary key or an index as it is declared.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub(super) struct Key {
+    pub name: Option<String>,
+    /// The names of its columns, each with its options.
+    pub parts: Vec<(String, KeyPart)>,
+    pub unique: bool,
+}
+
+impl Key {
+    /// The key that PRIMARY KEY or UNIQUE declares in the definition of a column.
+    pub fn of_column(column: &str) -> Key {
+        Key { name: None, parts: vec![(column.to_owned(), KeyPart::default())], unique: true }
+    }
+
+    /// The key of a PRIMARY KEY, UNIQUE or INDEX clause.
+    pub fn of_constraint(constraint: &ast::TableConstraint) -> Result<Key, SqlError> {
+        use ast::TableConstraint as Ast;
+        let (name, columns, method, options) = match constraint {
+            Ast::PrimaryKey(key) => (None, &key.columns, &key.index_type, &key.index_options),
+            Ast::Unique(key) => (
+                key.index_name.as_ref().or(key.name.as_ref()),
+                &key.columns,
+                &key.index_type,
+                &key.index_options,
+            ),
+            Ast::Index(key) => (key.name.as_ref(), &key.columns, &key.index_type, &key.index_options),
+            other => return Err(SqlError::not_supported(other)),
+        };
+        let unique = !matches!(constraint, Ast::Index(_));
+        Key::new(name.map(|name| name.value.clone()), columns, unique, method.as_ref(), options)
+    }
+
+    pub fn new<'a>(
+        name: Option<String>,
+        columns: &[ast::IndexColumn],
+        unique: bool,
+        mut method: Option<&'a ast::IndexType>,
+        options: &'a [ast::IndexOption],
+    ) -> Result<Key, SqlError> {
+        let mut common = KeyPart::default();
+        for option in options {
+            match option {
+                ast::IndexOption::Using(named) => method = Some(named),
+                ast::IndexOption::Comment(text) => common.comment.clone_from(text),
+            }
+        }
+        common.method = match method {
+            None => String::new(),
+            Some(known @ (ast::IndexType::BTree | ast::IndexType::Hash)) => known.to_string(),
+            Some(other) => return Err(SqlError::not_supported(format_args!("index type {other}"))),
+        };
+        if common.comment.chars().count() > COMMENT_MAX {
+            let text =
+                format!("Comment for index '{}' is too long (max = {COMMENT_MAX})", name.unwrap_or_default());
+            return Err(SqlError::new(codes::LONG_INDEX_COMMENT, text));
+        }
+        let part = |column: &ast::IndexColumn| {
+            let (name, prefix) = name_and_prefix(&column.column.expr)
+                .ok_or_else(|| SqlError::not_supported("keys on expressions"))?;
+            let descending = column.column.options.sort == Some(ast::OrderBySort::Desc);
+            Ok((name, KeyPart { prefix, descending, ..common.clone() }))
+        };
+        Ok(Key { name, parts: columns.iter().map(part).collect::<Result<_, SqlError>>()?, unique })
+    }
+
+    /// The index that it declares for a table, and the options of its columns, for [`Table::add_index`].
+    pub fn index(&self, table: &Table) -> Result<(Index, Vec<KeyPart>), SqlError> {
+        let (columns, parts) = self.resolve(&table.columns)?;
+        let name = index_name(self.name.as_ref(), &self.parts[0].0, &table.indexes)?;
+        Ok((if self.unique { Index::unique(name, columns) } else { Index::new(name, columns) }, parts))
+    }
+
+    /// The positions of its columns, and their options. A prefix that covers its whole column is dropped.
+    fn resolve(&self, columns: &[Column]) -> Result<(Vec<u16>, Vec<KeyPart>), SqlError> {
+        let key = positions(columns, self.parts.iter().map(|(name, _)| name))?;
+        let (mut parts, mut bytes) = (Vec::new(), 0);
+        for (&at, (_, part)) in key.iter().zip(&self.parts) {
+            let column = &columns[usize::from(at)];
+            let prefix = checked_prefix(column, part.prefix)?;
+            // As MySQL counts them in utf8mb4.
+            bytes += match (column.column_type, prefix) {
+                (ColumnType::Text { .. }, Some(chars)) => 4 * chars as usize,
+                (whole, prefix) => prefix.map_or(whole.index_bytes_max(), |bytes| bytes as usize),
+            };
+            parts.push(KeyPart { prefix, ..part.clone() });
+        }
+        if bytes > KEY_BYTES_MAX {
+            let text = format!("Specified key was too long; max key length is {KEY_BYTES_MAX} bytes");
+            return Err(SqlError::new(codes::KEY_TOO_LONG, text));
+        }
+        Ok((key, parts))
+    }
+}
+
+/// Reads `name` or `name(length)`.
+fn name_and_prefix(expr: &ast::Expr) -> Option<(String, Option<u32>)> {
+    match expr {
+        ast::Expr::Identifier(name) => Some((name.value.clone(), None)),
+        ast::Expr::Function(call) => {
+            let length: u64 = call.args.to_string().trim_matches(['(', ')']).parse().ok()?;
+            Some((super::identifier(&call.name).ok()?, Some(length.try_into().unwrap_or(u32::MAX))))
+        }
+        _ => None,
+    }
+}
+
+/// The prefix of a column that an index covers, given the declared one.
+pub(super) fn checked_prefix(column: &Column, prefix: Option<u32>) -> Result<Option<u32>, SqlError> {
+    use SqlType::*;
+    let name = &column.name;
+    let (code, text) = match (SqlType::of_column(column), prefix) {
+        (Json, _) => {
+            (codes::JSON_KEY, format!("JSON column '{name}' supports indexing only via generated columns on a specified JSON path."))
+        }
+        (_, Some(0)) => (codes::EMPTY_PREFIX, format!("Key part '{name}' length cannot be 0")),
+        (Text(_) | Blob(_), None) => {
+            (codes::BLOB_KEY, format!("BLOB/TEXT column '{name}' used in key specification without a key length"))
+        }
+        (Text(_) | Blob(_), Some(_)) | (_, None) => return Ok(prefix),
+        (Char(whole) | Varchar(whole) | Binary(whole) | Varbinary(whole), Some(length)) if length <= whole => {
+            return Ok(prefix.filter(|_| length < whole));
+        }
+        _ => (
+            codes::WRONG_PREFIX,
+            "Incorrect prefix key; the used key part isn't a string, the used length is longer than the key part, or the \
+             storage engine doesn't support unique prefix keys"
+                .to_owned(),
+        ),
+    };
+    Err(SqlError::new(code, text))
+}
+
+/// The positions of the columns that a key names.
+pub(super) fn positions<'n>(
+    columns: &[Column],
+    names: impl IntoIterator<Item = &'n String>,
+) -> Result<Vec<u16>, SqlError> {
+    let mut key = Vec::new();
+    for name in names {
+        let Some(at) = find_column(columns, name).filter(|&at| !Declared::of_column(&columns[at]).is_hidden)
+        else {
+            let text = format!("Key column '{name}' doesn't exist in table");
+            return Err(SqlError::new(codes::NO_KEY_COLUMN, text));
+        };
+        if key.contains(&(at as u16)) {
+            return Err(SqlError::new(codes::DUPLICATE_COLUMN, format!("Duplicate column name '{name}'")));
+        }
+        key.push(at as u16);
+    }
+    Ok(key)
+}
+
+/// An index's name. One without a name has that of its first column, and a number if that is taken.
+pub(super) fn index_name(name: Option<&String>, first: &str, indexes: &[Index]) -> Result<String, SqlError> {
+    let taken = |name: &str| indexes.iter().any(|index| index.name.to_lowercase() == name.to_lowercase());
+    let name = match name {
+        Some(name) if name.eq_ignore_ascii_case(PRIMARY) => {
+            return Err(SqlError::new(codes::WRONG_KEY_NAME, format!("Incorrect index name '{name}'")));
+        }
+        Some(name) if taken(name) => return Err(duplicate_name(name)),
+        Some(name) => name.clone(),
+        None => {
+            let numbered = (2..).map(|number| format!("{first}_{number}"));
+            let names = std::iter::once(first.to_owned()).chain(numbered);
+            { names }.find(|name| !taken(name)).expect("numbers do not end")
+        }
+    };
+    check_name(&name)?;
+    Ok(name)
+}
+
+/// A table with these columns, its primary key, and the index that orders that key. The key's columns become NOT NULL. Without a
+/// key, the table gets the hidden column [`ROW_ID`] as its last.
+pub(super) fn keyed_table(
+    name: String,
+    mut columns: Vec<Column>,
+    key: Option<&Key>,
+) -> Result<Table, SqlError> {
+    let (primary_key, parts) = match key {
+        Some(key) => key.resolve(&columns)?,
+        None => {
+            let reserved = find_column(&columns, ROW_ID).is_some();
+            refuse([(reserved, &format!("a column named {ROW_ID} in a table without a primary key"))])?;
+            let mut hidden =
+                Column { declared: SqlType::UNSIGNED.to_string(), ..Column::new(ROW_ID, ColumnType::U64) };
+            hidden.annotate(HIDDEN, Some(""));
+            columns.push(hidden);
+            (vec![columns.len() as u16 - 1], Vec::new())
+        }
+    };
+    refuse([(parts.iter().any(|part| part.prefix.is_some()), "a column prefix in a primary key")])?;
+    for &at in &primary_key {
+        let column = &mut columns[usize::from(at)];
+        column.nullable = false;
+        let Declared { sql_type, computed, .. } = Declared::of_column(column);
+        if matches!(sql_type, SqlType::Float | SqlType::Double) {
+            return Err(SqlError::not_supported(format_args!("{sql_type} in a primary key")));
+        }
+        if computed == Some(Computed::Virtual) {
+            let text = "'Defining a virtual generated column as primary key' is not supported for generated columns.";
+            return Err(SqlError::new(codes::GENERATED_UNSUPPORTED, text));
+        }
+    }
+    let mut table = Table::new(name, columns, primary_key);
+    table.add_index(Index::new(PRIMARY, Vec::new()), &parts);
+    Ok(table)
+}
+
+/// Whether a table was declared without a primary key.
+pub fn is_keyless(table: &Table) -> bool {
+    matches!(table.primary_key[..], [only] if Declared::of_column(&table.columns[usize::from(only)]).is_hidden)
+}
+
+/// The position of a table's AUTO_INCREMENT column.
+pub fn auto_increment_column(table: &Table) -> Option<u16> {
+    table.columns.iter().position(|column| Declared::of_column(column).auto_increment).map(|at| at as u16)
+}
+
+/// Checks that a table has at most one AUTO_INCREMENT column, and that some key starts with it.
+pub(super) fn check_auto_increment(table: &Table) -> Result<(), SqlError> {
+    let Some(column) = auto_increment_column(table) else { return Ok(()) };
+    let has_second = table.columns[usize::from(column) + 1..]
+        .iter()
+        .any(|other| Declared::of_column(other).auto_increment);
+    let mut keys = table
+        .indexes
+        .iter()
+        .filter(|index| !index.state.is_going())
+        .map(|index| &index.columns)
+        .chain([&table.primary_key]);
+    if has_second || !keys.any(|key| key.first() == Some(&column)) {
+        Err(auto_increment_error())
+    } else {
+        Ok(())
+    }
+}
+
+pub(super) fn auto_increment_error() -> SqlError {
+    let text =
+        "Incorrect table definition; there can be only one auto column and it must be defined as a key";
+    SqlError::new(codes::BAD_AUTO_INCREMENT, text)
+}

@@ -1,0 +1,143 @@
+//! What SQL declares about an index beyond its columns: prefix lengths, directions, a method and a comment.
+//!
+//! Each column of the index holds its part as an [annotation](crate::annotation) named after the index. An index must
+//! therefore be renamed with [`Table::rename_index`]. Only prefix lengths affect data nodes: they decide which rows a unique
+//! index takes for duplicates, and they admit columns that are otherwise too long for an index.
+
+use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
+
+use crate::schema::{Column, Index, Table};
+
+/// The start of an annotation's name. The name of the index follows.
+const KEY: &str = "key ";
+
+/// The options of one column of an index.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, Encode, Decode)]
+pub struct KeyPart {
+    /// The number of leading characters, or bytes of a binary column, that are indexed; `None` for the whole value.
+    #[n(0)]
+    pub prefix: Option<u32>,
+    /// DESC. Entries are stored ascending regardless, and can be read in both directions.
+    #[n(1)]
+    pub descending: bool,
+    /// The word after USING, or empty. All parts of an index have the same.
+    #[n(2)]
+    pub method: String,
+    /// The comment of the index. All its parts have the same.
+    #[n(3)]
+    pub comment: String,
+}
+
+impl KeyPart {
+    fn parse(text: &str) -> Option<KeyPart> {
+        let mut fields = text.splitn(4, ',');
+        Some(KeyPart {
+            prefix: fields.next()?.parse().ok(),
+            descending: fields.next()? == "desc",
+            method: fields.next()?.to_owned(),
+            comment: fields.next()?.to_owned(),
+        })
+    }
+
+    /// The value of its annotation; `None` if it needs none.
+    fn text(&self) -> Option<String> {
+        let prefix = self.prefix.map(|length| length.to_string()).unwrap_or_default();
+        let direction = if self.descending { "desc" } else { "" };
+        (*self != KeyPart::default())
+            .then(|| format!("{prefix},{direction},{},{}", self.method, self.comment))
+    }
+}
+
+impl Column {
+    /// Its options in the index with this name.
+    pub fn key_part(&self, index: &str) -> KeyPart {
+        let text = self.annotations().find(|(name, _)| name.strip_prefix(KEY) == Some(index));
+        text.and_then(|(_, text)| KeyPart::parse(&text)).unwrap_or_default()
+    }
+
+    /// Sets its options in the index with this name.
+    pub fn set_key_part(&mut self, index: &str, part: &KeyPart) {
+        self.annotate(&format!("{KEY}{index}"), part.text().as_deref());
+    }
+}
+
+impl Table {
+    /// The columns that an index was declared with. Those of the index that orders the primary key are the key's.
+    pub fn key_columns<'t>(&'t self, index: &'t Index) -> &'t [u16] {
+        if index.columns.is_empty() { &self.primary_key } else { &index.columns }
+    }
+
+    /// The options of each of [`Table::key_columns`].
+    pub fn key_parts(&self, index: &Index) -> Vec<KeyPart> {
+        let columns = self.key_columns(index).iter().filter_map(|&at| self.columns.get(usize::from(at)));
+        columns.map(|column| column.key_part(&index.name)).collect()
+    }
+
+    /// Whether an index covers only a prefix of some column.
+    pub fn has_prefix(&self, index: &Index) -> bool {
+        self.key_parts(index).iter().any(|part| part.prefix.is_some())
+    }
+
+    /// Appends an index with the options of its columns. Columns beyond `parts` have none.
+    pub fn add_index(&mut self, index: Index, parts: &[KeyPart]) {
+        self.clear_key_parts(&index.name);
+        for (at, part) in self.key_columns(&index).to_vec().into_iter().zip(parts) {
+            if let Some(column) = self.columns.get_mut(usize::from(at)) {
+                column.set_key_part(&index.name, part);
+            }
+        }
+        self.indexes.push(index);
+    }
+
+    /// Removes the index at this position, with its options.
+    pub fn remove_index(&mut self, position: usize) -> Index {
+        let index = self.indexes.remove(position);
+        self.clear_key_parts(&index.name);
+        index
+    }
+
+    /// Renames the index at this position, and keeps its options.
+    pub fn rename_index(&mut self, position: usize, name: String) {
+        let parts = self.key_parts(&self.indexes[position]);
+        let index = self.remove_index(position);
+        self.add_index(Index { name, ..index }, &parts);
+        self.indexes[position..].rotate_right(1);
+    }
+
+    /// Removes the indexes for which `keep` is false, with their options.
+    pub fn retain_indexes(&mut self, keep: impl Fn(&Index) -> bool) {
+        while let Some(position) = self.indexes.iter().position(|index| !keep(index)) {
+            self.remove_index(position);
+        }
+    }
+
+    fn clear_key_parts(&mut self, index: &str) {
+        self.columns.iter_mut().for_each(|column| column.set_key_part(index, &KeyPart::default()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::schema::ColumnType;
+
+    #[test]
+    fn options_follow_their_index() {
+        let columns =
+            vec![Column::new("k", ColumnType::U8), Column::new("v", ColumnType::Text { max_chars: 9000 })];
+        let plain = Table::new("t", columns, vec![0]);
+        let part =
+            KeyPart { prefix: Some(10), descending: true, method: "BTREE".into(), comment: "a,b".into() };
+        let mut table = plain.clone();
+        table.add_index(Index::new("a", vec![1]), std::slice::from_ref(&part));
+        assert_eq!(table.check(), Ok(()));
+        table.add_index(Index::new("b", vec![1]), &[]);
+        assert!(table.check().is_err(), "the whole column is too long");
+        table.rename_index(0, "c".into());
+        assert_eq!((&*table.indexes[0].name, table.key_parts(&table.indexes[0])), ("c", vec![part]));
+        assert!(!table.has_prefix(&table.indexes[1]));
+        table.retain_indexes(|_| false);
+        assert_eq!(table, plain);
+    }
+}
