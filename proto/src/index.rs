@@ -20,7 +20,7 @@ use crate::{
     limits::{ENTRY_BYTES_MAX, KEY_BYTES_MAX},
     result::{Refusal, ResultCode},
     row::RowRef,
-    schema::{Column, Index, Schema},
+    schema::{Column, Index, Schema, Table},
     value::ValueRef,
     wire::{Malformed, Reader, Writer},
 };
@@ -32,9 +32,9 @@ const TRUNCATED_BYTES_MAX: usize = 256;
 
 /// How many bytes of each string's sort key the entries of an index have; `None` unless the index is truncated.
 #[inline]
-pub fn truncation(schema: &Schema, index: &Index) -> Option<usize> {
+pub fn truncation(table: &Table, index: &Index) -> Option<usize> {
     let lengths =
-        index.columns.iter().map(|&at| schema.columns[usize::from(at)].column_type.index_bytes_max());
+        index.columns.iter().map(|&at| table.columns[usize::from(at)].column_type.index_bytes_max());
     (lengths.sum::<usize>() > KEY_BYTES_MAX)
         .then(|| TRUNCATED_BYTES_MAX.min(KEY_BYTES_MAX / index.columns.len()))
 }
@@ -335,7 +335,7 @@ mod tests {
         key_part::KeyPart,
         row::encode_row,
         schema::{
-            ColumnType, Table,
+            ColumnType,
             tests::{FOLDED, column, comparable, fitting_value},
         },
         value::Value,

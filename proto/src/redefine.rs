@@ -7,7 +7,9 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    schema::{Column, ColumnType, Table},
+    annotation::SPREAD,
+    index::truncation,
+    schema::{Column, ColumnType, Index, Table},
     sql_view::SqlView,
 };
 
@@ -43,11 +45,17 @@ impl Redefinition {
     /// Whether the rows and index entries of the old table are valid for the new one.
     pub fn keeps_rows(&self) -> bool {
         let Redefinition { old, new } = self;
-        let keeps_index = |index: &crate::schema::Index| {
+        let keeps_index = |index: &Index| {
             let before = old.indexes.iter().find(|before| before.id == index.id);
             index.id.0 == 0
                 || before.is_some_and(|before| {
+                    let prefixes = |table: &Table, index: &Index| {
+                        let parts = table.key_parts(index).into_iter().filter(|_| index.is_unique());
+                        parts.map(|part| part.prefix).collect::<Vec<_>>()
+                    };
                     (&before.columns, before.entries) == (&index.columns, index.entries)
+                        && truncation(old, before) == truncation(new, index)
+                        && prefixes(old, before) == prefixes(new, index)
                 })
         };
         (old.id, old.version, old.copies) == (new.id, new.version, new.copies)
@@ -84,5 +92,6 @@ pub fn keeps_values(old: &Column, new: &Column) -> bool {
     };
     is_wider
         && (old.collation, old.nullable, old.since) == (new.collation, new.nullable, new.since)
+        && old.annotation(SPREAD) == new.annotation(SPREAD)
         && (old.since == 1 || old.initial_value() == new.initial_value())
 }

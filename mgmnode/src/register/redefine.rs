@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use twofold_proto::{
     error::{Error, ErrorCode},
     redefine::{Redefinition, ViewRename},
-    schema::{Index, IndexState, Table},
+    schema::{Index, IndexState},
 };
 
 use super::{Register, check, number_index, withdraw};
@@ -55,13 +55,20 @@ impl Register {
                 format!("table `{}`: the new definition does not fit the stored rows", change.old.name);
             return Err(Error::new(ErrorCode::BadTable, text));
         }
-        let Redefinition { old, mut new } = change;
+        let Redefinition { mut old, mut new } = change;
         let wanted = std::mem::take(&mut new.indexes);
-        let mut table = Table { indexes: old.indexes, ..new };
-        for at in (0..table.indexes.len()).rev() {
-            match wanted.iter().find(|index| index.id == table.indexes[at].id) {
-                Some(kept) => table.indexes[at].name.clone_from(&kept.name),
-                None => withdraw(&mut table, at),
+        let kept = |id| wanted.iter().find(|index| index.id == id);
+        for at in (0..old.indexes.len()).rev() {
+            if kept(old.indexes[at].id).is_none() {
+                withdraw(&mut old, at);
+            }
+        }
+        let mut table = new;
+        for index in &old.indexes {
+            match kept(index.id) {
+                Some(kept) => table.indexes.push(Index { name: kept.name.clone(), ..index.clone() }),
+                // A unique index keeps its prefixes until it is gone.
+                None => table.add_index(index.clone(), &old.key_parts(index)),
             }
         }
         for index in wanted.into_iter().filter(|index| index.id.0 == 0) {
@@ -91,7 +98,7 @@ mod tests {
     use twofold_proto::{
         format::ClusterVersion,
         message::CatalogChange,
-        schema::{Column, ColumnType},
+        schema::{Column, ColumnType, Table},
         sql_view::SqlView,
         value::Value,
     };

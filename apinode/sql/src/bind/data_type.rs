@@ -108,10 +108,10 @@ impl TypeName {
             _ => {}
         }
         let digits = match (sql_type, &self.arguments[..]) {
-            (SqlType::Float | SqlType::Double, &[precision @ 1.., scale]) => {
+            (SqlType::Float | SqlType::Double, &[precision @ (1..), scale]) => {
                 Some(digits(column, precision, scale)?)
             }
-            (SqlType::Integer { .. }, &[width @ 1..]) => {
+            (SqlType::Integer { .. }, &[width @ (1..)]) => {
                 Some(digits(column, width, 0)?).filter(|_| self.zerofill)
             }
             (SqlType::Integer { .. }, _) => self.zerofill.then(|| (sql_type.display_width() as u8, 0)),

@@ -5,7 +5,7 @@ use twofold_expr::{aggregate::Concat, kind::Kind};
 use twofold_proto::{collation::Collation, limits::VALUE_BYTES_MAX};
 
 use super::{
-    Aggregate, AggregateKind, Binder, comparison::is_condition, constant, define::cast_type, names::Names,
+    Aggregate, AggregateKind, Binder, comparison::is_condition, constant, data_type::cast_type, names::Names,
     syntax_error,
 };
 use crate::{

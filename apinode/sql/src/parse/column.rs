@@ -88,7 +88,7 @@ pub(crate) fn has_variable(text: &str) -> bool {
 pub(super) fn type_suffix(parser: &mut Parser<'_>) -> Option<ColumnOption> {
     let mut tokens = Vec::new();
     loop {
-        let length = match parser.peek_tokens_ref().map(|token| &token.token) {
+        let length = match parser.peek_tokens_ref::<5>().map(|token| &token.token) {
             [Token::LParen, Token::Number(..), Token::RParen, ..] => 3,
             [Token::LParen, Token::Number(..), Token::Comma, Token::Number(..), Token::RParen] => 5,
             [word, next, ..]

@@ -227,7 +227,7 @@ fn value(kind: u8, unsigned: bool, payload: &mut Payload<'_>, charset: Charset) 
         Kind::Double => finite(f64::from_le_bytes(payload.array()?))?,
         Kind::Date | Kind::DateTime | Kind::Timestamp => date_time(kind, payload)?,
         Kind::Time => span(payload)?,
-        Kind::NewDecimal | Kind::VarString | Kind::String | Kind::Blob | Kind::Json => {
+        Kind::NewDecimal | Kind::VarString | Kind::String | Kind::Blob | Kind::Json | Kind::Bit => {
             string(kind, payload.string()?, charset)?
         }
     })
