@@ -615,12 +615,17 @@ impl From<Error> for SqlError {
     }
 }
 
-/// The table, the index and the values in what data nodes say of a duplicate, in MySQL's words.
-fn in_own_words(text: &str) -> Option<SqlError> {
+/// The table, the index and the values in a data node's message about a duplicate in a unique index.
+pub fn duplicate_parts(text: &str) -> Option<[&str; 3]> {
     let (table, rest) = text.strip_prefix("table `")?.split_once("`, unique index `")?;
     let (index, rest) = rest.split_once("`: another row has ")?;
-    let table = table.split_once('.').map_or(table, |(_, table)| table);
-    Some(SqlError::duplicate_values(rest.strip_suffix(" already")?, table, index))
+    Some([table, index, rest.strip_suffix(" already")?])
+}
+
+/// That message in MySQL's words.
+fn in_own_words(text: &str) -> Option<SqlError> {
+    let [table, index, values] = duplicate_parts(text)?;
+    Some(SqlError::duplicate_values(values, table.split_once('.').map_or(table, |(_, table)| table), index))
 }
 
 #[cfg(test)]

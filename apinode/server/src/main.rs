@@ -225,6 +225,7 @@ fn start(
         shown.iter().for_each(|certificate| certificate.figures(tell));
     });
     let auth = Authenticator::new(settings);
+    sql::set_node_id(arguments.id);
     let sql = sql::Server::with_resources(
         threads.into(),
         arguments.max_connections,

@@ -48,7 +48,12 @@ fn read(
     let mut program = BodyRef::parse(OperationKind::Read, program)?;
     let mut conditions = FilterBuilder::new();
     for &column in indexed {
-        match RowRef::new(newest, schema_version, key, body)?.get(column)? {
+        let row = RowRef::new(newest, schema_version, key, body)?;
+        // All values in parts have the same place in a prefix index.
+        if row.reference(column).is_some() {
+            continue;
+        }
+        match row.get(column)? {
             value if value.is_null() => conditions.is_null(column),
             value => conditions.compare(column, Comparison::Equal, &value),
         };

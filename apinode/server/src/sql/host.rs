@@ -2,7 +2,7 @@
 
 use std::sync::{
     LazyLock,
-    atomic::{AtomicU64, Ordering},
+    atomic::{AtomicU16, AtomicU64, Ordering},
 };
 
 use twofold_apinode::sql::expression::function::Host;
@@ -15,6 +15,13 @@ const TICKS_PER_MS: u64 = 10_000;
 static NODE: LazyLock<u64> = LazyLock::new(random_seed);
 /// The time of the next UUID, unless the clock is ahead of it.
 static NEXT_TIME: AtomicU64 = AtomicU64::new(0);
+
+static NODE_ID: AtomicU16 = AtomicU16::new(0);
+
+/// Records the ID of this API node, which keeps its values of UUID_SHORT apart from those of other nodes.
+pub fn set_node_id(id: u16) {
+    NODE_ID.store(id, Ordering::Relaxed);
+}
 
 /// This process.
 #[derive(Debug)]
@@ -32,5 +39,9 @@ impl Host for Process {
 
     fn uuid_node(&self) -> u64 {
         *NODE
+    }
+
+    fn node_id(&self) -> u16 {
+        NODE_ID.load(Ordering::Relaxed)
     }
 }

@@ -1,6 +1,7 @@
 //! Gathers the rows of `information_schema`.
 
 use twofold_apinode::sql::{
+    bind::with_local_defaults,
     error::SqlError,
     expression::{Context, Expr},
     information::{Catalog, View, privileges},
@@ -29,6 +30,9 @@ impl Runner {
         let is_wanted = view.name_filter(filter, context);
         let mut catalog = Catalog { databases: Vec::new(), tables: self.permitted_tables() };
         catalog.tables.retain(|(name, _)| is_wanted(name));
+        for (_, schema) in &mut catalog.tables {
+            *schema = with_local_defaults(schema.clone(), self.session.time_zone());
+        }
         if matches!(view, View::Schemata | View::Tables) {
             catalog.databases = self.databases().await?;
         }

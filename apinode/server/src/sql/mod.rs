@@ -12,6 +12,7 @@ mod hidden;
 mod host;
 mod information;
 mod load;
+mod named;
 mod output;
 mod prepared;
 mod rebuild;
@@ -64,6 +65,7 @@ use twofold_proto::{
     figure::{Figure, FigureKind},
 };
 
+pub use self::host::set_node_id;
 pub use crate::auth::Settings;
 use crate::{
     auth::{Authenticator, HasAuthenticator},

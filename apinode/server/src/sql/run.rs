@@ -39,6 +39,7 @@ use super::{
     connections::Presence,
     define,
     hidden::HiddenNames,
+    named::NamedStatements,
     output::Output,
     table_locks::TableLocks,
     transaction::{Open, options, unknown_savepoint},
@@ -76,6 +77,7 @@ pub(crate) struct Runner {
     /// When the running statement last let the thread's other connections run.
     pub(super) yielded: Instant,
     pub(super) user_locks: UserLocks,
+    pub(super) named: NamedStatements,
     pub(super) hidden_names: HiddenNames,
 }
 
@@ -101,6 +103,7 @@ impl Runner {
             time_limit: None,
             yielded: Instant::now(),
             user_locks: UserLocks::default(),
+            named: NamedStatements::default(),
             hidden_names: HiddenNames::default(),
         }
     }
@@ -169,6 +172,7 @@ impl Runner {
         }
         let _ = self.unlock_tables().await;
         self.release_user_locks().await;
+        self.named = NamedStatements::default();
         self.session = self.session.with_defaults();
     }
 

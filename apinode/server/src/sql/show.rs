@@ -3,7 +3,7 @@
 use std::sync::{Arc, atomic::Ordering};
 
 use twofold_apinode::sql::{
-    bind::{Show, TableName, show_create_with_counter},
+    bind::{Show, TableName, show_create_with_counter, with_local_defaults},
     collation,
     error::{SqlError, codes},
     expression::{Context, Level, evaluate::like},
@@ -161,7 +161,11 @@ impl Runner {
     fn schema(&self, name: &TableName) -> Result<Arc<Schema>, SqlError> {
         let tables = self.handle().tables().newest();
         let missing = |_| SqlError::new(codes::NO_SUCH_TABLE, format!("Table '{name}' doesn't exist"));
-        tables.table(&name.catalog()).cloned().map_err(missing)
+        tables
+            .table(&name.catalog())
+            .cloned()
+            .map(|schema| with_local_defaults(schema, self.session.time_zone()))
+            .map_err(missing)
     }
 
     async fn check_database(&self, name: &str) -> Result<(), SqlError> {

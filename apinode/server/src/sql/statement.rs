@@ -10,7 +10,7 @@ use twofold_apinode::{
         charset::Charset,
         error::{SqlError, codes},
         exec::Compiled,
-        parse::{parse, parse_in, rows::take_literals},
+        parse::{named::is_named, parse, parse_in, rows::take_literals},
         value::Datum,
     },
 };
@@ -83,6 +83,12 @@ impl Runner {
         parameters: &[Datum],
         output: &mut Output<'_>,
     ) -> Result<Outcome, Stop> {
+        if let Source::Text(text) = source
+            && parameters.is_empty()
+            && is_named(text)
+        {
+            return Box::pin(self.run_named(text, output)).await;
+        }
         let mut running = Running { began: Instant::now(), presence: self.presence.clone(), end: None };
         match self.open {
             None => self.share.take(1).await.map_err(SqlError::from)?,

@@ -111,6 +111,7 @@ impl Binder<'_> {
             ("json_unquote", [value]) => self.unquoted(bind(value)?, names),
             ("json_value", arguments) => self.json_value(arguments, names),
             ("uuid", []) => self.call(Function::Uuid, vec![position(function)], names),
+            ("uuid_short", []) => self.call(Function::UuidShort, vec![position(function)], names),
             ("random_bytes", [count]) => {
                 self.call(Function::RandomBytes, vec![position(function), bind(count)?], names)
             }
@@ -121,7 +122,9 @@ impl Binder<'_> {
                 }
                 seed => self.call(Function::RandOf, vec![seed], names),
             },
-            ("any_value" | "isnull" | "uuid" | "random_bytes" | "rand" | "pi", _) => Err(wrong_count(&name)),
+            ("any_value" | "isnull" | "uuid" | "uuid_short" | "random_bytes" | "rand" | "pi", _) => {
+                Err(wrong_count(&name))
+            }
             _ => match Function::from_name(&name) {
                 Some(function) if function.takes(plain.len()) => self.call_with(function, &plain, names),
                 Some(_) => Err(wrong_count(&name)),
@@ -160,6 +163,7 @@ impl Binder<'_> {
         arguments: Vec<Expr>,
         names: &Names<'_>,
     ) -> Result<Expr, SqlError> {
+        self.volatile_calls.update(|count| count + usize::from(function.is_volatile()));
         let (mut converted, mut alternatives) = (Vec::new(), Vec::new());
         for (index, argument) in arguments.into_iter().enumerate() {
             match function.argument(index) {
@@ -170,6 +174,9 @@ impl Binder<'_> {
                 Argument::NumberOrText if argument.bound_type().is_number() => converted.push(argument),
                 Argument::Digits if argument.is_hex_literal() => {
                     converted.push(argument.converted(Conversion::HexNumber))
+                }
+                Argument::Digits if matches!(argument.bound_type(), SqlType::Bit(_)) => {
+                    converted.push(Expr::Cast(Box::new(argument), SqlType::UNSIGNED).into_string())
                 }
                 Argument::Text | Argument::Digits => converted.push(argument.into_string()),
                 Argument::Bytes | Argument::NumberOrText => {

@@ -56,28 +56,38 @@ impl Binder<'_> {
                 self.bind_computed(statement)?
             }
             Statement::Insert(insert) => {
-                insert.table.computed =
-                    self.computed_columns(&insert.table, |column| may_default(insert, column))?;
+                let wanted: Vec<bool> = (0..insert.table.columns.len())
+                    .map(|column| {
+                        insert.table.columns[column].computed.is_some() && may_default(insert, column)
+                    })
+                    .collect();
+                self.prepare_write(&mut insert.table, |column| wanted[column])?;
             }
-            Statement::Load(load) => {
-                load.insert.table.computed = self.computed_columns(&load.insert.table, |_| true)?
-            }
+            Statement::Load(load) => self.prepare_write(&mut load.insert.table, |_| true)?,
             Statement::Update(update) => {
-                update.table.computed =
-                    self.computed_columns(&update.table, |column| resets(&update.assignments, column))?;
+                self.prepare_write(&mut update.table, |column| resets(&update.assignments, column))?
             }
             Statement::Modify(modify) => {
                 for target in &modify.targets {
                     if let (Some(assignments), Rows::Table(table)) =
                         (&target.assignments, &mut modify.select.from.sources[target.source].rows)
                     {
-                        table.computed =
-                            self.computed_columns(table, |column| resets(assignments, column))?;
+                        self.prepare_write(table, |column| resets(assignments, column))?;
                     }
                 }
             }
             _ => {}
         }
+        Ok(())
+    }
+
+    fn prepare_write(
+        &self,
+        table: &mut BoundTable,
+        wants_default: impl Fn(usize) -> bool,
+    ) -> Result<(), SqlError> {
+        table.computed = self.computed_columns(table, wants_default)?;
+        table.time_zone = self.session.time_zone().clone();
         Ok(())
     }
 

@@ -36,17 +36,23 @@ impl Binder<'_> {
         let renamed =
             Schema::new(twofold_proto::schema::Table { name: old.name.clone(), ..new.table().clone() });
         let new = renamed.map_or_else(|_| new.clone(), Arc::new);
-        let [old, new] = [old.clone(), new].map(|schema| BoundTable::new(name.clone(), None, schema));
+        let [old, mut new] = [old.clone(), new].map(|schema| BoundTable::new(name.clone(), None, schema));
+        // The definition has been checked. If an expression is missing nevertheless, the first row fails.
+        new.computed = self.computed_columns(&new, |_| true).unwrap_or_default();
         let from = From::of_table(old.clone());
         let mut sources = vec![ColumnSource::Added; new.columns.len()];
         for (to, source) in copied.iter().map(|&(to, source)| (usize::from(to), usize::from(source))) {
             let (before, after) = (&old.schema.columns[source], &new.schema.columns[to]);
             let is_unchanged = old.sql_type(source) == new.sql_type(to)
                 && (before.column_type, before.collation) == (after.column_type, after.collation)
+                && (old.columns[source].format, old.columns[source].is_set)
+                    == (new.columns[to].format, new.columns[to].is_set)
                 && members(&before.declared) == members(&after.declared)
                 && (after.nullable || !before.nullable)
                 && (old.columns[source].auto_increment || !new.columns[to].auto_increment);
-            sources[to] = if is_unchanged {
+            sources[to] = if new.columns[to].is_generated() {
+                ColumnSource::Added
+            } else if is_unchanged {
                 ColumnSource::Unchanged(source)
             } else {
                 let column = Expr::Column(source, old.sql_type(source));

@@ -1,9 +1,11 @@
 //! Tables as they are told: SHOW CREATE TABLE, DESCRIBE.
 
+use std::sync::Arc;
+
 use twofold_proto::{
     annotation::SPREAD,
     collation::Collation,
-    schema::{Column, Index, Table},
+    schema::{Column, ColumnType, Index, Schema, Table},
     value::Value,
 };
 
@@ -15,6 +17,7 @@ use super::{
 use crate::{
     collation,
     parse::text::quoted,
+    time_zone::TimeZone,
     types::{Computed, Declared, SqlType, declared_type},
     value::Datum,
 };
@@ -81,6 +84,22 @@ fn key_definition(table: &Table, name: &str, columns: &[u16]) -> String {
         text += &format!(" COMMENT '{}'", literal(&options.comment));
     }
     text
+}
+
+/// A table as a session in this time zone is shown it: the defaults of TIMESTAMP columns are local times.
+pub fn with_local_defaults(schema: Arc<Schema>, zone: &TimeZone) -> Arc<Schema> {
+    let has_instant =
+        |column: &Column| column.column_type == ColumnType::Timestamp && column.default.is_some();
+    if zone.is_utc() || !schema.columns.iter().any(has_instant) {
+        return schema;
+    }
+    let mut table = schema.table().clone();
+    for column in table.columns.iter_mut().filter(|column| has_instant(column)) {
+        if let Some(Value::Int(at)) = &mut column.default {
+            *at = zone.local(*at);
+        }
+    }
+    Schema::new(table).map_or(schema, Arc::new)
 }
 
 /// The columns that users see, with their positions.

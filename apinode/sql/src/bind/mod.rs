@@ -11,8 +11,8 @@ mod column;
 mod column_def;
 mod command;
 mod comparison;
-mod conversion;
 mod computed;
+mod conversion;
 mod data_type;
 mod define;
 mod delivery;
@@ -79,7 +79,7 @@ pub use self::{
     delivery::Delivery,
     describe::{
         describe, index_rank, show_create, show_create_with_counter, shown_columns, shown_indexes,
-        table_collation, table_comment,
+        table_collation, table_comment, with_local_defaults,
     },
     from::{From, IndexHints, Item, Made, Part, Recursive, Rows, SetOperation, Source, What},
     key::{ROW_ID, auto_increment_column, is_keyless},
@@ -103,6 +103,7 @@ use super::{
     parse::{Parsed, Syntax, syntax_error},
     session::{OWN_DATABASE, Session},
     system::System,
+    time_zone::TimeZone,
     types::{Declared, SqlType},
     value::Datum,
 };
@@ -166,6 +167,8 @@ pub struct BoundTable {
     /// In a table that the statement writes: the expressions of the generated columns and of the defaults that it needs, each
     /// after those that it reads.
     pub computed: Vec<(usize, Expr)>,
+    /// In such a table, the session's time zone, in which errors show TIMESTAMP values.
+    pub time_zone: TimeZone,
 }
 
 impl BoundTable {
@@ -178,6 +181,7 @@ impl BoundTable {
             schema,
             columns,
             computed: Vec::new(),
+            time_zone: TimeZone::default(),
         }
     }
 
@@ -281,6 +285,8 @@ pub struct Binder<'a> {
     pub volatile: Cell<bool>,
     copied: Cell<usize>,
     calls_user_locks: Cell<bool>,
+    /// The number of calls of RAND and other volatile functions so far.
+    volatile_calls: Cell<usize>,
     /// The types of the values that `:=` assigns, by variable.
     variable_types: RefCell<BTreeMap<String, SqlType>>,
     expansion: expansion::Expansion,
@@ -308,6 +314,7 @@ impl<'a> Binder<'a> {
             volatile: Cell::new(false),
             copied: Cell::new(0),
             calls_user_locks: Cell::new(false),
+            volatile_calls: Cell::new(0),
             variable_types: RefCell::default(),
             expansion: expansion::Expansion::default(),
             views: None,

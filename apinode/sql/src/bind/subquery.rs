@@ -45,6 +45,8 @@ pub struct Subquery {
     pub answer: Answer,
     /// By what texts of a set compare.
     pub collation: Collation,
+    /// Whether it must run again for each row of the enclosing query, because it calls a volatile function.
+    pub varies: bool,
 }
 
 /// What is known before a query runs.
@@ -163,13 +165,26 @@ impl Binder<'_> {
         answer: Answer,
         quantified: Option<Quantified>,
     ) -> Result<Expr, SqlError> {
-        self.answer(self.query(query, Some(names))?, names, answer, quantified)
+        let calls = self.volatile_calls.get();
+        let select = self.query(query, Some(names))?;
+        self.answer_of(select, self.volatile_calls.get() > calls, names, answer, quantified)
     }
 
     /// The expression that stands for the answer of a subquery, which was bound with `names` around it.
     pub(super) fn answer(
         &self,
+        select: Select,
+        names: &Names<'_>,
+        answer: Answer,
+        quantified: Option<Quantified>,
+    ) -> Result<Expr, SqlError> {
+        self.answer_of(select, false, names, answer, quantified)
+    }
+
+    fn answer_of(
+        &self,
         mut select: Select,
+        is_volatile: bool,
         names: &Names<'_>,
         answer: Answer,
         mut quantified: Option<Quantified>,
@@ -196,7 +211,8 @@ impl Binder<'_> {
             _ => SqlType::BIGINT,
         };
         let is_fixed = |given: &Given| !matches!(given, Given::Outer(expr) if !expr.is_constant());
-        let fixed = select.given.iter().all(is_fixed);
+        let varies = is_volatile && frame.width.get().is_some_and(|width| width > 0);
+        let fixed = select.given.iter().all(is_fixed) && !varies;
         let mut collation = Collation::Binary;
         if let Some(quantified) = &mut quantified {
             self.match_subquery(&mut quantified.of, &mut select, names);
@@ -205,7 +221,7 @@ impl Binder<'_> {
             collation = together.unwrap_or_default();
             quantified.collation = collation;
         }
-        let subquery = Subquery { select, answer, collation };
+        let subquery = Subquery { select, answer, collation, varies };
         if fixed {
             let place = frame.give(Given::Subquery(Box::new(subquery)));
             return Ok(match quantified {

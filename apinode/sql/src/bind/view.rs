@@ -174,6 +174,7 @@ impl<'a> Binder<'a> {
         let made = binder.copy(|| binder.made(query, &Names::none("from clause")))?;
         self.expansion.adopt(&binder.expansion);
         self.copied.set(binder.copied.get());
+        self.volatile_calls.update(|count| count + binder.volatile_calls.get());
         self.volatile.set(self.volatile.get() || binder.volatile.get());
         Ok(made)
     }

@@ -208,7 +208,7 @@ async fn per_row<'e>(
                         }
                     }
                 };
-                if is_new && memory.more_to_spare(size(&arguments) + value.bytes()) {
+                if is_new && !apply.varies && memory.more_to_spare(size(&arguments) + value.bytes()) {
                     known.insert(&arguments);
                     answers.push(value.clone());
                 }

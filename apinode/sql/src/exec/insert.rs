@@ -305,7 +305,7 @@ impl<'i, 'c> Inserter<'i, 'c> {
                 if failure.error.code == ErrorCode::DuplicateKey {
                     self.note_duplicate(id);
                 }
-                SqlError::from(failure)
+                failed(table, &[], failure.clone())
             });
             let (code, existed, changed) = head(result?)?;
             if code == ResultCode::AlreadyExists {
@@ -387,6 +387,8 @@ impl<'i, 'c> Inserter<'i, 'c> {
                 else {
                     return Ok((id, Effect::Unchanged));
                 };
+                let new_id = self.id_column.and_then(|(column, _)| values[column].as_ref()?.as_integer());
+                let id = new_id.map_or(id, RowId::Explicit);
                 self.env.update_rows(table, vec![RowUpdate { key, values }]).await?;
                 Ok((id, Effect::Updated))
             }

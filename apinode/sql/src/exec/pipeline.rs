@@ -42,6 +42,8 @@ pub(super) struct Pipeline<'e> {
     pub is_filtered: bool,
     pub program: Program,
     pub version: ClusterVersion,
+    /// Whether the session's time zone is UTC, as that of data nodes is.
+    pub is_utc: bool,
     pub key_filters: Vec<KeyFilter>,
     /// The columns of the top node, as expressions of the program's row.
     pub values: Vec<Expr>,
@@ -64,6 +66,26 @@ pub(super) fn is_acceptable(program: &Program, version: ClusterVersion) -> bool 
     }
 }
 
+/// Whether the result of a program depends on the session's time zone, which data nodes do not know.
+fn needs_time_zone(program: &Program) -> bool {
+    let joins = program.joins.iter().flat_map(|join| join.keys.iter().chain(&join.on).chain(&join.filter));
+    let key_filters = program.key_filters.iter().flat_map(|filter| &filter.values);
+    let output: Vec<&Expr> = match &program.output {
+        Output::Rows(values) | Output::Top { values, .. } => values.iter().collect(),
+        Output::Groups(grouping) => {
+            let arguments = grouping.aggregates.iter().filter_map(|aggregate| aggregate.argument.as_ref());
+            grouping.keys.iter().map(|(key, _)| key).chain(arguments).collect()
+        }
+    };
+    program
+        .filter
+        .iter()
+        .chain(key_filters)
+        .chain(joins)
+        .chain(output)
+        .any(crate::plan::local_time::parses_dates)
+}
+
 impl<'e> Pipeline<'e> {
     /// Translates an expression of the top node's columns into one of the program's row.
     pub fn inline(&self, expr: &Expr, context: &Context<'_>) -> Expr {
@@ -74,7 +96,8 @@ impl<'e> Pipeline<'e> {
     pub fn extend(&mut self, change: impl FnOnce(&mut Program)) -> bool {
         let mut program = self.program.clone();
         change(&mut program);
-        let is_accepted = is_acceptable(&program, self.version);
+        let is_accepted =
+            is_acceptable(&program, self.version) && (self.is_utc || !needs_time_zone(&program));
         if is_accepted {
             self.program = program;
         }

@@ -273,9 +273,15 @@ fn query<'e>(plan: &'e Plan, scan: &'e Scan, way: Way, demand: &Demand, env: &mu
         strict,
     };
     let (mut residual, version) = (Vec::new(), env.backend.cluster().version);
+    let is_utc = context.time_zone.is_utc();
     for condition in &scan.conditions {
         match for_workers(condition, context) {
-            folded if is_pushable_at(&folded, version) => program.filter.push(folded),
+            folded
+                if is_pushable_at(&folded, version)
+                    && (is_utc || !crate::plan::local_time::parses_dates(&folded)) =>
+            {
+                program.filter.push(folded)
+            }
             _ => residual.push(condition.clone()),
         }
     }
@@ -315,6 +321,7 @@ fn query<'e>(plan: &'e Plan, scan: &'e Scan, way: Way, demand: &Demand, env: &mu
         is_filtered: residual.is_empty(),
         program,
         version,
+        is_utc,
         key_filters,
         values,
         width,

@@ -305,6 +305,14 @@ pub(super) fn failed(table: &BoundTable, operations: &[Operation], failure: Fail
     let operation = failure.operation.and_then(|index| operations.get(usize::from(index)));
     match (failure.error.code, operation) {
         (ErrorCode::DuplicateKey, Some(operation)) => duplicate(table, operation),
+        (ErrorCode::DuplicateEntry, _)
+            if let Some([name, index, values]) = crate::error::duplicate_parts(&failure.error.text)
+                && name == table.schema.name
+                && let Some(index) = table.schema.index_named(index) =>
+        {
+            let error = rows::duplicate_entry(table, &table.schema.indexes[index], values);
+            SqlError { failure: Some(failure.into()), ..error }
+        }
         (ErrorCode::BadValue, Some(operation)) if operation.kind != OperationKind::Read => {
             out_of_range(table, operation)
         }

@@ -234,11 +234,7 @@ impl Env<'_> {
                 let error = match other {
                     Some((_, place, entry)) if there.is_none() => {
                         let index = &table.schema.indexes[*place];
-                        SqlError::duplicate_values(
-                            &entry_text(&table.schema, index, entry),
-                            &table.name.table,
-                            &index.name,
-                        )
+                        rows::duplicate_entry(table, index, &entry_text(&table.schema, index, entry))
                     }
                     _ => duplicate(table, &put),
                 };

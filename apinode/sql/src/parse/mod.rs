@@ -9,6 +9,7 @@ mod joins;
 mod label;
 mod lexer;
 pub mod load;
+pub mod named;
 mod operand;
 pub mod partition;
 pub mod quoting;
@@ -55,7 +56,7 @@ const JOINS_MAX: usize = 256;
 const PLACEHOLDERS_MAX: usize = u16::MAX as usize;
 
 /// Statements of MySQL's that this version does not have and the parser might not know, by their first words.
-const REFUSED: [&str; 22] = [
+const REFUSED: [&str; 19] = [
     "call",
     "handler",
     "rename",
@@ -68,9 +69,6 @@ const REFUSED: [&str; 22] = [
     "optimize",
     "repair",
     "xa",
-    "prepare",
-    "execute",
-    "deallocate",
     "change",
     "purge",
     "signal",
@@ -176,6 +174,10 @@ pub fn parse_in(text: &str, mode: SqlMode) -> Result<Parsed, SqlError> {
     let about_users = account::is_about_users(&format!("{both} {}", words.next().unwrap_or_default()));
     if let Some(name) = REFUSED.iter().find(|name| !about_users && (**name == first || **name == both)) {
         return Err(SqlError::not_supported(name.to_uppercase()));
+    }
+    if named::is_named(text) {
+        let text = "This command is not supported in the prepared statement protocol yet";
+        return Err(SqlError::new(codes::NOT_PREPARABLE, text));
     }
     let cut = if matches!(&*first, "insert" | "replace") { rows::cut(text) } else { None };
     let (text, rows) = match &cut {

@@ -171,7 +171,10 @@ impl Optimizer<'_> {
                 None
             };
             let read = arguments.iter().flatten().map(|(_, value)| value).chain(&item.on).chain(operand);
-            let needs = read.map(reads).fold(0, |all, more| all | more) & !(1 << position);
+            // A volatile subquery runs once for each row of the inputs before it.
+            let varies = is_dependent && item.kind != JoinKind::Inner && item.plan.is_volatile();
+            let earlier = if varies { (1 << position) - 1 } else { 0 };
+            let needs = read.map(reads).fold(earlier, |all, more| all | more) & !(1 << position);
             let original =
                 (!is_dependent && has_join(&item.plan)).then(|| (item.plan.clone(), pushed.clone()));
             let planned = self.optimize(item.plan, pushed, &want);
@@ -225,11 +228,12 @@ impl Optimizer<'_> {
             plan = match &step.method {
                 Method::First => self.right_input(input, step, &conditions, None),
                 Method::Apply => {
-                    let (subquery, arguments) =
+                    let (mut subquery, arguments) =
                         input.correlated.unwrap_or((input.planned, input.arguments.unwrap_or_default()));
                     Node::Apply(Box::new(Apply {
                         kind: input.kind,
                         input: plan,
+                        varies: subquery.plan.is_volatile(),
                         subquery: subquery.plan,
                         arguments,
                     }))

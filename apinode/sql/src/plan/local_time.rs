@@ -3,9 +3,12 @@
 //! Rows and indexes hold instants in UTC. Wherever a statement reads such a column, its plan has a conversion to the local
 //! time. Conditions are then restated in terms of the column itself, so that indexes and data nodes can use them.
 
-use super::conditions::conjunction;
+use super::conditions::{conjunction, contains};
 use crate::{
-    expression::{Binary, Expr, function::Repeated},
+    expression::{
+        Binary, Conversion, Expr,
+        function::{Argument, Repeated},
+    },
     time_zone::TimeZone,
     types::SqlType,
 };
@@ -18,6 +21,22 @@ pub fn localized(expr: Expr, zone: &TimeZone) -> Expr {
     expr.with_columns(&|index, sql_type| match sql_type {
         SqlType::Timestamp(_) => Expr::Column(index, sql_type).from_utc(zone),
         _ => Expr::Column(index, sql_type),
+    })
+}
+
+/// Whether an expression reads a date from a string that is not constant. Such a string can have an offset, which is converted to
+/// the session's time zone.
+pub fn parses_dates(expr: &Expr) -> bool {
+    let is_string = |operand: &Expr| operand.bound_type().is_string() && !operand.is_constant();
+    contains(expr, &|part| match part {
+        Expr::Convert(_, Conversion::Declare(_)) => false,
+        Expr::Convert(operand, _) | Expr::Cast(operand, _) => {
+            is_string(operand) && part.bound_type().is_date_or_time()
+        }
+        Expr::Call(function, arguments) => arguments.iter().enumerate().any(|(at, argument)| {
+            is_string(argument) && matches!(function.argument(at), Argument::Date | Argument::Time)
+        }),
+        _ => false,
     })
 }
 

@@ -2,6 +2,7 @@
 //!
 //! | Subquery | Becomes |
 //! |---|---|
+//! | one that calls RAND or another volatile function | a plan that runs for each row |
 //! | IN, NOT IN, or a correlated [NOT] EXISTS, as a whole condition | a semi-join or an anti-join |
 //! | any other uncorrelated one | a constant that is computed before the statement |
 //! | IN or NOT IN whose values have not fit in memory | a join that yields a mark, and tests for NULL |
@@ -149,8 +150,8 @@ impl Lowering<'_> {
             Expr::Unary(Unary::Not, inner) => (&**inner, true),
             other => (other, false),
         };
-        let reference =
-            Reference::of(tested, scope).filter(|reference| reference.subquery.answer != Answer::Value);
+        let reference = Reference::of(tested, scope)
+            .filter(|reference| reference.subquery.answer != Answer::Value && !reference.subquery.varies);
         let Some(reference) = reference else { return Ok(vec![self.expr(condition, scope, block)?]) };
         let comparison = self.comparison(&reference, scope, block)?;
         let mut lowered = self.subquery_plan(reference.subquery, scope, block)?;
@@ -316,11 +317,12 @@ impl Lowering<'_> {
         scope: &mut Scope<'_>,
         block: &mut Block,
     ) -> Result<Expr, SqlError> {
-        let bind::Subquery { answer, collation, .. } = *reference.subquery;
+        let bind::Subquery { answer, collation, varies, .. } = *reference.subquery;
         if answer == Answer::Exists {
             lowered.output.clear();
         }
         if answer == Answer::Value
+            && !varies
             && let Some((item, value)) = self.grouped_join(&lowered)?
         {
             block.items.push(item);
@@ -329,7 +331,7 @@ impl Lowering<'_> {
         let value_type = lowered.output.first().map_or(SqlType::Null, |value| self.type_of(value));
         let (mut plan, ids) = self.project(lowered.plan, lowered.output)?;
         let value = ids.first().copied();
-        if plan.free_columns().is_empty() {
+        if !varies && plan.free_columns().is_empty() {
             let tests_membership = comparison.as_ref().is_none_or(Quantified::tests_membership);
             if self.joins_sets
                 && tests_membership
@@ -348,13 +350,14 @@ impl Lowering<'_> {
             _ => self.new_column()?,
         };
         self.columns[result].not_null = false;
+        let join = |plan| if varies { Item::inner(plan) } else { self.value_join(plan) };
         let item = match (value, comparison) {
             (Some(value), Some(comparison)) => Item {
                 kind: JoinKind::Quantified { value, comparison: Box::new(comparison), result },
                 ..Item::inner(plan)
             },
-            (Some(value), None) => Item { kind: JoinKind::Scalar { value }, ..self.value_join(plan) },
-            (None, _) => Item { kind: JoinKind::Mark(result), ..self.value_join(plan) },
+            (Some(value), None) => Item { kind: JoinKind::Scalar { value }, ..join(plan) },
+            (None, _) => Item { kind: JoinKind::Mark(result), ..join(plan) },
         };
         block.items.push(item);
         Ok(Expr::Column(result, sql_type))

@@ -343,6 +343,8 @@ pub enum JoinPushdown {
 /// See [`Node::Apply`].
 #[derive(Clone, Debug)]
 pub struct Apply {
+    /// Whether the subquery can have different answers for the same arguments.
+    pub varies: bool,
     /// How the subquery's rows are combined with the row.
     pub kind: JoinKind,
     /// The input.
@@ -514,6 +516,13 @@ impl Plan {
             expr.each_column(&mut |id| free.extend((!defined.contains(&id)).then_some(id)))
         });
         free
+    }
+
+    /// Whether it calls a volatile function.
+    pub(super) fn is_volatile(&mut self) -> bool {
+        let mut is_volatile = false;
+        self.each_expr(&mut |expr| is_volatile |= expr.is_volatile());
+        is_volatile
     }
 
     pub(super) fn filtered(self, conditions: Vec<Expr>) -> Plan {

@@ -26,6 +26,8 @@ pub trait Host: fmt::Debug {
     fn uuid_time(&self) -> u64;
     /// Random bits that are constant for the process, and distinguish its UUIDs from those of others.
     fn uuid_node(&self) -> u64;
+    /// The ID of this API node.
+    fn node_id(&self) -> u16;
 }
 
 /// The generators of one running statement.
@@ -101,6 +103,12 @@ pub(super) fn random_bytes(call: &Call<'_>) -> Result<Datum, SqlError> {
     }
     let bytes = std::iter::repeat_with(|| host.entropy().to_le_bytes()).flatten();
     Ok(Datum::Binary(bytes.take(count as usize).collect()))
+}
+
+/// The low byte of the API node's ID, followed by the time of a UUID, which fits the other 56 bits until the year 2198.
+pub(super) fn uuid_short(call: &Call<'_>) -> Result<Datum, SqlError> {
+    let host = generators(call)?.host;
+    Ok(Datum::UInt(u64::from(host.node_id()) << 56 | host.uuid_time()))
 }
 
 /// A UUID of version 1 (RFC 9562) with a random node ID.

@@ -483,6 +483,8 @@ functions! {
     RandomBytes = "+ random_bytes" => define(random::random_bytes, &[Any, Count], Type(SqlType::Varbinary(1024))).volatile();
     /// `UUID`.
     Uuid = "+ uuid" => define(random::uuid, &[Any], varchar(36)).volatile();
+    /// `UUID_SHORT`.
+    UuidShort = "+ uuid_short" => define(random::uuid_short, &[Any], UNSIGNED).volatile();
 
     // JSON
 

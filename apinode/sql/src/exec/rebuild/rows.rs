@@ -130,6 +130,11 @@ impl Converter<'_> {
                     Datum::Null if is_id => None,
                     datum => Some(stored(&datum).map_err(invalid_null)?),
                 },
+                // Keys from the counter are larger, so the rows keep their order.
+                ColumnSource::Added if new.columns[column].is_hidden => Some(Value::UInt(self.rows as u64)),
+                ColumnSource::Added if new.computed.iter().any(|(computed, _)| *computed == column) => {
+                    Some(Value::Null)
+                }
                 ColumnSource::Added => {
                     match rows::default(new, column, rows::clock_for(sql_type, self.now, &context.time_zone))
                     {
@@ -141,6 +146,7 @@ impl Converter<'_> {
             };
             let value = match value.filter(|value| !is_id || keeps_zero || value.as_integer() != Some(0)) {
                 Some(value) => value,
+                None if !is_id => return Err(rows::no_default(definition)),
                 None if self.largest_id >= type_max(sql_type) => return Err(exhausted()),
                 None => stored(&Datum::UInt(self.largest_id + 1))?,
             };
@@ -149,6 +155,10 @@ impl Converter<'_> {
                 self.largest_id = self.largest_id.max(id.unwrap_or(0));
             }
             values.push(value);
+        }
+        let mut datums = if new.computed.is_empty() { Vec::new() } else { rows::datums(new, &values) };
+        for computed in new.computed.iter().filter(|(column, _)| sources[*column] == ColumnSource::Added) {
+            values[computed.0] = rows::compute(new, computed, &mut datums, self.rows, context)?;
         }
         Ok(values)
     }
