@@ -440,6 +440,22 @@ mod tests {
     }
 
     #[test]
+    fn partition_by_hash_spreads_consecutive_ids() {
+        let mut table = key_table(&[ColumnType::I32, ColumnType::I8], Some(vec![0])).table().clone();
+        table.columns[0].annotate(crate::annotation::SPREAD, Some(""));
+        let schema = Schema::new(table).unwrap();
+        let partition = |id: i64| {
+            let hash = distribution_hash(&schema, &key(&schema, &[Value::Int(id), Value::Int(7)])).unwrap();
+            assert_eq!(hash_distribution_key(&schema, &[Value::Int(id)]), Ok(hash));
+            hash.partition(crate::limits::PARTITIONS).0
+        };
+        assert_eq!([1, 2].map(partition), [2487, 1390]);
+        // One node group of 2 nodes with 8 workers each takes partitions in turn.
+        let primaries: std::collections::BTreeSet<u16> = (1..=16).map(|id| partition(id) % 16).collect();
+        assert_eq!(primaries.len(), 16);
+    }
+
+    #[test]
     fn bad_values_name_their_column() {
         let schema = key_table(&[ColumnType::U8, TEXT], None);
         let refused = |values: &[Value]| {

@@ -88,13 +88,9 @@ fn what_is_not_supported_is_named() {
         ("SELECT (1, 2) + 1", "row values"),
         ("SELECT b COLLATE utf8mb4_swedish_ci FROM t", "collation utf8mb4_swedish_ci"),
         ("INSERT INTO t VALUES (1) RETURNING a", "RETURNING"),
-        ("UPDATE t SET a = 2", "changing a column of the primary key"),
-        ("CREATE TABLE x (a INT)", "tables without a primary key"),
-        ("CREATE TABLE x (a INT PRIMARY KEY, b INT, KEY (b) USING HASH)", "index options"),
-        ("CREATE TABLE x (a INT PRIMARY KEY, b TEXT, KEY (b(10)))", "keys on column prefixes or expressions"),
+        ("CREATE TABLE x (a INT PRIMARY KEY, b TEXT, KEY ((LEFT(b, 9))))", "keys on expressions"),
+        ("CREATE TABLE x (a TEXT, PRIMARY KEY (a(9)))", "a column prefix in a primary key"),
         ("CREATE TABLE x (a INT PRIMARY KEY, b INT REFERENCES t (a))", "FOREIGN KEY"),
-        ("CREATE TABLE x (a INT PRIMARY KEY, b SET('a'))", "type SET('a')"),
-        ("CREATE TABLE x (a INT PRIMARY KEY, b DECIMAL(39,2))", "DECIMAL of more than 38 digits"),
         ("CREATE TABLE x (a INT PRIMARY KEY) COLLATE=utf8mb4_swedish_ci", "collation utf8mb4_swedish_ci"),
         ("CREATE TABLE x (a INT PRIMARY KEY) MAX_ROWS=3", "MAX_ROWS in a table definition"),
         ("CREATE TABLE x (a INT PRIMARY KEY) COMMENT='twofold=COPIED'", "table COMMENT 'twofold=COPIED'"),
@@ -108,8 +104,6 @@ fn what_is_not_supported_is_named() {
         ("ALTER TABLE u DROP PRIMARY KEY", "ALTER TABLE … DROP PRIMARY KEY"),
         ("ALTER TABLE t COMMENT = 'twofold=FULLY_REPLICATED'", "ALTER TABLE … COMMENT"),
         ("DROP INDEX `PRIMARY` ON u", "DROP PRIMARY KEY"),
-        ("CREATE INDEX i ON t (c DESC)", "descending keys"),
-        ("CREATE INDEX i USING HASH ON t (c)", "index types other than BTREE"),
         ("SET @@persist.sql_mode = ''", "SET PERSIST"),
         ("SHOW PROFILES", "SHOW PROFILES"),
     ];
@@ -424,7 +418,7 @@ fn indexes_are_checked_against_the_table_as_it_becomes() {
                         let names: Vec<&str> = columns.iter().map(|column| column.name.as_str()).collect();
                         format!("{behind}+({})", names.join(","))
                     }
-                    TableChange::CreateIndex(index) => {
+                    TableChange::CreateIndex(index, _) => {
                         let unique = if index.is_unique() { "unique " } else { "" };
                         format!("+{unique}{}{:?}", index.name, index.columns)
                     }
@@ -493,5 +487,58 @@ fn a_plan_holds_only_for_the_types_of_its_placeholders() {
     assert!(types.hold_for(&["1234.56".into(), Datum::UInt(7)]));
     for other in ["0.125".into(), "abc".into(), Datum::Double(0.1), Datum::Null] {
         assert!(!types.hold_for(&[other, Datum::Int(1)]));
+    }
+}
+
+#[test]
+fn a_shown_definition_creates_the_same_table() {
+    let shown = r"CREATE TABLE `x` (
+  `z` int(5) unsigned zerofill DEFAULT '00003',
+  `f` float(7,3) unsigned DEFAULT '1.500',
+  `w` decimal(65,30) DEFAULT NULL,
+  `b` bit(10) DEFAULT b'101',
+  `s` set('a','b') DEFAULT 'a,b',
+  `t` text DEFAULT (concat('it''s \\', `z`)),
+  `v` enum('a') GENERATED ALWAYS AS (left(t, 1)) VIRTUAL,
+  `g` int GENERATED ALWAYS AS (`z` * 2) STORED NOT NULL COMMENT 'x',
+  `id` bigint NOT NULL AUTO_INCREMENT,
+  UNIQUE KEY `t` (`t`(10) DESC,`g`) USING BTREE COMMENT 'a=b',
+  KEY `id` (`id`) USING HASH
+) ENGINE=twofold DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_0900_ai_ci";
+    assert_eq!(show_create("x", &table_of(shown)), shown);
+    let spread =
+        show_create("x", &table_of("CREATE TABLE x (a INT, PRIMARY KEY (a DESC)) PARTITION BY HASH (a)"));
+    assert!(
+        spread.contains("PRIMARY KEY (`a` DESC)") && spread.ends_with("PARTITION BY HASH (`a`)"),
+        "{spread}"
+    );
+}
+
+#[test]
+fn definitions_that_older_nodes_would_misread_need_version_8() {
+    use twofold_proto::{format::ClusterVersion, message::CatalogChange};
+    let mut session = Session::new(1, Identity::root());
+    session.cluster_version = ClusterVersion::V7;
+    let is_refused = |rest: &str| {
+        let parsed = parse(&format!("CREATE TABLE d.x (a INT{rest})")).unwrap();
+        match Binder::new(&|_| None, &session, 0, &parsed).bind() {
+            Ok(Statement::Define(define)) if let Define::CreateTable { table, .. } = &*define => {
+                ClusterVersion::V7.objection(&CatalogChange::CreateTable(table.clone())).is_some()
+            }
+            other => other.unwrap_err().text.contains("requires cluster version 8"),
+        }
+    };
+    assert!(is_refused("") && !is_refused(" PRIMARY KEY, b NVARCHAR(9) DEFAULT ('x'), KEY (b(9))"));
+    for column in [
+        "BIT",
+        "SET('a')",
+        "INT ZEROFILL",
+        "DECIMAL(39)",
+        "SERIAL",
+        "INT AS (a)",
+        "INT DEFAULT (a)",
+        "INT, KEY (b DESC)",
+    ] {
+        assert!(is_refused(&format!(" PRIMARY KEY, b {column}")), "{column}");
     }
 }
