@@ -42,6 +42,34 @@ codes! {
     VIEW_RECURSIVE = 1462, "HY000";
     /// The target of an INSERT is a view that cannot be changed.
     NOT_INSERTABLE = 1471, "HY000";
+    /// A view's query reads a temporary table.
+    VIEW_OF_TEMPORARY = 1352, "HY000";
+    /// A view is renamed into another database.
+    VIEW_MOVED = 1450, "HY000";
+    /// ALTER DATABASE names a database that does not exist.
+    NO_DATABASE_TO_ALTER = 3503, "42Y07";
+    /// ALTER TABLE would leave no column.
+    ALL_COLUMNS_DROPPED = 1090, "42000";
+    /// A column of CREATE TABLE … SELECT has no valid name.
+    WRONG_COLUMN_NAME = 1166, "42000";
+    /// Two character sets for one table.
+    CONFLICTING_DECLARATIONS = 1302, "HY000";
+    /// A temporary table has PARTITION BY.
+    TEMPORARY_PARTITIONED = 1562, "HY000";
+    /// ALGORITHM has an unknown value.
+    UNKNOWN_ALGORITHM = 1800, "HY000";
+    /// LOCK has an unknown value.
+    UNKNOWN_LOCK = 1801, "HY000";
+    /// ALGORITHM does not allow the change.
+    ALGORITHM_REFUSED = 1845, "0A000";
+    /// ALGORITHM or LOCK does not allow the change, for a stated reason.
+    ALGORITHM_REFUSED_BECAUSE = 1846, "0A000";
+    /// A column of PARTITION BY is dropped or renamed.
+    PARTITION_COLUMN_NEEDED = 3855, "HY000";
+    /// A generated column reads a column that is dropped or renamed.
+    NEEDED_BY_GENERATED = 3108, "HY000";
+    /// A default expression reads a column that is dropped or renamed.
+    NEEDED_BY_DEFAULT = 3770, "HY000";
     /// A spill file cannot be created.
     CANNOT_CREATE_FILE = 1004, "HY000";
     /// The spill directory is full, or `spill_limit` is reached.

@@ -87,7 +87,10 @@ impl Identity {
 pub type Scope = (Option<String>, Collation, Arc<Grants>);
 
 /// What a plan holds for, beside the catalog.
-pub type PlanScope = (Scope, TimeZone, SqlMode);
+pub type PlanScope = (Scope, TimeZone, SqlMode, TemporaryNames);
+
+/// The hidden names of a session's temporary tables, by the catalog names that they shadow; `None` if it has none.
+pub type TemporaryNames = Option<Arc<BTreeMap<String, String>>>;
 
 /// The three character sets that SET NAMES sets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -179,6 +182,8 @@ pub struct Session {
     pub cluster: Option<ClusterSettings>,
     /// `innodb_lock_wait_timeout`, if it was set.
     pub lock_wait_timeout: Option<Duration>,
+    /// The session's temporary tables.
+    pub temporary_tables: TemporaryNames,
     /// Whether `repeatable_read` is `snapshot`. The first statement takes it from the cluster.
     snapshot_repeatable_read: Option<bool>,
     /// `time_zone`, whose text is in `variables`.
@@ -217,6 +222,7 @@ impl Session {
             node_variables: Arc::default(),
             cluster: None,
             lock_wait_timeout: None,
+            temporary_tables: None,
             snapshot_repeatable_read: None,
             time_zone: TimeZone::default(),
             variables: BTreeMap::new(),
@@ -352,7 +358,7 @@ impl Session {
 
     /// The sessions that can share plans with this one have the same.
     pub fn plan_scope(&self) -> PlanScope {
-        (self.scope(), self.time_zone.clone(), self.sql_mode)
+        (self.scope(), self.time_zone.clone(), self.sql_mode, self.temporary_tables.clone())
     }
 
     /// The zone of NOW() and of the TIMESTAMP values that the client sends and receives.

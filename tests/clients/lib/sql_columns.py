@@ -53,7 +53,8 @@ def test_a_column_comes_while_others_write():
     with Others(counters.alone, counters.alone, counters.together, counters.insert) as others:
         others.wait_for(100)
         start = time.monotonic()
-        run(c, "ALTER TABLE t ADD COLUMN n INT NOT NULL DEFAULT 7, ADD KEY (n)")
+        run(c, "ALTER TABLE t ADD COLUMN n INT NOT NULL DEFAULT 7")
+        run(c, "ALTER TABLE t ADD KEY (n)")
         took = time.monotonic() - start
         counters.is_there = True
         for number_of in range(5):
@@ -127,9 +128,10 @@ def test_a_transaction_goes_on_with_the_new_column():
 
 def test_what_cannot_be_added_says_so():
     c = fresh("id INT PRIMARY KEY, a INT")
+    run(c, "INSERT INTO t VALUES (1, 1), (2, 2)")
     for expected, column in [
         (1060, "A INT"), (1068, "x INT PRIMARY KEY"), (1075, "x INT AUTO_INCREMENT"), (1292, "x DATE NOT NULL"),
-        (1235, "x INT FIRST"), (1235, "x INT AFTER id"), (1054, "x INT AFTER nothing"), (1235, "x INT UNIQUE"),
+        (1054, "x INT AFTER nothing"), (1062, "x INT NOT NULL UNIQUE"),
     ]:
         assert number(lambda: run(c, f"ALTER TABLE t ADD COLUMN {column}")) == expected, column
     assert len(run(c, "DESCRIBE t")) == 2

@@ -102,7 +102,6 @@ def test_alter_table_changes_indexes():
     assert number(lambda: run(c, "DROP INDEX old ON t")) == 1091
     assert number(lambda: run(c, "CREATE INDEX n ON t (nothing)")) == 1072
     assert number(lambda: run(c, "CREATE INDEX n ON nothing (a)")) == 1146
-    assert number(lambda: run(c, "ALTER TABLE t DROP PRIMARY KEY")) == 1235
 
 
 def test_statements_do_not_notice_that_indexes_come_and_go():

@@ -12,15 +12,15 @@ use twofold_apinode::{
     request::{Answer, Durability, Operations, Options, Request},
     sql::{
         bind::{
-            BoundTable, Define, TableName, check_members,
-            index::{TableChange, cannot_drop, duplicate_name},
-            inherit_collation, settle_default_collation,
+            BoundTable, Define, TableName, check_members, inherit_collation, settle_default_collation,
+            table_exists,
         },
         collation,
         error::{SqlError, codes},
         expression::{Context, Level},
         information::DATABASE as INFORMATION,
         plan::rows,
+        wire::result::Done,
     },
 };
 use twofold_client::{handle::Handle, scan};
@@ -29,11 +29,10 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     format::ClusterVersion,
     key::encode_key,
-    key_part::KeyPart,
     message::{CatalogChange, WhenLocked},
     operation::{Columns, Operation, OperationKind, ResultCode, ResultRef},
     row::encode_row,
-    schema::{Column, ColumnType, Index, Schema, Table},
+    schema::{Column, ColumnType, Schema, Table},
     value::ValueRef,
     wire::Reader,
 };
@@ -41,8 +40,7 @@ use twofold_proto::{
 use crate::auth::SYSTEM_DATABASE;
 
 use super::{
-    Stop,
-    counters::id_max,
+    Outcome, Output, Stop,
     run::{Runner, is_own},
 };
 
@@ -117,15 +115,6 @@ pub(super) async fn changed(handle: &Handle, change: CatalogChange) -> Result<()
     }
 }
 
-/// Why an index is not made or dropped, in MySQL's words.
-fn of_index(error: Error, name: &str) -> SqlError {
-    match error.code {
-        ErrorCode::IndexExists => duplicate_name(name),
-        ErrorCode::NoSuchIndex => cannot_drop(name),
-        _ => error.into(),
-    }
-}
-
 /// An operation on the row of a database, and the collation that it has; a new one has this one.
 async fn on_database(
     handle: &Handle,
@@ -139,7 +128,7 @@ async fn on_database(
     let mut key = Vec::new();
     encode_key(&schema, &values[..1], &mut key).map_err(refused)?;
     let mut operation = Operation::new(kind, &schema, key).map_err(Error::from)?;
-    if kind == OperationKind::Insert {
+    if matches!(kind, OperationKind::Insert | OperationKind::Write) {
         operation.row = Some(encode_row(&schema, &values).map_err(refused)?.1);
     }
     if kind == OperationKind::Read {
@@ -190,7 +179,50 @@ pub(super) async fn database_exists(handle: &Handle, name: &str) -> Result<bool,
     Ok(on_database(handle, name, OperationKind::Read, collation::DEFAULT).await?.0 == ResultCode::Ok)
 }
 
+/// Fails with 1049 unless the database exists.
+pub(super) async fn check_database(handle: &Handle, name: &str) -> Result<(), SqlError> {
+    match database_exists(handle, name).await? {
+        true => Ok(()),
+        false => Err(SqlError::new(codes::UNKNOWN_DATABASE, format!("Unknown database '{name}'"))),
+    }
+}
+
+/// Reports the tables that DROP TABLE did not find, as a note under IF EXISTS.
+fn check_missing(missing: Vec<&TableName>, if_exists: bool, context: &Context<'_>) -> Result<(), SqlError> {
+    let list = missing.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+    let error = SqlError::new(codes::NO_TABLE_TO_DROP, format!("Unknown table '{list}'"));
+    match missing.is_empty() {
+        true => {}
+        false if if_exists => context.warnings.borrow_mut().push(Level::Note, error),
+        false => return Err(error),
+    }
+    Ok(())
+}
+
 impl Runner {
+    /// Runs a schema change as a statement.
+    pub(super) async fn run_define(
+        &mut self,
+        define: &Define,
+        context: &Context<'_>,
+        output: &mut Output<'_>,
+    ) -> Result<Outcome, Stop> {
+        match define {
+            Define::Optimize(tables) => self.optimize(tables, context, output).await.map(|()| Outcome::Rows),
+            Define::CreateHidden(creation) => {
+                self.create_via_hidden(creation, context, output).await.map(Outcome::Done)
+            }
+            _ => {
+                let mut done = Done { affected: self.define(define, context).await?, ..Done::default() };
+                if matches!(define, Define::Alter(_) | Define::AlterTable { .. }) {
+                    let warnings = context.warnings.borrow().count;
+                    done.info = format!("Records: {}  Duplicates: 0  Warnings: {warnings}", done.affected);
+                }
+                Ok(Outcome::Done(done))
+            }
+        }
+    }
+
     /// The names of all databases that may be used, ascending, and by what text of their tables compares where nothing is said.
     pub(super) async fn databases(&mut self) -> Result<Vec<(String, Collation)>, SqlError> {
         let mut names = databases_of_tables(self.handle());
@@ -270,10 +302,7 @@ impl Runner {
             }
             Define::CreateTable { table, if_not_exists, inherits, counts_from } => {
                 let name = TableName::from_catalog(&table.name);
-                if !database_exists(&handle, &name.database).await? {
-                    let text = format!("Unknown database '{}'", name.database);
-                    return Err(SqlError::new(codes::UNKNOWN_DATABASE, text).into());
-                }
+                check_database(&handle, &name.database).await?;
                 let mut new = table.clone();
                 let of_database = self.inherit(&name.database, &mut new.columns, inherits).await?;
                 settle_default_collation(&mut new, of_database);
@@ -299,8 +328,7 @@ impl Runner {
                         Ok(0)
                     }
                     Err(error) if error.code == ErrorCode::TableExists => {
-                        let text = format!("Table '{}' already exists", name.table);
-                        let error = SqlError::new(codes::TABLE_EXISTS, text);
+                        let error = table_exists(&name);
                         if !if_not_exists {
                             return Err(error.into());
                         }
@@ -312,16 +340,14 @@ impl Runner {
             }
             Define::DropTables { names, if_exists } => {
                 let tables = handle.tables().newest();
-                let missing: Vec<&TableName> =
-                    names.iter().filter(|name| tables.table(&name.catalog()).is_err()).collect();
-                let list = missing.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
-                let error = SqlError::new(codes::NO_TABLE_TO_DROP, format!("Unknown table '{list}'"));
-                match missing.is_empty() {
-                    true => {}
-                    false if *if_exists => note(error),
-                    false => return Err(error.into()),
-                }
+                let is_missing = |name: &&TableName| tables.table(&self.stored_name(name).catalog()).is_err();
+                let missing: Vec<&TableName> = names.iter().filter(is_missing).collect();
+                check_missing(missing.clone(), *if_exists, context)?;
                 for name in names.iter().filter(|name| !missing.contains(name)) {
+                    if self.stored_name(name) != *name {
+                        self.drop_temporary(name);
+                        continue;
+                    }
                     match drop_table(&handle, name.catalog()).await {
                         // Another one was faster.
                         Err(error) if error.code == ErrorCode::NoSuchTable => {}
@@ -330,37 +356,32 @@ impl Runner {
                 }
                 Ok(0)
             }
-            Define::AlterTable { name, changes } => {
-                // Others may have been faster: then indexes that were asked for name the wrong columns.
-                let mut moved = false;
-                for change in changes {
-                    match change {
-                        TableChange::AddColumns { behind, columns, inherits } => {
-                            let mut columns = columns.clone();
-                            self.inherit(&name.database, &mut columns, inherits).await?;
-                            moved |= self.add_columns(name, columns).await? != *behind;
-                        }
-                        TableChange::CreateIndex(index, _) if moved => {
-                            let text = format!(
-                                "Columns were added to '{name}' concurrently: index '{}' was not created",
-                                index.name
-                            );
-                            return Err(SqlError::new(codes::TABLE_CHANGED, text).into());
-                        }
-                        TableChange::CreateIndex(index, parts) => {
-                            self.create_index(name, index, parts).await?
-                        }
-                        TableChange::DropIndex(index) => self.drop_index(name, index).await?,
-                        TableChange::AutoIncrement(next) => self.reset_counter(name, *next).await?,
-                        TableChange::Keep => note(SqlError::new(
-                            codes::NO_SUCH_OPTION,
-                            format!("Table storage engine for '{}' doesn't have this option", name.table),
-                        )),
-                    }
-                }
+            Define::DropTemporary { names, if_exists } => {
+                let missing = names.iter().filter(|name| self.stored_name(name) == **name);
+                check_missing(missing.collect(), *if_exists, context)?;
+                names.iter().for_each(|name| self.drop_temporary(name));
                 Ok(0)
             }
-            Define::Truncate(name) => self.truncate(name).await,
+            Define::AlterDatabase { name, collation } => {
+                if !database_exists(&handle, name).await? {
+                    let text = format!("Database '{name}' doesn't exist");
+                    return Err(SqlError::new(codes::NO_DATABASE_TO_ALTER, text).into());
+                }
+                if let Some(collation) = *collation {
+                    on_database(&handle, name, OperationKind::Write, collation).await?;
+                    if self.session.database.as_ref() == Some(name) {
+                        self.session.database_collation = collation;
+                    }
+                }
+                Ok(1)
+            }
+            Define::Alter(alteration) => self.alter(alteration, context).await,
+            Define::AlterTable { name, changes } => {
+                Ok(self.alter_in_steps(&self.stored_name(name), changes, context).await.map(|()| 0)?)
+            }
+            Define::Rename { tables, views } => Ok(self.rename(tables, views).await.map(|()| 0)?),
+            Define::CreateHidden(_) | Define::Optimize(_) => unreachable!("`run_define` handles it"),
+            Define::Truncate(name) => self.truncate(&self.stored_name(name)).await,
             Define::CreateView { view, replace } => Ok(self.create_view(view, *replace).await.map(|()| 0)?),
             Define::DropViews { names, if_exists } => {
                 Ok(self.drop_views(names, *if_exists, context).await.map(|()| 0)?)
@@ -369,7 +390,7 @@ impl Runner {
     }
 
     /// Has these of a table's new columns compare as the texts of its database do, and returns the database's collation.
-    async fn inherit(
+    pub(super) async fn inherit(
         &self,
         database: &str,
         columns: &mut [Column],
@@ -381,47 +402,6 @@ impl Runner {
         Ok(collation)
     }
 
-    /// Gives a table columns, and waits until they can be used; the place of the first.
-    async fn add_columns(&mut self, name: &TableName, columns: Vec<Column>) -> Result<usize, SqlError> {
-        let (handle, first) = (self.handle().clone(), columns[0].name.clone());
-        let before = handle.tables().newest().table(&name.catalog())?.clone();
-        changed(&handle, CatalogChange::AddColumns { table: name.catalog(), columns }).await?;
-        let after = self.patiently(handle.tables().wait_for_column(&before, &first)).await??;
-        Ok(after.column_index(&first).expect("it was waited for").into())
-    }
-
-    /// Gives a table an index, and waits until it is built.
-    async fn create_index(
-        &mut self,
-        name: &TableName,
-        index: &Index,
-        parts: &[KeyPart],
-    ) -> Result<(), SqlError> {
-        let handle = self.handle().clone();
-        let before = handle.tables().newest().table(&name.catalog())?.clone();
-        let change = match parts.iter().all(|part| *part == KeyPart::default()) {
-            true => CatalogChange::CreateIndex { table: name.catalog(), index: index.clone() },
-            false => CatalogChange::CreateIndexWith {
-                table: name.catalog(),
-                index: index.clone(),
-                parts: parts.to_vec(),
-            },
-        };
-        changed(&handle, change).await.map_err(|error| of_index(error, &index.name))?;
-        self.patiently(handle.tables().wait_for_index(&before, &index.name)).await??;
-        Ok(())
-    }
-
-    /// Drops an index, and waits until nobody is refused a value by it.
-    async fn drop_index(&mut self, name: &TableName, index: &str) -> Result<(), SqlError> {
-        let handle = self.handle().clone();
-        let before = handle.tables().newest().table(&name.catalog())?.clone();
-        let change = CatalogChange::DropIndex { table: name.catalog(), index: index.to_owned() };
-        changed(&handle, change).await.map_err(|error| of_index(error, index))?;
-        self.patiently(handle.tables().wait_for_drop(&before)).await??;
-        Ok(())
-    }
-
     /// Waits for something that others do. Meanwhile the statement can be killed.
     pub(super) async fn patiently<T>(&mut self, what: impl Future<Output = T>) -> Result<T, SqlError> {
         let mut what = pin!(what);
@@ -431,15 +411,6 @@ impl Runner {
                 Err(_) => self.breathe().await?,
             }
         }
-    }
-
-    /// Sets a table's AUTO_INCREMENT counter, if it has one.
-    async fn reset_counter(&self, name: &TableName, next: u64) -> Result<(), SqlError> {
-        let schema = self.handle().tables().newest().table(&name.catalog())?.clone();
-        if id_max(&schema).is_some() {
-            self.thread.server.counters.reset(self.handle(), &schema, next).await?;
-        }
-        Ok(())
     }
 
     /// Replaces a table by an empty one. Its AUTO_INCREMENT counter starts again, because counters belong to table IDs.

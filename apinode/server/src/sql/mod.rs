@@ -1,5 +1,6 @@
 //! SQL: the requests that statements make of the cluster, and the sockets of the MySQL protocol. gRPC's `Query` runs statements, too.
 
+mod alter;
 mod backend;
 mod connection;
 mod connections;
@@ -7,7 +8,6 @@ mod counters;
 mod cursor;
 mod define;
 mod delivery;
-#[expect(dead_code, reason = "its users follow")]
 mod hidden;
 mod host;
 mod information;
@@ -26,6 +26,7 @@ mod statement;
 mod statistics;
 mod system;
 mod table_locks;
+mod temporary;
 mod time_limit;
 mod tls;
 mod transaction;

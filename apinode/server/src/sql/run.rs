@@ -11,7 +11,7 @@ use twofold_apinode::{
     request::{self, CatalogVersion, Durability, End, Options},
     sql::{
         account::AccountStatement,
-        bind::{Define, Delivery, Given, PlaceholderTypes, Select, Setting, Statement, Transaction},
+        bind::{Delivery, Given, PlaceholderTypes, Select, Setting, Statement, Transaction},
         budget::Kept,
         error::{SqlError, codes},
         exec::{Compiled, Entered, Written},
@@ -42,6 +42,7 @@ use super::{
     named::NamedStatements,
     output::Output,
     table_locks::TableLocks,
+    temporary::TemporaryTables,
     transaction::{Open, options, unknown_savepoint},
     user_locks::UserLocks,
 };
@@ -79,6 +80,7 @@ pub(crate) struct Runner {
     pub(super) user_locks: UserLocks,
     pub(super) named: NamedStatements,
     pub(super) hidden_names: HiddenNames,
+    pub(super) temporary: TemporaryTables,
 }
 
 impl Runner {
@@ -105,6 +107,7 @@ impl Runner {
             user_locks: UserLocks::default(),
             named: NamedStatements::default(),
             hidden_names: HiddenNames::default(),
+            temporary: TemporaryTables::default(),
         }
     }
 
@@ -173,6 +176,7 @@ impl Runner {
         let _ = self.unlock_tables().await;
         self.release_user_locks().await;
         self.named = NamedStatements::default();
+        self.temporary = TemporaryTables::default();
         self.session = self.session.with_defaults();
     }
 
@@ -245,6 +249,7 @@ impl Runner {
         if let Some(entered) = entered {
             result = self.leave(entered, result).await;
         }
+        self.settle_temporary(&mut result);
         if result.is_ok() && uses_tables(statement) {
             // It was, or began, the transaction that SET TRANSACTION described.
             (self.session.next_isolation, self.session.next_read_only) = (None, None);
@@ -308,15 +313,12 @@ impl Runner {
             Statement::Define(define) => {
                 self.check_writable()?;
                 self.check_table_locks(statement)?;
-                self.commit().await?;
-                let defined = self.define(define, context).await;
-                Box::pin(self.relock_tables()).await?;
-                let mut done = Done { affected: defined?, ..Done::default() };
-                if matches!(**define, Define::AlterTable { .. }) {
-                    done.info =
-                        format!("Records: 0  Duplicates: 0  Warnings: {}", context.warnings.borrow().count);
+                if define.commits() {
+                    self.commit().await?;
                 }
-                Ok(Outcome::Done(done))
+                let defined = Box::pin(self.run_define(define, context, output)).await;
+                Box::pin(self.relock_tables()).await?;
+                defined
             }
             Statement::Transaction(transaction) => {
                 self.transaction(transaction, context).await?;
@@ -353,15 +355,9 @@ impl Runner {
     pub async fn use_database(&mut self, name: &str) -> Result<(), SqlError> {
         self.learn_grants().await?;
         self.session.permit(name)?;
-        match define::database_exists(self.handle(), name).await? {
-            true => {
-                self.session.database_collation = define::database_collation(self.handle(), name).await?;
-                self.session.database = Some(name.to_owned());
-            }
-            false => {
-                return Err(SqlError::new(codes::UNKNOWN_DATABASE, format!("Unknown database '{name}'")));
-            }
-        }
+        define::check_database(self.handle(), name).await?;
+        self.session.database_collation = define::database_collation(self.handle(), name).await?;
+        self.session.database = Some(name.to_owned());
         Ok(())
     }
 

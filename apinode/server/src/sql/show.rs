@@ -18,7 +18,7 @@ use twofold_proto::{collation::Collation, schema::Schema};
 
 use super::{
     Stop,
-    define::{database_collation, database_exists},
+    define::{check_database, database_collation},
     output::Output,
     run::Runner,
 };
@@ -122,13 +122,15 @@ impl Runner {
             Show::CreateTable(name) => {
                 let schema = self.schema(name)?;
                 let counters = self.thread.server.counters.next_ids(self.handle(), [&*schema]).await?;
-                vec![definition(
-                    &name.table,
-                    show_create_with_counter(&name.table, &schema, counters.get(&schema.id).copied()),
-                )]
+                let mut text =
+                    show_create_with_counter(&name.table, &schema, counters.get(&schema.id).copied());
+                if self.stored_name(name) != *name {
+                    text.insert_str("CREATE".len(), " TEMPORARY");
+                }
+                vec![definition(&name.table, text)]
             }
             Show::CreateDatabase(name) | Show::CreateDatabaseIfMissing(name) => {
-                self.check_database(name).await?;
+                check_database(self.handle(), name).await?;
                 let collation = database_collation(self.handle(), name).await?;
                 let (charset, collation) = (collation::charset(collation).name, collation::name(collation));
                 let condition =
@@ -140,9 +142,9 @@ impl Runner {
                 vec![definition(name, text)]
             }
             Show::Index(name) => match self.handle().tables().newest().view(&name.catalog()) {
-                Some(_) => Vec::new(),
-                None if name.database.eq_ignore_ascii_case(information::DATABASE) => Vec::new(),
-                None => index_rows(name, &*self.schema(name)?),
+                Some(_) if self.stored_name(name) == *name => Vec::new(),
+                _ if name.database.eq_ignore_ascii_case(information::DATABASE) => Vec::new(),
+                _ => index_rows(name, &*self.schema(name)?),
             },
             Show::Variables(pattern) => named_values(self.session.shown_variables(), pattern),
             Show::GlobalVariables(pattern) => {
@@ -162,17 +164,10 @@ impl Runner {
         let tables = self.handle().tables().newest();
         let missing = |_| SqlError::new(codes::NO_SUCH_TABLE, format!("Table '{name}' doesn't exist"));
         tables
-            .table(&name.catalog())
+            .table(&self.stored_name(name).catalog())
             .cloned()
             .map(|schema| with_local_defaults(schema, self.session.time_zone()))
             .map_err(missing)
-    }
-
-    async fn check_database(&self, name: &str) -> Result<(), SqlError> {
-        match database_exists(self.handle(), name).await? {
-            true => Ok(()),
-            false => Err(SqlError::new(codes::UNKNOWN_DATABASE, format!("Unknown database '{name}'"))),
-        }
     }
 
     async fn table_rows(
@@ -181,7 +176,7 @@ impl Runner {
         pattern: &Option<String>,
         full: bool,
     ) -> Result<Rows, SqlError> {
-        self.check_database(database).await?;
+        check_database(self.handle(), database).await?;
         let tables = self.handle().tables().newest();
         let views = tables.views().map(|view| (&*view.name, "VIEW"));
         let all = tables.names().map(|name| (name, "BASE TABLE")).chain(views);

@@ -18,6 +18,7 @@ use twofold_proto::error::counted;
 
 use super::{
     Plan, Stop,
+    alter::was_overtaken,
     connections::Presence,
     output::Output,
     prepared::Prepared,
@@ -238,8 +239,9 @@ impl Runner {
         let Err(Stop::Failed(error)) = result else { return false };
         let has_changed = [codes::TABLE_CHANGED, codes::NO_SUCH_TABLE].contains(&error.code);
         let is_over = attempt.in_transaction && self.open.is_none();
+        let is_overtaken = matches!(statement, Statement::Define(_)) && was_overtaken(error);
         attempt.left -= 1;
-        if attempt.left == 0 || !uses_rows(statement) || !has_changed || is_over {
+        if attempt.left == 0 || !(uses_rows(statement) && has_changed && !is_over || is_overtaken) {
             return false;
         }
         let Some(&wait) = CATALOG_WAITS.get(attempt.waits) else { return false };

@@ -100,6 +100,7 @@ fn changed_tables(statement: &Statement) -> Vec<&TableName> {
         }
         Statement::Define(define) => match &**define {
             Define::Truncate(name) => vec![name],
+            Define::Alter(alteration) => vec![&alteration.name],
             _ => Vec::new(),
         },
         _ => Vec::new(),
@@ -123,7 +124,8 @@ impl Runner {
     pub(super) async fn lock_tables(&mut self, wanted: &[TableLock]) -> Result<(), SqlError> {
         let catalog = self.handle().tables().newest();
         let mut tables: BTreeMap<TableId, (&Arc<Schema>, TableLock)> = BTreeMap::new();
-        for lock in wanted {
+        // No other session can use a temporary table.
+        for lock in wanted.iter().filter(|lock| self.stored_name(&lock.name) == lock.name) {
             let schema = catalog.table(&lock.name.catalog())?;
             tables.entry(schema.id).or_insert_with(|| (schema, lock.clone())).1.is_write |= lock.is_write;
         }
@@ -231,6 +233,12 @@ impl Runner {
     /// After the session's own schema change. Dropping a locked table ends the holder, so the remaining tables are locked again.
     pub(super) async fn relock_tables(&mut self) -> Result<(), SqlError> {
         let Some(mut locks) = self.table_locks.take() else { return Ok(()) };
+        // A renamed table stays locked.
+        for (id, lock) in &mut locks.tables {
+            if let Some(schema) = self.handle().tables().newest().with_id(*id) {
+                lock.name = TableName::from_catalog(&schema.name);
+            }
+        }
         if self.are_current(&mut locks) {
             self.table_locks = Some(locks);
             return Ok(());

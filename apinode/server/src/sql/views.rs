@@ -19,7 +19,7 @@ use twofold_proto::{error::ErrorCode, message::CatalogChange, sql_view::SqlView}
 
 use super::{
     Runner,
-    define::{changed, database_exists},
+    define::{changed, check_database},
 };
 use crate::auth::users::read_users;
 
@@ -72,12 +72,7 @@ impl Runner {
     /// CREATE VIEW and ALTER VIEW.
     pub(super) async fn create_view(&self, view: &SqlView, replace: bool) -> Result<(), SqlError> {
         let name = TableName::from_catalog(&view.name);
-        if !database_exists(self.handle(), &name.database).await? {
-            return Err(SqlError::new(
-                codes::UNKNOWN_DATABASE,
-                format!("Unknown database '{}'", name.database),
-            ));
-        }
+        check_database(self.handle(), &name.database).await?;
         let exists = || match replace {
             true => wrong_object(&name, "VIEW"),
             false => SqlError::new(codes::TABLE_EXISTS, format!("Table '{}' already exists", name.table)),

@@ -1,85 +1,49 @@
-//! Columns that come to a table that is there.
+//! The values that existing rows have in the columns that ALTER TABLE adds.
 
-use sqlparser::ast::{self, MySQLColumnPosition};
 use twofold_proto::{
-    collation::Collation,
     schema::{Column, Table},
+    value::Value,
 };
 
-use super::{
-    Binder,
-    column_def::Columns,
-    define::find_column,
-    key::{Key, auto_increment_error},
-    refuse,
-};
+use super::{Binder, alter_columns::is_derived};
 use crate::{
-    error::{SqlError, codes},
-    expression::{Context, store::store},
+    budget::Kept,
+    error::SqlError,
+    expression::store::store,
     plan::rows::{clock_for, current_time},
+    sql_mode::SqlMode,
     types::{Declared, SqlType, members},
     value::Datum,
 };
 
 impl Binder<'_> {
-    /// A column that this table does not have yet, and whether it compares as the texts of its database do: where neither its
-    /// definition nor `collation`, that of the table, says by what.
-    pub(super) fn new_column(
-        &self,
-        table: &Table,
-        collation: Option<Collation>,
-        definition: &ast::ColumnDef,
-        position: Option<&MySQLColumnPosition>,
-    ) -> Result<(Column, bool), SqlError> {
-        check_position(table, position)?;
-        let mut columns = Columns {
-            list: table.columns.clone(),
-            // There is a primary key, and no second.
-            key: Some(Key::default()),
-            collation,
-            ..Columns::default()
-        };
-        self.define_column(definition, &mut columns)?;
-        refuse([(!columns.indexes.is_empty(), "ADD COLUMN … UNIQUE: add the column, then ADD UNIQUE")])?;
-        let mut column = columns.list.pop().expect("it was just defined");
-        column.since = table.version;
-        let declared = Declared::of_column(&column);
-        if declared.auto_increment {
-            return Err(auto_increment_error());
-        }
-        refuse([(declared.computed.is_some(), "ADD COLUMN with an expression")])?;
-        if declared.default_now {
-            self.volatile.set(true);
-            column.initial = Some(current_time(
-                clock_for(declared.sql_type, self.now, self.session.time_zone()),
-                declared.sql_type,
-            ));
-        } else if column.default.is_none() && !column.nullable {
-            let implied = implied(&column, declared.sql_type);
-            let implied = Some(store(&implied, &column, declared.sql_type, 1, &Context::default())?);
-            match declared.sql_type {
-                // In new rows, too.
-                SqlType::Enum(_) if !declared.is_set => column.default = implied,
-                _ => column.initial = implied,
+    /// Sets [`Column::initial`] for the columns without an origin that need it. Returns the error for a table with rows, if some
+    /// column has no valid value.
+    pub(super) fn set_initial_values(&self, table: &mut Table, origins: &[Option<u16>]) -> Option<SqlError> {
+        let mut failure = None;
+        for (column, _) in table.columns.iter_mut().zip(origins).filter(|(_, origin)| origin.is_none()) {
+            let Declared { sql_type, default_now, .. } = Declared::of_column(column);
+            if default_now {
+                let now = clock_for(sql_type, self.now, self.session.time_zone());
+                column.initial = Some(current_time(now, sql_type));
+            } else if column.default.is_none() && !column.nullable && !is_derived(column) {
+                match self.implied_value(column) {
+                    Ok(value) => column.initial = Some(value),
+                    Err(error) => failure = failure.or(Some(error)),
+                }
             }
         }
-        Ok((column, !columns.inherits.is_empty()))
+        failure
     }
-}
 
-/// Columns are kept, and shown, in the order in which they have come.
-fn check_position(table: &Table, position: Option<&MySQLColumnPosition>) -> Result<(), SqlError> {
-    match position {
-        None => Ok(()),
-        Some(MySQLColumnPosition::First) => Err(SqlError::not_supported("ADD COLUMN … FIRST")),
-        Some(MySQLColumnPosition::After(name)) => match find_column(&table.columns, &name.value) {
-            Some(place) if place + 1 == table.columns.len() => Ok(()),
-            Some(_) => Err(SqlError::not_supported("ADD COLUMN … AFTER any but the last column")),
-            None => {
-                let text = format!("Unknown column '{}' in '{}'", name.value, table.name);
-                Err(SqlError::new(codes::UNKNOWN_COLUMN, text))
-            }
-        },
+    /// The implicit default of a NOT NULL column. That of a date is invalid in the default SQL mode.
+    pub(super) fn implied_value(&self, column: &Column) -> Result<Value, SqlError> {
+        let (sql_type, mut context) =
+            (SqlType::of_column(column), self.session.context(&[], Kept::default()));
+        if !context.sql_mode.has(SqlMode::STRICT) {
+            context.sql_mode = context.sql_mode.without(SqlMode::NO_ZERO_DATE);
+        }
+        store(&implied(column, sql_type), column, sql_type, 1, &context)
     }
 }
 

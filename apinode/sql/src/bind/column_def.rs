@@ -48,6 +48,18 @@ pub(super) struct Columns {
 }
 
 impl Columns {
+    /// Appends a column that needs no binding.
+    pub fn adopt(&mut self, column: Column) -> Result<(), SqlError> {
+        self.check_unused(&column.name).map(|()| self.list.push(column))
+    }
+
+    fn check_unused(&self, name: &str) -> Result<(), SqlError> {
+        match find_column(&self.list, name) {
+            Some(_) => Err(SqlError::new(codes::DUPLICATE_COLUMN, format!("Duplicate column name '{name}'"))),
+            None => Ok(()),
+        }
+    }
+
     /// Records the primary key.
     pub fn set_key(&mut self, key: Key) -> Result<(), SqlError> {
         match self.key.replace(key) {
@@ -58,7 +70,7 @@ impl Columns {
 }
 
 impl Binder<'_> {
-    /// Appends a column. [`Binder::check_table`] checks its expression and AUTO_INCREMENT once the table is complete.
+    /// Appends a column. [`Binder::assemble`] checks its expression and AUTO_INCREMENT once the table is complete.
     pub(super) fn define_column(
         &self,
         definition: &ast::ColumnDef,
@@ -66,9 +78,7 @@ impl Binder<'_> {
     ) -> Result<(), SqlError> {
         let name = &definition.name.value;
         check_name(name)?;
-        if find_column(&columns.list, name).is_some() {
-            return Err(SqlError::new(codes::DUPLICATE_COLUMN, format!("Duplicate column name '{name}'")));
-        }
+        columns.check_unused(name)?;
         let type_name = TypeName::of_column(definition);
         let declared = type_name.declared(name, columns.is_native)?;
         let (sql_type, collation) =

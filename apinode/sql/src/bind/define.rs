@@ -5,12 +5,13 @@ use twofold_proto::{
     annotation::SPREAD,
     collation::Collation,
     format::ClusterVersion,
+    redefine::{Redefinition, ViewRename},
     schema::{Column, Table},
     sql_view::SqlView,
 };
 
 use super::{
-    Binder, NAME_MAX, TableName,
+    Alteration, Binder, HiddenCreation, NAME_MAX, TableName,
     charset::{CharsetClauses, record_default},
     column_def::Columns,
     describe::FULLY_REPLICATED,
@@ -64,7 +65,7 @@ pub enum Define {
         /// They may be missing.
         if_exists: bool,
     },
-    /// Changes a table's columns and indexes, one after the other.
+    /// Changes a table's columns and indexes one after the other, before cluster version 8.
     AlterTable {
         /// The table.
         name: TableName,
@@ -87,6 +88,43 @@ pub enum Define {
         /// Whether they may be missing.
         if_exists: bool,
     },
+    /// Changes a table atomically.
+    Alter(Box<Alteration>),
+    /// Changes the default collation of a database.
+    AlterDatabase {
+        /// Its name.
+        name: String,
+        /// The new collation, if the statement has one.
+        collation: Option<Collation>,
+    },
+    /// Renames tables and views at once.
+    Rename {
+        /// The tables.
+        tables: Vec<Redefinition>,
+        /// The views.
+        views: Vec<ViewRename>,
+    },
+    /// Rebuilds tables. Those that cannot be rebuilt have an error, which becomes a row of the result.
+    Optimize(Vec<(TableName, Result<Alteration, SqlError>)>),
+    /// Creates a temporary table, or a table with the rows of a query.
+    CreateHidden(Box<HiddenCreation>),
+    /// Removes temporary tables.
+    DropTemporary {
+        /// Their names.
+        names: Vec<TableName>,
+        /// Whether they may be missing.
+        if_exists: bool,
+    },
+}
+
+impl Define {
+    /// Whether the statement commits the open transaction first.
+    pub fn commits(&self) -> bool {
+        match self {
+            Define::CreateHidden(creation) => !creation.is_temporary,
+            other => !matches!(other, Define::DropTemporary { .. }),
+        }
+    }
 }
 
 /// The name of the primary key's index.
@@ -100,7 +138,7 @@ impl Binder<'_> {
     pub(super) fn define(&self, statement: &ast::Statement) -> Result<Define, SqlError> {
         use ast::Statement as Ast;
         match statement {
-            Ast::CreateTable(create) => self.create_table(create),
+            Ast::CreateTable(create) => self.create(create),
             Ast::CreateDatabase {
                 db_name,
                 if_not_exists,
@@ -139,15 +177,10 @@ impl Binder<'_> {
                 }
             }
             Ast::CreateIndex(create) => self.create_index(create),
-            Ast::AlterTable(alter) => self.alter_table(alter),
-            Ast::Drop {
-                object_type: ast::ObjectType::Index,
-                if_exists: false,
-                names,
-                temporary: false,
-                table: Some(table),
-                ..
-            } => self.drop_index(names, table),
+            Ast::Drop { object_type: ast::ObjectType::Table, if_exists, names, temporary: true, .. } => {
+                let names = names.iter().map(|name| self.changed(name)).collect::<Result<_, _>>()?;
+                Ok(Define::DropTemporary { names, if_exists: *if_exists })
+            }
             Ast::Truncate(truncate) => match &truncate.table_names[..] {
                 [one] if truncate.partitions.is_none() => Ok(Define::Truncate(self.changed(&one.name)?)),
                 _ => Err(SqlError::not_supported("this form of TRUNCATE")),
@@ -185,14 +218,22 @@ impl Binder<'_> {
         }
     }
 
-    fn create_table(&self, create: &ast::CreateTable) -> Result<Define, SqlError> {
+    /// Binds a table definition. A column that `given` has at the same position is used instead of its definition.
+    pub(super) fn create_table(
+        &self,
+        create: &ast::CreateTable,
+        given: &[Option<Column>],
+    ) -> Result<Define, SqlError> {
         let name = self.changed(&create.name)?;
         name.check_new()?;
         let (collation, counts_from, comment) = self.check_rest(create)?;
         let mut columns =
             Columns { collation, is_native: name.database == OWN_DATABASE, ..Columns::default() };
-        for definition in &create.columns {
-            self.define_column(definition, &mut columns)?;
+        for (at, definition) in create.columns.iter().enumerate() {
+            match given.get(at) {
+                Some(Some(column)) => columns.adopt(column.clone())?,
+                _ => self.define_column(definition, &mut columns)?,
+            }
         }
         for constraint in &create.constraints {
             match constraint {
@@ -205,17 +246,9 @@ impl Binder<'_> {
         if columns.list.is_empty() {
             return Err(SqlError::new(codes::NO_COLUMNS, "A table must have at least 1 column"));
         }
-        let mut table = keyed_table(name.catalog(), columns.list, columns.key.as_ref())?;
-        for key in &columns.indexes {
-            let (index, parts) = key.index(&table)?;
-            table.add_index(index, &parts);
-        }
-        table.indexes[1..].sort_by_key(|index| !index.is_unique());
+        let inherits = std::mem::take(&mut columns.inherits);
+        let table = self.assemble(&name, columns, self.parsed.partition_by.as_ref())?;
         check_first_id(&table.columns, counts_from.unwrap_or(1))?;
-        if let Some(partitioning) = &self.parsed.partition_by {
-            partition(&mut table, partitioning)?;
-        }
-        self.check_table(&table)?;
         let mut table = match is_fully_replicated(&comment)? {
             true => table.fully_replicated(),
             false => Table { comment, ..table },
@@ -223,12 +256,31 @@ impl Binder<'_> {
         if let Some(collation) = collation {
             record_default(&mut table, collation);
         }
-        let (if_not_exists, inherits) = (create.if_not_exists, columns.inherits);
+        let if_not_exists = create.if_not_exists;
         Ok(Define::CreateTable { table, if_not_exists, inherits, counts_from })
     }
 
+    /// The table with these columns and keys, checked.
+    pub(super) fn assemble(
+        &self,
+        name: &TableName,
+        columns: Columns,
+        partitioning: Option<&Partitioning>,
+    ) -> Result<Table, SqlError> {
+        let mut table = keyed_table(name.catalog(), columns.list, columns.key.as_ref())?;
+        for key in &columns.indexes {
+            let (index, parts) = key.index(&table)?;
+            table.add_index(index, &parts);
+        }
+        table.indexes[1..].sort_by_key(|index| !index.is_unique());
+        if let Some(partitioning) = partitioning {
+            partition(&mut table, partitioning)?;
+        }
+        self.check_table(&table).map(|()| table)
+    }
+
     /// Checks the complete definition of a new or altered table.
-    pub(super) fn check_table(&self, table: &Table) -> Result<(), SqlError> {
+    fn check_table(&self, table: &Table) -> Result<(), SqlError> {
         check_auto_increment(table)?;
         if auto_increment_column(table).is_some_and(|column| column != table.primary_key[0]) {
             self.require_version_8("AUTO_INCREMENT on a column that does not start the primary key")?;
@@ -255,12 +307,7 @@ impl Binder<'_> {
         &self,
         create: &ast::CreateTable,
     ) -> Result<(Option<Collation>, Option<u64>, String), SqlError> {
-        refuse([
-            (create.temporary, "TEMPORARY tables"),
-            (create.or_replace, "CREATE OR REPLACE"),
-            (create.query.is_some(), "CREATE TABLE … SELECT"),
-            (create.like.is_some(), "CREATE TABLE … LIKE"),
-        ])?;
+        refuse([(create.or_replace, "CREATE OR REPLACE")])?;
         let plain = ast::helpers::stmt_create_table::CreateTableBuilder::new(create.name.clone())
             .if_not_exists(create.if_not_exists)
             .columns(create.columns.clone())
@@ -276,7 +323,17 @@ impl Binder<'_> {
             ast::CreateTableOptions::Plain(options) => options,
             _ => return Err(SqlError::not_supported("this form of table options")),
         };
-        let (mut clauses, mut counts_from, mut text) = (CharsetClauses::default(), None, String::new());
+        let (collation, counts_from, comment) = self.table_options(&create.name, options)?;
+        Ok((collation, counts_from, comment.unwrap_or_default()))
+    }
+
+    /// The collation, the first AUTO_INCREMENT value and the comment that these options specify.
+    pub(super) fn table_options<'o>(
+        &self,
+        table: &dyn std::fmt::Display,
+        options: impl IntoIterator<Item = &'o ast::SqlOption>,
+    ) -> Result<(Option<Collation>, Option<u64>, Option<String>), SqlError> {
+        let (mut clauses, mut counts_from, mut text) = (CharsetClauses::default(), None, None);
         for option in options {
             match option {
                 ast::SqlOption::KeyValue { key, value }
@@ -284,13 +341,12 @@ impl Binder<'_> {
                 {
                     counts_from = Some(first_id(&value.to_string())?);
                 }
-                ast::SqlOption::Comment(comment) => text = comment.to_string(),
+                ast::SqlOption::Comment(comment) => text = Some(comment.to_string()),
                 other => check_option(other, &mut clauses)?,
             }
         }
-        if text.chars().count() > TABLE_COMMENT_MAX {
-            let error =
-                format!("Comment for table '{}' is too long (max = {TABLE_COMMENT_MAX})", create.name);
+        if text.as_ref().is_some_and(|text| text.chars().count() > TABLE_COMMENT_MAX) {
+            let error = format!("Comment for table '{table}' is too long (max = {TABLE_COMMENT_MAX})");
             return Err(SqlError::new(codes::LONG_TABLE_COMMENT, error));
         }
         Ok((clauses.resolve(self.session)?, counts_from, text))
@@ -367,7 +423,7 @@ fn check_option(option: &ast::SqlOption, clauses: &mut CharsetClauses) -> Result
 }
 
 /// What a table's comment says of where its rows are, here or in NDB (MySQL Reference Manual, «Setting NDB Comment Options»).
-fn is_fully_replicated(comment: &str) -> Result<bool, SqlError> {
+pub(super) fn is_fully_replicated(comment: &str) -> Result<bool, SqlError> {
     match comment {
         FULLY_REPLICATED | "NDB_TABLE=FULLY_REPLICATED=1" => Ok(true),
         "NDB_TABLE=FULLY_REPLICATED=0" => Ok(false),

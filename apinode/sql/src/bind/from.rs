@@ -560,7 +560,7 @@ impl Binder<'_> {
         if let Some(made) = self.expand_view(name)? {
             return Ok(Some(made));
         }
-        if name.database == OWN_DATABASE && (self.tables)(&name.catalog()).is_none() {
+        if name.database == OWN_DATABASE && self.schema_of(name).is_none() {
             let system = System::from_name(&name.table);
             return Ok(system.map(|system| Made { columns: system.columns(), what: What::System(system) }));
         }

@@ -1,22 +1,18 @@
-//! What changes a table that is there: indexes come and go, and columns come.
+//! CREATE INDEX, and the steps of ALTER TABLE before cluster version 8.
 
 use sqlparser::ast::{self, AlterTableOperation};
 use twofold_proto::{
     key_part::KeyPart,
-    schema::{Column, Index, Table},
+    schema::{Column, Index},
 };
 
-use super::{
-    Binder, BoundTable,
-    charset::default_collation,
-    define::{Define, check_first_id, first_id},
-    identifier,
-    key::{Key, check_auto_increment},
-    refuse,
+use super::{Binder, define::Define, identifier, refuse};
+use crate::{
+    error::{SqlError, codes},
+    parse::alter::{Algorithm, Clause, Lock},
 };
-use crate::error::{SqlError, codes};
 
-/// A change of a table.
+/// One step of an ALTER TABLE before cluster version 8.
 #[derive(Clone, PartialEq, Debug)]
 pub enum TableChange {
     /// Adds columns behind those that it has.
@@ -57,118 +53,35 @@ impl Binder<'_> {
             (create.if_not_exists, "IF NOT EXISTS for an index"),
             (plain != *create, "this form of CREATE INDEX"),
         ])?;
-        create.alter_options.iter().try_for_each(check_online)?;
-        let name = create.name.as_ref().map(identifier).transpose()?;
-        let table = self.table_of(self.changed(&create.table_name)?, None)?;
-        let key =
-            Key::new(name, &create.columns, create.unique, create.using.as_ref(), &create.index_options)?;
-        let change = new_index(&table.schema, &key)?;
-        Ok(altered(table, vec![change]))
-    }
-
-    pub(super) fn drop_index(
-        &self,
-        names: &[ast::ObjectName],
-        table: &ast::ObjectName,
-    ) -> Result<Define, SqlError> {
-        let [name] = names else { return Err(SqlError::not_supported("this form of DROP INDEX")) };
-        let table = self.table_of(self.changed(table)?, None)?;
-        let change = dropped(&table.schema, &identifier(name)?)?;
-        Ok(altered(table, vec![change]))
-    }
-
-    pub(super) fn alter_table(&self, alter: &ast::AlterTable) -> Result<Define, SqlError> {
-        refuse([(
-            alter.if_exists || alter.only || alter.location.is_some() || alter.on_cluster.is_some(),
-            "this form of ALTER TABLE",
-        )])?;
-        let table = self.table_of(self.changed(&alter.name)?, None)?;
-        // As the table will be after each change, so that the next one is checked against that.
-        let mut after = table.schema.table().clone();
-        let collation = default_collation(&after);
-        let mut changes = Vec::new();
-        for operation in &alter.operations {
-            let change = match operation {
-                AlterTableOperation::AddConstraint {
-                    constraint:
-                        constraint @ (ast::TableConstraint::Index(_) | ast::TableConstraint::Unique(_)),
-                    not_valid: false,
-                } => new_index(&after, &Key::of_constraint(constraint)?)?,
-                AlterTableOperation::DropIndex { name } => dropped(&after, &name.value)?,
-                AlterTableOperation::AddColumn {
-                    if_not_exists: false, column_def, column_position, ..
-                } => {
-                    let (column, as_database) =
-                        self.new_column(&after, collation, column_def, column_position.as_ref())?;
-                    // Several in a row are one version of the table.
-                    let (behind, mut columns, mut inherits) =
-                        match changes.pop_if(|last| matches!(last, TableChange::AddColumns { .. })) {
-                            Some(TableChange::AddColumns { behind, columns, inherits }) => {
-                                (behind, columns, inherits)
-                            }
-                            _ => (after.columns.len(), Vec::new(), Vec::new()),
-                        };
-                    inherits.extend(as_database.then_some(columns.len() as u16));
-                    columns.push(column);
-                    TableChange::AddColumns { behind, columns, inherits }
+        let name = create.name.as_ref().map(identifier).transpose()?.map(ast::Ident::new);
+        let (index_type, columns) = (create.using.clone(), create.columns.clone());
+        let index_options = create.index_options.clone();
+        let index = match create.unique {
+            false => ast::IndexConstraint { display_as_key: false, name, index_type, columns, index_options }
+                .into(),
+            true => ast::TableConstraint::Unique(ast::UniqueConstraint {
+                name: None,
+                index_name: name,
+                index_type_display: ast::KeyOrIndexDisplay::Index,
+                index_type,
+                columns,
+                include: Vec::new(),
+                index_options,
+                characteristics: None,
+                nulls_distinct: ast::NullsDistinctOption::None,
+            }),
+        };
+        let mut clauses = vec![Clause::Add(Box::new(index))];
+        for option in &create.alter_options {
+            clauses.push(match option {
+                AlterTableOperation::Algorithm { algorithm, .. } => {
+                    Clause::Algorithm(Algorithm::from_name(&algorithm.to_string())?)
                 }
-                AlterTableOperation::DisableRule { name } | AlterTableOperation::EnableRule { name }
-                    if name.value.eq_ignore_ascii_case("keys") =>
-                {
-                    TableChange::Keep
-                }
-                AlterTableOperation::AutoIncrement { value, .. } => {
-                    TableChange::AutoIncrement(check_first_id(&after.columns, first_id(&value.to_string())?)?)
-                }
-                AlterTableOperation::Algorithm { .. } | AlterTableOperation::Lock { .. } => {
-                    check_online(operation)?;
-                    continue;
-                }
-                other => return Err(SqlError::not_supported(format_args!("ALTER TABLE … {other}"))),
-            };
-            match &change {
-                // Those before the last are there already.
-                TableChange::AddColumns { columns, .. } => after.columns.extend(columns.last().cloned()),
-                TableChange::CreateIndex(index, parts) => after.add_index(index.clone(), parts),
-                TableChange::DropIndex(name) => after.retain_indexes(|index| index.name != *name),
-                TableChange::Keep | TableChange::AutoIncrement(_) => {}
-            }
-            changes.push(change);
+                AlterTableOperation::Lock { lock, .. } => Clause::Lock(Lock::from_name(&lock.to_string())?),
+                other => return Err(SqlError::not_supported(other)),
+            });
         }
-        Ok(altered(table, changes))
-    }
-}
-
-fn altered(table: BoundTable, changes: Vec<TableChange>) -> Define {
-    Define::AlterTable { name: table.name, changes }
-}
-
-/// What MySQL lets people say of how a table is changed: indexes are built while writes go on, whatever is said.
-fn check_online(option: &AlterTableOperation) -> Result<(), SqlError> {
-    match option {
-        AlterTableOperation::Lock { .. } | AlterTableOperation::Algorithm { .. } => Ok(()),
-        other => Err(SqlError::not_supported(other)),
-    }
-}
-
-/// An index that this table does not have yet.
-fn new_index(table: &Table, key: &Key) -> Result<TableChange, SqlError> {
-    let (index, parts) = key.index(table)?;
-    let mut changed = table.clone();
-    changed.add_index(index.clone(), &parts);
-    changed.check().map_err(|invalid| SqlError::new(codes::UNKNOWN_ERROR, invalid.0))?;
-    Ok(TableChange::CreateIndex(index, parts))
-}
-
-fn dropped(table: &Table, name: &str) -> Result<TableChange, SqlError> {
-    match table.index_named(name).map(|place| &table.indexes[place]) {
-        Some(index) if index.columns.is_empty() => Err(SqlError::not_supported("DROP PRIMARY KEY")),
-        Some(index) => {
-            let mut after = table.clone();
-            after.retain_indexes(|other| other.name != index.name);
-            check_auto_increment(&after).map(|()| TableChange::DropIndex(index.name.clone()))
-        }
-        None => Err(cannot_drop(name)),
+        self.alter_table(&create.table_name, &clauses)
     }
 }
 

@@ -30,12 +30,19 @@ pub(super) struct Key {
     /// The names of its columns, each with its options.
     pub parts: Vec<(String, KeyPart)>,
     pub unique: bool,
+    /// Whether a table already has it on the same columns. Other frontends allow longer primary keys than SQL does.
+    pub is_unchanged: bool,
 }
 
 impl Key {
     /// The key that PRIMARY KEY or UNIQUE declares in the definition of a column.
     pub fn of_column(column: &str) -> Key {
-        Key { name: None, parts: vec![(column.to_owned(), KeyPart::default())], unique: true }
+        Key {
+            name: None,
+            parts: vec![(column.to_owned(), KeyPart::default())],
+            unique: true,
+            is_unchanged: false,
+        }
     }
 
     /// The key of a PRIMARY KEY, UNIQUE or INDEX clause.
@@ -86,7 +93,12 @@ impl Key {
             let descending = column.column.options.sort == Some(ast::OrderBySort::Desc);
             Ok((name, KeyPart { prefix, descending, ..common.clone() }))
         };
-        Ok(Key { name, parts: columns.iter().map(part).collect::<Result<_, SqlError>>()?, unique })
+        Ok(Key {
+            name,
+            parts: columns.iter().map(part).collect::<Result<_, SqlError>>()?,
+            unique,
+            is_unchanged: false,
+        })
     }
 
     /// The index that it declares for a table, and the options of its columns, for [`Table::add_index`].
@@ -110,7 +122,7 @@ impl Key {
             };
             parts.push(KeyPart { prefix, ..part.clone() });
         }
-        if bytes > KEY_BYTES_MAX {
+        if bytes > KEY_BYTES_MAX && !self.is_unchanged {
             let text = format!("Specified key was too long; max key length is {KEY_BYTES_MAX} bytes");
             return Err(SqlError::new(codes::KEY_TOO_LONG, text));
         }

@@ -2,6 +2,12 @@
 //! is refused by name.
 
 mod aggregate;
+mod alter;
+mod alter_columns;
+mod alter_keys;
+mod alter_method;
+#[cfg(test)]
+mod alter_tests;
 mod assign;
 mod call;
 mod charset;
@@ -13,6 +19,7 @@ mod command;
 mod comparison;
 mod computed;
 mod conversion;
+mod create_from;
 mod data_type;
 mod define;
 mod delivery;
@@ -37,6 +44,7 @@ mod names;
 mod placeholder;
 #[cfg(test)]
 mod query_tests;
+mod rename;
 mod row;
 mod select;
 mod show;
@@ -71,10 +79,13 @@ use twofold_proto::{hidden::is_hidden, schema::Schema};
 
 pub(super) use self::literal::checked_number;
 pub use self::{
+    alter::Alteration,
+    alter_method::{Method, added_indexes},
     charset::{inherit_collation, settle_default_collation},
     column_def::check_members,
     command::{Setting, Transaction},
     conversion::{ColumnSource, Conversion},
+    create_from::{Fill, HiddenCreation},
     define::{Define, PRIMARY},
     delivery::Delivery,
     describe::{
@@ -87,6 +98,7 @@ pub use self::{
     load::Load,
     lock::TableLock,
     placeholder::PlaceholderTypes,
+    rename::table_exists,
     select::{GROUP_ANSWERS, Group, Lock, Order, Output, ROLLUP_LEVEL, Select, WINDOWS},
     show::Show,
     subquery::{Answer, Apply, Given, Subquery},
@@ -345,7 +357,7 @@ impl<'a> Binder<'a> {
             Syntax::Analyze(names) => {
                 let table = |name| {
                     let name = self.table_name(name)?;
-                    let schema = (self.tables)(&name.catalog());
+                    let schema = self.schema_of(&name);
                     Ok((name, schema))
                 };
                 names.iter().map(table).collect::<Result<_, _>>().map(Statement::Analyze)
@@ -358,6 +370,10 @@ impl<'a> Binder<'a> {
                 let mut bound = self.load(load)?;
                 self.bind_computed(&mut bound)?;
                 self.check_user_locks(&bound).map(|()| bound)
+            }
+            Syntax::Alter(alter) => self.alter(alter).map(|define| Statement::Define(Box::new(define))),
+            Syntax::CreateAs(create) => {
+                self.create_as(create).map(|define| Statement::Define(Box::new(define)))
             }
             Syntax::View(definition) => self.define_view(definition),
             Syntax::Account(statement) => {
@@ -467,11 +483,26 @@ impl<'a> Binder<'a> {
         Ok(database)
     }
 
+    fn has_temporary(&self, name: &TableName) -> bool {
+        self.session.temporary_tables.as_ref().is_some_and(|tables| tables.contains_key(&name.catalog()))
+    }
+
+    /// The table that a name means. A temporary table shadows any other, except in the query of a view.
+    fn schema_of(&self, name: &TableName) -> Option<Arc<Schema>> {
+        let (name, temporary) = (name.catalog(), self.session.temporary_tables.as_ref());
+        let hidden = temporary.filter(|_| self.within.is_none()).and_then(|tables| tables.get(&name));
+        (self.tables)(hidden.unwrap_or(&name))
+    }
+
     fn table_of(&self, name: TableName, alias: Option<String>) -> Result<BoundTable, SqlError> {
         if name.database.eq_ignore_ascii_case(super::information::DATABASE) {
             return Err(self.session.denied(&name.database));
         }
-        match (self.tables)(&name.catalog()) {
+        if self.within.is_some_and(view::Within::is_definition) && self.has_temporary(&name) {
+            let text = format!("View's SELECT refers to a temporary table '{}'", name.table);
+            return Err(SqlError::new(codes::VIEW_OF_TEMPORARY, text));
+        }
+        match self.schema_of(&name) {
             Some(schema) => Ok(BoundTable::new(name, alias, schema)),
             None if self.stored_view(&name).is_some() => Err(wrong_object(&name, "BASE TABLE")),
             None if name.database == OWN_DATABASE && System::from_name(&name.table).is_some() => {

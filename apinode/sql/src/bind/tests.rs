@@ -1,4 +1,4 @@
-use super::{index::TableChange, *};
+use super::*;
 use crate::{
     parse::{parse, text},
     session::Identity,
@@ -43,6 +43,7 @@ fn table_of(text: &str) -> Arc<Schema> {
     let Ok(Statement::Define(define)) = bind_in(text, &|_| None) else { panic!("{text}") };
     let Define::CreateTable { mut table, .. } = *define else { panic!("{text}") };
     settle_default_collation(&mut table, crate::collation::DEFAULT);
+    (6..).zip(&mut table.indexes).for_each(|(id, index)| index.id.0 = id);
     let id = twofold_proto::ids::TableId(5);
     Arc::new(Schema::new(twofold_proto::schema::Table { id, ..table }).unwrap())
 }
@@ -94,17 +95,11 @@ fn what_is_not_supported_is_named() {
         ("CREATE TABLE x (a INT PRIMARY KEY) COLLATE=utf8mb4_swedish_ci", "collation utf8mb4_swedish_ci"),
         ("CREATE TABLE x (a INT PRIMARY KEY) MAX_ROWS=3", "MAX_ROWS in a table definition"),
         ("CREATE TABLE x (a INT PRIMARY KEY) COMMENT='twofold=COPIED'", "table COMMENT 'twofold=COPIED'"),
-        ("CREATE TEMPORARY TABLE x (a INT PRIMARY KEY)", "TEMPORARY tables"),
-        ("CREATE TABLE x AS SELECT 1", "CREATE TABLE … SELECT"),
         ("CREATE TABLE x (a DOUBLE PRIMARY KEY)", "double in a primary key"),
-        ("ALTER TABLE t ADD COLUMN x INT FIRST", "ADD COLUMN … FIRST"),
-        ("ALTER TABLE t ADD COLUMN x INT AFTER b", "ADD COLUMN … AFTER any but the last column"),
-        ("ALTER TABLE t ADD COLUMN x INT UNIQUE", "ADD COLUMN … UNIQUE: add the column, then ADD UNIQUE"),
-        ("ALTER TABLE t DROP COLUMN c", "ALTER TABLE … DROP COLUMN c"),
-        ("ALTER TABLE u DROP PRIMARY KEY", "ALTER TABLE … DROP PRIMARY KEY"),
-        ("ALTER TABLE t COMMENT = 'twofold=FULLY_REPLICATED'", "ALTER TABLE … COMMENT"),
-        ("DROP INDEX `PRIMARY` ON u", "DROP PRIMARY KEY"),
         ("SET @@persist.sql_mode = ''", "SET PERSIST"),
+        ("ALTER TABLE t ORDER BY a", "ALTER TABLE … ORDER BY"),
+        ("ALTER TABLE w DROP PARTITION p0", "ALTER TABLE … DROP PARTITION"),
+        ("ALTER TABLE u ALTER INDEX ab INVISIBLE", "invisible indexes"),
         ("SHOW PROFILES", "SHOW PROFILES"),
     ];
     let wrong: Vec<_> = cases.into_iter().filter(|(query, name)| refused(query) != *name).collect();
@@ -368,106 +363,6 @@ fn long_chains_fit_the_stack() {
     for text in chains {
         // Bound, or refused; not ended.
         let _ = bind(&text);
-    }
-}
-
-#[test]
-fn rows_that_are_there_get_what_a_new_column_says() {
-    let column = |definition: &str| {
-        let Ok(Statement::Define(define)) = bind(&format!("ALTER TABLE t ADD x {definition}")) else {
-            panic!("{definition}")
-        };
-        let Define::AlterTable { changes, .. } = *define else { panic!("{definition}") };
-        let [TableChange::AddColumns { columns, .. }] = &changes[..] else { panic!("{changes:?}") };
-        columns[0].clone()
-    };
-    let shown = |definition: &str| {
-        let column = column(definition);
-        let mut table = table().table().clone();
-        table.columns = vec![table.columns[0].clone(), table.columns[1].clone(), column.clone()];
-        let line = show_create("t", &table).lines().nth(3).unwrap().trim().trim_end_matches(',').to_owned();
-        (format!("{:?}", column.initial_value()), line.replace("`x` ", ""))
-    };
-    for (definition, held, told) in [
-        ("INT", "Null", "int DEFAULT NULL"),
-        ("INT DEFAULT 3", "Int(3)", "int DEFAULT '3'"),
-        ("INT NOT NULL", "Int(0)", "int NOT NULL"),
-        ("DECIMAL(4,2) NOT NULL", "Int(0)", "decimal(4,2) NOT NULL"),
-        ("DOUBLE NOT NULL DEFAULT 1.5", "Float(1.5)", "double NOT NULL DEFAULT '1.5'"),
-        ("VARCHAR(3) NOT NULL", "Text(\"\")", "varchar(3) NOT NULL"),
-        ("TEXT NOT NULL", "Text(\"\")", "text NOT NULL"),
-        ("BINARY(2) NOT NULL", "Binary([0, 0])", "binary(2) NOT NULL"),
-        ("JSON NOT NULL", "Text(\"null\")", "json NOT NULL"),
-        ("TIME NOT NULL", "Int(0)", "time NOT NULL"),
-        ("YEAR NOT NULL", "UInt(0)", "year NOT NULL"),
-        ("ENUM('a','b') NOT NULL", "Text(\"a\")", "enum('a','b') NOT NULL DEFAULT 'a'"),
-        // It is 1970 in these tests.
-        ("DATETIME DEFAULT NOW()", "Int(0)", "datetime DEFAULT CURRENT_TIMESTAMP"),
-    ] {
-        assert_eq!(shown(definition), (held.to_owned(), told.to_owned()), "{definition}");
-    }
-}
-
-#[test]
-fn indexes_are_checked_against_the_table_as_it_becomes() {
-    let changes = |query: &str| match bind(query).unwrap() {
-        Statement::Define(define) => match *define {
-            Define::AlterTable { name, changes } => {
-                let change = |change| match change {
-                    TableChange::AddColumns { behind, columns, .. } => {
-                        let names: Vec<&str> = columns.iter().map(|column| column.name.as_str()).collect();
-                        format!("{behind}+({})", names.join(","))
-                    }
-                    TableChange::CreateIndex(index, _) => {
-                        let unique = if index.is_unique() { "unique " } else { "" };
-                        format!("+{unique}{}{:?}", index.name, index.columns)
-                    }
-                    TableChange::DropIndex(name) => format!("-{name}"),
-                    TableChange::Keep => "=".to_owned(),
-                    TableChange::AutoIncrement(next) => format!("#{next}"),
-                };
-                format!("{name}: {}", changes.into_iter().map(change).collect::<Vec<_>>().join(" "))
-            }
-            other => panic!("{other:?}"),
-        },
-        other => panic!("{other:?}"),
-    };
-    assert_eq!(changes("CREATE INDEX i ON t (c, A)"), "d.t: +i[2, 0]");
-    assert_eq!(changes("CREATE INDEX i USING BTREE ON d.t (c) ALGORITHM=INPLACE LOCK=NONE"), "d.t: +i[2]");
-    assert_eq!(
-        changes("ALTER TABLE t ADD INDEX (c), ADD KEY (c), ADD KEY x (c)"),
-        "d.t: +c[2] +c_2[2] +x[2]"
-    );
-    assert_eq!(changes("ALTER TABLE t ADD INDEX x (c), DROP KEY X, ADD KEY x (a)"), "d.t: +x[2] -x +x[0]");
-    assert_eq!(changes("CREATE UNIQUE INDEX i ON t (c)"), "d.t: +unique i[2]");
-    assert_eq!(
-        changes("ALTER TABLE t ADD UNIQUE (c), ADD UNIQUE KEY x (c, a), ADD CONSTRAINT y UNIQUE INDEX (a)"),
-        "d.t: +unique c[2] +unique x[2, 0] +unique y[0]"
-    );
-    assert_eq!(
-        changes("ALTER TABLE t ADD x INT, ADD COLUMN y TEXT AFTER X, ADD KEY (x), ADD z DATE AFTER y"),
-        "d.t: 7+(x,y) +x[7] 9+(z)"
-    );
-    for (query, expected) in [
-        ("ALTER TABLE t ADD C INT", 1060),
-        ("ALTER TABLE t ADD x INT, ADD X INT", 1060),
-        ("ALTER TABLE t ADD x INT AFTER y", 1054),
-        ("ALTER TABLE t ADD x INT PRIMARY KEY", 1068),
-        ("ALTER TABLE t ADD x INT AUTO_INCREMENT", 1075),
-        ("ALTER TABLE t ADD x INT DEFAULT 'y'", 1067),
-        ("ALTER TABLE t ADD x DATE NOT NULL", 1292),
-        ("ALTER TABLE nothing ADD x INT", 1146),
-        ("ALTER TABLE mysql.databases ADD x INT", 1044),
-        ("CREATE INDEX i ON nothing (c)", 1146),
-        ("CREATE INDEX i ON t (nothing)", 1072),
-        ("CREATE INDEX i ON t (c, c)", 1060),
-        ("CREATE INDEX `PRIMARY` ON t (c)", 1280),
-        ("ALTER TABLE t ADD INDEX x (c), ADD INDEX X (a)", 1061),
-        ("DROP INDEX x ON t", 1091),
-        ("ALTER TABLE t DROP INDEX x", 1091),
-        ("CREATE INDEX i ON mysql.databases (name)", 1044),
-    ] {
-        assert_eq!(number(query), expected, "{query}");
     }
 }
 

@@ -78,6 +78,11 @@ pub(super) struct Within<'a> {
 }
 
 impl Within<'_> {
+    /// Whether the query is bound for storing or showing, and not for running.
+    pub fn is_definition(&self) -> bool {
+        self.edits.is_some()
+    }
+
     fn chain(&self) -> impl Iterator<Item = &Within<'_>> {
         std::iter::successors(Some(self), |within| within.outer)
     }
@@ -90,7 +95,12 @@ impl<'a> Binder<'a> {
         Binder { views: Some(views), ..self }
     }
 
+    /// The view that a name means, unless a temporary table shadows it.
     pub(super) fn stored_view(&self, name: &TableName) -> Option<Arc<SqlView>> {
+        self.catalog_view(name).filter(|_| self.within.is_some() || !self.has_temporary(name))
+    }
+
+    pub(super) fn catalog_view(&self, name: &TableName) -> Option<Arc<SqlView>> {
         (self.views?.find)(&name.catalog())
     }
 

@@ -28,7 +28,7 @@ impl Binder<'_> {
         let database = definition.database.clone().map_or_else(|| self.database(), Ok)?;
         let name = self.table_in(database, definition.name.clone())?;
         self.check_changeable(&name.database)?;
-        check_name(&name.table)?;
+        name.check_new()?;
         let altered = (definition.mode == ViewMode::Alter).then(|| self.existing_view(&name)).transpose()?;
         let definer = self.new_definer(definition, altered.as_deref())?;
         // The creator's own privileges must suffice, whoever the definer is.

@@ -1,7 +1,9 @@
 //! Text → syntax tree. Statements are parsed by the crate `sqlparser`; tokens and expressions follow MySQL's own rules.
 
 mod account;
+pub mod alter;
 pub(crate) mod column;
+pub mod create_as;
 mod dialect;
 mod grammar;
 pub mod hint;
@@ -56,17 +58,16 @@ const JOINS_MAX: usize = 256;
 const PLACEHOLDERS_MAX: usize = u16::MAX as usize;
 
 /// Statements of MySQL's that this version does not have and the parser might not know, by their first words.
-const REFUSED: [&str; 19] = [
+const REFUSED: [&str; 18] = [
     "call",
     "handler",
-    "rename",
+    "rename user",
     "flush",
     "reset",
     "install",
     "uninstall",
     "check",
     "checksum",
-    "optimize",
     "repair",
     "xa",
     "change",
@@ -95,6 +96,10 @@ pub enum Syntax {
     Listing(Box<show::Listing>),
     /// LOAD DATA LOCAL INFILE.
     Load(Box<load::LoadData>),
+    /// A change of existing tables or databases.
+    Alter(Box<alter::Alter>),
+    /// CREATE TABLE … SELECT.
+    CreateAs(Box<create_as::CreateAs>),
 }
 
 /// A statement as it was written.
@@ -196,6 +201,11 @@ pub fn parse_in(text: &str, mode: SqlMode) -> Result<Parsed, SqlError> {
         ),
     };
     let mut tokens = lexer::tokenize(text)?;
+    if first == "create"
+        && let Some(parsed) = create_as::parse(text, &tokens, mode)?
+    {
+        return Ok(parsed);
+    }
     let own_syntax = match &*first {
         _ if about_users => Some(Syntax::Account(account::parse(&tokens)?)),
         "create" | "alter" => view::parse(text, &tokens)?.map(|view| Syntax::View(Box::new(view))),
@@ -219,12 +229,8 @@ pub fn parse_in(text: &str, mode: SqlMode) -> Result<Parsed, SqlError> {
     }
     let (mut ignore, mut into) = (false, Vec::new());
     match &*first {
-        "alter" => {
-            check_comments(&tokens)?;
-            known_keys(&mut tokens);
-            rewrite::definitions(text, &mut tokens)?;
-        }
-        "create" => {
+        "create" | "alter" => {
+            create_as::unwrap_like(&mut tokens);
             known_comments(&mut tokens);
             rewrite::no_encryption(&mut tokens);
             rewrite::definitions(text, &mut tokens)?;
@@ -251,7 +257,8 @@ pub fn parse_in(text: &str, mode: SqlMode) -> Result<Parsed, SqlError> {
     rewrite::share_mode(&mut tokens);
     rewrite::nth_value(&mut tokens)?;
     let assigned = known_assignments(&mut tokens, first == "set");
-    let partition_by = if first == "create" { take_partitioning(&mut tokens)? } else { None };
+    let partition_by =
+        if matches!(&*first, "create" | "alter") { take_partitioning(&mut tokens)? } else { None };
     check_queries(&tokens)?;
     let placeholders: Vec<Location> = tokens
         .iter()
@@ -270,8 +277,14 @@ pub fn parse_in(text: &str, mode: SqlMode) -> Result<Parsed, SqlError> {
         .unwrap_or_default();
     joins::mark_cross_joins(&mut tokens);
     tables::mark_lists(&mut tokens)?;
+    let is_alter = alter::is_alter(&tokens);
     let mut parser = Parser::new(&dialect).with_recursion_limit(DEPTH_MAX).with_tokens_with_locations(tokens);
     let statement = match &*first {
+        _ if is_alter => match alter::parse(&mut parser) {
+            Ok(alter) => Ok(Syntax::Alter(Box::new(alter))),
+            Err(alter::Invalid::Syntax(error)) => Err(error),
+            Err(alter::Invalid::Refused(error)) => return Err(error),
+        },
         "analyze" => tables::analyzed(&mut parser).map(Syntax::Analyze),
         "load" => Ok(Syntax::Load(Box::new(load::load_data(&mut parser).map_err(syntax)??))),
         "do" => do_expressions(&mut parser).map(Syntax::Do),
@@ -304,51 +317,12 @@ pub(crate) fn syntax_error(detail: impl std::fmt::Display) -> SqlError {
     SqlError::new(codes::SYNTAX, format!("You have an error in your SQL syntax: {detail}"))
 }
 
-/// The parser does not know that a table's comment can be changed: that is where an alteration begins, or another one behind a comma.
-fn check_comments(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
-    let tokens: Vec<&Token> = tokens.iter().map(|token| &token.token).collect();
-    let first = if tokens.get(3) == Some(&&Token::Period) { 5 } else { 3 };
-    let is_comment = |(place, pair): (usize, &[&Token])| {
-        let [Token::Word(word), next] = pair else { return false };
-        let is_text = matches!(next, Token::Eq | Token::SingleQuotedString(_) | Token::DoubleQuotedString(_));
-        let begins = place == first || place > first && *tokens[place - 1] == Token::Comma;
-        word.keyword == Keyword::COMMENT && is_text && begins
-    };
-    match tokens.windows(2).enumerate().any(is_comment) {
-        true => Err(SqlError::not_supported("ALTER TABLE … COMMENT")),
-        false => Ok(()),
-    }
-}
-
 /// Comments stand in single quotes for the parser; to MySQL any are the same.
 fn known_comments(tokens: &mut [TokenWithSpan]) {
     for token in tokens {
         if let Token::DoubleQuotedString(text) = &mut token.token {
             token.token = Token::SingleQuotedString(std::mem::take(text));
         }
-    }
-}
-
-/// `DROP KEY` is `DROP INDEX`, which the parser knows, and `DISABLE KEYS` becomes `DISABLE RULE KEYS`, which MySQL does not have.
-fn known_keys(tokens: &mut Vec<TokenWithSpan>) {
-    let mut before = Keyword::NoKeyword;
-    let mut all_keys = None;
-    for (index, token) in tokens.iter_mut().enumerate() {
-        before = match &mut token.token {
-            Token::Word(word) => {
-                if before == Keyword::DROP && word.keyword == Keyword::KEY {
-                    (word.keyword, word.value) = (Keyword::INDEX, "INDEX".to_owned());
-                }
-                if matches!(before, Keyword::DISABLE | Keyword::ENABLE) && word.keyword == Keyword::KEYS {
-                    all_keys = Some(index);
-                }
-                word.keyword
-            }
-            _ => Keyword::NoKeyword,
-        };
-    }
-    if let Some(index) = all_keys {
-        tokens.insert(index, TokenWithSpan::new(Token::make_keyword("RULE"), tokens[index].span));
     }
 }
 
@@ -501,7 +475,7 @@ mod tests {
         assert_eq!(parse("LOAD DATA INFILE 'x' INTO TABLE t").unwrap_err().number(), 1235);
         assert_eq!(
             parse("RENAME  USER x TO y").unwrap_err().text,
-            "This version of Twofold doesn't yet support 'RENAME'"
+            "This version of Twofold doesn't yet support 'RENAME USER'"
         );
     }
 
@@ -514,8 +488,6 @@ mod tests {
         };
         assert_eq!(text("SET @a := 1, @b = 2"), "SET @a = 1, @b = 2");
         assert_eq!(text("SET @a := (@b := 2)"), "SET @a = (@b := 2)");
-        assert_eq!(text("ALTER TABLE t ENABLE KEYS"), "ALTER TABLE t ENABLE RULE KEYS");
-        assert_eq!(text("ALTER TABLE t DROP KEY a"), "ALTER TABLE t DROP INDEX a");
         assert_eq!(
             text("START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY"),
             "START TRANSACTION ISOLATION LEVEL SNAPSHOT, READ ONLY"

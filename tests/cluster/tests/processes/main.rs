@@ -1,5 +1,6 @@
 //! Real processes, sockets, signals and kills. Not run by a bare `cargo test`; `cargo test --test processes` does.
 
+mod alter;
 mod auto_increment;
 mod bad_input;
 mod bench;

@@ -1,0 +1,265 @@
+//! ALTER TABLE, RENAME TABLE and OPTIMIZE TABLE. See `docs/sql-alter.md`.
+
+use std::collections::BTreeSet;
+
+use twofold_apinode::sql::{
+    bind::{
+        Alteration, Method, TableName, added_indexes, check_members,
+        index::{TableChange, cannot_drop, duplicate_name},
+        table_exists,
+    },
+    error::{SqlError, codes},
+    expression::{Context, Level},
+    types::SqlType,
+    value::Datum,
+    wire::result::ResultColumn,
+};
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    key_part::KeyPart,
+    message::CatalogChange,
+    redefine::{Redefinition, ViewRename},
+    schema::{Column, Index, Schema, Table},
+};
+
+use super::{
+    Output, Runner, Stop,
+    counters::id_max,
+    define::{changed, check_database},
+    rebuild::Rebuild,
+};
+
+/// Whether a schema change has had no effect because another one came first. It can be bound again.
+pub(super) fn was_overtaken(error: &SqlError) -> bool {
+    error.failure.as_ref().is_some_and(|failure| failure.error.code == ErrorCode::TableChanged)
+}
+
+/// Why an index is not made or dropped, in MySQL's words.
+fn of_index(error: Error, name: &str) -> SqlError {
+    match error.code {
+        ErrorCode::IndexExists => duplicate_name(name),
+        ErrorCode::NoSuchIndex => cannot_drop(name),
+        _ => error.into(),
+    }
+}
+
+/// The note for DISABLE KEYS and ENABLE KEYS.
+fn note_keys(name: &TableName, context: &Context<'_>) {
+    let text = format!("Table storage engine for '{}' doesn't have this option", name.table);
+    context.warnings.borrow_mut().push(Level::Note, SqlError::new(codes::NO_SUCH_OPTION, text));
+}
+
+impl Runner {
+    /// Runs ALTER TABLE atomically. Returns the number of rows that were copied.
+    pub(super) async fn alter(
+        &mut self,
+        alteration: &Alteration,
+        context: &Context<'_>,
+    ) -> Result<u64, Stop> {
+        let mut alteration = alteration.clone();
+        if !alteration.inherits.is_empty() {
+            self.inherit(&alteration.name.database, &mut alteration.new.columns, &alteration.inherits)
+                .await?;
+        }
+        check_members(&alteration.new.columns)?;
+        let Alteration { name, new_name, old, new, .. } = &alteration;
+        if new_name.database != name.database {
+            check_database(self.handle(), &new_name.database).await?;
+        }
+        let stored = TableName::from_catalog(&new.name);
+        let copied = match alteration.method()? {
+            Method::InPlace(new) => self.alter_in_place(old, *new).await.map(|()| 0)?,
+            Method::Rebuild { copied, blocks_writes } => {
+                let rebuild = Rebuild { old: old.clone(), new: new.clone(), copied, blocks_writes };
+                self.rebuild(rebuild, context).await.map_err(|stop| {
+                    match (stop, &alteration.unless_empty) {
+                        (Stop::Failed(error), Some(cause)) if error.code == codes::NO_DEFAULT => {
+                            cause.clone().into()
+                        }
+                        (stop, _) => stop,
+                    }
+                })?
+            }
+        };
+        if self.stored_name(name) != *name {
+            self.rename_temporary(name, new_name);
+        }
+        if let Some(next) = alteration.next_id {
+            self.reset_counter(&stored, next).await?;
+        }
+        if alteration.toggles_keys {
+            note_keys(name, context);
+        }
+        Ok(copied)
+    }
+
+    /// Replaces a definition, and waits until its new columns and its new index can be used.
+    async fn alter_in_place(&mut self, old: &Schema, new: Table) -> Result<(), SqlError> {
+        if new == *old.table() {
+            return Ok(());
+        }
+        let (handle, column) = (self.handle().clone(), new.columns.get(old.columns.len()));
+        let tables = handle.tables();
+        let change = Redefinition { old: old.table().clone(), new: new.clone() };
+        self.redefine(vec![change], Vec::new()).await?;
+        // The waits find the table by the name and ID of this schema.
+        let renamed = Schema::new(Table { name: new.name.clone(), ..old.table().clone() })
+            .map_err(|invalid| Error::new(ErrorCode::BadTable, invalid.0))?;
+        if let Some(column) = column {
+            self.patiently(tables.wait_for_column(&renamed, &column.name)).await??;
+        }
+        if let Some(index) = added_indexes(&new).next() {
+            let built = self.patiently(tables.wait_for_index(&renamed, &index.name)).await;
+            if built.is_err() {
+                // The statement was killed, and must leave nothing behind.
+                _ = changed(
+                    &handle,
+                    CatalogChange::DropIndex { table: new.name.clone(), index: index.name.clone() },
+                )
+                .await;
+            }
+            built??;
+        }
+        if old.indexes.iter().any(|old| old.is_unique() && new.indexes.iter().all(|index| index.id != old.id))
+        {
+            self.patiently(tables.wait_for_drop(&renamed)).await??;
+        }
+        Ok(())
+    }
+
+    /// Renames tables and views at once.
+    pub(super) async fn rename(&self, tables: &[Redefinition], views: &[ViewRename]) -> Result<(), SqlError> {
+        let database = |change: &Redefinition| TableName::from_catalog(&change.new.name).database;
+        for database in tables.iter().map(database).collect::<BTreeSet<_>>() {
+            check_database(self.handle(), &database).await?;
+        }
+        self.redefine(tables.to_vec(), views.to_vec()).await
+    }
+
+    async fn redefine(&self, tables: Vec<Redefinition>, views: Vec<ViewRename>) -> Result<(), SqlError> {
+        let names = tables.iter().map(|change| &change.new.name).chain(views.iter().map(|view| &view.name));
+        let names: Vec<String> = names.cloned().collect();
+        changed(self.handle(), CatalogChange::Redefine { tables, views }).await.map_err(|error| {
+            match names.iter().find(|name| error.text.contains(&format!("`{name}`"))) {
+                Some(name) if error.code == ErrorCode::TableExists => {
+                    table_exists(&TableName::from_catalog(name))
+                }
+                _ => error.into(),
+            }
+        })
+    }
+
+    /// Rebuilds tables, and sends MySQL's report.
+    pub(super) async fn optimize(
+        &mut self,
+        tables: &[(TableName, Result<Alteration, SqlError>)],
+        context: &Context<'_>,
+        output: &mut Output<'_>,
+    ) -> Result<(), Stop> {
+        let mut rows = Vec::new();
+        for (name, alteration) in tables {
+            let result = match alteration {
+                Ok(alteration) => self.alter(alteration, context).await,
+                Err(error) => Err(error.clone().into()),
+            };
+            let messages = match result {
+                Ok(_) => [
+                    ("note", "Table does not support optimize, doing recreate + analyze instead".into()),
+                    ("status", "OK".into()),
+                ],
+                Err(Stop::Failed(error)) if error.code != codes::INTERRUPTED => {
+                    [("Error", error.text), ("status", "Operation failed".into())]
+                }
+                Err(stop) => return Err(stop),
+            };
+            let row = |(kind, text): (&str, String)| {
+                vec![Datum::Text(name.to_string()), "optimize".into(), kind.into(), Datum::Text(text)]
+            };
+            rows.extend(messages.map(row));
+        }
+        let columns = ["Table", "Op", "Msg_type", "Msg_text"];
+        output.rows(&columns.map(|name| ResultColumn::computed(name, SqlType::Varchar(1024))), rows).await
+    }
+
+    /// Runs ALTER TABLE as separate catalog changes, which is all that clusters before version 8 can do.
+    pub(super) async fn alter_in_steps(
+        &mut self,
+        name: &TableName,
+        changes: &[TableChange],
+        context: &Context<'_>,
+    ) -> Result<(), SqlError> {
+        // If another statement has added columns first, the new indexes would name the wrong ones.
+        let mut moved = false;
+        for change in changes {
+            match change {
+                TableChange::AddColumns { behind, columns, inherits } => {
+                    let mut columns = columns.clone();
+                    self.inherit(&name.database, &mut columns, inherits).await?;
+                    moved |= self.add_columns(name, columns).await? != *behind;
+                }
+                TableChange::CreateIndex(index, _) if moved => {
+                    let text = format!(
+                        "Columns were added to '{name}' concurrently: index '{}' was not created",
+                        index.name
+                    );
+                    return Err(SqlError::new(codes::TABLE_CHANGED, text));
+                }
+                TableChange::CreateIndex(index, parts) => self.create_index(name, index, parts).await?,
+                TableChange::DropIndex(index) => self.drop_index(name, index).await?,
+                TableChange::AutoIncrement(next) => self.reset_counter(name, *next).await?,
+                TableChange::Keep => note_keys(name, context),
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives a table columns, and waits until they can be used; the place of the first.
+    async fn add_columns(&mut self, name: &TableName, columns: Vec<Column>) -> Result<usize, SqlError> {
+        let (handle, first) = (self.handle().clone(), columns[0].name.clone());
+        let before = handle.tables().newest().table(&name.catalog())?.clone();
+        changed(&handle, CatalogChange::AddColumns { table: name.catalog(), columns }).await?;
+        let after = self.patiently(handle.tables().wait_for_column(&before, &first)).await??;
+        Ok(after.column_index(&first).expect("it was waited for").into())
+    }
+
+    /// Gives a table an index, and waits until it is built.
+    async fn create_index(
+        &mut self,
+        name: &TableName,
+        index: &Index,
+        parts: &[KeyPart],
+    ) -> Result<(), SqlError> {
+        let handle = self.handle().clone();
+        let before = handle.tables().newest().table(&name.catalog())?.clone();
+        let change = match parts.iter().all(|part| *part == KeyPart::default()) {
+            true => CatalogChange::CreateIndex { table: name.catalog(), index: index.clone() },
+            false => CatalogChange::CreateIndexWith {
+                table: name.catalog(),
+                index: index.clone(),
+                parts: parts.to_vec(),
+            },
+        };
+        changed(&handle, change).await.map_err(|error| of_index(error, &index.name))?;
+        self.patiently(handle.tables().wait_for_index(&before, &index.name)).await??;
+        Ok(())
+    }
+
+    /// Drops an index, and waits until nobody is refused a value by it.
+    async fn drop_index(&mut self, name: &TableName, index: &str) -> Result<(), SqlError> {
+        let handle = self.handle().clone();
+        let before = handle.tables().newest().table(&name.catalog())?.clone();
+        let change = CatalogChange::DropIndex { table: name.catalog(), index: index.to_owned() };
+        changed(&handle, change).await.map_err(|error| of_index(error, index))?;
+        self.patiently(handle.tables().wait_for_drop(&before)).await??;
+        Ok(())
+    }
+
+    /// Sets a table's AUTO_INCREMENT counter, if it has one.
+    pub(super) async fn reset_counter(&self, name: &TableName, next: u64) -> Result<(), SqlError> {
+        let schema = self.handle().tables().newest().table(&name.catalog())?.clone();
+        if id_max(&schema).is_some() {
+            self.thread.server.counters.reset(self.handle(), &schema, next).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,262 @@
+//! ALTER TABLE, CREATE INDEX, DROP INDEX, OPTIMIZE TABLE and ALTER DATABASE. See `docs/sql-alter.md`.
+//!
+//! The clauses edit the table's columns and keys, which are then assembled as in CREATE TABLE. An altered table is therefore valid
+//! exactly if it could have been created, and fails with the same errors.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use sqlparser::ast;
+use twofold_proto::{
+    annotation::SPREAD,
+    collation::Collation,
+    format::ClusterVersion,
+    schema::{Schema, Table},
+};
+
+use super::{
+    Binder, Define, TableName,
+    alter_columns::DraftColumns,
+    alter_keys::DraftKeys,
+    charset::{CharsetClauses, default_collation, settle_default_collation, split_comment},
+    column_def::Columns,
+    define::{check_first_id, is_fully_replicated},
+    key::Key,
+    refuse,
+    rename::table_exists,
+};
+use crate::{
+    collation,
+    error::{SqlError, codes},
+    parse::{
+        alter::{Algorithm, Alter, Clause, Lock},
+        partition::Partitioning,
+    },
+    session::OWN_DATABASE,
+};
+
+/// A bound ALTER TABLE. [`Alteration::method`] decides how it is carried out.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Alteration {
+    /// The table's name in the statement.
+    pub name: TableName,
+    /// Its name afterwards.
+    pub new_name: TableName,
+    /// The old definition.
+    pub old: Arc<Schema>,
+    /// The new definition, as that of a table to be created. A temporary table keeps its hidden name.
+    pub new: Table,
+    /// The columns of `new` that get the collation of the database.
+    pub inherits: Vec<u16>,
+    /// The value of the option AUTO_INCREMENT.
+    pub next_id: Option<u64>,
+    /// Whether the statement has DISABLE KEYS or ENABLE KEYS.
+    pub toggles_keys: bool,
+    /// The error if the table has a row, because an added column has no valid value for it.
+    pub unless_empty: Option<SqlError>,
+    /// For each column of `new`, the column of `old` that has its values.
+    pub(super) origins: Vec<Option<u16>>,
+    /// The new names of the indexes that stay, by their old names.
+    pub(super) kept_indexes: BTreeMap<String, String>,
+    /// Whether the statement changes nothing but to add keys and constraints.
+    pub(super) only_adds_keys: bool,
+    /// Whether the statement asks for a rebuild.
+    pub(super) forces_rebuild: bool,
+    pub(super) algorithm: Algorithm,
+    pub(super) lock: Lock,
+}
+
+/// The clauses that concern the table as a whole. Of several with the same meaning, the last counts.
+#[derive(Default)]
+struct Options<'c> {
+    /// The new default collation.
+    collation: Option<Collation>,
+    /// The collation of CONVERT TO.
+    converted: Option<Collation>,
+    next_id: Option<u64>,
+    comment: Option<String>,
+    new_name: Option<&'c ast::ObjectName>,
+    removes_partitioning: bool,
+    forces_rebuild: bool,
+    algorithm: Algorithm,
+    lock: Lock,
+}
+
+fn option_name(option: &ast::SqlOption) -> String {
+    match option {
+        ast::SqlOption::KeyValue { key, .. } => key.value.to_uppercase(),
+        ast::SqlOption::NamedParenthesizedList(list) => list.key.value.to_uppercase(),
+        _ => String::new(),
+    }
+}
+
+fn is_about_text(option: &ast::SqlOption) -> bool {
+    ["CHARSET", "CHARACTER SET", "COLLATE"].iter().any(|name| option_name(option).ends_with(name))
+}
+
+/// The PARTITION BY clause of an existing table. Fails if one of its columns is dropped or renamed.
+fn partitioning(table: &Table, columns: &DraftColumns<'_>) -> Result<Option<Partitioning>, SqlError> {
+    let placing = || table.distribution_key.iter().map(|&at| (at, &table.columns[usize::from(at)]));
+    let is_hash = placing().any(|(_, column)| column.annotation(SPREAD).is_some());
+    if !is_hash && table.distribution_key == table.primary_key {
+        return Ok(None);
+    }
+    if let Some((_, column)) = placing().find(|(at, _)| !columns.keeps_name(*at)) {
+        let text = format!(
+            "Column '{}' has a partitioning function dependency and cannot be dropped or renamed.",
+            column.name
+        );
+        return Err(SqlError::new(codes::PARTITION_COLUMN_NEEDED, text));
+    }
+    Ok(Some(Partitioning { columns: placing().map(|(_, column)| column.name.clone()).collect(), is_hash }))
+}
+
+impl Binder<'_> {
+    pub(super) fn alter(&self, statement: &Alter) -> Result<Define, SqlError> {
+        // The result depends on the time, on the cluster version and on `foreign_key_checks`.
+        self.volatile.set(true);
+        match statement {
+            Alter::Table(name, clauses) => self.alter_table(name, clauses),
+            Alter::Rename(pairs) => self.rename_tables(pairs),
+            Alter::Database(name, options) => {
+                let name = name.clone().map_or_else(|| self.database(), Ok)?;
+                self.check_changeable(&name)?;
+                if let Some(other) = options.iter().find(|option| !is_about_text(option)) {
+                    return Err(SqlError::not_supported(format_args!("ALTER DATABASE … {other}")));
+                }
+                Ok(Define::AlterDatabase { collation: self.table_options(&name, options)?.0, name })
+            }
+            Alter::Optimize(names) => {
+                let table = |name| {
+                    let name = self.changed(name)?;
+                    Ok((name.clone(), self.alteration(name, &[Clause::Force])))
+                };
+                names.iter().map(table).collect::<Result<_, _>>().map(Define::Optimize)
+            }
+        }
+    }
+
+    pub(super) fn alter_table(&self, name: &ast::ObjectName, clauses: &[Clause]) -> Result<Define, SqlError> {
+        self.volatile.set(true);
+        let (alteration, version) =
+            (self.alteration(self.changed(name)?, clauses)?, self.session.cluster_version);
+        if version >= ClusterVersion::V8 {
+            return Ok(Define::Alter(Box::new(alteration)));
+        }
+        match alteration.steps()? {
+            Some(changes) => Ok(Define::AlterTable { name: alteration.name, changes }),
+            None => Err(version.unsupported("this form of ALTER TABLE", ClusterVersion::V8).into()),
+        }
+    }
+
+    fn alteration(&self, name: TableName, clauses: &[Clause]) -> Result<Alteration, SqlError> {
+        let old = self.table_of(name.clone(), None)?;
+        let options = self.options(&name, clauses)?;
+        let new_name = self.new_name(&name, options.new_name)?;
+        refuse([(
+            clauses.iter().any(|clause| matches!(clause, Clause::DropConstraint(..) | Clause::Enforce(..))),
+            "FOREIGN KEY and CHECK",
+        )])?;
+        let dropped: Vec<&str> = clauses
+            .iter()
+            .filter_map(|clause| if let Clause::DropIndex(name) = clause { Some(&**name) } else { None })
+            .collect();
+        let drafts = DraftColumns::new(&old, clauses)?;
+        let mut keys = DraftKeys::new(&old, &dropped, clauses)?;
+        drafts.check_dependencies(self)?;
+        let partitioning = match &self.parsed.partition_by {
+            None if !options.removes_partitioning => partitioning(&old.schema, &drafts)?,
+            declared => declared.clone(),
+        };
+
+        let collation = options.collation.or_else(|| default_collation(&old.schema));
+        let mut columns =
+            Columns { collation, is_native: name.database == OWN_DATABASE, ..Columns::default() };
+        drafts.bind(self, options.converted, &mut columns)?;
+        keys.bind(&drafts, &mut columns)?;
+        for clause in clauses {
+            match clause {
+                Clause::Add(key) if matches!(**key, ast::TableConstraint::PrimaryKey(_)) => {
+                    columns.set_key(Key::of_constraint(key)?)?
+                }
+                Clause::Add(key) => columns.indexes.push(Key::of_constraint(key)?),
+                _ => {}
+            }
+        }
+        let mut inherits = std::mem::take(&mut columns.inherits);
+        let mut new = self.assemble(&new_name, columns, partitioning.as_ref())?;
+        let origins = drafts.finish(&mut new, &mut inherits)?;
+        let kept_indexes = keys.finish(&mut new);
+
+        if self.has_temporary(&name) {
+            new.name.clone_from(&old.schema.name);
+        }
+        match options.comment {
+            Some(comment) if is_fully_replicated(&comment)? => new = new.fully_replicated(),
+            Some(comment) => new.comment = comment,
+            None => (new.comment, new.copies) = (split_comment(&old.schema).0.to_owned(), old.schema.copies),
+        }
+        collation.into_iter().for_each(|collation| settle_default_collation(&mut new, collation));
+        let changes_more =
+            |clause: &Clause| !matches!(clause, Clause::Add(_) | Clause::Algorithm(_) | Clause::Lock(_));
+        Ok(Alteration {
+            next_id: options.next_id.map(|next| check_first_id(&new.columns, next)).transpose()?,
+            unless_empty: self.set_initial_values(&mut new, &origins),
+            toggles_keys: clauses.contains(&Clause::Keys),
+            only_adds_keys: !clauses.iter().any(changes_more),
+            forces_rebuild: options.forces_rebuild,
+            algorithm: options.algorithm,
+            lock: options.lock,
+            old: old.schema.clone(),
+            name,
+            new_name,
+            new,
+            inherits,
+            origins,
+            kept_indexes,
+        })
+    }
+
+    fn options<'c>(&self, table: &TableName, clauses: &'c [Clause]) -> Result<Options<'c>, SqlError> {
+        let (mut options, mut list, mut converted) = (Options::default(), Vec::new(), None);
+        for clause in clauses {
+            match clause {
+                Clause::Option(option) => {
+                    options.forces_rebuild |= option_name(option) == "ENGINE";
+                    list.push(&**option);
+                }
+                Clause::Convert { charset, collation } => {
+                    refuse([(charset.is_none(), "CONVERT TO CHARACTER SET DEFAULT")])?;
+                    let clauses = CharsetClauses { charset: charset.clone(), collation: collation.clone() };
+                    converted = clauses.resolve(self.session)?;
+                }
+                Clause::RenameTable(name) => options.new_name = Some(name),
+                Clause::Force => options.forces_rebuild = true,
+                Clause::RemovePartitioning => options.removes_partitioning = true,
+                Clause::Algorithm(algorithm) => options.algorithm = *algorithm,
+                Clause::Lock(lock) => options.lock = *lock,
+                _ => {}
+            }
+        }
+        let (default, next_id, comment) = self.table_options(&table.table, list)?;
+        if let (Some(one), Some(other)) = (converted.map(collation::charset), default.map(collation::charset))
+            && one != other
+        {
+            let text = format!(
+                "Conflicting declarations: 'CHARACTER SET {}' and 'CHARACTER SET {}'",
+                one.name, other.name
+            );
+            return Err(SqlError::new(codes::CONFLICTING_DECLARATIONS, text));
+        }
+        Ok(Options { collation: converted.or(default), converted, next_id, comment, ..options })
+    }
+
+    /// The name after RENAME TO, which must be free.
+    fn new_name(&self, name: &TableName, target: Option<&ast::ObjectName>) -> Result<TableName, SqlError> {
+        let Some(target) = target else { return Ok(name.clone()) };
+        let target = self.changed(target)?;
+        target.check_new()?;
+        let is_taken =
+            if self.has_temporary(name) { self.has_temporary(&target) } else { self.is_taken(&target) };
+        if is_taken && target != *name { Err(table_exists(&target)) } else { Ok(target) }
+    }
+}

@@ -1,0 +1,125 @@
+//! Applies the index clauses of ALTER TABLE, and makes the remaining indexes follow their columns.
+
+use std::collections::BTreeMap;
+
+use twofold_proto::{
+    key_part::KeyPart,
+    schema::{Index, Table},
+};
+
+use super::{
+    BoundTable, PRIMARY,
+    alter_columns::DraftColumns,
+    column_def::Columns,
+    index::cannot_drop,
+    is_keyless,
+    key::{Key, checked_prefix},
+    names::same_name,
+};
+use crate::{
+    error::{SqlError, codes},
+    parse::alter::Clause,
+};
+
+/// A secondary index of the old table that stays.
+struct Kept<'c> {
+    index: &'c Index,
+    new_name: Option<&'c String>,
+}
+
+impl Kept<'_> {
+    fn name(&self) -> &String {
+        self.new_name.unwrap_or(&self.index.name)
+    }
+}
+
+/// The keys of the old table that stay.
+pub(super) struct DraftKeys<'c> {
+    old: &'c BoundTable,
+    keeps_primary_key: bool,
+    kept: Vec<Kept<'c>>,
+}
+
+impl<'c> DraftKeys<'c> {
+    /// Applies DROP INDEX for the names in `dropped`, and the clauses that change an index.
+    pub fn new(
+        old: &'c BoundTable,
+        dropped: &[&str],
+        clauses: &'c [Clause],
+    ) -> Result<DraftKeys<'c>, SqlError> {
+        let secondary =
+            old.schema.indexes.iter().filter(|index| !index.columns.is_empty() && !index.state.is_going());
+        let kept = secondary.map(|index| Kept { index, new_name: None }).collect();
+        let mut keys = DraftKeys { old, keeps_primary_key: !is_keyless(&old.schema), kept };
+        for name in dropped {
+            if !(same_name(name, PRIMARY) && std::mem::take(&mut keys.keeps_primary_key)) {
+                keys.kept.remove(keys.untouched(name).map_err(|_| cannot_drop(name))?);
+            }
+        }
+        for clause in clauses {
+            match clause {
+                Clause::RenameIndex(old, new) => {
+                    if let Some(name) = [old, new].into_iter().find(|name| same_name(name, PRIMARY)) {
+                        return Err(SqlError::new(
+                            codes::WRONG_KEY_NAME,
+                            format!("Incorrect index name '{name}'"),
+                        ));
+                    }
+                    let at = keys.untouched(old)?;
+                    keys.kept[at].new_name = Some(new);
+                }
+                Clause::ShowIndex(name) => _ = keys.untouched(name)?,
+                _ => {}
+            }
+        }
+        Ok(keys)
+    }
+
+    /// The position of the old index with this name, unless a clause has dropped or renamed it.
+    fn untouched(&self, name: &str) -> Result<usize, SqlError> {
+        let found =
+            self.kept.iter().position(|key| key.new_name.is_none() && same_name(&key.index.name, name));
+        let text = || format!("Key '{name}' doesn't exist in table '{}'", self.old.name.table);
+        found.ok_or_else(|| SqlError::new(codes::NO_SUCH_KEY, text()))
+    }
+
+    /// Declares the keys for the new columns, ahead of those that the statement declares. A key loses the columns that are dropped,
+    /// and goes with the last one.
+    pub fn bind(&mut self, drafts: &DraftColumns<'_>, columns: &mut Columns) -> Result<(), SqlError> {
+        let old = &self.old.schema;
+        let follow = |name: &str, origins: &[u16]| {
+            let part = |&origin: &u16| {
+                let (column, part) = (
+                    &columns.list[drafts.successor(origin)?],
+                    old.columns[usize::from(origin)].key_part(name),
+                );
+                // A prefix is dropped if the column has become shorter, or is no longer a string.
+                let prefix = part.prefix.filter(|_| checked_prefix(column, part.prefix).is_ok());
+                Some((column.name.clone(), KeyPart { prefix, ..part }))
+            };
+            let parts: Vec<_> = origins.iter().filter_map(part).collect();
+            let is_unchanged = !origins.iter().any(|&origin| drafts.redefines(origin));
+            (!parts.is_empty()).then_some(Key { name: None, parts, unique: true, is_unchanged })
+        };
+        let primary_key = follow(PRIMARY, &old.primary_key).filter(|_| self.keeps_primary_key);
+        let mut indexes = Vec::new();
+        self.kept.retain(|kept| {
+            let Some(key) = follow(&kept.index.name, &kept.index.columns) else { return false };
+            indexes.push(Key { name: Some(kept.name().clone()), unique: kept.index.is_unique(), ..key });
+            true
+        });
+        columns.indexes.splice(..0, indexes);
+        primary_key.map_or(Ok(()), |key| columns.set_key(key))
+    }
+
+    /// Completes the new table, and returns the new names of the secondary indexes that stay, by their old names.
+    pub fn finish(&self, new: &mut Table) -> BTreeMap<String, String> {
+        // In a table of another frontend, the index on the primary key is optional and can have any name.
+        let own =
+            self.old.schema.indexes.iter().filter(|index| index.columns.is_empty() && index.is_public());
+        if self.keeps_primary_key && own.clone().all(|index| index.name != PRIMARY) {
+            new.indexes.splice(..1, own.map(|index| Index::new(&*index.name, Vec::new())));
+        }
+        self.kept.iter().map(|kept| (kept.index.name.clone(), kept.name().clone())).collect()
+    }
+}
