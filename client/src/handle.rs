@@ -132,11 +132,12 @@ impl Tables {
     /// # Errors
     /// The first table whose definition makes no sense.
     pub fn new(begun: u32, catalog: &Catalog, partitions: u16) -> Result<Tables, Error> {
-        let mut by_name = BTreeMap::new();
+        let (mut by_name, mut constraints) = (BTreeMap::new(), twofold_proto::constraint::resolve(catalog));
         for table in &catalog.tables {
             let schema =
                 Schema::new(table.clone()).map_err(|invalid| Error::new(ErrorCode::BadTable, invalid.0))?;
             let parts = catalog.parts.get(&table.id).copied();
+            let schema = schema.with_constraints(constraints.remove(&table.id));
             let is_closed = catalog.closed.contains_key(&table.id);
             by_name.insert(table.name.clone(), Arc::new(schema.with_parts(parts).with_closed(is_closed)));
         }
@@ -187,6 +188,11 @@ impl Tables {
     /// All SQL views, by ascending name.
     pub fn views(&self) -> impl Iterator<Item = &Arc<SqlView>> {
         self.views.values()
+    }
+
+    /// All tables that are not [hidden](twofold_proto::hidden), by ascending name.
+    pub fn schemas(&self) -> impl Iterator<Item = &Arc<Schema>> {
+        self.by_name.values().filter(|schema| !is_hidden(&schema.name))
     }
 
     /// The names of all tables that are not [hidden](twofold_proto::hidden), ascending.

@@ -121,6 +121,12 @@ pub enum Mutation {
     SwapBeforeDurable,
     /// A rebuild swaps its table although the lock was lost. The simulator's host has this fault.
     SwapWithoutLock,
+    /// A child row's parent is read without a lock.
+    SkipParentLock,
+    /// A search for child rows does not wait for other writers, so it relies on shared locks that a failover loses.
+    SearchPastWriters,
+    /// A search for child rows misses those that its own transaction has written.
+    ForgetOwnChildren,
 }
 
 impl Mutation {
@@ -183,5 +189,8 @@ impl Mutation {
         Mutation::WriteClosedTable,
         Mutation::SwapBeforeDurable,
         Mutation::SwapWithoutLock,
+        Mutation::SkipParentLock,
+        Mutation::SearchPastWriters,
+        Mutation::ForgetOwnChildren,
     ];
 }

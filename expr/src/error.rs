@@ -426,6 +426,74 @@ codes! {
     TOO_BIG_PRECISION = 1426, "42000";
     /// A time outside the years that there are.
     TIME_OVERFLOW = 1441, "22008";
+    /// A child row has no parent.
+    NO_REFERENCED_ROW = 1452, "23000";
+    /// A parent row has children.
+    ROW_IS_REFERENCED = 1451, "23000";
+    /// A row violates a CHECK constraint.
+    CHECK_VIOLATED = 3819, "HY000";
+    /// Referential actions are nested too deeply.
+    CASCADE_TOO_DEEP = 3008, "HY000";
+    /// A foreign key references the table to be truncated.
+    TRUNCATE_REFERENCED = 1701, "42000";
+    /// A foreign key references the table to be dropped.
+    DROP_REFERENCED = 3730, "HY000";
+    /// A foreign key needs the index to be dropped.
+    INDEX_NEEDED_BY_FOREIGN_KEY = 1553, "HY000";
+    /// The column lists of a foreign key differ in length.
+    WRONG_FOREIGN_KEY = 1239, "42000";
+    /// The parent table of a foreign key does not exist.
+    NO_PARENT_TABLE = 1824, "HY000";
+    /// A referenced column does not exist.
+    NO_PARENT_COLUMN = 3734, "HY000";
+    /// The referenced columns are not a primary or unique key.
+    NO_PARENT_KEY = 6125, "HY000";
+    /// A foreign key column and the referenced column have incompatible types.
+    INCOMPATIBLE_FOREIGN_KEY = 3780, "HY000";
+    /// A column of a foreign key with SET NULL is NOT NULL.
+    SET_NULL_ON_NOT_NULL = 1830, "HY000";
+    /// The database has a foreign key of this name.
+    DUPLICATE_FOREIGN_KEY = 1826, "HY000";
+    /// The database has a CHECK constraint of this name.
+    DUPLICATE_CHECK = 3822, "HY000";
+    /// The condition of a CHECK constraint is not a predicate.
+    CHECK_NOT_BOOLEAN = 3812, "HY000";
+    /// A column's CHECK constraint reads another column.
+    CHECK_OF_OTHER_COLUMN = 3813, "HY000";
+    /// A CHECK constraint calls a function that is not deterministic.
+    CHECK_NAMED_FUNCTION = 3814, "HY000";
+    /// A CHECK constraint has a subquery.
+    CHECK_SUBQUERY = 3815, "HY000";
+    /// A CHECK constraint reads a variable.
+    CHECK_VARIABLE = 3816, "HY000";
+    /// A CHECK constraint reads an AUTO_INCREMENT column.
+    CHECK_AUTO_INCREMENT = 3818, "HY000";
+    /// A CHECK constraint reads a column that does not exist.
+    CHECK_UNKNOWN_COLUMN = 3820, "HY000";
+    /// The table has no CHECK constraint of this name.
+    NO_SUCH_CHECK = 3821, "HY000";
+    /// A CHECK constraint reads a column that a referential action changes.
+    CHECK_OF_CASCADED_COLUMN = 3823, "HY000";
+    /// Constraints of several kinds have this name.
+    AMBIGUOUS_CONSTRAINT = 3939, "HY000";
+    /// The table has no constraint of this name.
+    NO_SUCH_CONSTRAINT = 3940, "HY000";
+    /// A foreign key has the column to be dropped.
+    COLUMN_NEEDED_BY_FOREIGN_KEY = 1828, "HY000";
+    /// A foreign key references the column to be dropped.
+    COLUMN_IS_REFERENCED = 1829, "HY000";
+    /// A CHECK constraint reads the column to be dropped or renamed.
+    COLUMN_NEEDED_BY_CHECK = 3959, "HY000";
+    /// The values of a column of a foreign key would change.
+    FOREIGN_KEY_COLUMN_CHANGED = 1832, "HY000";
+    /// The values of a referenced column would change.
+    REFERENCED_COLUMN_CHANGED = 1833, "HY000";
+    /// The table or column cannot have this foreign key.
+    CANNOT_ADD_FOREIGN_KEY = 1215, "HY000";
+    /// Only a CHECK constraint can be NOT ENFORCED.
+    ALWAYS_ENFORCED = 3941, "HY000";
+    /// A referential action would write to a generated column.
+    ACTION_ON_GENERATED = 3104, "HY000";
     /// Text that is no JSON.
     INVALID_JSON = 3140, "22032";
     /// The value of `time_zone` is not a known zone or a valid offset.
@@ -609,6 +677,11 @@ impl From<Failure> for SqlError {
             RowTooLarge => codes::ROW_TOO_LARGE,
             KeyTooLarge => codes::KEY_TOO_LONG,
             DuplicateEntry => codes::DUPLICATE_KEY,
+            NoParentRow => codes::NO_REFERENCED_ROW,
+            RowIsReferenced => codes::ROW_IS_REFERENCED,
+            CheckViolated => codes::CHECK_VIOLATED,
+            CascadeTooDeep => codes::CASCADE_TOO_DEEP,
+            NeededByConstraint => codes::DROP_REFERENCED,
             BadColumn => codes::UNKNOWN_COLUMN,
             BadValue => codes::WRONG_VALUE_FOR_COLUMN,
             TableExists => codes::TABLE_EXISTS,
@@ -625,7 +698,10 @@ impl From<Failure> for SqlError {
             BadTable | NoSuchRow | ConditionFalse | BadConfig | JoinRefused | LastOfGroup | NoSuchNode
             | RegisterLost | NotRunning | NotRebuilt | BadSetting => codes::UNKNOWN_ERROR,
         };
-        let told = if error.code == DuplicateEntry { in_own_words(&error.text) } else { None };
+        let told = match error.code {
+            DuplicateEntry => in_own_words(&error.text),
+            _ => violation_text(error).map(|text| SqlError::new(code, text)),
+        };
         let told = told.unwrap_or_else(|| SqlError::new(code, error.to_string()));
         SqlError { failure: Some(failure.into()), ..told }
     }
@@ -641,6 +717,19 @@ impl From<Error> for SqlError {
     fn from(error: Error) -> SqlError {
         Failure::from(error).into()
     }
+}
+
+/// MySQL's message for a constraint violation that a data node has reported.
+fn violation_text(error: &Error) -> Option<String> {
+    let text = &error.text;
+    let names_key = text.starts_with("a foreign key");
+    Some(match error.code {
+        ErrorCode::NoParentRow if names_key => format!("Cannot add or update a child row: {text}"),
+        ErrorCode::RowIsReferenced if names_key => format!("Cannot delete or update a parent row: {text}"),
+        ErrorCode::CheckViolated => format!("Check {}.", text.strip_prefix("check ")?),
+        ErrorCode::CascadeTooDeep => format!("Foreign {}.", text.strip_prefix("foreign ")?),
+        _ => return None,
+    })
 }
 
 /// The table, the index and the values in a data node's message about a duplicate in a unique index.

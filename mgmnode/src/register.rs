@@ -1,5 +1,6 @@
 //! The replicated state: config, views, catalog, the cluster's log. Commands are applied in the log's order and give the same everywhere.
 
+mod constraints;
 mod cutover;
 mod large;
 mod redefine;
@@ -337,7 +338,9 @@ impl Register {
             Command::Catalog { origin, change } => {
                 let result = match change {
                     CatalogChange::CreateTable(table) => self.create(table),
-                    CatalogChange::DropTable(name) => self.drop(&name),
+                    CatalogChange::DropTable(name) => {
+                        self.check_unreferenced(&name).and_then(|()| self.drop(&name))
+                    }
                     CatalogChange::CreateIndex { table, index } => self.create_index(&table, index, &[]),
                     CatalogChange::CreateIndexWith { table, index, parts } => {
                         self.create_index(&table, index, &parts)
@@ -348,7 +351,17 @@ impl Register {
                     CatalogChange::Advance { view, catalog } => self.advance(view, catalog),
                     CatalogChange::CreateView { view, replace } => self.create_view(view, replace),
                     CatalogChange::DropView(name) => self.drop_view(&name),
-                    CatalogChange::TruncateTable(name) => self.truncate(&name),
+                    CatalogChange::TruncateTable(name) => {
+                        self.check_unreferenced(&name).and_then(|()| self.truncate(&name))
+                    }
+                    CatalogChange::CreateConstrained { table, constraints } => {
+                        self.create_constrained(table, constraints)
+                    }
+                    CatalogChange::ReplaceConstraints { table, old, new } => {
+                        self.replace_constraints(table, &old, new)
+                    }
+                    CatalogChange::DropReferenced(name) => self.drop(&name),
+                    CatalogChange::TruncateReferenced(name) => self.truncate(&name),
                     CatalogChange::AddParts(table) => self.add_parts(table),
                     CatalogChange::Redefine { tables, views } => self.redefine(tables, views),
                     CatalogChange::CloseTable { table, shadow } => self.close_table(table, shadow),
@@ -514,11 +527,11 @@ impl Register {
 
     fn drop_index(&mut self, table: &str, name: &str) -> Result<u64, Error> {
         let place = self.place(table)?;
-        let changed = &mut self.catalog.tables[place];
-        let Some(found) = changed.index_named(name) else {
+        let Some(found) = self.catalog.tables[place].index_named(name) else {
             return Err(Error::new(ErrorCode::NoSuchIndex, format!("table `{table}` has no index `{name}`")));
         };
-        withdraw(changed, found);
+        self.release_index(place, found)?;
+        withdraw(&mut self.catalog.tables[place], found);
         Ok(self.changed())
     }
 
@@ -597,6 +610,7 @@ impl Register {
         let dropped = self.catalog.tables.remove(place);
         self.catalog.first_ids.remove(&dropped.id);
         self.catalog.parts.remove(&dropped.id);
+        self.catalog.constraints.remove(&dropped.id);
     }
 }
 

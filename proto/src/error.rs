@@ -153,6 +153,17 @@ codes! {
     SnapshotTooOld = 2006, Temporary, "try again with a new snapshot";
     /// A table or index is newer than the snapshot that reads it.
     TableChanged = 2007, Temporary, "try again with a new snapshot";
+
+    /// The values of a foreign key match no row of its parent table.
+    NoParentRow = 1021, Permanent, "insert the parent row first";
+    /// Child rows refer to a row that was to be deleted, or whose key was to change.
+    RowIsReferenced = 1022, Permanent, "delete or change the child rows first";
+    /// A row does not satisfy a CHECK constraint.
+    CheckViolated = 1023, Permanent, "correct the values";
+    /// Referential actions are nested too deeply.
+    CascadeTooDeep = 1024, Permanent, "delete or change the deepest rows first";
+    /// A foreign key needs the table or index.
+    NeededByConstraint = 1025, Permanent, "drop the foreign key first";
 }
 
 impl fmt::Display for ErrorCode {

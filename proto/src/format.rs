@@ -90,6 +90,13 @@ impl ClusterVersion {
                 return (self < ClusterVersion::V7)
                     .then(|| ("a row of more than 1 MiB".into(), ClusterVersion::V7));
             }
+            CatalogChange::CreateConstrained { .. }
+            | CatalogChange::ReplaceConstraints { .. }
+            | CatalogChange::DropReferenced(_)
+            | CatalogChange::TruncateReferenced(_) => {
+                return (self < ClusterVersion::V8)
+                    .then(|| ("a foreign key or CHECK constraint".into(), ClusterVersion::V8));
+            }
             CatalogChange::Redefine { .. } => {
                 return (self < ClusterVersion::V8)
                     .then(|| ("altering or renaming a table".into(), ClusterVersion::V8));

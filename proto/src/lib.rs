@@ -5,6 +5,7 @@ pub mod aggregate;
 pub mod annotation;
 pub mod collation;
 pub mod config;
+pub mod constraint;
 pub mod copies;
 pub mod error;
 pub mod evaluate;

@@ -1141,6 +1141,10 @@ pub struct Catalog {
     #[cbor(n(6), default)]
     #[serde(skip)]
     pub parts: std::collections::BTreeMap<TableId, TableId>,
+    /// The constraints of each table that has any. Requires cluster version 8.
+    #[cbor(n(7), default)]
+    #[serde(skip)]
+    pub constraints: std::collections::BTreeMap<TableId, crate::constraint::Constraints>,
     /// The tables that refuse locks and writes during the cutover of a rebuild. Each has the shadow that is to replace it, or
     /// `None` if it is such a replacement. Requires cluster version 8.
     #[cbor(n(9), default)]
@@ -1295,6 +1299,35 @@ pub enum CatalogChange {
     /// Give this table a table for the parts of large values, unless it has one. Requires cluster version 7.
     #[n(10)]
     AddParts(#[n(0)] TableId),
+    /// Create a table together with its constraints. Requires cluster version 8.
+    #[n(11)]
+    CreateConstrained {
+        /// The table, as for [`CatalogChange::CreateTable`].
+        #[n(0)]
+        table: Table,
+        /// Its constraints.
+        #[n(1)]
+        constraints: crate::constraint::Constraints,
+    },
+    /// Replace a table's constraints. Existing rows are not validated. Requires cluster version 8.
+    #[n(12)]
+    ReplaceConstraints {
+        /// The table.
+        #[n(0)]
+        table: TableId,
+        /// The constraints that it must have now.
+        #[n(1)]
+        old: crate::constraint::Constraints,
+        /// The new ones.
+        #[n(2)]
+        new: crate::constraint::Constraints,
+    },
+    /// Drop the table of this name, even if foreign keys reference it. Requires cluster version 8.
+    #[n(13)]
+    DropReferenced(#[n(0)] String),
+    /// Truncate the table of this name, even if foreign keys reference it. Requires cluster version 8.
+    #[n(14)]
+    TruncateReferenced(#[n(0)] String),
     /// Change or rename tables and views, all at once and without touching rows. Fails with `TableChanged` if one of them
     /// no longer has the expected definition. Requires cluster version 8.
     #[n(15)]
@@ -1346,6 +1379,9 @@ pub struct Swap {
     /// The name that the shadow gets.
     #[n(2)]
     pub name: String,
+    /// The change of the table's constraints. Those of the shadow are discarded.
+    #[n(3)]
+    pub constraints: crate::constraint::Revision,
 }
 
 /// Whether it was done. By then every `up` data node knows the new catalog.

@@ -12,7 +12,9 @@
 //!            16  return version and expiry of the row as it was (nothing else follows here)
 //!            32  row to put (Insert, Write): u32 bytes, body of the row (crate::row);
 //!                which rows (LockRange): u32 bytes, crate::range_lock
-//!            64  assignments (Update; Write, for a row that exists): u32 bytes, assignments
+//!            64  assignments (Update; Write, for a row that exists): u32 bytes, assignments;
+//!                (Delete, from cluster version 8) the row moves: the next operation inserts it with these changes, so that
+//!                foreign keys act as on an update
 //!            128 aggregates (Read, of scans alone): u32 bytes, list (crate::aggregate)
 //! assignment: u8 what, u16 column, value; the value of 5 and 6 is unsigned
 //!            1 set, 2 add, 3 append, 4 prepend, 5 increment decimal text, 6 decrement it
@@ -80,7 +82,7 @@ impl OperationKind {
             OperationKind::Insert => EXPIRY | BEFORE | AFTER | VERSION | ROW,
             OperationKind::Update => CONDITIONS | EXPIRY | BEFORE | AFTER | VERSION | ASSIGNMENTS,
             OperationKind::Write => CONDITIONS | EXPIRY | BEFORE | AFTER | VERSION | ROW | ASSIGNMENTS,
-            OperationKind::Delete => CONDITIONS | BEFORE | VERSION,
+            OperationKind::Delete => CONDITIONS | BEFORE | VERSION | ASSIGNMENTS,
             OperationKind::LockRange => ROW,
         }
     }

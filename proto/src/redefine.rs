@@ -23,6 +23,9 @@ pub struct Redefinition {
     /// table's next version. Indexes are identified by their IDs: missing ones are dropped, and those with ID 0 are built.
     #[n(1)]
     pub new: Table,
+    /// The change of its constraints; `None` if its columns stay as they are.
+    #[cbor(n(2), decode_with = "crate::format::strict")]
+    pub constraints: Option<crate::constraint::Revision>,
 }
 
 /// A new name for a view.
@@ -39,12 +42,12 @@ pub struct ViewRename {
 impl Redefinition {
     /// Changes only the table's name.
     pub fn rename(old: &Table, name: String) -> Redefinition {
-        Redefinition { old: old.clone(), new: Table { name, ..old.clone() } }
+        Redefinition { old: old.clone(), new: Table { name, ..old.clone() }, constraints: None }
     }
 
     /// Whether the rows and index entries of the old table are valid for the new one.
     pub fn keeps_rows(&self) -> bool {
-        let Redefinition { old, new } = self;
+        let Redefinition { old, new, .. } = self;
         let keeps_index = |index: &Index| {
             let before = old.indexes.iter().find(|before| before.id == index.id);
             index.id.0 == 0

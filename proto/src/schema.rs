@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     annotation::SPREAD,
     collation::{Collation, Repertoire},
+    constraint::TableConstraints,
     ids::{IndexId, TableId},
     limits::{COLUMNS_MAX, INDEXES_MAX, KEY_BYTES_MAX, LARGE_ROW_BYTES_MAX, ROW_BYTES_MAX, VALUE_BYTES_MAX},
     result::ResultCode,
@@ -841,6 +842,7 @@ pub struct Schema {
     owns_parts: bool,
     is_closed: bool,
     row_bytes_max: usize,
+    constraints: Option<Arc<TableConstraints>>,
     pub(crate) distribution: Distribution,
     /// Whether the distribution key is one integer column with the annotation [`SPREAD`].
     is_spread: bool,
@@ -867,7 +869,7 @@ impl Schema {
         let distribution = distribution(&table);
         let has_unique = table.indexes.iter().any(Index::is_unique);
         let owns_parts = table.columns.iter().any(|column| column.column_type.is_large());
-        let (parts, row_bytes_max) = (None, ROW_BYTES_MAX);
+        let (parts, row_bytes_max, constraints) = (None, ROW_BYTES_MAX, None);
         let is_spread = matches!(table.distribution_key[..], [only] if {
             let column = &table.columns[usize::from(only)];
             column.column_type.width().is_some() && column.annotation(SPREAD).is_some()
@@ -887,6 +889,7 @@ impl Schema {
             owns_parts,
             is_closed: false,
             row_bytes_max,
+            constraints,
             distribution,
             is_spread,
             unique_prefixes,
@@ -926,6 +929,24 @@ impl Schema {
     /// Whether the table refuses locks and writes.
     pub fn is_closed(&self) -> bool {
         self.is_closed
+    }
+
+    /// The same schema with its [resolved](crate::constraint::resolve) constraints.
+    #[must_use]
+    pub fn with_constraints(self, constraints: Option<Arc<TableConstraints>>) -> Schema {
+        self.changed(|schema| schema.constraints.clone_from(&constraints))
+    }
+
+    /// Its constraints, and the foreign keys that reference it; `None` if there are none.
+    #[inline]
+    pub fn resolved_constraints(&self) -> Option<&Arc<TableConstraints>> {
+        self.constraints.as_ref()
+    }
+
+    /// Like [`Schema::resolved_constraints`], but empty if there are none.
+    #[inline]
+    pub fn constraints(&self) -> &TableConstraints {
+        self.constraints.as_deref().unwrap_or(TableConstraints::NONE)
     }
 
     /// The same schema for a table of [copies](crate::copies).

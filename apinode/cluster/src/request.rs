@@ -183,6 +183,8 @@ pub struct Locking {
     pub timeout: Option<Duration>,
     /// The handle of an open transaction whose range locks the request may pass. It fails if they are lost.
     pub table_locks: Option<u64>,
+    /// Whether writes neither check foreign keys nor take their actions. It has no effect before cluster version 8.
+    pub skips_foreign_keys: bool,
 }
 
 /// What changes the way in which a request runs.

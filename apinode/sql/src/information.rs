@@ -1,5 +1,6 @@
 //! `information_schema`: what the catalog has, as rows.
 
+mod constraints;
 mod keywords;
 mod layout;
 pub mod privileges;
@@ -60,9 +61,9 @@ pub enum View {
     CharacterSets,
     /// Collations.
     Collations,
-    /// Foreign keys: there are none.
+    /// Foreign keys.
     ReferentialConstraints,
-    /// CHECKs: there are none.
+    /// CHECK constraints.
     CheckConstraints,
     /// Stored views. Their rows come from [`views`].
     Views,
@@ -121,7 +122,6 @@ impl View {
         matches!(
             self,
             ApplicableRoles
-                | CheckConstraints
                 | ColumnPrivileges
                 | ColumnStatistics
                 | EnabledRoles
@@ -129,7 +129,6 @@ impl View {
                 | Files
                 | Parameters
                 | Plugins
-                | ReferentialConstraints
                 | Routines
                 | TablePrivileges
                 | Triggers
@@ -209,8 +208,12 @@ impl View {
             }
             View::Columns => of_tables(column_rows),
             View::Statistics => of_tables(statistics_rows),
-            View::KeyColumnUsage => of_tables(usage_rows),
-            View::TableConstraints => of_tables(constraint_rows),
+            View::KeyColumnUsage => [of_tables(usage_rows), of_tables(constraints::usage_rows)].concat(),
+            View::TableConstraints => {
+                [of_tables(constraint_rows), of_tables(constraints::table_rows)].concat()
+            }
+            View::ReferentialConstraints => of_tables(constraints::referential_rows),
+            View::CheckConstraints => of_tables(constraints::check_rows),
             View::Engines => {
                 let row =
                     ["twofold", "DEFAULT", "Rows in memory, replicated and partitioned", "YES", "NO", "YES"];

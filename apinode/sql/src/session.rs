@@ -306,6 +306,11 @@ impl Session {
         self.variables.get(name)?.to_i128()?.try_into().ok()
     }
 
+    /// `foreign_key_checks`.
+    pub fn checks_foreign_keys(&self) -> bool {
+        self.number("foreign_key_checks") != Some(0)
+    }
+
     /// The connection's timeouts.
     pub fn timeouts(&self) -> Timeouts {
         let seconds = |name, default| Duration::from_secs(self.number(name).unwrap_or(default));

@@ -2,6 +2,7 @@
 
 mod answers;
 mod rounds;
+mod segments;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,13 +28,14 @@ use twofold_proto::{
 use self::{
     answers::Reply,
     rounds::{Round, Selection},
+    segments::Segments,
 };
 use super::{
     Task, Worker,
     client::check_statement_bytes,
     entries::{Entries, nearest},
     local::Origin,
-    query::{Results, lock_mode, parse_result, results_too_large},
+    query::{PACED, Results, lock_mode, parse_result, results_too_large},
 };
 
 /// A participant, as its TC sees it.
@@ -78,6 +80,9 @@ pub(super) struct Statement {
     pub entries: Entries,
     options: LockOptions,
     round: Option<Box<Round>>,
+    /// The position of the first of the operations that are being sent.
+    pub first: u16,
+    segments: Option<Box<Segments>>,
 }
 
 impl Statement {
@@ -86,12 +91,19 @@ impl Statement {
         self.result_bytes
             + self.results.len() * size_of::<Option<Vec<u8>>>()
             + self.round.as_ref().map_or(0, |round| round.operations.len())
+            + self.segments.as_ref().map_or(0, |segments| segments.operations.len())
+    }
+
+    /// Whether foreign keys make it take any number of rounds.
+    fn is_stepwise(&self) -> bool {
+        self.segments.is_some() || self.entries.foreign_keys.is_some()
     }
 
     /// Fails: its results are needed no more. Returns the bytes that were held for them.
     pub fn fail(&mut self, failure: ExecuteRef) -> usize {
         let held = self.held();
         (self.results, self.result_bytes, self.round, self.failure) = (Vec::new(), 0, None, Some(failure));
+        self.segments = None;
         held
     }
 }
@@ -279,6 +291,8 @@ impl Worker {
         {
             return Err(Malformed("TransactionReq: too large"));
         }
+        let may_split = self.has_foreign_keys && request.operations > 1 && !options.skips_foreign_keys;
+        let split = || Segments::split(operations, request.operations, request.has(COMMIT), &self.schemas);
         let statement = Statement {
             request: request.request,
             number: request.statement,
@@ -292,7 +306,13 @@ impl Worker {
             entries: Entries::default(),
             options,
             round: None,
+            first: 0,
+            segments: may_split.then(split).flatten(),
         };
+        if statement.segments.is_some() {
+            self.continue_statement(id, statement);
+            return Ok(());
+        }
         self.send_operations(id, statement, request.operations, operations)
     }
 
@@ -321,7 +341,7 @@ impl Worker {
         let mut reader = Reader::new(operations, "operations");
         let coordinated = self.coordinated.get_mut(&id).expect("it has a statement");
         let (mut lost, mut at_rows) = (None, Vec::new());
-        for index in 0..count {
+        for index in statement.first..count {
             let before = reader.rest();
             let operation = OperationRef::parse(&mut reader)?;
             let bytes = &before[..before.len() - reader.rest().len()];
@@ -387,7 +407,7 @@ impl Worker {
         coordinated.workers.extend(parts.keys());
         statement.waits = parts.keys().copied().collect();
         let flag = |set: bool, flag: u8| if set { flag } else { 0 };
-        let of_entries = statement.entries.under_way();
+        let of_entries = statement.entries.under_way() || statement.entries.foreign_key_round().is_some();
         let options = statement.options;
         let is_tentative =
             locks_at_several && self.locks.is_in_arrival_order() && options.when_locked == WhenLocked::Wait;
@@ -400,12 +420,14 @@ impl Worker {
             | flag(statement.alone || of_entries, ALONE)
             | flag(!of_entries && self.entering.is_under_way(id), ENTER);
         let (timestamp, number) = (coordinated.timestamp, statement.number);
+        let paced = flag(statement.is_stepwise(), PACED);
         self.statement_bytes += statement.held();
         coordinated.statement = Some(statement);
         for (worker, (count, operations)) in parts {
             let request =
                 ExecuteReq { transaction: id, timestamp, statement: number, flags, operations: count };
             if worker == self.own {
+                let request = ExecuteReq { flags: flags | paced, ..request };
                 self.tasks.push_back(Task::Execute { request, operations, options });
             } else if let Some(link) = self.data_links.get(&worker).and_then(|&link| self.links.get_mut(link))
             {
@@ -469,6 +491,12 @@ impl Worker {
             match &mut statement.round {
                 Some(round) => round.entries.put(entries),
                 None => statement.entries.note(entries)?,
+            }
+            if let Some(work) = statement.entries.foreign_key_round() {
+                work.record(results);
+                statement.waits.remove(&sender);
+                self.statement_answered(id);
+                return Ok(());
             }
             let bytes = entries.len() + results.iter().map(|(_, result)| result.len()).sum::<usize>();
             statement.result_bytes += bytes;
@@ -536,8 +564,7 @@ impl Worker {
             return self.refuse_statement_of(client, &statement, state, failure.operation, failure.error);
         }
         let Some(statement) = self.after_round(id, statement) else { return };
-        let (held, coordinated) =
-            (statement.held(), self.coordinated.get_mut(&id).expect("it has a statement"));
+        let Some(statement) = self.end_foreign_key_round(id, statement) else { return };
         if statement.alone
             && let Some(Some(result)) = statement.results.first()
             && result.first() != Some(&(ResultCode::Ok as u8))
@@ -552,6 +579,9 @@ impl Worker {
         if statement.entries.are_to_be_changed() {
             return self.change_entries(id, statement);
         }
+        let Some(statement) = self.continue_statement(id, statement) else { return };
+        let (held, coordinated) =
+            (statement.held(), self.coordinated.get_mut(&id).expect("it has a statement"));
         if !statement.entries.have_changed && self.entering.end(id) {
             self.abandon(id);
             return;

@@ -19,7 +19,9 @@ use twofold_proto::{
     wire::{Malformed, Reader},
 };
 
-use super::{Worker, coordinator::Statement};
+use super::{
+    Worker, children::is_search, constraints::KEY_CHANGE, coordinator::Statement, foreign_keys::ForeignKeys,
+};
 
 /// What workers are asked to change at once, about: bytes, and entries or copies.
 const ROUND_BYTES: usize = TRANSACTION_BYTES_MAX / 4;
@@ -78,6 +80,8 @@ pub(super) struct Entries {
     pub have_changed: bool,
     /// The index on account of which the statement fails.
     pub fault: Option<IndexId>,
+    /// The work that foreign keys add. It starts when no entry is left to change.
+    pub foreign_keys: Option<Box<ForeignKeys>>,
 }
 
 impl Entries {
@@ -86,11 +90,16 @@ impl Entries {
         let mut reader = Reader::new(changes, "entries");
         while !reader.is_empty() {
             let change = EntryChange::parse(&mut reader)?;
+            if change.version == KEY_CHANGE {
+                self.foreign_keys.get_or_insert_default().note(&change);
+                continue;
+            }
             let EntryChange { table, version, entry, row, .. } = change;
             let entry = Entry { table, version, key: entry.to_vec(), row: row.to_vec() };
             let (count, operation) = self.changes.entry(entry).or_default();
             *count += if change.comes { 1 } else { -1 };
-            *operation = change.operation;
+            *operation =
+                self.foreign_keys.as_ref().map_or(change.operation, |work| work.origin(change.operation));
         }
         Ok(())
     }
@@ -103,6 +112,16 @@ impl Entries {
     /// Whether workers have been asked to do it.
     pub fn under_way(&self) -> bool {
         !self.asked.is_empty()
+    }
+
+    /// Notes that they have done it, and that the statement goes on with other operations.
+    pub fn end_round(&mut self) {
+        self.asked.clear();
+    }
+
+    /// The foreign key work, if the current round is its own.
+    pub fn foreign_key_round(&mut self) -> Option<&mut ForeignKeys> {
+        self.foreign_keys.as_deref_mut().filter(|work| work.is_under_way())
     }
 
     /// The next operations that do it, and how many: entries go before others come, so that a statement may give values from row to
@@ -211,6 +230,13 @@ impl Entries {
 
     /// Words the failure of a change as one of the operation on account of which it was to be.
     pub fn explain(&mut self, failure: &mut ExecuteRef, schemas: &BTreeMap<TableId, Arc<Schema>>) {
+        if let Some(work) = self.foreign_key_round() {
+            failure.operation = failure.operation.map(|position| work.origin(position));
+            if failure.error.code == ErrorCode::NoSuchTable {
+                failure.error.code = ErrorCode::StaleSchema;
+            }
+            return;
+        }
         let place = failure.operation.map(usize::from);
         let Some(asked) = place.and_then(|place| self.asked.get(place)) else { return };
         let table = asked.entry.table;
@@ -258,7 +284,7 @@ pub(super) fn nearest<'a>(
     group: GroupId,
     at_rows: &mut Vec<TableId>,
 ) -> Option<OperationRef<'a>> {
-    if !groups.are_several() {
+    if !groups.are_several() || is_search(operation) {
         return None;
     }
     let table = schemas.get(&operation.table)?.copies?;
@@ -281,18 +307,11 @@ impl Worker {
     pub(super) fn change_entries(&mut self, id: TransactionId, mut statement: Statement) {
         match statement.entries.operations(&self.schemas, &self.groups, self.next_table) {
             Ok((count, operations)) => {
+                statement.first = 0;
                 let sent = self.send_operations(id, statement, count, &operations);
                 sent.expect("they were encoded here");
             }
-            Err(error) => {
-                let number = statement.number;
-                let failure =
-                    ExecuteRef { transaction: id, statement: number, operation: None, open: true, error };
-                // Nothing of it is counted: it is not under way.
-                statement.fail(failure);
-                self.coordinated.get_mut(&id).expect("it has a statement").statement = Some(statement);
-                self.statement_answered(id);
-            }
+            Err(error) => self.fail_statement(id, statement, None, error),
         }
     }
 }

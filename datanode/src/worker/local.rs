@@ -1,8 +1,10 @@
 //! What a transaction has at a worker: locks, pending versions, and the statement that is under way.
 
+use std::collections::BTreeMap;
+
 use smallvec::SmallVec;
 use twofold_proto::{
-    ids::{Endpoint, PartitionId, TableId, TransactionId, Version},
+    ids::{Endpoint, IndexId, PartitionId, TableId, TransactionId, Version},
     limits::PARTITIONS,
     links::LinkId,
     message::{Coordinator, Image, LockOptions},
@@ -18,7 +20,7 @@ use twofold_storage::{
     range_lock::RangeId,
 };
 
-use super::slab::spare_list;
+use super::{children::PendingIndex, slab::spare_list};
 
 /// Memory that a locked key takes in the lock table and in its transaction's lists, about.
 pub(super) const LOCKED_KEY_BYTES: usize = LOCK_BYTES + 32;
@@ -171,6 +173,8 @@ pub(super) struct Extra {
     pub steps: Vec<Step>,
     /// The first statement of an undo that is not finished.
     pub undo_from: Option<u32>,
+    /// Its pending versions in the indexes that foreign keys have searched.
+    pub pending_indexes: BTreeMap<IndexId, PendingIndex>,
 }
 
 /// How to take back one operation of a tentative request.

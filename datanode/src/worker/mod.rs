@@ -20,6 +20,9 @@
 //! | `snapshot` | pins, seals and reads of snapshots |
 //! | `memory` | whether a write fits in `data_memory` and `transaction_memory` |
 //! | `ranges` | range locks |
+//! | `constraints` | CHECK constraints, and the key changes that concern foreign keys |
+//! | `foreign_keys` | the TC's queue of parent locks and referential actions |
+//! | `children` | searches for the child rows of a removed parent key |
 //! | `participant` | Prepare and decision at the primary of a partition |
 //! | `replication` | write sets and decisions on their way to the replicas, and there |
 //! | `outcome` | what became of whom, and questions of those in doubt |
@@ -34,13 +37,16 @@
 
 mod ahead;
 mod apply;
+mod children;
 mod client;
+mod constraints;
 mod coordinator;
 mod copy;
 mod deadlock;
 mod enter;
 mod entries;
 mod epoch;
+mod foreign_keys;
 mod inspect;
 mod large;
 mod local;
@@ -291,6 +297,9 @@ pub struct Worker {
     all_served: Option<bool>,
     store: Store,
     schemas: BTreeMap<TableId, Arc<Schema>>,
+    checks: constraints::Checks,
+    /// Whether any table has one.
+    has_foreign_keys: bool,
     catalog_version: u64,
     /// The highest cluster version that the node knows.
     version: ClusterVersion,
@@ -398,6 +407,8 @@ impl Worker {
             groups: Groups::new(&config),
             group: config.group_of(own.node),
             spread: Vec::new(),
+            checks: constraints::Checks::default(),
+            has_foreign_keys: false,
             state: None,
             partitions: (0..partitions).map(|_| Partition::default()).collect(),
             all_served: None,

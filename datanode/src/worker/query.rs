@@ -32,6 +32,8 @@ use twofold_storage::{
 
 use super::{
     Task, Worker,
+    children::is_search,
+    constraints::key_changes,
     large::follow_references,
     local::{LOCKED_KEY_BYTES, Local, Origin, PendingWrite, Statement, Taken, Wait},
     lock_wait::Blocker,
@@ -41,6 +43,9 @@ use super::{
 
 /// Bytes before each result of a statement: u16 index, u32 length.
 const RESULT_FRAME: usize = 6;
+/// A flag of an `ExecuteReq` that a TC gives to its own worker: the request is one of a long series, and must not start in an
+/// event-loop iteration that has used up its time. The bit has no other meaning in that message.
+pub(super) const PACED: u8 = message::COMMIT;
 
 /// How one operation went.
 pub(super) enum Progress {
@@ -144,6 +149,9 @@ impl Worker {
             left: request.operations,
             ..Statement::default()
         });
+        if has(PACED) && self.pacing.is_spent() {
+            return self.suspend(slot, Wait::Turn, operations);
+        }
         self.run_statement(slot, operations);
     }
 
@@ -302,7 +310,10 @@ impl Worker {
             self.check_closed(slot, &schema, operation).map_err(|error| (true, error))?;
         }
         if operation.kind == OperationKind::LockRange {
-            return self.lock_range(slot, index, &schema, operation);
+            return match is_search(operation) {
+                true => self.search_children(slot, index, &schema, operation),
+                false => self.lock_range(slot, index, &schema, operation),
+            };
         }
         let local = self.locals.get_mut(slot).expect("it runs");
         let statement = local.statement.as_ref().expect("it runs");
@@ -418,6 +429,22 @@ impl Worker {
             if let Err(error) = follow_references(&schema, index, before, after, changes) {
                 entries = Err(error);
             }
+        }
+        if schema.resolved_constraints().is_some()
+            && let (Ok(action @ (Action::Put { .. } | Action::Delete)), Ok(changes)) = (action, &mut entries)
+        {
+            let before = current.as_ref().filter(|row| row.is_live(self.time)).map(|current| &current.row);
+            let mut after = None;
+            let mut checked = Ok(());
+            if let Action::Put { expiry } = action {
+                let row = RowRef::new(&schema, schema.version, operation.key, &new_body).expect("just built");
+                checked = self.checks.admit(after.insert(row), expiry);
+            }
+            if checked.is_ok() && !local.options().skips_foreign_keys {
+                checked = key_changes(&schema, (index, operation), before, after.as_ref(), changes)
+                    .map_err(Error::from);
+            }
+            entries = checked.and(entries);
         }
         if let Some(lock) = lock.filter(|_| !self.ranges.is_empty() || !self.lock_waits.barred.is_empty()) {
             let after = matches!(action, Ok(Action::Put { .. })).then_some(&new_body[..]);
@@ -726,13 +753,16 @@ impl Worker {
         }
     }
 
-    /// Whether who writes a row of this table has to change others elsewhere: entries of unique indexes, built or not, copies, or
-    /// the parts of large values.
+    /// Whether who writes a row of this table has to change others elsewhere: entries of unique indexes, built or not, copies, the
+    /// parts of large values, or the other side of a foreign key.
     pub(super) fn is_followed(&self, table: TableId) -> bool {
         let is_copied = |schema: &Schema| schema.copies.is_some() && self.groups.are_several();
-        self.schemas
-            .get(&table)
-            .is_some_and(|schema| schema.has_unique() || schema.parts().is_some() || is_copied(schema))
+        self.schemas.get(&table).is_some_and(|schema| {
+            schema.has_unique()
+                || schema.parts().is_some()
+                || is_copied(schema)
+                || schema.constraints().has_relations()
+        })
     }
 
     /// The table's schema, of which the client may know an older version.
@@ -773,6 +803,7 @@ impl Worker {
 pub(super) fn lock_mode(operation: &OperationRef<'_>, serializable: bool) -> Option<Mode> {
     match operation.lock {
         _ if operation.writes() => Some(Mode::Exclusive),
+        LockMode::Shared if is_search(operation) => None,
         LockMode::Exclusive => Some(Mode::Exclusive),
         LockMode::Shared => Some(Mode::Shared),
         LockMode::None => serializable.then_some(Mode::Shared),

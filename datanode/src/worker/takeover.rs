@@ -615,17 +615,23 @@ impl Worker {
             self.fail_users_of(table, &known);
         }
         let copies: BTreeSet<TableId> = catalog.tables.iter().filter_map(|table| table.copies).collect();
+        let mut resolved = twofold_proto::constraint::resolve(catalog);
+        self.has_foreign_keys = resolved.values().any(|constraints| constraints.has_relations());
         for table in catalog.stored() {
+            let constraints = resolved.remove(&table.id);
             let (known, parts) = (self.schemas.get(&table.id), catalog.parts.get(&table.id).copied());
             let is_closed = catalog.closed.contains_key(&table.id);
             #[cfg(feature = "mutations")]
             let is_closed = is_closed && !self.mutated(crate::mutation::Mutation::WriteClosedTable);
             if known.is_none_or(|schema| {
-                *schema.table() != *table || schema.parts() != parts || schema.is_closed() != is_closed
+                *schema.table() != *table
+                    || schema.parts() != parts
+                    || schema.is_closed() != is_closed
+                    || schema.resolved_constraints() != constraints.as_ref()
             }) {
                 let version = known.map_or(0, |schema| schema.version);
                 let schema = Schema::new(table.into_owned()).expect("the register checks tables");
-                let schema = schema.with_closed(is_closed);
+                let schema = schema.with_closed(is_closed).with_constraints(constraints);
                 let schema =
                     if copies.contains(&schema.id) { schema.of_copies() } else { schema.with_parts(parts) };
                 let next = schema.next().filter(|_| version > schema.version).cloned();
@@ -634,6 +640,7 @@ impl Worker {
         }
         for table in dropped {
             self.schemas.remove(&table);
+            self.checks.forget(table);
             self.store.drop_table(table);
         }
         // Some may have been made and dropped before this worker heard of them.
@@ -681,6 +688,7 @@ impl Worker {
 
     fn define(&mut self, schema: Arc<Schema>) {
         self.store.define(&schema);
+        self.checks.define(&schema);
         self.schemas.insert(schema.id, schema);
     }
 

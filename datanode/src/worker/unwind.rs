@@ -180,6 +180,9 @@ impl Worker {
         let write = here.writes.pop().expect("it has written there");
         let bytes = here.images.len() as u32 - write.from;
         here.images.truncate(write.from as usize);
+        for index in local.extra.iter_mut().flat_map(|extra| extra.pending_indexes.values_mut()) {
+            index.rewind(partition, here.writes.len());
+        }
         let reserved = if write.reserves { bytes } else { 0 };
         (here.bytes, here.reserved) = (here.bytes - bytes, here.reserved - reserved);
         (local.bytes, local.writes) = (local.bytes - bytes as usize, local.writes - 1);

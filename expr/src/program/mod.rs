@@ -13,6 +13,7 @@ mod encoding;
 mod expr_codec;
 mod prepared;
 mod reply;
+mod row_check;
 mod run;
 mod sink;
 mod source;
@@ -27,6 +28,7 @@ pub use self::{
     cost::{is_pushable, is_pushable_at},
     prepared::Prepared,
     reply::Reply,
+    row_check::RowCheck,
     run::{Limits, NoPartners, POSITION_BYTES_MAX, Partners, Pushed, Runner},
 };
 use crate::{

@@ -108,13 +108,19 @@ pub(super) struct PendingChange {
 fn catalog_event(change: &CatalogChange) -> Option<Event> {
     let text = match change {
         // Applications create temporary tables routinely.
-        CatalogChange::CreateTable(Table { name, .. }) | CatalogChange::DropTable(name)
+        CatalogChange::CreateTable(Table { name, .. })
+        | CatalogChange::CreateConstrained { table: Table { name, .. }, .. }
+        | CatalogChange::DropTable(name)
             if is_hidden(name) =>
         {
             return None;
         }
-        CatalogChange::CreateTable(table) => format!("table `{}` was created", table.name),
-        CatalogChange::DropTable(table) => format!("table `{table}` was dropped"),
+        CatalogChange::CreateTable(table) | CatalogChange::CreateConstrained { table, .. } => {
+            format!("table `{}` was created", table.name)
+        }
+        CatalogChange::DropTable(table) | CatalogChange::DropReferenced(table) => {
+            format!("table `{table}` was dropped")
+        }
         CatalogChange::CreateIndex { table, index } | CatalogChange::CreateIndexWith { table, index, .. } => {
             format!("creating index `{}` on table `{table}`", index.name)
         }
@@ -124,9 +130,13 @@ fn catalog_event(change: &CatalogChange) -> Option<Event> {
         CatalogChange::AddColumns { table, .. } => format!("adding columns to table `{table}`"),
         CatalogChange::Redefine { tables, .. } => match tables.first()? {
             Redefinition { new, .. } if is_hidden(&new.name) => return None,
-            Redefinition { old, new } if is_hidden(&old.name) => format!("table `{}` was created", new.name),
-            Redefinition { old, new } if old.name == new.name => format!("table `{}` was altered", old.name),
-            Redefinition { old, new } if tables.len() == 1 => {
+            Redefinition { old, new, .. } if is_hidden(&old.name) => {
+                format!("table `{}` was created", new.name)
+            }
+            Redefinition { old, new, .. } if old.name == new.name => {
+                format!("table `{}` was altered", old.name)
+            }
+            Redefinition { old, new, .. } if tables.len() == 1 => {
                 format!("table `{}` was renamed to `{}`", old.name, new.name)
             }
             Redefinition { old, .. } => {
@@ -137,8 +147,13 @@ fn catalog_event(change: &CatalogChange) -> Option<Event> {
         CatalogChange::DropView(view) => format!("view `{view}` was dropped"),
         CatalogChange::SwapTable(swap) => format!("table `{}` was rebuilt", swap.name),
         CatalogChange::CloseTable { .. } => return None,
+        CatalogChange::ReplaceConstraints { table, .. } => {
+            format!("the constraints of table number {table} were changed")
+        }
         // Applications truncate tables routinely, which would push important events out of the bounded log.
-        CatalogChange::TruncateTable(_) | CatalogChange::AddParts(_) => return None,
+        CatalogChange::TruncateTable(_)
+        | CatalogChange::TruncateReferenced(_)
+        | CatalogChange::AddParts(_) => return None,
         CatalogChange::EndBuild { .. } | CatalogChange::Advance { .. } => return None,
     };
     Some(Event::news(text))

@@ -28,7 +28,7 @@ impl Register {
         Ok(self.changed())
     }
 
-    pub(super) fn swap_table(&mut self, Swap { old, shadow, name }: Swap) -> Result<u64, Error> {
+    pub(super) fn swap_table(&mut self, Swap { old, shadow, name, constraints }: Swap) -> Result<u64, Error> {
         // A client repeats a change whose answer was lost.
         if self.position(old.id).is_none()
             && self.catalog.table(&name).is_some_and(|table| table.id == shadow)
@@ -50,6 +50,8 @@ impl Register {
         let mut renamed = self.catalog.tables[to].clone();
         renamed.name = name;
         check(&renamed)?;
+        self.revise_constraints(&old, &renamed, constraints)?;
+        self.follow_renames(&[(shadow, old.name, renamed.name.clone())]);
         self.catalog.tables[to] = renamed;
         self.remove_table(from);
         // A worker that has not heard of the swap still answers reads of the old table, so the rows must not change yet.
@@ -79,7 +81,7 @@ mod tests {
         register.create(table("shadow")).unwrap();
         let (old, shadow) = (register.catalog.tables[0].clone(), register.catalog.tables[1].id);
         register.close_table(old.id, shadow).unwrap();
-        (register, Swap { old, shadow, name: "t".into() })
+        (register, Swap { old, shadow, name: "t".into(), constraints: Default::default() })
     }
 
     #[test]

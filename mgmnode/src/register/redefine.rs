@@ -25,10 +25,15 @@ impl Register {
     fn redefine_all(&mut self, tables: Vec<Redefinition>, views: Vec<ViewRename>) -> Result<(), Error> {
         let changed =
             |name: &str| Error::new(ErrorCode::TableChanged, format!("`{name}` was changed concurrently"));
+        let renames: Vec<_> = tables
+            .iter()
+            .map(|change| (change.old.id, change.old.name.clone(), change.new.name.clone()))
+            .collect();
         for change in tables {
             let place = self.catalog.tables.iter().position(|table| *table == change.old);
             self.redefine_table(place.ok_or_else(|| changed(&change.old.name))?, change)?;
         }
+        self.follow_renames(&renames);
         let place = |rename: &ViewRename| {
             self.catalog
                 .views
@@ -55,7 +60,7 @@ impl Register {
                 format!("table `{}`: the new definition does not fit the stored rows", change.old.name);
             return Err(Error::new(ErrorCode::BadTable, text));
         }
-        let Redefinition { mut old, mut new } = change;
+        let Redefinition { mut old, mut new, constraints } = change;
         let wanted = std::mem::take(&mut new.indexes);
         let kept = |id| wanted.iter().find(|index| index.id == id);
         for at in (0..old.indexes.len()).rev() {
@@ -84,6 +89,7 @@ impl Register {
             table.indexes.push(index);
         }
         check(&table)?;
+        constraints.map_or(Ok(()), |revision| self.revise_constraints(&old, &table, revision))?;
         // Clients find the successor of a truncated table by its name.
         if table.name != old.name {
             self.catalog.first_ids.remove(&table.id);
@@ -122,7 +128,7 @@ mod tests {
         let old = register.catalog.table(name).unwrap().clone();
         let mut new = old.clone();
         change(&mut new);
-        Redefinition { old, new }
+        Redefinition { old, new, constraints: None }
     }
 
     #[test]

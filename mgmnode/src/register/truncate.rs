@@ -34,6 +34,9 @@ impl Register {
             failed.table = id;
         }
         self.catalog.parts.remove(&old.id);
+        if let Some(constraints) = self.catalog.constraints.remove(&old.id) {
+            self.catalog.constraints.insert(id, constraints);
+        }
         self.catalog.next_table = next;
         Ok(self.changed())
     }

@@ -15,6 +15,7 @@ use crate::{
         Address, ApiNodeConfig, ClusterConfig, DEFAULT_SNAPSHOT_MEMORY, DEFAULT_TRANSACTION_MEMORY,
         DataNodeConfig, ManagementNodeConfig, MemcachedPrefix,
     },
+    constraint::{Check, CheckState, Constraints, ForeignKey, ReferentialAction, Revision},
     error::{Error, ErrorCode},
     ids::{Epoch, GroupId, Incarnation, IndexId, NodeId, TableId, ViewNumber, WorkerId},
     key_part::KeyPart,
@@ -101,7 +102,7 @@ v3_structs! {
     Epoch { 0 };
     Range<u64> { start, end };
     Error { code, text };
-    Redefinition { old, new };
+    Redefinition { old, new, constraints };
     ViewRename { old, name };
 
     Address { host, port };
@@ -129,10 +130,14 @@ v3_structs! {
     KeyPart { prefix, descending, method, comment };
     Table { id, name, version, columns, primary_key, distribution_key, copies, indexes, comment };
     FailedBuild { table, index, error };
-    Catalog { version, tables, next_table, failed_builds } later { views, first_ids, parts, closed };
+    Catalog { version, tables, next_table, failed_builds } later { views, first_ids, parts, constraints, closed };
     // Never stored at version 3. A client that has not learned the cluster version yet may send it so.
     SqlView { name, query, columns, lists_columns, collation, algorithm, definer_user, definer_host, invoker };
-    Swap { old, shadow, name };
+    Swap { old, shadow, name, constraints };
+    Revision { old, new, renamed_columns };
+    Constraints { checks, foreign_keys, implicit_indexes };
+    Check { name, text, program, state };
+    ForeignKey { name, columns, parent, parent_columns, on_delete, on_update, is_pending };
     CatalogReq { request, change };
     RegisterConf { view, catalog, took_part, config };
 }
@@ -151,10 +156,14 @@ v3_enums! {
         12 Latin1Binary, 13 AsciiGeneralCi, 14 AsciiBinary
     };
     IndexState { 0 Announced, 1 DeleteOnly, 2 Building { since }, 3 Public, 4 Withdrawn, 5 Leaving };
+    CheckState { 0 NotEnforced, 1 Adding, 2 Enabling, 3 Enforced };
+    ReferentialAction { 0 NoAction, 1 Restrict, 2 Cascade, 3 SetNull, 4 SetDefault };
     CatalogChange {
         0 CreateTable(table), 1 DropTable(name), 2 CreateIndex { table, index }, 3 DropIndex { table, index },
         4 EndBuild { index, view, failure }, 5 AddColumns { table, columns }, 6 Advance { view, catalog },
         7 CreateView { view, replace }, 8 DropView(name), 9 TruncateTable(name), 10 AddParts(table),
+        11 CreateConstrained { table, constraints }, 12 ReplaceConstraints { table, old, new },
+        13 DropReferenced(name), 14 TruncateReferenced(name),
         15 Redefine { tables, views },
         19 CloseTable { table, shadow }, 20 SwapTable(swap),
         23 CreateIndexWith { table, index, parts }
@@ -166,7 +175,8 @@ v3_enums! {
         20 Deadlock, 21 LockWaitTimeout, 22 PrimaryChanged, 23 NoSuchTransaction, 24 TransactionFailed,
         25 NotServing, 26 Stopping, 27 Overloaded, 28 OutcomePending, 29 Timeout, 30 TableFull, 31 TooMany,
         32 BadConfig, 33 JoinRefused, 34 NoLeader, 35 LastOfGroup, 36 NoSuchNode, 37 RegisterLost, 38 NotRunning,
-        39 NotRebuilt, 40 BadSetting, 41 Internal, 42 SnapshotTooOld, 43 TableChanged
+        39 NotRebuilt, 40 BadSetting, 41 Internal, 42 SnapshotTooOld, 43 TableChanged, 44 NoParentRow,
+        45 RowIsReferenced, 46 CheckViolated, 47 CascadeTooDeep, 48 NeededByConstraint
     };
 }
 
@@ -252,6 +262,17 @@ impl<K: Layout + Ord, V: Layout> Layout for BTreeMap<K, V> {
 
     fn read_v3(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         (0..usize::read_v3(reader)?).map(|_| Ok((K::read_v3(reader)?, V::read_v3(reader)?))).collect()
+    }
+}
+
+impl<A: Layout, B: Layout> Layout for (A, B) {
+    fn write_v3(&self, out: &mut Vec<u8>) {
+        self.0.write_v3(out);
+        self.1.write_v3(out);
+    }
+
+    fn read_v3(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+        Ok((A::read_v3(reader)?, B::read_v3(reader)?))
     }
 }
 

@@ -30,12 +30,19 @@ pub struct LockOptions {
     /// Another transaction of the same session that holds table locks for this one, or 0. Its range locks do not block
     /// the operations, and the operations fail if it has lost them.
     pub table_locks: u64,
+    /// Whether writes neither check foreign keys nor take their actions. Requires cluster version 8.
+    pub skips_foreign_keys: bool,
 }
 
 impl LockOptions {
+    /// The bit of the first byte that holds `skips_foreign_keys`.
+    const SKIPS_FOREIGN_KEYS: u8 = 0x80;
+
     /// Appends the options.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        out.put_u8(self.when_locked as u8);
+        out.put_u8(
+            self.when_locked as u8 | if self.skips_foreign_keys { Self::SKIPS_FOREIGN_KEYS } else { 0 },
+        );
         out.put_u32(self.timeout_ms);
         out.put_u64(self.table_locks);
     }
@@ -43,8 +50,16 @@ impl LockOptions {
     /// Reads them.
     pub fn parse(reader: &mut Reader<'_>) -> Result<LockOptions, Malformed> {
         let all = [WhenLocked::Wait, WhenLocked::Fail, WhenLocked::Skip];
-        let when_locked = *all.get(usize::from(reader.u8()?)).ok_or(Malformed("lock options"))?;
-        Ok(LockOptions { when_locked, timeout_ms: reader.u32()?, table_locks: reader.u64()? })
+        let first = reader.u8()?;
+        let when_locked =
+            *all.get(usize::from(first & !Self::SKIPS_FOREIGN_KEYS)).ok_or(Malformed("lock options"))?;
+        let skips_foreign_keys = first & Self::SKIPS_FOREIGN_KEYS != 0;
+        Ok(LockOptions {
+            when_locked,
+            timeout_ms: reader.u32()?,
+            table_locks: reader.u64()?,
+            skips_foreign_keys,
+        })
     }
 }
 

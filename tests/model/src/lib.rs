@@ -7,6 +7,7 @@ pub mod check;
 pub mod config;
 mod coordinator;
 pub mod deadlock;
+pub mod foreign_key;
 pub mod large_value;
 mod properties;
 pub mod query_scan;

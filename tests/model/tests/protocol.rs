@@ -227,3 +227,18 @@ fn a_rebuild_loses_no_write_and_needs_every_rule() {
         assert!(found.is_some(), "{rule:?}");
     }
 }
+
+#[test]
+fn a_foreign_key_leaves_no_orphan_and_needs_every_rule() {
+    use stateright::{Checker, Model};
+    use twofold_model::foreign_key::{ForeignKey, Rule};
+
+    let check = |without, fails| ForeignKey { without, fails }.checker().spawn_bfs().join();
+    let has_orphan = |rule, fails| {
+        check(Some(rule), fails).discovery("no child is committed without its parent").is_some()
+    };
+    check(None, true).assert_properties();
+    assert!(has_orphan(Rule::LockParent, false) && has_orphan(Rule::AwaitPrepared, false));
+    // Only the loss of the shared lock lets a delete meet a child that is checked but not prepared.
+    assert!(has_orphan(Rule::AwaitOpen, true) && !has_orphan(Rule::AwaitOpen, false));
+}

@@ -177,11 +177,17 @@ impl Run<'_> {
             run.client_is_ready(client, &[]) && !newest_view(&run.world).members.is_empty()
         });
         let mix = self.scenario.mix.clone();
-        let tables = mix.iter().flat_map(|&(mix, _)| self.scenario.workload(mix, 0).tables());
-        for table in tables.collect::<Vec<_>>() {
-            let name = table.name.clone();
-            let answer = self.ask(client, Request::Change(CatalogChange::CreateTable(table)));
-            assert!(matches!(answer, Answer::Catalog(_)), "table {name} is not made: {answer:?}");
+        for (mix, _) in mix {
+            let workload = self.scenario.workload(mix, 0);
+            for table in workload.tables() {
+                let (name, constraints) = (table.name.clone(), workload.constraints(&table.name));
+                let change = match constraints.is_empty() {
+                    true => CatalogChange::CreateTable(table),
+                    false => CatalogChange::CreateConstrained { table, constraints },
+                };
+                let answer = self.ask(client, Request::Change(change));
+                assert!(matches!(answer, Answer::Catalog(_)), "table {name} is not made: {answer:?}");
+            }
         }
     }
 

@@ -17,6 +17,7 @@ use crate::{
         bulk::{self, Bulk},
         duties::Duties,
         expiry::Expiry,
+        families::Families,
         ids::Ids,
         lists::Lists,
         locks::Locks,
@@ -63,6 +64,11 @@ pub fn has_rebuilds(seed: u64) -> bool {
     seed > STABLE_SEEDS && seed % 10 == 4
 }
 
+/// Whether the scenario of a seed has foreign keys.
+pub fn has_foreign_keys(seed: u64) -> bool {
+    seed > STABLE_SEEDS && seed % 10 == 8
+}
+
 /// Which faults there are.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, clap::ValueEnum)]
 pub enum Profile {
@@ -107,6 +113,8 @@ pub enum Mix {
     Expiry,
     /// [`Uniques`].
     Uniques,
+    /// [`Families`].
+    Families,
     /// [`Rebuilds`].
     Rebuilds,
     /// [`Remade`].
@@ -204,6 +212,9 @@ impl Scenario {
         if has_queries(self.seed) {
             self.mix.extend([(Mix::Queries, 5), (Mix::Sql, 4)]);
         }
+        if has_foreign_keys(self.seed) {
+            self.mix.push((Mix::Families, 10));
+        }
         if has_rebuilds(self.seed) {
             self.mix.push((Mix::Rebuilds, 6));
         }
@@ -292,6 +303,9 @@ impl Scenario {
                 }
                 self.config.redo_bytes = 2 << 20;
             }
+            Mutation::SkipParentLock | Mutation::SearchPastWriters | Mutation::ForgetOwnChildren => {
+                self.mix = vec![(Mix::Families, 16)];
+            }
             Mutation::SkipFirstChanges
             | Mutation::WriteClosedTable
             | Mutation::SwapBeforeDurable
@@ -344,7 +358,8 @@ impl Scenario {
             | Mutation::RevisitOwnWrites
             | Mutation::OvertakeUnapplied => Profile::Calm,
             Mutation::SkipFirstChanges | Mutation::WriteClosedTable => Profile::Calm,
-            Mutation::SwapWithoutLock => Profile::Deaths,
+            Mutation::SkipParentLock | Mutation::ForgetOwnChildren => Profile::Calm,
+            Mutation::SwapWithoutLock | Mutation::SearchPastWriters => Profile::Deaths,
             Mutation::SwapBeforeDurable => Profile::Loss,
             Mutation::CopyUnapplied => Profile::Deaths,
             Mutation::DurableBeforeFlush
@@ -574,6 +589,9 @@ impl Scenario {
                 Box::new(Users::new(users, patience(3, 5, 100), Duties::new(self.config.partitions)))
             }
             Mix::Uniques => Box::new(Users::new(users, patience(3, 2, 60), Uniques::default())),
+            Mix::Families => {
+                Box::new(Users::new(users, patience(6, 2, 60), Families::new(self.seed.is_multiple_of(3))))
+            }
             Mix::Rebuilds => {
                 let fault = self.mutation.filter(|_| !self.control);
                 Box::new(Users::new(users, None, Rebuilds::new(self.config.partitions, fault)))

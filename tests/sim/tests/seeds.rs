@@ -19,8 +19,8 @@ use twofold_datanode::mutation::Mutation;
 use twofold_sim::{
     many::{find, run_many, spread, try_run},
     scenario::{
-        FAULTS_MIN, Profile, STABLE_SEEDS, Scenario, TRANSACTIONS_MIN, has_isolation_checks,
-        has_large_values, has_queries, has_rebuilds,
+        FAULTS_MIN, Profile, STABLE_SEEDS, Scenario, TRANSACTIONS_MIN, has_foreign_keys,
+        has_isolation_checks, has_large_values, has_queries, has_rebuilds,
     },
 };
 
@@ -36,6 +36,8 @@ const ISOLATION_SEEDS: u64 = SEEDS + 60;
 const LARGE_VALUE_SEEDS: u64 = SEEDS + 40;
 /// A fifth has those with rebuilds up to this one.
 const REBUILD_SEEDS: u64 = SEEDS + 60;
+/// The seeds with foreign keys run up to this one.
+const FOREIGN_KEY_SEEDS: u64 = SEEDS + 60;
 /// Fresh ones, besides.
 const FRESH: u64 = 20;
 /// A deliberate fault has to be found with one of so many.
@@ -265,6 +267,16 @@ fn the_fixed_set_of_seeds_with_rebuilds() {
         "a rebuild stopped with its table closed",
     ];
     run_all((1..=REBUILD_SEEDS).filter(|&seed| has_rebuilds(seed))).assert_passed_through(&rare);
+}
+
+#[test]
+fn the_fixed_set_of_seeds_with_foreign_keys() {
+    let rare = [
+        "a child had no parent",
+        "a child restricted its parent",
+        "a cascade reached rows of its own transaction",
+    ];
+    run_all((1..=FOREIGN_KEY_SEEDS).filter(|&seed| has_foreign_keys(seed))).assert_passed_through(&rare);
 }
 
 /// `SIM_SEEDS` says how many, else there are some.

@@ -200,11 +200,13 @@ impl Client {
 /// Whether an error only says that a request that was lost had been done.
 fn was_done(catalog: &twofold_proto::message::Catalog, change: &CatalogChange, code: ErrorCode) -> bool {
     match change {
-        CatalogChange::CreateTable(table) => {
+        CatalogChange::CreateTable(table) | CatalogChange::CreateConstrained { table, .. } => {
             code == ErrorCode::TableExists
                 && catalog.table(&table.name).is_some_and(|found| same_table(found, table))
         }
-        CatalogChange::DropTable(name) => code == ErrorCode::NoSuchTable && catalog.table(name).is_none(),
+        CatalogChange::DropTable(name) | CatalogChange::DropReferenced(name) => {
+            code == ErrorCode::NoSuchTable && catalog.table(name).is_none()
+        }
         CatalogChange::CreateIndex { table, index } | CatalogChange::CreateIndexWith { table, index, .. } => {
             let found =
                 catalog.table(table).and_then(|table| Some(&table.indexes[table.index_named(&index.name)?]));
@@ -237,6 +239,8 @@ fn was_done(catalog: &twofold_proto::message::Catalog, change: &CatalogChange, c
                 && views.iter().all(is_renamed)
         }
         CatalogChange::TruncateTable(_)
+        | CatalogChange::TruncateReferenced(_)
+        | CatalogChange::ReplaceConstraints { .. }
         | CatalogChange::AddParts(_)
         | CatalogChange::CloseTable { .. }
         | CatalogChange::SwapTable(_)

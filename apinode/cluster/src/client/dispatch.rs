@@ -316,7 +316,8 @@ impl Client {
         }
         // The row may well fit in parts, but the deadline has passed.
         if error.code == ErrorCode::RowTooLarge && self.calls.get(slot).cancelled {
-            let timeout = Error::new(ErrorCode::Timeout, "the deadline passed before a large row was written");
+            let timeout =
+                Error::new(ErrorCode::Timeout, "the deadline passed before a large row was written");
             return self.conclude_failed(slot, timeout, None, state);
         }
         self.conclude_failed(slot, error, operation, state);

@@ -160,7 +160,8 @@ impl Client {
     }
 
     pub(super) fn lock_options(&self, locking: Locking) -> Result<LockOptions, Error> {
-        if locking != Locking::default() {
+        let skips_foreign_keys = locking.skips_foreign_keys && self.cluster_version >= ClusterVersion::V8;
+        if (Locking { skips_foreign_keys, ..locking }) != Locking::default() {
             self.require(ClusterVersion::V6, "lock options")?;
         }
         let number = |handle| {
@@ -174,6 +175,7 @@ impl Client {
                 .timeout
                 .map_or(0, |timeout| timeout.as_millis().clamp(1, u32::MAX.into()) as u32),
             table_locks: locking.table_locks.map_or(Ok(0), number)?,
+            skips_foreign_keys,
         })
     }
 

@@ -28,6 +28,8 @@ pub fn code(code: ErrorCode) -> Code {
         NoSuchTable | NoSuchRow | NoSuchNode | NoSuchIndex => Code::NotFound,
         TableExists | DuplicateKey | DuplicateEntry | IndexExists | ColumnExists => Code::AlreadyExists,
         ConditionFalse | LastOfGroup | NotRunning | RegisterLost | NotRebuilt => Code::FailedPrecondition,
+        NoParentRow | RowIsReferenced | CascadeTooDeep | NeededByConstraint => Code::FailedPrecondition,
+        CheckViolated => Code::InvalidArgument,
         NotSupported => Code::Unimplemented,
         Deadlock | LockWaitTimeout | PrimaryChanged | NoSuchTransaction | TransactionFailed
         | SnapshotTooOld | TableChanged => Code::Aborted,

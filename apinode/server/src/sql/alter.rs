@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use twofold_apinode::sql::{
     bind::{
-        Alteration, Method, TableName, added_indexes, check_members,
+        Alteration, ConstraintPlan, Method, TableName, added_indexes, check_members,
         index::{TableChange, cannot_drop, duplicate_name},
         table_exists,
     },
@@ -15,6 +15,7 @@ use twofold_apinode::sql::{
     wire::result::ResultColumn,
 };
 use twofold_proto::{
+    constraint::Revision,
     error::{Error, ErrorCode},
     key_part::KeyPart,
     message::CatalogChange,
@@ -62,15 +63,21 @@ impl Runner {
                 .await?;
         }
         check_members(&alteration.new.columns)?;
+        let ConstraintPlan { revision, adds, of_copy } =
+            self.in_constraint_scope(|scope| alteration.plan_constraints(scope))?;
         let Alteration { name, new_name, old, new, .. } = &alteration;
         if new_name.database != name.database {
             check_database(self.handle(), &new_name.database).await?;
         }
         let stored = TableName::from_catalog(&new.name);
         let copied = match alteration.method()? {
-            Method::InPlace(new) => self.alter_in_place(old, *new).await.map(|()| 0)?,
+            Method::InPlace(new) if adds => {
+                self.add_constraints(old, *new, revision.new).await.map(|()| 0)?
+            }
+            Method::InPlace(new) => self.alter_in_place(old, *new, Some(revision)).await.map(|()| 0)?,
             Method::Rebuild { copied, blocks_writes } => {
-                let rebuild = Rebuild { old: old.clone(), new: new.clone(), copied, blocks_writes };
+                let rebuild =
+                    Rebuild { old: old.clone(), new: new.clone(), copied, blocks_writes, revision, of_copy };
                 self.rebuild(rebuild, context).await.map_err(|stop| {
                     match (stop, &alteration.unless_empty) {
                         (Stop::Failed(error), Some(cause)) if error.code == codes::NO_DEFAULT => {
@@ -81,6 +88,7 @@ impl Runner {
                 })?
             }
         };
+        self.drop_redundant_indexes(&stored).await?;
         if self.stored_name(name) != *name {
             self.rename_temporary(name, new_name);
         }
@@ -94,13 +102,18 @@ impl Runner {
     }
 
     /// Replaces a definition, and waits until its new columns and its new index can be used.
-    async fn alter_in_place(&mut self, old: &Schema, new: Table) -> Result<(), SqlError> {
-        if new == *old.table() {
+    pub(super) async fn alter_in_place(
+        &mut self,
+        old: &Schema,
+        new: Table,
+        constraints: Option<Revision>,
+    ) -> Result<(), SqlError> {
+        if new == *old.table() && constraints.as_ref().is_none_or(|revision| revision.old == revision.new) {
             return Ok(());
         }
         let (handle, column) = (self.handle().clone(), new.columns.get(old.columns.len()));
         let tables = handle.tables();
-        let change = Redefinition { old: old.table().clone(), new: new.clone() };
+        let change = Redefinition { old: old.table().clone(), new: new.clone(), constraints };
         self.redefine(vec![change], Vec::new()).await?;
         // The waits find the table by the name and ID of this schema.
         let renamed = Schema::new(Table { name: new.name.clone(), ..old.table().clone() })
@@ -245,7 +258,7 @@ impl Runner {
     }
 
     /// Drops an index, and waits until nobody is refused a value by it.
-    async fn drop_index(&mut self, name: &TableName, index: &str) -> Result<(), SqlError> {
+    pub(super) async fn drop_index(&mut self, name: &TableName, index: &str) -> Result<(), SqlError> {
         let handle = self.handle().clone();
         let before = handle.tables().newest().table(&name.catalog())?.clone();
         let change = CatalogChange::DropIndex { table: name.catalog(), index: index.to_owned() };

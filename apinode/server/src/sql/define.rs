@@ -9,7 +9,7 @@ use std::{
 
 use tokio::time::timeout;
 use twofold_apinode::{
-    request::{Answer, Durability, Operations, Options, Request},
+    request::{Answer, Durability, Locking, Operations, Options, Request, Scope},
     sql::{
         bind::{
             BoundTable, Define, TableName, check_members, inherit_collation, settle_default_collation,
@@ -94,10 +94,6 @@ pub(super) async fn ensure(handle: &Handle, table: fn() -> Table) -> Result<Arc<
 
 async fn create(handle: &Handle, table: Table) -> Result<(), Error> {
     changed(handle, CatalogChange::CreateTable(table)).await
-}
-
-async fn drop_table(handle: &Handle, name: String) -> Result<(), Error> {
-    changed(handle, CatalogChange::DropTable(name)).await
 }
 
 /// Changes the catalog, and waits until all know of it here.
@@ -289,9 +285,10 @@ impl Runner {
                     .filter(|table| TableName::from_catalog(table).database == *name)
                     .map(str::to_owned)
                     .collect();
-                let count = tables.len() as u64 + self.drop_views_in(name).await?;
-                for table in tables {
-                    drop_table(&handle, table).await?;
+                let removals = self.removals(tables.into_iter())?;
+                let count = removals.len() as u64 + self.drop_views_in(name).await?;
+                for removal in removals {
+                    changed(&handle, removal).await?;
                 }
                 on_database(&handle, name, OperationKind::Delete, collation::DEFAULT).await?;
                 if self.session.database.as_ref() == Some(name) {
@@ -300,7 +297,7 @@ impl Runner {
                 }
                 Ok(count)
             }
-            Define::CreateTable { table, if_not_exists, inherits, counts_from } => {
+            Define::CreateTable { table, if_not_exists, inherits, counts_from, constraints } => {
                 let name = TableName::from_catalog(&table.name);
                 check_database(&handle, &name.database).await?;
                 let mut new = table.clone();
@@ -308,7 +305,12 @@ impl Runner {
                 settle_default_collation(&mut new, of_database);
                 let known = || handle.tables().newest().table(&table.name).ok().map(|schema| schema.id);
                 let before = known().filter(|_| *if_not_exists);
-                let mut creating = pin!(create(&handle, new));
+                let creation = match self.creation(new, constraints) {
+                    Err(error) if known().is_none() => return Err(error.into()),
+                    // That the table exists is the error to report.
+                    creation => creation.map_err(|error| Error::new(ErrorCode::TableExists, error.text)),
+                };
+                let mut creating = pin!(async { changed(&handle, creation?).await });
                 let created = match timeout(KNOWN_PATIENCE, &mut creating).await {
                     Ok(created) => created,
                     // Where one is known here nobody waits long for a management leader to say so.
@@ -343,12 +345,12 @@ impl Runner {
                 let is_missing = |name: &&TableName| tables.table(&self.stored_name(name).catalog()).is_err();
                 let missing: Vec<&TableName> = names.iter().filter(is_missing).collect();
                 check_missing(missing.clone(), *if_exists, context)?;
-                for name in names.iter().filter(|name| !missing.contains(name)) {
-                    if self.stored_name(name) != *name {
-                        self.drop_temporary(name);
-                        continue;
-                    }
-                    match drop_table(&handle, name.catalog()).await {
+                let (temporary, stored): (Vec<_>, Vec<_>) =
+                    names.iter().partition(|name| self.stored_name(name) != **name);
+                let removals = self.removals(stored.into_iter().map(TableName::catalog))?;
+                temporary.into_iter().for_each(|name| self.drop_temporary(name));
+                for removal in removals {
+                    match changed(&handle, removal).await {
                         // Another one was faster.
                         Err(error) if error.code == ErrorCode::NoSuchTable => {}
                         other => other?,
@@ -417,11 +419,12 @@ impl Runner {
     async fn truncate(&mut self, name: &TableName) -> Result<u64, Stop> {
         let missing = || SqlError::new(codes::NO_SUCH_TABLE, format!("Table '{name}' doesn't exist"));
         let schema = self.handle().tables().newest().table(&name.catalog()).map_err(|_| missing())?.clone();
+        let truncation = self.truncation(&schema)?;
         // A table lock belongs to a table ID, so other sessions could write to the replacement of a locked table.
         if self.handle().cluster_version() < ClusterVersion::V6 || self.has_locked(schema.id) {
             return self.delete_all(name, &schema).await;
         }
-        match changed(self.handle(), CatalogChange::TruncateTable(name.catalog())).await {
+        match changed(self.handle(), truncation).await {
             Err(error) if error.code == ErrorCode::NoSuchTable => return Err(missing().into()),
             other => other?,
         }
@@ -446,7 +449,12 @@ impl Runner {
             if operations.is_empty() {
                 continue;
             }
-            let handle = self.locking_handle(WhenLocked::Wait).unwrap_or_else(|| self.handle().clone());
+            // The table may reference itself.
+            let locking = Locking {
+                skips_foreign_keys: schema.constraints().is_referenced(),
+                ..self.locking(WhenLocked::Wait)
+            };
+            let handle = self.handle().within(Scope::Locking(locking));
             let (results, _held) = handle.execute(Operations::encode(&operations), self.options()).await;
             // That someone else has deleted one meanwhile is a result, not a failure.
             if let Some(failure) = results.iter().find_map(Result::err) {

@@ -14,6 +14,7 @@ use std::{
 use tokio::{sync::oneshot, task::spawn_local, time::sleep};
 use twofold_apinode::sql::{bind::TableName, error::SqlError};
 use twofold_proto::{
+    constraint::Constraints,
     error::{Error, ErrorCode},
     format::ClusterVersion,
     hidden::{hidden_name, hidden_owner},
@@ -82,10 +83,14 @@ impl Runner {
     }
 
     /// Creates a table under a hidden name, in the database of `table.name`.
-    pub(super) async fn create_hidden(&mut self, table: Table) -> Result<HiddenTable, SqlError> {
+    pub(super) async fn create_hidden(
+        &mut self,
+        table: Table,
+        constraints: Constraints,
+    ) -> Result<HiddenTable, SqlError> {
         let hidden = self.reserve_hidden(&TableName::from_catalog(&table.name).database).await?;
         let table = Table { name: hidden.name.catalog(), ..table };
-        changed(self.handle(), CatalogChange::CreateTable(table)).await?;
+        changed(self.handle(), super::constraints::creation_with(table, constraints)).await?;
         Ok(hidden)
     }
 

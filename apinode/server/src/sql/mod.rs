@@ -4,6 +4,7 @@ mod alter;
 mod backend;
 mod connection;
 mod connections;
+mod constraints;
 mod counters;
 mod cursor;
 mod define;

@@ -14,6 +14,7 @@ use twofold_apinode::{
     },
 };
 use twofold_proto::{
+    constraint::{Constraints, Revision},
     error::ErrorCode,
     format::ClusterVersion,
     ids::{Epoch, TableId, TableSet},
@@ -35,6 +36,10 @@ pub(super) struct Rebuild {
     pub copied: Vec<(u16, u16)>,
     /// Whether writers wait throughout.
     pub blocks_writes: bool,
+    /// The change of the table's constraints.
+    pub revision: Revision,
+    /// The constraints that the copy has while it is filled.
+    pub of_copy: Constraints,
 }
 
 impl Runner {
@@ -44,7 +49,7 @@ impl Runner {
         if version < ClusterVersion::V8 {
             return Err(version.unsupported("rebuilding a table", ClusterVersion::V8).into());
         }
-        let hidden = self.create_hidden(rebuild.new.clone()).await?;
+        let hidden = self.create_hidden(rebuild.new.clone(), rebuild.of_copy.clone()).await?;
         let shadow = hidden.schema()?;
         let result = self.fill_and_swap(&rebuild, &shadow, context).await;
         // Dropping the transaction releases the lock.
@@ -74,8 +79,12 @@ impl Runner {
         );
         context.strict.set(true);
         context.ignore.set(!context.sql_mode.has(SqlMode::STRICT));
-        let swap =
-            Swap { old: rebuild.old.table().clone(), shadow: shadow.id, name: rebuild.new.name.clone() };
+        let swap = Swap {
+            old: rebuild.old.table().clone(),
+            shadow: shadow.id,
+            name: rebuild.new.name.clone(),
+            constraints: rebuild.revision.clone(),
+        };
         let blocks_writes = rebuild.blocks_writes;
         let steps = exec::Rebuild { conversion, swap, blocks_writes, last_pass_rows: LAST_PASS_ROWS, now };
         steps.run(context, &mut Host { runner: self, old: &rebuild.old, shadow }).await

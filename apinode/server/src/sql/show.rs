@@ -3,7 +3,7 @@
 use std::sync::{Arc, atomic::Ordering};
 
 use twofold_apinode::sql::{
-    bind::{Show, TableName, show_create_with_counter, with_local_defaults},
+    bind::{Show, TableName, show_create_with_constraints, with_local_defaults},
     collation,
     error::{SqlError, codes},
     expression::{Context, Level, evaluate::like},
@@ -122,9 +122,16 @@ impl Runner {
             Show::CreateTable(name) => {
                 let schema = self.schema(name)?;
                 let counters = self.thread.server.counters.next_ids(self.handle(), [&*schema]).await?;
-                let mut text =
-                    show_create_with_counter(&name.table, &schema, counters.get(&schema.id).copied());
-                if self.stored_name(name) != *name {
+                let mut text = show_create_with_constraints(
+                    &name.table,
+                    &schema,
+                    counters.get(&schema.id).copied(),
+                    &schema.constraints().declared,
+                );
+                let stored = self.stored_name(name);
+                if stored != *name {
+                    // The generated names of constraints begin with the table's hidden name.
+                    text = text.replace(&stored.table, &name.table.replace('`', "``"));
                     text.insert_str("CREATE".len(), " TEMPORARY");
                 }
                 vec![definition(&name.table, text)]

@@ -110,9 +110,18 @@ fn changed_tables(statement: &Statement) -> Vec<&TableName> {
 impl Runner {
     /// The handle for requests that take locks, if they need other options than the default ones.
     pub(super) fn locking_handle(&self, when_locked: WhenLocked) -> Option<Handle> {
-        let table_locks = self.table_locks.as_ref().and_then(|locks| Some(locks.holder.as_ref()?.handle));
-        let locking = Locking { when_locked, timeout: self.session.lock_wait_timeout, table_locks };
+        let locking = self.locking(when_locked);
         (locking != Locking::default()).then(|| self.handle().within(Scope::Locking(locking)))
+    }
+
+    /// The session's options for requests that take locks.
+    pub(super) fn locking(&self, when_locked: WhenLocked) -> Locking {
+        Locking {
+            when_locked,
+            timeout: self.session.lock_wait_timeout,
+            table_locks: self.table_locks.as_ref().and_then(|locks| Some(locks.holder.as_ref()?.handle)),
+            skips_foreign_keys: !self.session.checks_foreign_keys(),
+        }
     }
 
     /// Whether LOCK TABLES has locked this table.

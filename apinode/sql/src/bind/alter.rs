@@ -9,6 +9,7 @@ use sqlparser::ast;
 use twofold_proto::{
     annotation::SPREAD,
     collation::Collation,
+    constraint::Constraints,
     format::ClusterVersion,
     schema::{Schema, Table},
 };
@@ -16,9 +17,11 @@ use twofold_proto::{
 use super::{
     Binder, Define, TableName,
     alter_columns::DraftColumns,
+    alter_constraints::DraftConstraints,
     alter_keys::DraftKeys,
     charset::{CharsetClauses, default_collation, settle_default_collation, split_comment},
     column_def::Columns,
+    constraint::{Declaration, check_temporary},
     define::{check_first_id, is_fully_replicated},
     key::Key,
     refuse,
@@ -57,6 +60,10 @@ pub struct Alteration {
     pub(super) origins: Vec<Option<u16>>,
     /// The new names of the indexes that stay, by their old names.
     pub(super) kept_indexes: BTreeMap<String, String>,
+    /// The constraints that stay, as they are defined for the old table.
+    pub(super) constraints: Constraints,
+    /// The new constraints.
+    pub(super) declarations: Vec<Declaration>,
     /// Whether the statement changes nothing but to add keys and constraints.
     pub(super) only_adds_keys: bool,
     /// Whether the statement asks for a rebuild.
@@ -152,17 +159,17 @@ impl Binder<'_> {
         let old = self.table_of(name.clone(), None)?;
         let options = self.options(&name, clauses)?;
         let new_name = self.new_name(&name, options.new_name)?;
-        refuse([(
-            clauses.iter().any(|clause| matches!(clause, Clause::DropConstraint(..) | Clause::Enforce(..))),
-            "FOREIGN KEY and CHECK",
-        )])?;
+        let (mut constraints, declarations) =
+            (DraftConstraints::new(&old.schema, clauses)?, self.added_constraints(clauses)?);
         let dropped: Vec<&str> = clauses
             .iter()
             .filter_map(|clause| if let Clause::DropIndex(name) = clause { Some(&**name) } else { None })
+            .chain(constraints.dropped_indexes.clone())
             .collect();
         let drafts = DraftColumns::new(&old, clauses)?;
         let mut keys = DraftKeys::new(&old, &dropped, clauses)?;
         drafts.check_dependencies(self)?;
+        constraints.check_columns(&drafts)?;
         let partitioning = match &self.parsed.partition_by {
             None if !options.removes_partitioning => partitioning(&old.schema, &drafts)?,
             declared => declared.clone(),
@@ -178,6 +185,11 @@ impl Binder<'_> {
                 Clause::Add(key) if matches!(**key, ast::TableConstraint::PrimaryKey(_)) => {
                     columns.set_key(Key::of_constraint(key)?)?
                 }
+                Clause::Add(key)
+                    if matches!(
+                        **key,
+                        ast::TableConstraint::ForeignKey(_) | ast::TableConstraint::Check(_)
+                    ) => {}
                 Clause::Add(key) => columns.indexes.push(Key::of_constraint(key)?),
                 _ => {}
             }
@@ -189,6 +201,7 @@ impl Binder<'_> {
 
         if self.has_temporary(&name) {
             new.name.clone_from(&old.schema.name);
+            check_temporary(&declarations)?;
         }
         match options.comment {
             Some(comment) if is_fully_replicated(&comment)? => new = new.fully_replicated(),
@@ -213,6 +226,8 @@ impl Binder<'_> {
             inherits,
             origins,
             kept_indexes,
+            constraints: constraints.kept,
+            declarations,
         })
     }
 

@@ -32,7 +32,7 @@ pub enum Method {
 }
 
 /// Whether each stored value of one column is valid in the other, and means the same there.
-fn keeps_meaning(old: &Column, new: &Column) -> bool {
+pub(super) fn keeps_meaning(old: &Column, new: &Column) -> bool {
     use SqlType::*;
     let (from, to) = (Declared::of_column(old), Declared::of_column(new));
     let is_wider = match (from.sql_type, to.sql_type) {
@@ -55,7 +55,7 @@ fn keeps_meaning(old: &Column, new: &Column) -> bool {
 
 impl Alteration {
     /// The new definition with the old table's IDs and versions; `None` if stored rows would not fit it.
-    fn in_place(&self) -> Option<Table> {
+    pub(super) fn in_place(&self) -> Option<Table> {
         let Alteration { old, new, origins, .. } = self;
         let count = old.columns.len();
         let keeps_layout = origins.iter().take(count).copied().eq((0..count as u16).map(Some))
@@ -91,7 +91,7 @@ impl Alteration {
                 table.columns[usize::from(at)].set_key_part(&index.name, &part);
             }
         }
-        let change = Redefinition { old: old.table().clone(), new: table };
+        let change = Redefinition { old: old.table().clone(), new: table, constraints: None };
         change.keeps_rows().then_some(change.new)
     }
 
@@ -158,6 +158,7 @@ impl Alteration {
                 && default_collation(old)
                     .map_or(split_comment(new).1.is_none(), |old| default_collation(new) == Some(old))
                 && self.kept_indexes.iter().all(|(old, new)| old == new)
+                && self.declarations.is_empty()
         };
         let Some(new) = self.in_place().filter(|new| keeps_rest(new) && !self.must_rebuild()) else {
             return Ok(None);

@@ -123,8 +123,8 @@ impl Binder<'_> {
                     declared.auto_increment = true;
                 }
                 ColumnOption::Unique(_) => is_unique = true,
-                ColumnOption::ForeignKey(_) => return Err(SqlError::not_supported("FOREIGN KEY")),
-                ColumnOption::Check(_) => return Err(SqlError::not_supported("CHECK")),
+                // See `constraint::column_declarations`.
+                ColumnOption::ForeignKey(_) | ColumnOption::Check(_) => {}
                 ColumnOption::Comment(text) if text.chars().count() > COMMENT_MAX => {
                     let text = format!("Comment for field '{name}' is too long (max = {COMMENT_MAX})");
                     return Err(SqlError::new(codes::LONG_COLUMN_COMMENT, text));

@@ -7,6 +7,7 @@ use super::{
     Binder, Define, NAME_MAX, PRIMARY, Select, TableName,
     alter_columns::as_new,
     charset::{default_collation, record_default, split_comment},
+    constraint::{check_temporary, copied_declarations},
     names::same_name,
     refuse,
 };
@@ -103,6 +104,9 @@ impl Binder<'_> {
             let text = "Cannot create temporary table with partitions";
             return Err(SqlError::new(codes::TEMPORARY_PARTITIONED, text));
         }
+        if let (true, Define::CreateTable { constraints, .. }) = (create.temporary, &define) {
+            check_temporary(constraints)?;
+        }
         let (name, is_temporary, if_not_exists) =
             (self.changed(&create.name)?, create.temporary, create.if_not_exists);
         Ok(Define::CreateHidden(Box::new(HiddenCreation { name, define, is_temporary, if_not_exists, fill })))
@@ -145,6 +149,7 @@ impl Binder<'_> {
             inherits: Vec::new(),
             if_not_exists: create.if_not_exists,
             counts_from: None,
+            constraints: copied_declarations(&source)?,
         })
     }
 

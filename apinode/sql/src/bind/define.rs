@@ -57,6 +57,8 @@ pub enum Define {
         if_not_exists: bool,
         /// The first number that AUTO_INCREMENT chooses.
         counts_from: Option<u64>,
+        /// Its foreign keys and CHECK constraints.
+        constraints: Vec<super::constraint::Declaration>,
     },
     /// Removes tables.
     DropTables {
@@ -238,8 +240,7 @@ impl Binder<'_> {
         for constraint in &create.constraints {
             match constraint {
                 ast::TableConstraint::PrimaryKey(_) => columns.set_key(Key::of_constraint(constraint)?)?,
-                ast::TableConstraint::ForeignKey(_) => return Err(SqlError::not_supported("FOREIGN KEY")),
-                ast::TableConstraint::Check(_) => return Err(SqlError::not_supported("CHECK")),
+                ast::TableConstraint::ForeignKey(_) | ast::TableConstraint::Check(_) => {}
                 other => columns.indexes.push(Key::of_constraint(other)?),
             }
         }
@@ -257,7 +258,13 @@ impl Binder<'_> {
             record_default(&mut table, collation);
         }
         let if_not_exists = create.if_not_exists;
-        Ok(Define::CreateTable { table, if_not_exists, inherits, counts_from })
+        Ok(Define::CreateTable {
+            table,
+            if_not_exists,
+            inherits,
+            counts_from,
+            constraints: self.declarations(create)?,
+        })
     }
 
     /// The table with these columns and keys, checked.

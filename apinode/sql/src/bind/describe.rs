@@ -5,6 +5,7 @@ use std::sync::Arc;
 use twofold_proto::{
     annotation::SPREAD,
     collation::Collation,
+    constraint::Constraints,
     schema::{Column, ColumnType, Index, Schema, Table},
     value::Value,
 };
@@ -114,6 +115,16 @@ pub fn show_create(name: &str, table: &Table) -> String {
 
 /// As SHOW CREATE TABLE has it, for a table whose next AUTO_INCREMENT value is `counter`.
 pub fn show_create_with_counter(name: &str, table: &Table, counter: Option<u64>) -> String {
+    show_create_with_constraints(name, table, counter, &Constraints::default())
+}
+
+/// Like [`show_create_with_counter`], for a table with these constraints.
+pub fn show_create_with_constraints(
+    name: &str,
+    table: &Table,
+    counter: Option<u64>,
+    constraints: &Constraints,
+) -> String {
     let default = table_collation(table);
     let mut lines: Vec<String> = Vec::new();
     for (_, column) in shown_columns(table) {
@@ -182,6 +193,7 @@ pub fn show_create_with_counter(name: &str, table: &Table, counter: Option<u64>)
             key_definition(table, &index.name, &index.columns)
         ));
     }
+    lines.extend(super::constraint::definitions(table, constraints));
     let mut options = "ENGINE=twofold".to_owned();
     if let Some(next @ 2..) = counter {
         options += &format!(" AUTO_INCREMENT={next}");

@@ -4,6 +4,7 @@
 mod aggregate;
 mod alter;
 mod alter_columns;
+mod alter_constraints;
 mod alter_keys;
 mod alter_method;
 #[cfg(test)]
@@ -11,6 +12,7 @@ mod alter_tests;
 mod assign;
 mod call;
 mod charset;
+mod check_text;
 mod coerce;
 mod collate;
 mod column;
@@ -18,6 +20,7 @@ mod column_def;
 mod command;
 mod comparison;
 mod computed;
+pub mod constraint;
 mod conversion;
 mod create_from;
 mod data_type;
@@ -80,6 +83,7 @@ use twofold_proto::{hidden::is_hidden, schema::Schema};
 pub(super) use self::literal::checked_number;
 pub use self::{
     alter::Alteration,
+    alter_constraints::ConstraintPlan,
     alter_method::{Method, added_indexes},
     charset::{inherit_collation, settle_default_collation},
     column_def::check_members,
@@ -89,8 +93,8 @@ pub use self::{
     define::{Define, PRIMARY},
     delivery::Delivery,
     describe::{
-        describe, index_rank, show_create, show_create_with_counter, shown_columns, shown_indexes,
-        table_collation, table_comment, with_local_defaults,
+        describe, index_rank, show_create, show_create_with_constraints, show_create_with_counter,
+        shown_columns, shown_indexes, table_collation, table_comment, with_local_defaults,
     },
     from::{From, IndexHints, Item, Made, Part, Recursive, Rows, SetOperation, Source, What},
     key::{ROW_ID, auto_increment_column, is_keyless},

@@ -91,7 +91,6 @@ fn what_is_not_supported_is_named() {
         ("INSERT INTO t VALUES (1) RETURNING a", "RETURNING"),
         ("CREATE TABLE x (a INT PRIMARY KEY, b TEXT, KEY ((LEFT(b, 9))))", "keys on expressions"),
         ("CREATE TABLE x (a TEXT, PRIMARY KEY (a(9)))", "a column prefix in a primary key"),
-        ("CREATE TABLE x (a INT PRIMARY KEY, b INT REFERENCES t (a))", "FOREIGN KEY"),
         ("CREATE TABLE x (a INT PRIMARY KEY) COLLATE=utf8mb4_swedish_ci", "collation utf8mb4_swedish_ci"),
         ("CREATE TABLE x (a INT PRIMARY KEY) MAX_ROWS=3", "MAX_ROWS in a table definition"),
         ("CREATE TABLE x (a INT PRIMARY KEY) COMMENT='twofold=COPIED'", "table COMMENT 'twofold=COPIED'"),

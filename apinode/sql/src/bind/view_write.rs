@@ -72,7 +72,11 @@ impl Binder<'_> {
         let table = BoundTable::new(
             view.table.name.clone(),
             alias.or(Some(name.table)),
-            Arc::new(schema.with_parts(view.table.schema.parts())),
+            Arc::new(
+                schema
+                    .with_parts(view.table.schema.parts())
+                    .with_constraints(view.table.schema.resolved_constraints().cloned()),
+            ),
         );
         self.written_view.replace(Some(view));
         Ok(table)

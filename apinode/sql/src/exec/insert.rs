@@ -15,7 +15,9 @@ use twofold_proto::{
 };
 
 use super::{
-    Demand, Entered, Env, Execution, Flow, Halt, Route, open,
+    Demand, Entered, Env, Execution, Flow, Halt, Route,
+    constraint::is_violation,
+    open,
     spill::Spool,
     transaction::{duplicate, failed, head, refused},
     unique::Placement,
@@ -143,7 +145,8 @@ impl<'i, 'c> Inserter<'i, 'c> {
         };
         let id_column = insert.table.columns.iter().position(|column| column.auto_increment);
         Inserter {
-            entered: (count != Some(1) || env.in_transaction()).then(|| env.backend.enter()),
+            entered: (count != Some(1) || env.in_transaction() || skips_violations(insert))
+                .then(|| env.backend.enter()),
             env,
             insert,
             now,
@@ -292,6 +295,7 @@ impl<'i, 'c> Inserter<'i, 'c> {
         let route = if self.entered.is_some() { Route::Transaction(end) } else { Route::Independent };
         // With a unique index, the order decides which of two conflicting rows is reported.
         let sent = match self.insert.table.schema.has_unique() {
+            _ if skips_violations(self.insert) => Box::pin(self.env.skipping_violations(&operations)).await,
             true => self.env.backend.execute(&operations, route).await,
             false => self.env.in_key_order(&operations, route).await,
         };
@@ -307,7 +311,14 @@ impl<'i, 'c> Inserter<'i, 'c> {
                 }
                 failed(table, &[], failure.clone())
             });
-            let (code, existed, changed) = head(result?)?;
+            let (code, existed, changed) = match result {
+                Err(error) if skips_violations(self.insert) && is_violation(&error) => {
+                    self.env.context.warnings.borrow_mut().push(Level::Warning, error);
+                    self.tally.count(id, Effect::Ignored);
+                    continue;
+                }
+                result => head(result?)?,
+            };
             if code == ResultCode::AlreadyExists {
                 self.note_duplicate(id);
             }
@@ -396,6 +407,11 @@ impl<'i, 'c> Inserter<'i, 'c> {
     }
 }
 
+/// Whether rows can be skipped because they violate a constraint.
+fn skips_violations(insert: &Insert) -> bool {
+    insert.conflict == Conflict::Ignore && insert.table.schema.constraints().restrict_writes()
+}
+
 /// Evaluates a row of a VALUES list. A value can read the columns that are set before it; the others have their defaults.
 fn evaluate(
     insert: &Insert,
@@ -445,6 +461,9 @@ fn blind_write(
 ) -> Result<Option<Operation>, SqlError> {
     let table = &insert.table;
     if table.schema.has_unique() && insert.conflict != Conflict::Fail {
+        return Ok(None);
+    }
+    if insert.conflict == Conflict::Replace && table.schema.constraints().is_referenced() {
         return Ok(None);
     }
     let conflict = if key_is_generated { &Conflict::Fail } else { &insert.conflict };

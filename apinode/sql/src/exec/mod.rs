@@ -11,6 +11,7 @@ mod aggregate;
 mod apply;
 mod backend;
 mod band;
+mod constraint;
 mod distinct;
 mod explain;
 mod hash_table;

@@ -94,7 +94,10 @@ impl Env<'_> {
         for end in 1..=operations.len() {
             if end < operations.len() {
                 bytes += operations[end - 1].key.len() + operations[end - 1].body_bytes();
-                if bytes < REQUEST_BYTES && end - start < LARGE_REQUEST_ROWS {
+                // The two operations that change a primary key belong together.
+                let is_pair = (operations[end - 1].kind, operations[end].kind)
+                    == (OperationKind::Delete, OperationKind::Insert);
+                if bytes < REQUEST_BYTES && end - start < LARGE_REQUEST_ROWS || is_pair {
                     continue;
                 }
             }

@@ -17,6 +17,7 @@ use twofold_proto::{
 
 use super::{
     Env, Written,
+    constraint::is_violation,
     isolation::ReadMode,
     transaction::{duplicate, failed},
 };
@@ -208,14 +209,21 @@ impl Env<'_> {
         put.row = Some(body);
         match (&insert.conflict, there, others.first()) {
             (_, Some(_), _) if key_is_generated => Ok(Placement::KeyTaken(duplicate(table, &put))),
-            (_, None, None) => {
-                self.put(table, &[put]).await?;
-                Ok(Placement::Done(Effect::Inserted(0)))
-            }
+            (conflict, None, None) => match self.put(table, &[put]).await {
+                Err(error)
+                    if *conflict == Conflict::Ignore && is_violation(&error) && self.in_transaction() =>
+                {
+                    self.context.warnings.borrow_mut().push(Level::Warning, error);
+                    Ok(Placement::Done(Effect::Ignored))
+                }
+                written => written.map(|()| Placement::Done(Effect::Inserted(0))),
+            },
             (Conflict::Replace, there, _) => {
-                let rest: BTreeSet<Vec<u8>> = others.into_iter().map(|(other, ..)| other).collect();
+                let mut rest: BTreeSet<Vec<u8>> = others.into_iter().map(|(other, ..)| other).collect();
                 // Where there are other unique keys MySQL deletes and inserts, even if nothing changes.
                 let deleted = u64::from(there.is_some()) + rest.len() as u64;
+                // The row is deleted first, so that foreign keys take their ON DELETE actions.
+                rest.extend(there.filter(|_| table.schema.constraints().is_referenced()).map(|_| key));
                 let delete = |other| Operation::new(OperationKind::Delete, &table.schema, other);
                 let mut operations =
                     rest.into_iter().map(delete).collect::<Result<Vec<_>, _>>().map_err(Error::from)?;

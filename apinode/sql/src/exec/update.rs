@@ -92,12 +92,20 @@ impl Env<'_> {
 /// The delete and the insert that give a row another primary key. `old` has all its columns and its expiry.
 fn move_row(table: &BoundTable, update: RowUpdate, old: &ResultRef<'_>) -> Result<[Operation; 2], SqlError> {
     let expired = || SqlError::new(codes::TEMPORARY, "a row expired while its primary key was being changed");
+    let mut delete = Operation::new(OperationKind::Delete, &table.schema, update.key).map_err(Error::from)?;
+    // With the new values, foreign keys take their ON UPDATE actions.
+    let constraints = table.schema.constraints();
+    for (column, value) in (0..).zip(&update.values) {
+        let is_key = constraints.is_referenced_column(column) || table.schema.primary_key.contains(&column);
+        if let Some(value) = value.as_ref().filter(|_| is_key && constraints.is_referenced()) {
+            delete.assign(column, Change::Set(value.borrowed()));
+        }
+    }
     let mut values = Vec::with_capacity(update.values.len());
     for (new, old) in update.values.into_iter().zip(old.before.ok_or_else(expired)?.values()) {
         values.push(new.map_or_else(|| old.map(ValueRef::into_owned), Ok).map_err(Error::from)?);
     }
     let (key, body) = rows::encode(table, &values)?;
-    let delete = Operation::new(OperationKind::Delete, &table.schema, update.key).map_err(Error::from)?;
     let mut insert = Operation::new(OperationKind::Insert, &table.schema, key).map_err(Error::from)?;
     (insert.row, insert.expiry) = (Some(body), Some(old.head.expiry).filter(|expiry| expiry.0 != 0));
     Ok([delete, insert])

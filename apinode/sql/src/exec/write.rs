@@ -9,7 +9,9 @@ use twofold_proto::{
 };
 
 use super::{
-    Demand, Env, Execution, Flow, Halt, open,
+    Demand, Env, Execution, Flow, Halt,
+    constraint::is_violation,
+    open,
     spill::{Spool, replay},
     transaction::refused,
     update::RowUpdate,
@@ -35,8 +37,8 @@ use crate::{
 struct Counts {
     found: u64,
     changed: u64,
-    /// Whether a row whose change would duplicate a unique key is skipped, as under IGNORE.
-    skips_duplicates: bool,
+    /// Whether a row whose change would duplicate a unique key or violate a constraint is skipped, as under IGNORE.
+    skips_conflicts: bool,
 }
 
 /// Runs an UPDATE or DELETE.
@@ -47,7 +49,7 @@ pub(super) async fn change<'e>(
     env: &mut Env<'e>,
 ) -> Result<Done, Halt> {
     let (mut counts, is_delete) = (Counts::default(), query.targets[0].assignments.is_none());
-    counts.skips_duplicates = statement.has_ignore() && !is_delete;
+    counts.skips_conflicts = statement.has_ignore();
     let mut is_done = false;
     if let Some(operation) = direct_write(statement, &env.context)? {
         is_done = true;
@@ -91,6 +93,8 @@ pub(super) fn direct_write(
         }
         Statement::Delete(delete) => {
             let is_simple = delete.applied.is_empty() && delete.order.is_empty() && delete.limit.is_none();
+            let is_simple =
+                is_simple && !(delete.ignore && delete.table.schema.constraints().restrict_writes());
             (&delete.table, &delete.given, is_simple, delete.filter.as_ref(), None)
         }
         _ => return Ok(None),
@@ -170,10 +174,17 @@ async fn write_rows(
             updates.extend(values.map(|values| RowUpdate { key, values }));
         }
     }
-    counts.changed += deletes.len() as u64;
-    env.put(table, &deletes).await?;
-    if !counts.skips_duplicates
-        || !table.schema.has_unique() && !updates.iter().any(|update| update.moves(table))
+    let is_constrained = table.schema.constraints().restrict_writes();
+    let at_once = if counts.skips_conflicts && is_constrained { 1 } else { usize::MAX };
+    for some in deletes.chunks(at_once) {
+        match env.delete_surviving(table, some).await {
+            Ok(deleted) => counts.changed += deleted as u64,
+            Err(error) if counts.skips_conflicts => skip_conflict(error, env)?,
+            Err(error) => return Err(error),
+        }
+    }
+    if !counts.skips_conflicts
+        || !is_constrained && !table.schema.has_unique() && !updates.iter().any(|update| update.moves(table))
     {
         counts.changed += updates.len() as u64;
         return env.update_rows(table, updates).await;
@@ -184,12 +195,18 @@ async fn write_rows(
         env.backend.leave(entered, result.is_ok()).await?;
         match result {
             Ok(()) => counts.changed += 1,
-            Err(error) if error.code == codes::DUPLICATE_KEY && env.in_transaction() => {
-                env.context.warnings.borrow_mut().push(Level::Warning, error);
-            }
-            Err(error) => return Err(error),
+            Err(error) => skip_conflict(error, env)?,
         }
     }
+    Ok(())
+}
+
+/// Turns the error of one row into a warning, if IGNORE applies to it.
+fn skip_conflict(error: SqlError, env: &Env<'_>) -> Result<(), SqlError> {
+    if error.code != codes::DUPLICATE_KEY && !is_violation(&error) || !env.in_transaction() {
+        return Err(error);
+    }
+    env.context.warnings.borrow_mut().push(Level::Warning, error);
     Ok(())
 }
 

@@ -3,7 +3,9 @@
 use std::{collections::BTreeMap, ops::Bound, rc::Rc};
 
 use twofold_cluster_client::request::Results;
-use twofold_proto::{ids::TableId, index::EntryRange, operation::Operation, schema::Schema};
+use twofold_proto::{
+    constraint::CascadedRow, ids::TableId, index::EntryRange, operation::Operation, schema::Schema,
+};
 
 use super::transaction::head;
 use crate::error::{SqlError, codes};
@@ -47,6 +49,12 @@ impl Written {
             let is_unchanged = || result.is_ok_and(|result| matches!(head(result), Ok((_, _, false))));
             if operation.kind.writes() && !is_unchanged() {
                 self.insert(request, operation.table, &operation.key);
+                for CascadedRow { table, key } in result.into_iter().flat_map(CascadedRow::all) {
+                    match key {
+                        Some(key) => self.insert(request, table, key),
+                        None => _ = self.incomplete.entry(table).or_insert(request),
+                    }
+                }
             }
         }
     }
@@ -81,9 +89,8 @@ impl Written {
             return Ok(());
         }
         let text = format!(
-            "cannot search table `{}`: the keys written by this transaction exceed {} MiB; commit it first",
-            table.name,
-            BYTES_MAX >> 20
+            "cannot search table `{}`: this transaction has written too many of its rows; commit it first",
+            table.name
         );
         Err(SqlError::new(codes::TRANSACTION_TOO_LARGE, text))
     }

@@ -82,7 +82,6 @@ pub(super) const VARIABLES: &[(&str, Initial, Settable)] = &[
     ("enforce_gtid_consistency", Text("OFF"), No),
     ("event_scheduler", Text("OFF"), No),
     ("explicit_defaults_for_timestamp", Flag(true), Same),
-    // There are no foreign keys to check.
     ("foreign_key_checks", Flag(true), Switch),
     ("general_log", Flag(false), No),
     ("group_concat_max_len", Number(GROUP_CONCAT_BYTES as i64), Range(4, u64::MAX)),

@@ -64,6 +64,7 @@ impl Worker {
             let bytes = &rest[..rest.len() - reader.rest().len()];
             match round.blocked.is_none_or(|(blocked, _)| change.operation < blocked) {
                 true => statement.entries.note(bytes).expect("just parsed"),
+                false if statement.entries.foreign_key_round().is_some() => {}
                 false => statement.result_bytes -= bytes.len(),
             }
         }

@@ -5,6 +5,7 @@ mod auto_increment;
 mod bad_input;
 mod bench;
 mod client;
+mod constraints;
 mod dbt2;
 mod disk;
 mod failover;

@@ -19,6 +19,7 @@
 //! | [`locks`] | lock rows and ranges in order and out of order, with all lock options | no false deadlock or timeout; the total |
 //! | [`range_updates`] | lock one range for update, and change its rows | no deadlock |
 //! | [`bulk`] | run transactions of many slices | atomicity; the work of each turn |
+//! | [`families`] | insert children while their parents are deleted or change their keys | no orphan; no lost child |
 //! | [`expiry`] | write rows that expire | none comes back |
 
 pub mod bank;
@@ -26,6 +27,7 @@ pub mod bulk;
 pub mod cursor;
 pub mod duties;
 pub mod expiry;
+pub mod families;
 pub mod ids;
 pub mod large;
 pub mod lists;
@@ -50,6 +52,7 @@ use twofold_apinode::{
     request::{Answer, Request},
 };
 use twofold_proto::{
+    constraint::Constraints,
     format::ClusterVersion,
     ids::Incarnation,
     message::Catalog,
@@ -105,6 +108,10 @@ pub type Rows = BTreeMap<String, BTreeMap<u64, rows::Row>>;
 pub trait Workload: std::fmt::Debug {
     /// The tables it needs.
     fn tables(&self) -> Vec<Table>;
+    /// The constraints of one of them.
+    fn constraints(&self, _table: &str) -> Constraints {
+        Constraints::default()
+    }
     /// What an idle user does next.
     fn next(&mut self, user: usize, context: Context<'_>) -> Step;
     /// What the user asked is answered; what it does then.

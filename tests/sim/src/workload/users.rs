@@ -11,6 +11,7 @@ use twofold_apinode::{
     request::{self, Answer, Begin, Durability, End, Failure, Options, Request, Scope, TransactionToken},
 };
 use twofold_proto::{
+    constraint::Constraints,
     error::{ErrorClass, ErrorCode},
     format::ClusterVersion,
     ids::{Incarnation, TransactionId},
@@ -40,6 +41,10 @@ pub trait Work: fmt::Debug {
 
     /// The tables it needs.
     fn tables(&self) -> Vec<Table>;
+    /// The constraints of one of them.
+    fn constraints(&self, _table: &str) -> Constraints {
+        Constraints::default()
+    }
     /// Inserts rows that have to be there before anybody begins.
     fn opening(&mut self, _: &mut User<'_, Self::Waits>) -> Vec<Operation> {
         Vec::new()
@@ -196,6 +201,10 @@ impl<W: Work> Users<W> {
 impl<W: Work> Workload for Users<W> {
     fn tables(&self) -> Vec<Table> {
         self.work.tables()
+    }
+
+    fn constraints(&self, table: &str) -> Constraints {
+        self.work.constraints(table)
     }
 
     fn next(&mut self, number: usize, context: Context<'_>) -> Step {

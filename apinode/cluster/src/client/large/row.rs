@@ -4,6 +4,7 @@
 use std::{cmp::Reverse, sync::Arc};
 
 use twofold_proto::{
+    constraint::CascadedRow,
     error::{Error, ErrorCode},
     evaluate::{Action, CurrentRow, evaluate},
     ids::{TableId, TableSet, Version},
@@ -293,7 +294,10 @@ impl Job {
         let kind = match action {
             Err(refusal) => return Ok(Some((result, Some(refusal.error(&schema, Some(key)))))),
             Ok(Action::Nothing) => return Ok(Some((result, None))),
-            Ok(Action::Delete) => OperationKind::Delete,
+            Ok(Action::Delete) => {
+                write.assignments = operation.parse_body().map_err(Error::from)?.assignments;
+                OperationKind::Delete
+            }
             Ok(Action::Put { expiry }) => {
                 row = self.store_values(&schema, key, &body, stored.as_ref()).await?;
                 (write.row, write.expiry) = (Some(&row[..]), Some(expiry));
@@ -304,7 +308,10 @@ impl Job {
         write.encode(&mut body);
         let write = OperationRef { kind, schema_version: schema.version, body: &body, ..*operation };
         match self.send(encode_borrowed(&[write]), End::Stay, self.within).await {
-            Ok(_) => Ok(Some((result, None))),
+            Ok(written) => {
+                result.extend(CascadedRow::list(written.get(0).map_err(Failure::clone)?));
+                Ok(Some((result, None)))
+            }
             // A data node cannot add columns to a row with references.
             Err(failure)
                 if failure.error.code == ErrorCode::RowTooLarge && self.is_outdated(&schema).await =>

@@ -338,7 +338,7 @@ impl Fake {
             }
             Request::Inspect(_) => Answer::Inspected(Box::new(self.inspected())),
             Request::Change(other) => panic!("the fake cluster does not do {other:?}"),
-            Request::OpenSnapshot { .. } | Request::Within(..) => {
+            Request::OpenSnapshot { .. } | Request::AwaitDurable(_) | Request::Within(..) => {
                 panic!("the fake cluster has neither snapshots nor lock options")
             }
         }

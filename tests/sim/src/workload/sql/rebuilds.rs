@@ -185,7 +185,12 @@ impl Rebuilds {
                 &shadow,
                 &[(0, 0), (1, 1)],
             ),
-            swap: Swap { old: old.table().clone(), shadow: shadow.id, name: TABLE.into() },
+            swap: Swap {
+                old: old.table().clone(),
+                shadow: shadow.id,
+                name: TABLE.into(),
+                constraints: Default::default(),
+            },
             blocks_writes: user.random.one_in(5),
             last_pass_rows: *user.random.pick(&[1, 8, 100]),
             now: 0,

@@ -1,0 +1,188 @@
+//! Runs the work that [foreign keys](super::super::foreign_keys) add to a statement.
+//!
+//! A statement's operations run in parallel, and that work follows them. But a referential action must not affect the rows of a later
+//! operation, as it would if a statement deleted a parent and inserted it again with a child. So the statement is split into
+//! *segments* around the operations that can remove a parent key, and each segment is finished before the next one starts.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
+
+use twofold_proto::{
+    error::Error,
+    ids::{TableId, TransactionId},
+    message::{ExecuteRef, Kind},
+    operation::{OperationKind, OperationRef},
+    range_lock::LockedRange,
+    schema::Schema,
+    time::Duration,
+    wire::Reader,
+};
+
+use super::{
+    super::{Worker, pacing::ROW_WORK},
+    Statement,
+};
+
+/// How often the client of a long cascade is told to keep waiting.
+const BUSY_EVERY: Duration = Duration::from_secs(1);
+
+/// How an operation can share a segment.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Role {
+    /// It removes no parent key.
+    Plain,
+    /// It deletes a row of this parent table, and can run with other such deletes.
+    Deletes(TableId),
+    /// It can change a parent key, and runs alone.
+    Updates,
+    /// It deletes a parent row, which the next operation inserts under a new primary key. The two run alone.
+    Moves,
+}
+
+fn role(operation: &OperationRef<'_>, schemas: &BTreeMap<TableId, Arc<Schema>>) -> Option<Role> {
+    if operation.kind == OperationKind::LockRange {
+        LockedRange::of(operation).ok()?;
+    }
+    let schema = schemas.get(&operation.table).filter(|schema| schema.constraints().is_referenced());
+    let (Some(schema), Ok(body)) = (schema, operation.parse_body()) else { return Some(Role::Plain) };
+    // A write can change the spelling of a primary key, but not its sort key.
+    let can_change = |column: u16| {
+        schema.constraints().is_referenced_column(column)
+            && !(schema.primary_key.contains(&column)
+                && schema.columns[usize::from(column)].collation.is_binary())
+    };
+    Some(match (operation.kind, body.assignments) {
+        (OperationKind::Delete, None) => Role::Deletes(operation.table),
+        (OperationKind::Delete, Some(_)) => Role::Moves,
+        (_, Some(assignments)) if assignments.iter().flatten().any(|set| can_change(set.column)) => {
+            Role::Updates
+        }
+        (OperationKind::Write, None) if (0..schema.columns.len() as u16).any(can_change) => Role::Updates,
+        _ => Role::Plain,
+    })
+}
+
+/// The operations of a statement that has several segments.
+#[derive(Debug)]
+pub(super) struct Segments {
+    pub operations: Vec<u8>,
+    /// The position and the offset of the first operation of each segment that has not been sent, followed by those of the end.
+    bounds: VecDeque<(u16, usize)>,
+}
+
+impl Segments {
+    /// Splits a request; `None` if it is one segment, or malformed. One that commits can end with a partition.
+    pub fn split(
+        operations: &[u8],
+        count: u16,
+        commits: bool,
+        schemas: &BTreeMap<TableId, Arc<Schema>>,
+    ) -> Option<Box<Segments>> {
+        let (mut reader, mut bounds, mut last) =
+            (Reader::new(operations, "operations"), VecDeque::new(), None);
+        for position in 0..count {
+            let offset = operations.len() - reader.rest().len();
+            let role = role(&OperationRef::parse(&mut reader).ok()?, schemas)?;
+            match last {
+                Some(Role::Moves) => last = Some(Role::Updates),
+                Some(Role::Plain | Role::Deletes(_)) if last == Some(role) => {}
+                _ => {
+                    bounds.extend(last.map(|_| (position, offset)));
+                    last = Some(role);
+                }
+            }
+        }
+        if bounds.is_empty() || !(reader.is_empty() || commits && reader.rest().len() == size_of::<u16>()) {
+            return None;
+        }
+        bounds.push_front((0, 0));
+        bounds.push_back((count, operations.len()));
+        Some(Box::new(Segments { operations: operations.to_vec(), bounds }))
+    }
+
+    /// The positions and the operations of the next segment.
+    fn next(&mut self) -> Option<(u16, u16, Vec<u8>)> {
+        let ((first, from), &(end, to)) = (self.bounds.pop_front()?, self.bounds.front()?);
+        Some((first, end, self.operations[from..to].to_vec()))
+    }
+}
+
+impl Worker {
+    /// Acts on the results of a round of foreign key work. Returns the statement unless that has failed it.
+    pub(super) fn end_foreign_key_round(
+        &mut self,
+        id: TransactionId,
+        mut statement: Statement,
+    ) -> Option<Statement> {
+        match statement.entries.foreign_keys.as_mut().map_or(Ok(()), |work| work.end_round(&self.schemas)) {
+            Ok(()) => return Some(statement),
+            Err((operation, error)) => self.fail_statement(id, statement, Some(operation), error),
+        }
+        None
+    }
+
+    /// Sends the next round of foreign key work, or else the next segment. Returns the statement if it has neither.
+    pub(super) fn continue_statement(
+        &mut self,
+        id: TransactionId,
+        mut statement: Statement,
+    ) -> Option<Statement> {
+        if !statement.is_stepwise() {
+            return Some(statement);
+        }
+        statement.entries.end_round();
+        let coordinated = self.coordinated.get_mut(&id).expect("it has a statement");
+        let mut round = None;
+        if let Some(work) = &mut statement.entries.foreign_keys {
+            #[cfg(feature = "mutations")]
+            {
+                work.skips_parent_locks = self.mutation == Some(crate::mutation::Mutation::SkipParentLock);
+            }
+            match work.next_round(&self.schemas, &self.spread) {
+                Ok(next) => round = next.map(|(count, operations)| (0, count, operations)),
+                Err((operation, error)) => {
+                    self.fail_statement(id, statement, Some(operation), error);
+                    return None;
+                }
+            }
+            coordinated.everywhere |= work.has_searched;
+        }
+        let Some((first, end, operations)) = round.or_else(|| statement.segments.as_mut()?.next()) else {
+            if let Some(work) = statement.entries.foreign_keys.take().filter(|_| !statement.commit) {
+                work.list_cascaded(&mut statement.results);
+            }
+            return Some(statement);
+        };
+        if self.now.since(coordinated.last_used) >= BUSY_EVERY {
+            coordinated.last_used = self.now;
+            let client = coordinated.client;
+            self.client_link(client).into_iter().for_each(|link| link.send(Kind::BusyOrd as u8, 0, |_| ()));
+        }
+        self.pacing.charge(u64::from(end - first) * ROW_WORK);
+        statement.first = first;
+        self.send_operations(id, statement, end, &operations).expect("they were encoded or checked here");
+        None
+    }
+
+    /// Fails a statement that waits for no worker.
+    pub(in super::super) fn fail_statement(
+        &mut self,
+        id: TransactionId,
+        mut statement: Statement,
+        operation: Option<u16>,
+        error: Error,
+    ) {
+        // Its bytes are not counted while it is not in flight.
+        statement.fail(ExecuteRef {
+            transaction: id,
+            statement: statement.number,
+            operation,
+            open: true,
+            error,
+        });
+        self.coordinated.get_mut(&id).expect("it has a statement").statement = Some(statement);
+        self.statement_answered(id);
+    }
+}
