@@ -27,6 +27,7 @@ pub fn localized(expr: Expr, zone: &TimeZone) -> Expr {
 /// Whether an expression reads a date from a string that is not constant. Such a string can have an offset, which is converted to
 /// the session's time zone.
 pub fn parses_dates(expr: &Expr) -> bool {
+    use crate::expression::Function::{Earlier, Later, Part, SignedPart, YearOf};
     let is_string = |operand: &Expr| operand.bound_type().is_string() && !operand.is_constant();
     contains(expr, &|part| match part {
         Expr::Convert(_, Conversion::Declare(_)) => false,
@@ -34,7 +35,8 @@ pub fn parses_dates(expr: &Expr) -> bool {
             is_string(operand) && part.bound_type().is_date_or_time()
         }
         Expr::Call(function, arguments) => arguments.iter().enumerate().any(|(at, argument)| {
-            is_string(argument) && matches!(function.argument(at), Argument::Date | Argument::Time)
+            let takes_any_time = matches!(function, Later | Earlier | Part | SignedPart | YearOf);
+            is_string(argument) && (takes_any_time || matches!(function.argument(at), Argument::Date | Argument::Time))
         }),
         _ => false,
     })
