@@ -416,7 +416,7 @@ fn definitions_that_older_nodes_would_misread_need_version_8() {
     let is_refused = |rest: &str| {
         let parsed = parse(&format!("CREATE TABLE d.x (a INT{rest})")).unwrap();
         match Binder::new(&|_| None, &session, 0, &parsed).bind() {
-            Ok(Statement::Define(define)) if let Define::CreateTable { table, .. } = &*define => {
+            Ok(Statement::Define(ref define)) if let Define::CreateTable { table, .. } = &**define => {
                 ClusterVersion::V7.objection(&CatalogChange::CreateTable(table.clone())).is_some()
             }
             other => other.unwrap_err().text.contains("requires cluster version 8"),

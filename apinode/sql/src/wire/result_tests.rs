@@ -41,7 +41,7 @@ fn golden_columns() {
         auto_increment: false,
     };
     let sql_type = SqlType::Integer { bytes: 4, unsigned: true };
-    let details = Details { flags: Some(flag::NO_DEFAULT), collation: None };
+    let details = Details { flags: Some(flag::NO_DEFAULT), ..Details::default() };
     let id = ResultColumn {
         details,
         origin: Some(origin),
