@@ -155,6 +155,15 @@ impl Binder<'_> {
         names: &Names<'_>,
     ) -> Result<(Expr, Expr), SqlError> {
         let (a, b) = (names.counterpart(&left), names.counterpart(&right));
+        // CASE does not compare JSON values. It reads them as numbers or as their text.
+        if construct == Construct::Case && (a.sql_type == SqlType::Json || b.sql_type == SqlType::Json) {
+            let is_numeric = a.sql_type.is_number() || b.sql_type.is_number();
+            let plain = |expr: Expr| match is_numeric {
+                true => Expr::Cast(Box::new(names.number(expr)), SqlType::Double),
+                false => Expr::Cast(Box::new(expr.into_string()), SqlType::Varbinary(u32::MAX)),
+            };
+            return Ok((plain(left), plain(right)));
+        }
         let is_symmetric =
             matches!(construct, Construct::Operator | Construct::NullSafe) || left.placeholder().is_some();
         let left = if is_symmetric { self.adapted(left, b, construct, names) } else { left };
