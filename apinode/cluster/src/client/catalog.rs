@@ -118,6 +118,11 @@ impl Client {
             Err(error) if change.lost && was_done(&self.catalog, &change.change, error.code) => {
                 Ok(self.catalog.version)
             }
+            // The lost request may have made the change, in a catalog that has not arrived yet.
+            Err(error) if change.lost && error.code == ErrorCode::TableChanged => {
+                let text = "a management node restarted; the outcome of the catalog change is unknown";
+                Err(Error::new(ErrorCode::OutcomePending, text))
+            }
             result => result,
         };
         match result {

@@ -44,6 +44,19 @@ fn of_index(error: Error, name: &str) -> SqlError {
     }
 }
 
+/// The error of a statement whose rebuild has failed.
+fn of_rebuild(stop: Stop, alteration: &Alteration) -> Stop {
+    match (stop, &alteration.unless_empty) {
+        (Stop::Failed(error), Some(cause)) if error.code == codes::NO_DEFAULT => cause.clone().into(),
+        // The copy has been discarded, so the statement can start again.
+        (Stop::Failed(error), _) if error.code == codes::TABLE_CHANGED && !was_overtaken(&error) => {
+            SqlError { text: error.text.clone(), ..Error::new(ErrorCode::TableChanged, error.text).into() }
+                .into()
+        }
+        (stop, _) => stop,
+    }
+}
+
 /// The note for DISABLE KEYS and ENABLE KEYS.
 fn note_keys(name: &TableName, context: &Context<'_>) {
     let text = format!("Table storage engine for '{}' doesn't have this option", name.table);
@@ -78,14 +91,7 @@ impl Runner {
             Method::Rebuild { copied, blocks_writes } => {
                 let rebuild =
                     Rebuild { old: old.clone(), new: new.clone(), copied, blocks_writes, revision, of_copy };
-                self.rebuild(rebuild, context).await.map_err(|stop| {
-                    match (stop, &alteration.unless_empty) {
-                        (Stop::Failed(error), Some(cause)) if error.code == codes::NO_DEFAULT => {
-                            cause.clone().into()
-                        }
-                        (stop, _) => stop,
-                    }
-                })?
+                self.rebuild(rebuild, context).await.map_err(|stop| of_rebuild(stop, &alteration))?
             }
         };
         self.drop_redundant_indexes(&stored).await?;
@@ -118,8 +124,9 @@ impl Runner {
         // The waits find the table by the name and ID of this schema.
         let renamed = Schema::new(Table { name: new.name.clone(), ..old.table().clone() })
             .map_err(|invalid| Error::new(ErrorCode::BadTable, invalid.0))?;
+        // The change has been made, so it is too late to fail, unless an index cannot be built.
         if let Some(column) = column {
-            self.patiently(tables.wait_for_column(&renamed, &column.name)).await??;
+            _ = self.patiently(tables.wait_for_column(&renamed, &column.name)).await;
         }
         if let Some(index) = added_indexes(&new).next() {
             let built = self.patiently(tables.wait_for_index(&renamed, &index.name)).await;
@@ -131,11 +138,19 @@ impl Runner {
                 )
                 .await;
             }
-            built??;
+            // A concurrent rebuild of the table builds the index too.
+            let is_public = |table: &Table| {
+                table.index_named(&index.name).is_some_and(|at| table.indexes[at].is_public())
+            };
+            if let Err(error) = built?
+                && !tables.newest().table(&new.name).is_ok_and(|table| is_public(table))
+            {
+                return Err(error.into());
+            }
         }
         if old.indexes.iter().any(|old| old.is_unique() && new.indexes.iter().all(|index| index.id != old.id))
         {
-            self.patiently(tables.wait_for_drop(&renamed)).await??;
+            _ = self.patiently(tables.wait_for_drop(&renamed)).await;
         }
         Ok(())
     }

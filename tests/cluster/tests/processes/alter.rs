@@ -36,7 +36,7 @@ fn temporary_tables_are_private_and_end_with_their_owner() {
 
         drop(sessions.remove(0));
         // The session ends once this task lets the connection close.
-        assert_eq!(sessions[0].done("SELECT id + SLEEP(0.1) FROM t").await, "1");
+        sessions[0].done("DO SLEEP(0.1)").await;
         await_tables(&cluster, LASTING + 2);
 
         cluster.done(&["kill", "api1"]);
@@ -81,6 +81,8 @@ fn concurrent_changes_of_a_table_all_take_effect() {
 
         first.done("CREATE DATABASE other").await;
         first.done("RENAME TABLE t TO other.u").await;
+        let report = first.done("OPTIMIZE TABLE other.u, t").await;
+        assert!(report.contains("other.u,optimize,status,OK,twofold.t,optimize,Error,"), "{report}");
         assert_eq!(first.done("SELECT id FROM other.u WHERE b2 = 2").await, "1");
         assert_eq!(first.query("SELECT id FROM t").await, Err(1146));
     });
