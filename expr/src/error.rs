@@ -69,7 +69,7 @@ codes! {
     /// A generated column reads a column that is dropped or renamed.
     NEEDED_BY_GENERATED = 3108, "HY000";
     /// A default expression reads a column that is dropped or renamed.
-    NEEDED_BY_DEFAULT = 3770, "HY000";
+    NEEDED_BY_DEFAULT = 3766, "HY000";
     /// A spill file cannot be created.
     CANNOT_CREATE_FILE = 1004, "HY000";
     /// The spill directory is full, or `spill_limit` is reached.

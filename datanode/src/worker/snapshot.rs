@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use twofold_proto::{
     error::{Error, ErrorCode},
     format::ClusterVersion,
+    hidden::is_hidden,
     ids::{Epoch, IndexId, PartitionId, TableId, TableSet},
     links::LinkId,
     message::{Kind, PinConf, PinReq, Pinned, RangeReq, ScanReq, SealReq, SnapshotReq, changes_through},
@@ -218,7 +219,8 @@ impl Worker {
         let index = index.filter(|_| !self.mutated(crate::mutation::Mutation::ReadNewIndex));
         let is_readable =
             |id: u32| self.snapshots.readable_since.get(&id).is_some_and(|since| *since <= snapshot.catalog);
-        if is_readable(table.0) && index.is_none_or(|index| is_readable(index.0)) {
+        // A temporary table can be newer than its session's snapshot. All its rows are then that transaction's own writes.
+        if is_readable(table.0) && index.is_none_or(|index| is_readable(index.0)) || is_hidden(name()) {
             return Ok(());
         }
         let text =

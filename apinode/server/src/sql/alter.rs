@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use twofold_apinode::memcached::item;
 use twofold_apinode::sql::{
     bind::{
         Alteration, ConstraintPlan, Method, TableName, added_indexes, check_members,
@@ -157,6 +158,10 @@ impl Runner {
 
     /// Renames tables and views at once.
     pub(super) async fn rename(&self, tables: &[Redefinition], views: &[ViewRename]) -> Result<(), SqlError> {
+        // If that table was dropped, an API node must be able to create it again in order to start.
+        if views.iter().any(|view| view.name == item::TABLE) {
+            return Err(table_exists(&TableName::from_catalog(item::TABLE)));
+        }
         let database = |change: &Redefinition| TableName::from_catalog(&change.new.name).database;
         for database in tables.iter().map(database).collect::<BTreeSet<_>>() {
             check_database(self.handle(), &database).await?;

@@ -324,6 +324,9 @@ impl Reader<'_, '_> {
             self.clause(&mut clauses)?;
             more = self.0.consume_token(&Token::Comma);
         }
+        if self.sees("invisible") {
+            return Err(SqlError::not_supported("invisible columns and indexes").into());
+        }
         clauses.extend(self.take("remove partitioning").then_some(Clause::RemovePartitioning));
         Ok(clauses)
     }

@@ -81,7 +81,8 @@ pub(super) fn definitions(text: &str, tokens: &mut Vec<TokenWithSpan>) -> Result
         // Elsewhere `charset` may be a name.
         let last = &before.last()?.token;
         let follows_type = *last == Token::RParen || TEXT_TYPES.iter().any(|name| is_word(last, name));
-        if starts_with(rest, &["binary"]) && ends_text_type(before) {
+        let has_length = rest.get(1).is_some_and(|next| next.token == Token::LParen);
+        if starts_with(rest, &["binary"]) && !has_length && ends_text_type(before) {
             return Some((1, vec![Token::make_keyword("COLLATE"), Token::make_word(BINARY_ATTRIBUTE, None)]));
         }
         (follows_type && starts_with(rest, &["charset"]))
