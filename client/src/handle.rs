@@ -1,7 +1,7 @@
 //! What frontends hold: the way to a thread's cluster client, and what the process knows of the tables.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     future::poll_fn,
     pin::Pin,
     sync::{
@@ -122,6 +122,7 @@ pub struct Tables {
     views: BTreeMap<String, Arc<SqlView>>,
     failed_builds: Vec<FailedBuild>,
     token_key: Option<Arc<Schema>>,
+    generated: BTreeSet<TableId>,
     /// See [`Catalog::first_ids`].
     pub(crate) first_ids: BTreeMap<TableId, TableId>,
 }
@@ -146,7 +147,23 @@ impl Tables {
         let token_key = by_name.remove(TOKEN_KEY_TABLE);
         let views = catalog.views.iter().map(|view| (view.name.clone(), Arc::new(view.clone()))).collect();
         let (prefixes, first_ids) = (Vec::new(), catalog.first_ids.clone());
-        Ok(Tables { version, partitions, prefixes, by_name, views, failed_builds, token_key, first_ids })
+        let generated = catalog.with_generated_columns();
+        Ok(Tables {
+            generated,
+            version,
+            partitions,
+            prefixes,
+            by_name,
+            views,
+            failed_builds,
+            token_key,
+            first_ids,
+        })
+    }
+
+    /// Whether the table with this ID has generated columns.
+    pub fn has_generated_columns(&self, table: TableId) -> bool {
+        self.generated.contains(&table)
     }
 
     /// The key with which API nodes sign transaction tokens, once one of them has created it.

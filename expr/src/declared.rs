@@ -60,8 +60,8 @@ impl Computed {
     pub fn annotation(self) -> &'static str {
         match self {
             Computed::Default => "default",
-            Computed::Virtual => "virtual",
-            Computed::Stored => "stored",
+            Computed::Virtual => twofold_proto::annotation::VIRTUAL,
+            Computed::Stored => twofold_proto::annotation::STORED,
         }
     }
 

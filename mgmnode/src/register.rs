@@ -18,7 +18,6 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     format::{self, ClusterVersion},
     ids::{Epoch, Incarnation, IndexId, NodeId, TableId, ViewNumber},
-    key_part::KeyPart,
     limits::{MESSAGE_BYTES_MAX, TABLES_MAX},
     message::{Catalog, CatalogChange, FailedBuild},
     schema::{Column, Index, IndexState, Table},
@@ -341,10 +340,7 @@ impl Register {
                     CatalogChange::DropTable(name) => {
                         self.check_unreferenced(&name).and_then(|()| self.drop(&name))
                     }
-                    CatalogChange::CreateIndex { table, index } => self.create_index(&table, index, &[]),
-                    CatalogChange::CreateIndexWith { table, index, parts } => {
-                        self.create_index(&table, index, &parts)
-                    }
+                    CatalogChange::CreateIndex { table, index } => self.create_index(&table, index),
                     CatalogChange::DropIndex { table, index } => self.drop_index(&table, &index),
                     CatalogChange::EndBuild { index, view, failure } => self.end_build(index, view, failure),
                     CatalogChange::AddColumns { table, columns } => self.add_columns(&table, columns),
@@ -355,7 +351,7 @@ impl Register {
                         self.check_unreferenced(&name).and_then(|()| self.truncate(&name))
                     }
                     CatalogChange::CreateConstrained { table, constraints } => {
-                        self.create_constrained(table, constraints)
+                        self.create_constrained(table, *constraints)
                     }
                     CatalogChange::ReplaceConstraints { table, old, new } => {
                         self.replace_constraints(table, &old, new)
@@ -501,7 +497,7 @@ impl Register {
         place.ok_or_else(|| Error::new(ErrorCode::NoSuchTable, format!("there is no table `{name}`")))
     }
 
-    fn create_index(&mut self, table: &str, index: Index, parts: &[KeyPart]) -> Result<u64, Error> {
+    fn create_index(&mut self, table: &str, index: Index) -> Result<u64, Error> {
         let place = self.place(table)?;
         let mut changed = self.catalog.tables[place].clone();
         if changed.index_named(&index.name).is_some() {
@@ -516,7 +512,7 @@ impl Register {
         let mut index = Index { state, ..index };
         let next = number_index(self.catalog.next_table, &mut index);
         let (id, name) = (changed.id, index.name.clone());
-        changed.add_index(index, parts);
+        changed.indexes.push(index);
         check(&changed)?;
         let before = std::mem::replace(&mut self.catalog.tables[place], changed);
         self.check_size(&what).inspect_err(|_| self.catalog.tables[place] = before)?;

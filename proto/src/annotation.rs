@@ -4,10 +4,16 @@
 //! Each annotation is `\0name=value\0`. In names and values, `%`, `=` and the zero byte are written as `%25`, `%3D` and `%00`.
 //! The declaration before them never ends with a zero byte, so they are read from the end.
 
-use crate::schema::Column;
+use std::collections::BTreeSet;
+
+use crate::{ids::TableId, message::Catalog, schema::Column};
 
 /// Marks the integer column that places the rows of a table with PARTITION BY HASH; see [`crate::placement::KeyHash::spread`].
 pub const SPREAD: &str = "spread";
+/// Holds the expression of a VIRTUAL generated column.
+pub const VIRTUAL: &str = "virtual";
+/// Holds the expression of a STORED generated column.
+pub const STORED: &str = "stored";
 
 /// Splits off the last annotation, and returns its escaped name and value.
 fn split_last(declared: &str) -> Option<(&str, (&str, &str))> {
@@ -43,6 +49,11 @@ impl Column {
         self.annotations().find(|(found, _)| found == name).map(|(_, value)| value)
     }
 
+    /// Whether SQL computes its values from other columns.
+    pub fn is_generated(&self) -> bool {
+        self.annotations().any(|(name, _)| name == VIRTUAL || name == STORED)
+    }
+
     /// Sets an annotation, or removes it if `value` is `None`.
     pub fn annotate(&mut self, name: &str, value: Option<&str>) {
         let mut all: Vec<(String, String)> = self.annotations().filter(|(found, _)| found != name).collect();
@@ -53,6 +64,15 @@ impl Column {
         for (name, value) in all {
             self.declared += &format!("\0{}={}\0", escaped(&name), escaped(&value));
         }
+    }
+}
+
+impl Catalog {
+    /// The tables that have generated columns, without their internal tables.
+    pub fn with_generated_columns(&self) -> BTreeSet<TableId> {
+        let copies: BTreeSet<TableId> = self.tables.iter().filter_map(|table| table.copies).collect();
+        let generated = self.tables.iter().filter(|table| table.columns.iter().any(Column::is_generated));
+        generated.map(|table| table.id).filter(|id| !copies.contains(id)).collect()
     }
 }
 

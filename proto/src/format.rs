@@ -105,10 +105,6 @@ impl ClusterVersion {
                 return (self < ClusterVersion::V8)
                     .then(|| ("rebuilding a table".into(), ClusterVersion::V8));
             }
-            CatalogChange::CreateIndexWith { index, .. } => {
-                let feature = || format!("the prefix, direction or options of index `{}`", index.name);
-                return (self < ClusterVersion::V8).then(|| (feature(), ClusterVersion::V8));
-            }
             CatalogChange::DropTable(_)
             | CatalogChange::CreateIndex { .. }
             | CatalogChange::DropIndex { .. }

@@ -4,28 +4,21 @@
 //! therefore be renamed with [`Table::rename_index`]. Only prefix lengths affect data nodes: they decide which rows a unique
 //! index takes for duplicates, and they admit columns that are otherwise too long for an index.
 
-use minicbor::{Decode, Encode};
-use serde::{Deserialize, Serialize};
-
 use crate::schema::{Column, Index, Table};
 
 /// The start of an annotation's name. The name of the index follows.
 const KEY: &str = "key ";
 
 /// The options of one column of an index.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, Encode, Decode)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct KeyPart {
     /// The number of leading characters, or bytes of a binary column, that are indexed; `None` for the whole value.
-    #[n(0)]
     pub prefix: Option<u32>,
     /// DESC. Entries are stored ascending regardless, and can be read in both directions.
-    #[n(1)]
     pub descending: bool,
     /// The word after USING, or empty. All parts of an index have the same.
-    #[n(2)]
     pub method: String,
     /// The comment of the index. All its parts have the same.
-    #[n(3)]
     pub comment: String,
 }
 

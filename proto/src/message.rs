@@ -1307,7 +1307,7 @@ pub enum CatalogChange {
         table: Table,
         /// Its constraints.
         #[n(1)]
-        constraints: crate::constraint::Constraints,
+        constraints: Box<crate::constraint::Constraints>,
     },
     /// Replace a table's constraints. Existing rows are not validated. Requires cluster version 8.
     #[n(12)]
@@ -1352,19 +1352,6 @@ pub enum CatalogChange {
     /// Replace a closed table by its shadow. Requires cluster version 8.
     #[n(20)]
     SwapTable(#[n(0)] Box<Swap>),
-    /// Like [`CatalogChange::CreateIndex`], with the options of the index's columns. Requires cluster version 8.
-    #[n(23)]
-    CreateIndexWith {
-        /// The table's name.
-        #[n(0)]
-        table: String,
-        /// The index.
-        #[n(1)]
-        index: Index,
-        /// The options of each of its columns.
-        #[n(2)]
-        parts: Vec<crate::key_part::KeyPart>,
-    },
 }
 
 /// See [`CatalogChange::SwapTable`].

@@ -185,6 +185,8 @@ pub struct Locking {
     pub table_locks: Option<u64>,
     /// Whether writes neither check foreign keys nor take their actions. It has no effect before cluster version 8.
     pub skips_foreign_keys: bool,
+    /// Whether the writes contain the values of their generated columns, which only SQL can compute.
+    pub maintains_generated: bool,
 }
 
 /// What changes the way in which a request runs.

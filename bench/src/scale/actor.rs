@@ -36,6 +36,7 @@ use crate::lookup::definers::{Definers, Plan};
 
 /// What happens to a machine other than by frames.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "the large variant occurs once, at startup")]
 pub enum Said {
     /// To a link.
     Link(LinkInput<'static>),

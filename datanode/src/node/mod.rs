@@ -56,6 +56,7 @@ use crate::{
 
 /// What happens to a node.
 #[derive(Clone, PartialEq, Debug)]
+#[expect(clippy::large_enum_variant, reason = "the large variant occurs once, at startup")]
 pub enum Input<'a> {
     /// Something happened to a link.
     Link(LinkInput<'a>),

@@ -23,9 +23,11 @@ use twofold_proto::{
 /// values unless it was deleted.
 pub(super) const KEY_CHANGE: u32 = 1 << 31;
 
+type CompiledCheck = (Check, Result<RowCheck, Malformed>);
+
 /// The compiled CHECK constraints of all tables.
 #[derive(Debug, Default)]
-pub(super) struct Checks(BTreeMap<TableId, Vec<(Check, Result<RowCheck, Malformed>)>>);
+pub(super) struct Checks(BTreeMap<TableId, Vec<CompiledCheck>>);
 
 impl Checks {
     pub fn define(&mut self, schema: &Schema) {

@@ -408,7 +408,9 @@ impl Worker {
         statement.waits = parts.keys().copied().collect();
         let flag = |set: bool, flag: u8| if set { flag } else { 0 };
         let of_entries = statement.entries.under_way() || statement.entries.foreign_key_round().is_some();
-        let options = statement.options;
+        let mut options = statement.options;
+        // SQL refuses foreign keys whose actions would change a generated column or its inputs.
+        options.maintains_generated |= statement.entries.foreign_key_round().is_some();
         let is_tentative =
             locks_at_several && self.locks.is_in_arrival_order() && options.when_locked == WhenLocked::Wait;
         if is_tentative || next.is_some() {

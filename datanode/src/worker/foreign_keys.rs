@@ -224,7 +224,7 @@ impl ForeignKeys {
             operation.encode(&mut bytes);
             self.steps.push((step, Vec::new()));
         }
-        Ok(self.is_under_way().then(|| (self.steps.len() as u16, bytes)))
+        Ok(self.is_under_way().then_some((self.steps.len() as u16, bytes)))
     }
 
     /// Appends the rows that each operation has cascaded to, to its result.

@@ -300,6 +300,8 @@ pub struct Worker {
     checks: constraints::Checks,
     /// Whether any table has one.
     has_foreign_keys: bool,
+    /// The tables with generated columns.
+    generated: BTreeSet<TableId>,
     catalog_version: u64,
     /// The highest cluster version that the node knows.
     version: ClusterVersion,
@@ -409,6 +411,7 @@ impl Worker {
             spread: Vec::new(),
             checks: constraints::Checks::default(),
             has_foreign_keys: false,
+            generated: BTreeSet::new(),
             state: None,
             partitions: (0..partitions).map(|_| Partition::default()).collect(),
             all_served: None,

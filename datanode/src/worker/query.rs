@@ -430,6 +430,16 @@ impl Worker {
                 entries = Err(error);
             }
         }
+        if matches!(action, Ok(Action::Put { .. }))
+            && self.generated.contains(&schema.id)
+            && !local.options().maintains_generated
+        {
+            let text = format!(
+                "table `{}` has generated columns, so only SQL can insert or update its rows",
+                schema.name
+            );
+            entries = Err(Error::new(ErrorCode::NotSupported, text));
+        }
         if schema.resolved_constraints().is_some()
             && let (Ok(action @ (Action::Put { .. } | Action::Delete)), Ok(changes)) = (action, &mut entries)
         {

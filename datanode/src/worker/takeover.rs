@@ -616,6 +616,7 @@ impl Worker {
         }
         let copies: BTreeSet<TableId> = catalog.tables.iter().filter_map(|table| table.copies).collect();
         let mut resolved = twofold_proto::constraint::resolve(catalog);
+        self.generated = catalog.with_generated_columns();
         self.has_foreign_keys = resolved.values().any(|constraints| constraints.has_relations());
         for table in catalog.stored() {
             let constraints = resolved.remove(&table.id);

@@ -121,7 +121,7 @@ fn catalog_event(change: &CatalogChange) -> Option<Event> {
         CatalogChange::DropTable(table) | CatalogChange::DropReferenced(table) => {
             format!("table `{table}` was dropped")
         }
-        CatalogChange::CreateIndex { table, index } | CatalogChange::CreateIndexWith { table, index, .. } => {
+        CatalogChange::CreateIndex { table, index } => {
             format!("creating index `{}` on table `{table}`", index.name)
         }
         CatalogChange::DropIndex { table, index } => {

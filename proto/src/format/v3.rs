@@ -18,7 +18,6 @@ use crate::{
     constraint::{Check, CheckState, Constraints, ForeignKey, ReferentialAction, Revision},
     error::{Error, ErrorCode},
     ids::{Epoch, GroupId, Incarnation, IndexId, NodeId, TableId, ViewNumber, WorkerId},
-    key_part::KeyPart,
     message::{Catalog, CatalogChange, CatalogReq, FailedBuild, RegisterConf, Swap},
     redefine::{Redefinition, ViewRename},
     schema::{Column, ColumnType, Index, IndexState, Table},
@@ -127,7 +126,6 @@ v3_structs! {
 
     Column { name, column_type, collation, nullable, default, initial, since, declared, comment };
     Index { id, name, columns, state, entries };
-    KeyPart { prefix, descending, method, comment };
     Table { id, name, version, columns, primary_key, distribution_key, copies, indexes, comment };
     FailedBuild { table, index, error };
     Catalog { version, tables, next_table, failed_builds } later { views, first_ids, parts, constraints, closed };
@@ -165,8 +163,7 @@ v3_enums! {
         11 CreateConstrained { table, constraints }, 12 ReplaceConstraints { table, old, new },
         13 DropReferenced(name), 14 TruncateReferenced(name),
         15 Redefine { tables, views },
-        19 CloseTable { table, shadow }, 20 SwapTable(swap),
-        23 CreateIndexWith { table, index, parts }
+        19 CloseTable { table, shadow }, 20 SwapTable(swap)
     };
     ErrorCode {
         0 Malformed, 1 NoSuchTable, 2 StaleSchema, 3 TooLarge, 4 RowTooLarge, 5 KeyTooLarge, 6 BadColumn,

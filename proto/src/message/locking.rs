@@ -32,16 +32,24 @@ pub struct LockOptions {
     pub table_locks: u64,
     /// Whether writes neither check foreign keys nor take their actions. Requires cluster version 8.
     pub skips_foreign_keys: bool,
+    /// Whether the sender keeps generated columns correct. Without it, rows of tables that have any cannot be inserted or updated.
+    /// Requires cluster version 8.
+    pub maintains_generated: bool,
 }
 
 impl LockOptions {
     /// The bit of the first byte that holds `skips_foreign_keys`.
     const SKIPS_FOREIGN_KEYS: u8 = 0x80;
+    /// The bit of the first byte that holds `maintains_generated`.
+    const MAINTAINS_GENERATED: u8 = 0x40;
 
     /// Appends the options.
     pub fn encode(&self, out: &mut Vec<u8>) {
+        let flag = |is_set: bool, bit: u8| if is_set { bit } else { 0 };
         out.put_u8(
-            self.when_locked as u8 | if self.skips_foreign_keys { Self::SKIPS_FOREIGN_KEYS } else { 0 },
+            self.when_locked as u8
+                | flag(self.skips_foreign_keys, Self::SKIPS_FOREIGN_KEYS)
+                | flag(self.maintains_generated, Self::MAINTAINS_GENERATED),
         );
         out.put_u32(self.timeout_ms);
         out.put_u64(self.table_locks);
@@ -51,14 +59,16 @@ impl LockOptions {
     pub fn parse(reader: &mut Reader<'_>) -> Result<LockOptions, Malformed> {
         let all = [WhenLocked::Wait, WhenLocked::Fail, WhenLocked::Skip];
         let first = reader.u8()?;
-        let when_locked =
-            *all.get(usize::from(first & !Self::SKIPS_FOREIGN_KEYS)).ok_or(Malformed("lock options"))?;
+        let when_locked = *all
+            .get(usize::from(first & !(Self::SKIPS_FOREIGN_KEYS | Self::MAINTAINS_GENERATED)))
+            .ok_or(Malformed("lock options"))?;
         let skips_foreign_keys = first & Self::SKIPS_FOREIGN_KEYS != 0;
         Ok(LockOptions {
             when_locked,
             timeout_ms: reader.u32()?,
             table_locks: reader.u64()?,
             skips_foreign_keys,
+            maintains_generated: first & Self::MAINTAINS_GENERATED != 0,
         })
     }
 }

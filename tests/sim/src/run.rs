@@ -183,7 +183,7 @@ impl Run<'_> {
                 let (name, constraints) = (table.name.clone(), workload.constraints(&table.name));
                 let change = match constraints.is_empty() {
                     true => CatalogChange::CreateTable(table),
-                    false => CatalogChange::CreateConstrained { table, constraints },
+                    false => CatalogChange::CreateConstrained { table, constraints: Box::new(constraints) },
                 };
                 let answer = self.ask(client, Request::Change(change));
                 assert!(matches!(answer, Answer::Catalog(_)), "table {name} is not made: {answer:?}");

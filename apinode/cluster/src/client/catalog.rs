@@ -212,7 +212,7 @@ fn was_done(catalog: &twofold_proto::message::Catalog, change: &CatalogChange, c
         CatalogChange::DropTable(name) | CatalogChange::DropReferenced(name) => {
             code == ErrorCode::NoSuchTable && catalog.table(name).is_none()
         }
-        CatalogChange::CreateIndex { table, index } | CatalogChange::CreateIndexWith { table, index, .. } => {
+        CatalogChange::CreateIndex { table, index } => {
             let found =
                 catalog.table(table).and_then(|table| Some(&table.indexes[table.index_named(&index.name)?]));
             let same =

@@ -176,6 +176,7 @@ impl Client {
                 .map_or(0, |timeout| timeout.as_millis().clamp(1, u32::MAX.into()) as u32),
             table_locks: locking.table_locks.map_or(Ok(0), number)?,
             skips_foreign_keys,
+            maintains_generated: locking.maintains_generated && self.cluster_version >= ClusterVersion::V8,
         })
     }
 

@@ -18,7 +18,6 @@ use twofold_apinode::sql::{
 use twofold_proto::{
     constraint::Revision,
     error::{Error, ErrorCode},
-    key_part::KeyPart,
     message::CatalogChange,
     redefine::{Redefinition, ViewRename},
     schema::{Column, Index, Schema, Table},
@@ -230,14 +229,14 @@ impl Runner {
                     self.inherit(&name.database, &mut columns, inherits).await?;
                     moved |= self.add_columns(name, columns).await? != *behind;
                 }
-                TableChange::CreateIndex(index, _) if moved => {
+                TableChange::CreateIndex(index) if moved => {
                     let text = format!(
                         "Columns were added to '{name}' concurrently: index '{}' was not created",
                         index.name
                     );
                     return Err(SqlError::new(codes::TABLE_CHANGED, text));
                 }
-                TableChange::CreateIndex(index, parts) => self.create_index(name, index, parts).await?,
+                TableChange::CreateIndex(index) => self.create_index(name, index).await?,
                 TableChange::DropIndex(index) => self.drop_index(name, index).await?,
                 TableChange::AutoIncrement(next) => self.reset_counter(name, *next).await?,
                 TableChange::Keep => note_keys(name, context),
@@ -256,22 +255,10 @@ impl Runner {
     }
 
     /// Gives a table an index, and waits until it is built.
-    async fn create_index(
-        &mut self,
-        name: &TableName,
-        index: &Index,
-        parts: &[KeyPart],
-    ) -> Result<(), SqlError> {
+    async fn create_index(&mut self, name: &TableName, index: &Index) -> Result<(), SqlError> {
         let handle = self.handle().clone();
         let before = handle.tables().newest().table(&name.catalog())?.clone();
-        let change = match parts.iter().all(|part| *part == KeyPart::default()) {
-            true => CatalogChange::CreateIndex { table: name.catalog(), index: index.clone() },
-            false => CatalogChange::CreateIndexWith {
-                table: name.catalog(),
-                index: index.clone(),
-                parts: parts.to_vec(),
-            },
-        };
+        let change = CatalogChange::CreateIndex { table: name.catalog(), index: index.clone() };
         changed(&handle, change).await.map_err(|error| of_index(error, &index.name))?;
         self.patiently(handle.tables().wait_for_index(&before, &index.name)).await??;
         Ok(())

@@ -146,7 +146,7 @@ impl Backend for Runner {
                 Route::Transaction(end) => (Some(end), WhenLocked::Wait),
                 Route::WithoutWaiting(when_locked) => (Some(End::Stay), when_locked),
             };
-            let (options, scoped) = (self.options(), self.locking_handle(when_locked));
+            let (options, scoped) = (self.options(), self.handle_for(operations, when_locked));
             let handle = scoped.as_ref().unwrap_or(&self.thread.handle);
             let (results, _held) = match (end, &mut self.open) {
                 (Some(end), Some(open)) => open.run(handle, operations, end).await?,

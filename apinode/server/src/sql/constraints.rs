@@ -66,7 +66,7 @@ impl Drop for Undo {
 pub(super) fn creation_with(table: Table, constraints: Constraints) -> CatalogChange {
     match constraints.is_empty() {
         true => CatalogChange::CreateTable(table),
-        false => CatalogChange::CreateConstrained { table, constraints },
+        false => CatalogChange::CreateConstrained { table, constraints: Box::new(constraints) },
     }
 }
 

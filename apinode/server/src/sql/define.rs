@@ -9,7 +9,7 @@ use std::{
 
 use tokio::time::timeout;
 use twofold_apinode::{
-    request::{Answer, Durability, Locking, Operations, Options, Request, Scope},
+    request::{Answer, Durability, Locking, Operations, Options, Request},
     sql::{
         bind::{
             BoundTable, Define, TableName, check_members, inherit_collation, settle_default_collation,
@@ -454,7 +454,7 @@ impl Runner {
                 skips_foreign_keys: schema.constraints().is_referenced(),
                 ..self.locking(WhenLocked::Wait)
             };
-            let handle = self.handle().within(Scope::Locking(locking));
+            let handle = self.handle_with(locking).unwrap_or_else(|| self.handle().clone());
             let (results, _held) = handle.execute(Operations::encode(&operations), self.options()).await;
             // That someone else has deleted one meanwhile is a result, not a failure.
             if let Some(failure) = results.iter().find_map(Result::err) {

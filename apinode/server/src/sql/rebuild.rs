@@ -3,7 +3,7 @@
 use std::{rc::Rc, sync::Arc};
 
 use twofold_apinode::{
-    request::{Answer, Failure, Request},
+    request::{Answer, Failure, Locking, Request, Scope},
     sql::{
         bind::{Binder, TableName},
         error::{SqlError, codes},
@@ -131,7 +131,16 @@ impl RebuildHost for Host<'_> {
     fn submit(&mut self, request: Request) -> Pending<'_, Answer> {
         Box::pin(async move {
             let handle = self.runner.handle();
-            let answer = handle.submit(request).await;
+            let answer = match request {
+                // These are the converted rows.
+                Request::Independent { .. }
+                    if handle.tables().newest().has_generated_columns(self.shadow.id) =>
+                {
+                    let locking = Locking { maintains_generated: true, ..Locking::default() };
+                    handle.within(Scope::Locking(locking)).submit(request).await
+                }
+                _ => handle.submit(request).await,
+            };
             if let Answer::Catalog(version) = answer {
                 handle.tables().wait_for(version).await;
             }

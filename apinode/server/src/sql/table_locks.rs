@@ -21,7 +21,7 @@ use twofold_proto::{
     error::ErrorCode,
     ids::TableId,
     message::WhenLocked,
-    operation::{LockMode, Operation},
+    operation::{LockMode, Operation, OperationKind},
     schema::Schema,
 };
 
@@ -110,7 +110,22 @@ fn changed_tables(statement: &Statement) -> Vec<&TableName> {
 impl Runner {
     /// The handle for requests that take locks, if they need other options than the default ones.
     pub(super) fn locking_handle(&self, when_locked: WhenLocked) -> Option<Handle> {
-        let locking = self.locking(when_locked);
+        self.handle_with(self.locking(when_locked))
+    }
+
+    /// Like [`Runner::locking_handle`], for operations of the executor, which has computed their generated columns.
+    pub(super) fn handle_for(&self, operations: &[Operation], when_locked: WhenLocked) -> Option<Handle> {
+        let mut written =
+            operations.iter().filter(|operation| operation.kind != OperationKind::Read).peekable();
+        let maintains_generated = written.peek().is_some() && {
+            let tables = self.handle().tables().newest();
+            written.any(|operation| tables.has_generated_columns(operation.table))
+        };
+        self.handle_with(Locking { maintains_generated, ..self.locking(when_locked) })
+    }
+
+    /// The handle for requests with these options, unless they are the default ones.
+    pub(super) fn handle_with(&self, locking: Locking) -> Option<Handle> {
         (locking != Locking::default()).then(|| self.handle().within(Scope::Locking(locking)))
     }
 
@@ -121,6 +136,7 @@ impl Runner {
             timeout: self.session.lock_wait_timeout,
             table_locks: self.table_locks.as_ref().and_then(|locks| Some(locks.holder.as_ref()?.handle)),
             skips_foreign_keys: !self.session.checks_foreign_keys(),
+            maintains_generated: false,
         }
     }
 

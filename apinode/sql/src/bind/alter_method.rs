@@ -181,9 +181,7 @@ impl Alteration {
         }
         let dropped = old.indexes.iter().filter(|old| !new.indexes.contains(old));
         changes.extend(dropped.map(|index| TableChange::DropIndex(index.name.clone())));
-        changes.extend(
-            added_indexes(&new).map(|index| TableChange::CreateIndex(index.clone(), new.key_parts(index))),
-        );
+        changes.extend(added_indexes(&new).cloned().map(TableChange::CreateIndex));
         changes.extend(self.next_id.map(TableChange::AutoIncrement));
         changes.extend(self.toggles_keys.then_some(TableChange::Keep));
         Ok(Some(changes))

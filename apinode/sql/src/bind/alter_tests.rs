@@ -8,7 +8,7 @@ use super::{
 
 fn alteration(query: &str) -> Alteration {
     match bind(query).unwrap() {
-        Statement::Define(define) if let Define::Alter(alteration) = &*define => (**alteration).clone(),
+        Statement::Define(ref define) if let Define::Alter(alteration) = &**define => (**alteration).clone(),
         other => panic!("{query}: {other:?}"),
     }
 }
@@ -61,7 +61,7 @@ fn older_clusters_take_steps() {
     let steps = |query: &str| {
         let step = |change| match change {
             TableChange::AddColumns { behind, columns, .. } => format!("{behind}+{}", columns.len()),
-            TableChange::CreateIndex(index, ..) => format!("+{}{:?}", index.name, index.columns),
+            TableChange::CreateIndex(index) => format!("+{}{:?}", index.name, index.columns),
             TableChange::DropIndex(name) => format!("-{name}"),
             other => format!("{other:?}"),
         };
@@ -75,6 +75,7 @@ fn older_clusters_take_steps() {
         ("ALTER TABLE t ADD INDEX (c), ADD KEY (c), ADD KEY x (c)", Some("+c[2] +c_2[2] +x[2]")),
         ("ALTER TABLE t ADD x INT, ADD y TEXT AFTER X, ADD KEY (x), ADD z DATE", Some("7+3 +x[7]")),
         ("ALTER TABLE q ADD KEY K (c), DROP KEY k", Some("-k +K[3]")),
+        ("ALTER TABLE t ADD KEY (b(3))", None),
         ("ALTER TABLE t RENAME COLUMN a TO z", None),
         ("ALTER TABLE q RENAME INDEX k TO z", None),
         ("ALTER TABLE t COMMENT 'z'", None),

@@ -1,10 +1,7 @@
 //! CREATE INDEX, and the steps of ALTER TABLE before cluster version 8.
 
 use sqlparser::ast::{self, AlterTableOperation};
-use twofold_proto::{
-    key_part::KeyPart,
-    schema::{Column, Index},
-};
+use twofold_proto::schema::{Column, Index};
 
 use super::{Binder, define::Define, identifier, refuse};
 use crate::{
@@ -24,8 +21,8 @@ pub enum TableChange {
         /// Those of them, by place, that compare as the texts of the table's database do.
         inherits: Vec<u16>,
     },
-    /// Makes an index, with the options of its columns.
-    CreateIndex(Index, Vec<KeyPart>),
+    /// Makes an index.
+    CreateIndex(Index),
     /// Removes the index of this name.
     DropIndex(String),
     /// DISABLE KEYS and ENABLE KEYS: they stay as they are.

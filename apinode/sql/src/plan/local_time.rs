@@ -36,7 +36,8 @@ pub fn parses_dates(expr: &Expr) -> bool {
         }
         Expr::Call(function, arguments) => arguments.iter().enumerate().any(|(at, argument)| {
             let takes_any_time = matches!(function, Later | Earlier | Part | SignedPart | YearOf);
-            is_string(argument) && (takes_any_time || matches!(function.argument(at), Argument::Date | Argument::Time))
+            is_string(argument)
+                && (takes_any_time || matches!(function.argument(at), Argument::Date | Argument::Time))
         }),
         _ => false,
     })

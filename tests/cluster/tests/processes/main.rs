@@ -22,6 +22,7 @@ mod sql;
 mod sql_locks;
 mod sql_session;
 mod sql_snapshots;
+mod sql_tables;
 mod tls;
 mod told;
 mod transactions;

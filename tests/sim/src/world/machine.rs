@@ -77,6 +77,7 @@ pub enum Message {
 
 /// What happens to a machine.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "the large variant occurs once, at startup")]
 pub enum Input<'a> {
     /// To a link.
     Link(LinkInput<'a>),
