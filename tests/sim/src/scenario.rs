@@ -306,10 +306,14 @@ impl Scenario {
             Mutation::SkipParentLock | Mutation::SearchPastWriters | Mutation::ForgetOwnChildren => {
                 self.mix = vec![(Mix::Families, 16)];
             }
-            Mutation::SkipFirstChanges
-            | Mutation::WriteClosedTable
-            | Mutation::SwapBeforeDurable
-            | Mutation::SwapWithoutLock => self.mix = vec![(Mix::Rebuilds, 12), (Mix::Registers(1000), 4)],
+            Mutation::SkipFirstChanges | Mutation::WriteClosedTable | Mutation::SwapWithoutLock => {
+                self.mix = vec![(Mix::Rebuilds, 12), (Mix::Registers(1000), 4)]
+            }
+            Mutation::SwapBeforeDurable => {
+                self.mix = vec![(Mix::Rebuilds, 6), (Mix::Ids, 4)];
+                self.rest = Duration::from_millis(20);
+                return;
+            }
             Mutation::KeepParts => self.add_large_values(false),
             Mutation::WaitForCongestion => {
                 self.add_large_values(false);

@@ -59,6 +59,7 @@ const RARELY_FOUND: &[(Mutation, u64)] = &[
     (Mutation::ReadNewIndex, 2),
     (Mutation::SkipCycleConfirmation, 5),
     (Mutation::CopyUnapplied, 2),
+    (Mutation::SwapBeforeDurable, 4),
 ];
 
 /// Rare paths: the fixed set has to take each of them.

@@ -124,7 +124,8 @@ impl Rebuilds {
 
     fn access(&self, schema: Schema, user: &mut User<'_, State>) -> Step {
         let (id, rows, mut backend) = (self.take_row(user), self.rows.clone(), self.backend(user));
-        let (port, kind, is_durable) = (backend.port.clone(), user.random.below(8), user.random.one_in(6));
+        let (port, kind, is_durable) = (backend.port.clone(), user.random.below(8), user.random.one_in(30));
+        let retires = self.rows.borrow().len() < 2 * ROWS;
         let value = (kind > 0).then(|| user.fresh());
         let script = async move {
             let change =
@@ -165,6 +166,10 @@ impl Rebuilds {
                     // A delete that finds no row waits for no disk.
                     if is_durable && kind != 4 && value.is_some() {
                         row.history = vec![value];
+                        // The first such rows are never written again, so no system restart may lose them.
+                        if retires {
+                            return;
+                        }
                     }
                     (row.is_taken, row.is_uncertain) = (false, row.is_uncertain && value.is_none());
                 }),
