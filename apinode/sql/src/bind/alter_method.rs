@@ -117,11 +117,23 @@ impl Alteration {
         }
         let is_copied =
             |(at, _): &(u16, u16)| !Declared::of_column(&self.new.columns[usize::from(*at)]).is_generated();
-        let copied = (0..)
+        let copied: Vec<(u16, u16)> = (0..)
             .zip(&self.origins)
             .filter_map(|(new, old)| Some((new, (*old)?)))
             .filter(is_copied)
             .collect();
+        let is_id = |column: &twofold_proto::schema::Column| Declared::of_column(column).auto_increment;
+        let source = |at: u16| copied.iter().find(|pair| pair.0 == at).map(|pair| usize::from(pair.1));
+        let is_numbered = (0..).zip(&self.new.columns).any(|(at, column)| {
+            is_id(column) && !source(at).is_some_and(|old| is_id(&self.old.columns[old]))
+        });
+        if self.lock == Lock::None
+            && (is_numbered || self.new.primary_key.iter().any(|&at| source(at).is_none()))
+        {
+            let text =
+                "LOCK=NONE is not supported. Reason: Generating key values requires a lock. Try LOCK=SHARED.";
+            return Err(SqlError::new(codes::ALGORITHM_REFUSED_BECAUSE, text));
+        }
         Ok(Method::Rebuild { copied, blocks_writes: self.lock == Lock::Writes })
     }
 
