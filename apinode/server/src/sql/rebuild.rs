@@ -7,7 +7,7 @@ use twofold_apinode::{
     sql::{
         bind::{Binder, TableName},
         error::{SqlError, codes},
-        exec::{self, Backend, Pending, Progress, RebuildHost, Snapshot},
+        exec::{self, Backend, DatedSnapshot, Pending, Progress, RebuildHost, Snapshot},
         expression::Context,
         parse::parse,
         sql_mode::SqlMode,
@@ -17,7 +17,7 @@ use twofold_proto::{
     constraint::{Constraints, Revision},
     error::ErrorCode,
     format::ClusterVersion,
-    ids::{Epoch, TableId, TableSet},
+    ids::{TableId, TableSet},
     message::Swap,
     operation::LockMode,
     schema::{Schema, Table},
@@ -148,7 +148,7 @@ impl RebuildHost for Host<'_> {
         })
     }
 
-    fn snapshot(&mut self, table: TableId) -> Pending<'_, Result<(Rc<dyn Snapshot>, Epoch), Failure>> {
+    fn snapshot(&mut self, table: TableId) -> Pending<'_, Result<DatedSnapshot, Failure>> {
         Box::pin(async move {
             let (handle, epoch) =
                 self.runner.handle().open_snapshot(TableSet::from_iter([table]), true).await?;

@@ -136,6 +136,9 @@ const TABLE_COMMENT_MAX: usize = 2048;
 /// Databases that are not to be changed.
 const SYSTEM_DATABASES: [&str; 4] = ["mysql", "information_schema", "performance_schema", "sys"];
 
+/// A collation, a first AUTO_INCREMENT value and a comment.
+type TableOptions = (Option<Collation>, Option<u64>, Option<String>);
+
 impl Binder<'_> {
     pub(super) fn define(&self, statement: &ast::Statement) -> Result<Define, SqlError> {
         use ast::Statement as Ast;
@@ -339,7 +342,7 @@ impl Binder<'_> {
         &self,
         table: &dyn std::fmt::Display,
         options: impl IntoIterator<Item = &'o ast::SqlOption>,
-    ) -> Result<(Option<Collation>, Option<u64>, Option<String>), SqlError> {
+    ) -> Result<TableOptions, SqlError> {
         let (mut clauses, mut counts_from, mut text) = (CharsetClauses::default(), None, None);
         for option in options {
             match option {

@@ -49,7 +49,7 @@ pub use self::{
         Transaction,
     },
     read::KEYS_AT_ONCE,
-    rebuild::{Progress, Rebuild, RebuildHost},
+    rebuild::{DatedSnapshot, Progress, Rebuild, RebuildHost},
     rows::row_count,
     statement::{Compiled, Execution, PLAN_LIFETIME, execute},
     transaction::Entered,

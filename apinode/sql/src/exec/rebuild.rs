@@ -34,13 +34,16 @@ const READ_ROWS: usize = 256;
 /// Catch-up passes without the lock. If writers are faster than the copy, they then wait for the rest.
 const PASSES_MAX: u32 = 8;
 
+/// A snapshot and its epoch.
+pub type DatedSnapshot = (Rc<dyn Snapshot>, Epoch);
+
 /// What a rebuild needs from its surroundings. The API node and the simulator each implement it.
 pub trait RebuildHost {
     /// Sends a request to the cluster. The client knows a catalog change by the time that it is answered.
     fn submit(&mut self, request: Request) -> Pending<'_, Answer>;
 
-    /// Opens an exact snapshot of a table, and returns it with its epoch.
-    fn snapshot(&mut self, table: TableId) -> Pending<'_, Result<(Rc<dyn Snapshot>, Epoch), Failure>>;
+    /// Opens an exact snapshot of a table.
+    fn snapshot(&mut self, table: TableId) -> Pending<'_, Result<DatedSnapshot, Failure>>;
 
     /// Begins a transaction that locks a table for writing, and waits for the lock.
     fn lock<'a>(&'a mut self, table: &'a Schema) -> Pending<'a, Result<(), SqlError>>;
@@ -209,7 +212,7 @@ impl Copier<'_> {
     /// Brings the shadow from the snapshot that it has `copied` to a new one. Returns the number of changed rows.
     ///
     /// All deletes precede all inserts, so the shadow reports a duplicate only if the new snapshot has one.
-    async fn catch_up(&mut self, copied: &mut (Rc<dyn Snapshot>, Epoch)) -> Result<usize, SqlError> {
+    async fn catch_up(&mut self, copied: &mut DatedSnapshot) -> Result<usize, SqlError> {
         let schema = &self.converter.conversion.old.schema;
         let next = self.host.snapshot(schema.id).await?;
         let (mut keys, mut memory) = (Vec::new(), self.converter.context.keep());

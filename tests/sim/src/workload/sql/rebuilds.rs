@@ -15,8 +15,8 @@ use twofold_apinode::{
         bind::Binder,
         error::SqlError,
         exec::{
-            Backend, ClusterState, IndexScan, Pending, Progress, Rebuild, RebuildHost, Replies, Route,
-            Snapshot,
+            Backend, ClusterState, DatedSnapshot, IndexScan, Pending, Progress, Rebuild, RebuildHost,
+            Replies, Route, Snapshot,
         },
         parse::parse,
         session::{Identity, Session},
@@ -264,7 +264,7 @@ impl RebuildHost for Host {
         })
     }
 
-    fn snapshot(&mut self, table: TableId) -> Pending<'_, Result<(Rc<dyn Snapshot>, Epoch), Failure>> {
+    fn snapshot(&mut self, table: TableId) -> Pending<'_, Result<DatedSnapshot, Failure>> {
         Box::pin(async move {
             let (handle, port) = (self.handles.pop().expect("passes are limited"), self.backend.port.clone());
             let open = Request::OpenSnapshot { handle, tables: TableSet::from_iter([table]), is_exact: true };
