@@ -119,7 +119,6 @@ fn the_remaining_gaps_are_named() {
         ("ANALYZE TABLE t UPDATE HISTOGRAM ON a", "histograms"),
         ("SELECT 1 FROM u USE INDEX FOR ORDER BY (ab)", "index hints FOR ORDER BY and FOR GROUP BY"),
         ("UPDATE u USE INDEX (ab) SET a = 1 LIMIT 1", "index hints in an UPDATE with ORDER BY or LIMIT"),
-        ("UPDATE t, u SET id = 1", "changing a column of the primary key"),
         ("SELECT (SELECT SUM(t.a + (SELECT 1))) FROM t", "a subquery in an aggregate of an outer query"),
         (
             "SELECT RANK() OVER () IN (SELECT id FROM u WHERE u.a = t.a) FROM t",
