@@ -158,6 +158,16 @@ fn large_values_and_collations_of_cluster_version_7_are_kept() {
     assert_eq!(rows, read(fixture("version-7", "expected-large.txt")));
 }
 
+#[test]
+fn constraints_and_definitions_of_cluster_version_8_are_kept() {
+    let cluster = open("version-8");
+    assert_eq!(versions(&cluster), [8, NEWEST]);
+    check(&cluster, "version-8");
+    let read = |path| fs::read_to_string(path).unwrap();
+    let rows = sql(&cluster, &read(fixture("sql", "check-constraints.sql")));
+    assert_eq!(rows, read(fixture("version-8", "expected-constraints.txt")));
+}
+
 fn contents(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     match fs::read_dir(path) {
         Ok(entries) => entries.flat_map(|entry| contents(&entry.unwrap().path())).collect(),
