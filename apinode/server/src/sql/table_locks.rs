@@ -19,6 +19,7 @@ use twofold_apinode::{
 use twofold_client::{handle::Handle, scan};
 use twofold_proto::{
     error::ErrorCode,
+    format::ClusterVersion,
     ids::TableId,
     message::WhenLocked,
     operation::{LockMode, Operation, OperationKind},
@@ -135,7 +136,8 @@ impl Runner {
             when_locked,
             timeout: self.session.lock_wait_timeout,
             table_locks: self.table_locks.as_ref().and_then(|locks| Some(locks.holder.as_ref()?.handle)),
-            skips_foreign_keys: !self.session.checks_foreign_keys(),
+            skips_foreign_keys: !self.session.checks_foreign_keys()
+                && self.handle().cluster_version() >= ClusterVersion::V8,
             maintains_generated: false,
         }
     }

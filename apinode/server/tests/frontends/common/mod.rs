@@ -233,7 +233,9 @@ impl Fake {
             self.rows.clear();
             self.answer(Request::Change(CatalogChange::CreateTable(item::table())));
         }
-        let fault = self.faults.lock().unwrap().pop();
+        // A session refreshes its settings at any time, which must not use up a fault.
+        let is_refresh = matches!(request, Request::Inspect(None));
+        let fault = self.faults.lock().unwrap().pop_if(|_| !is_refresh);
         if let Some(error) = fault {
             return Answer::Failed(error.into());
         }
