@@ -22,6 +22,8 @@ QUICK_LAYERS = {"lint", "unit", "sim", "processes", "sql"}
 QUICK_PROCESS_TESTS = ("client::", "sql::", "upgrade::")
 # These assert that a busy worker never misses a heartbeat, so they must not compete with other clusters.
 SERIAL_PROCESS_TESTS = {"sql::a_table_is_copied_in_one_transaction"}
+# These test the simulator itself and are slow, so they run only with the whole fixed set of seeds, as under --soak.
+SOAK_SIM_TESTS = ("every_deliberate_fault_is_found", "a_seed_always_runs_the_same_way")
 # Their unit tests have no real timers, so they can run at idle priority.
 PURE_CRATES = {
     "proto",
@@ -166,6 +168,8 @@ def plan(layers: set[str], binaries: list[TestBinary], quick: bool, clusters: in
                 stage.append(binary.job(test, "--exact", test, *flags))
         elif quick and binary.layer == "sim":
             compute.append(binary.job("fresh seeds", "fresh_seeds"))
+        elif binary.layer == "sim" and "SIM_ALL_SEEDS" not in os.environ:
+            compute.append(binary.job(binary.target, *flags, *(f"--skip={test}" for test in SOAK_SIM_TESTS)))
         else:
             compute.append(binary.job(binary.target, *flags))
     if "unit" in layers:
