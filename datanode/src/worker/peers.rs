@@ -88,6 +88,10 @@ impl Worker {
         let is_data = self.config.data_node(hello.from.node).is_some();
         let (link, reply) = if let Some(reply) = self.links.objection(hello) {
             (None, reply)
+        } else if let Some(link) = self.abandoned_link(hello) {
+            // The client gets a new link with its next attempt. This one could be a delayed duplicate.
+            self.drop_client(link);
+            refused(true, "the session's earlier link is being closed")
         } else if let Some(link) = self.links.to(hello.from, hello.incarnation) {
             if let Some(Peer::Client(client)) = self.peers.get_mut(&link) {
                 client.lost = None;
@@ -112,6 +116,14 @@ impl Worker {
             (Some(link), reply)
         };
         self.link_effect(LinkEffect::Answer { connection, link, reply });
+    }
+
+    /// The used link of a client that starts from the beginning. A client forgets its link when a view removes this node, and
+    /// that view can be lost with the management nodes' data.
+    fn abandoned_link(&self, hello: &Hello) -> Option<LinkId> {
+        let id = self.links.to(hello.from, hello.incarnation).filter(|_| hello.received == 0)?;
+        let is_used = self.links.get(id).is_some_and(|link| link.received() > 0 || link.acknowledged() > 0);
+        (is_used && matches!(self.peers.get(&id), Some(Peer::Client(_)))).then_some(id)
     }
 
     /// Sends cluster time to the clients that are due for it. They count relative expiry times from it.

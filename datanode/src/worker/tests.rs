@@ -951,3 +951,35 @@ impl MinPending for Status {
         if seen == Status::Pending { Status::Pending } else { self }
     }
 }
+
+#[test]
+fn a_client_that_has_forgotten_its_link_gets_a_new_one() {
+    let mut cluster = Cluster::new(2);
+    let node = cluster.write(1, &write(5, 50));
+    cluster.settle();
+    let hello = Hello {
+        version: PROTOCOL_VERSION,
+        cluster: "test".into(),
+        from: Endpoint::new(NodeId(0), WorkerId(0)),
+        incarnation: SESSION,
+        to: endpoint(node),
+        to_incarnation: Incarnation(0),
+        received: 0,
+    };
+    let mut replies = Vec::new();
+    for connection in [3, 4] {
+        let Node { worker, effects } = &mut cluster.nodes[node];
+        worker.step(cluster.now, Input::Link(LinkInput::Hello { connection, hello: hello.clone() }), effects);
+        replies.extend(effects.drain(..).filter_map(|effect| match effect {
+            Effect::Link(LinkEffect::Answer { connection: of, reply, .. }) if of == connection => Some(reply),
+            _ => None,
+        }));
+    }
+    assert!(
+        matches!(
+            replies[..],
+            [HelloReply::Refused { temporary: true, .. }, HelloReply::Accepted { received: 0, .. }]
+        ),
+        "{replies:?}"
+    );
+}
