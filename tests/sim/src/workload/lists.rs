@@ -23,6 +23,9 @@ use crate::{
     history::{FinalContent, Isolation, Operation, Outcome, SystemRestart},
 };
 
+/// Several versions of a long list can exceed a small `transaction_memory`.
+const TOO_LARGE: ErrorCode = ErrorCode::TooLarge;
+
 /// An interactive transaction of a user.
 #[derive(Debug)]
 pub struct Interactive {
@@ -169,8 +172,8 @@ impl Lists {
         let appended = user.transaction().operations.iter().filter(|operation| operation.changes());
         let appended: Vec<u64> = appended.map(|operation| operation.key.row).collect();
         let outcome = match answer {
-            Answer::Failed(failure) => user.fail(failure, &[]),
-            _ => user.ended(answer, &[]),
+            Answer::Failed(failure) => user.fail(failure, &[TOO_LARGE]),
+            _ => user.ended(answer, &[TOO_LARGE]),
         };
         if let Outcome::Committed { .. } = outcome {
             self.present.extend(appended);
@@ -185,8 +188,8 @@ impl Lists {
         user: &mut User<'_, Waits>,
     ) -> Step {
         let (number, start) = interactive.starts.pop().expect("it has a statement");
-        let doom = [ErrorCode::DuplicateKey];
-        user.undo(start, failure, if interactive.doomed { &doom } else { &[] });
+        let doom = [ErrorCode::DuplicateKey, TOO_LARGE];
+        user.undo(start, failure, if interactive.doomed { &doom } else { &[TOO_LARGE] });
         interactive.number = number + 1;
         interactive.starts.push((number, start));
         interactive.left = interactive.left.max(u32::from(interactive.ends && user.random.one_in(2)));
