@@ -23,6 +23,7 @@ pub mod limits;
 pub mod link;
 pub mod links;
 pub mod machine;
+mod md5_lanes;
 pub mod message;
 pub mod operation;
 pub mod partition_set;

@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 use crate::{
     config::ClusterConfig,
     ids::{Endpoint, GroupId, NodeId, PartitionId, WorkerId},
+    limits::PARTITIONS,
+    md5_lanes,
     view::{MemberState, View},
 };
 
@@ -22,6 +24,19 @@ impl KeyHash {
         KeyHash(md5::compute(distribution_key).0)
     }
 
+    /// Appends [`KeyHash::of`] each key. Groups of short keys are hashed together, which is several times faster.
+    pub fn of_each(keys: &[impl AsRef<[u8]>], hashes: &mut Vec<KeyHash>) {
+        for group in keys.chunks(md5_lanes::LANES) {
+            let keys = std::array::from_fn(|lane| group.get(lane).map_or(&[][..], AsRef::as_ref));
+            if group.len() > md5_lanes::LANES / 4 && keys.iter().all(|key| key.len() <= md5_lanes::BYTES_MAX)
+            {
+                hashes.extend(md5_lanes::digests(keys)[..group.len()].iter().copied().map(KeyHash));
+            } else {
+                hashes.extend(group.iter().map(|key| KeyHash::of(key.as_ref())));
+            }
+        }
+    }
+
     /// Like [`KeyHash::of`] for one integer column, but consecutive values are spread evenly over node groups and workers.
     pub fn spread(distribution_key: &[u8]) -> KeyHash {
         /// Of the numbers that are coprime to the 3,840 partitions, this one balances the ids 1 to n best in the worst case,
@@ -29,15 +44,22 @@ impl KeyHash {
         const STRIDE: u64 = 2743;
         let number = distribution_key.iter().fold(0u64, |number, byte| number << 8 | u64::from(*byte));
         // A multiple of the partition count keeps the cycle unbroken, and the product within 64 bits.
-        let head = number % (u64::from(crate::limits::PARTITIONS) << 32) * STRIDE;
+        let head = number % (u64::from(PARTITIONS) << 32) * STRIDE;
         let mut hash = KeyHash::of(distribution_key);
         hash.0[..8].copy_from_slice(&head.to_be_bytes());
         hash
     }
 
     /// The partition, of `partitions`.
+    #[inline]
     pub fn partition(&self, partitions: u16) -> PartitionId {
-        PartitionId((self.head() % u64::from(partitions)) as u16)
+        // Division by a constant compiles to a multiplication. Only tests use other numbers of partitions.
+        let head = self.head();
+        PartitionId(if partitions == PARTITIONS {
+            head % u64::from(PARTITIONS)
+        } else {
+            head % u64::from(partitions)
+        } as u16)
     }
 
     fn head(&self) -> u64 {

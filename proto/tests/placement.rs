@@ -216,3 +216,14 @@ fn endpoints_without_partitions_have_none() {
     };
     assert_eq!((of(1, 0), of(1, 1), of(1, 2), of(3, 0)), (1920, 1920, 0, 0));
 }
+
+#[test]
+fn keys_hash_alike_singly_and_together() {
+    let keys: Vec<Vec<u8>> =
+        (0..200u8).map(|n| (0..n % 70).map(|at| at.wrapping_mul(n) ^ 0x9d).collect()).collect();
+    for start in 0..keys.len() {
+        let (some, mut hashes) = (&keys[start..keys.len().min(start + start % 20)], Vec::new());
+        KeyHash::of_each(some, &mut hashes);
+        assert_eq!(hashes, some.iter().map(|key| KeyHash::of(key)).collect::<Vec<_>>(), "from key {start}");
+    }
+}
