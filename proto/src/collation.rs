@@ -391,19 +391,20 @@ fn ascii_weights(text: &str) -> impl Iterator<Item = u8> + '_ {
     text.trim_end_matches(' ').bytes().map(|byte| byte.to_ascii_uppercase())
 }
 
-/// Appends these codes. Most characters have one: what has none is overwritten, which is quicker than to ask each.
+/// Appends the codes of ASCII text. Only control characters have none.
 fn put_ascii(text: &str, out: &mut Vec<u8>) {
-    let mut end = out.len();
-    out.resize(end + text.len(), 0);
-    for byte in text.bytes() {
-        let code = ASCII[usize::from(byte)];
-        out[end] = code;
-        end += usize::from(code != 0);
+    let start = out.len();
+    out.extend(text.bytes().map(|byte| ASCII[usize::from(byte & 0x7f)]));
+    if out[start..].contains(&0) {
+        let codes = out.split_off(start);
+        out.extend(codes.into_iter().filter(|code| *code != 0));
     }
-    out.truncate(end);
 }
 
 fn put_weights(text: &str, out: &mut Vec<u8>) {
+    if text.is_ascii() {
+        return put_ascii(text, out);
+    }
     let mut rest = text;
     loop {
         let ascii = rest.bytes().position(|byte| !byte.is_ascii());

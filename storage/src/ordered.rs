@@ -83,8 +83,20 @@ impl Keys {
 
     /// Where the key is, or would be.
     fn search(&self, leaf: &[Entry], key: &[u8], arena: &Arena) -> Result<usize, usize> {
-        let mut scratch = Vec::new();
-        leaf.binary_search_by(|entry| self.compare(entry, key, arena, &mut scratch))
+        let (wanted, mut scratch) = (prefix(key), Vec::new());
+        let start = leaf.partition_point(|entry| entry.prefix < wanted);
+        let equal = &leaf[start..];
+        let equal = &equal[..equal.partition_point(|entry| entry.prefix == wanted)];
+        // Each comparison among equal prefixes reads a row. Keys often ascend, so the last entry is tried first.
+        let Some((last, others)) = equal.split_last() else { return Err(start) };
+        match self.compare(last, key, arena, &mut scratch) {
+            Ordering::Less => Err(start + equal.len()),
+            Ordering::Equal => Ok(start + others.len()),
+            Ordering::Greater => others
+                .binary_search_by(|entry| self.compare(entry, key, arena, &mut scratch))
+                .map(|at| start + at)
+                .map_err(|at| start + at),
+        }
     }
 }
 

@@ -211,7 +211,10 @@ impl Client {
 
     /// Starts a read, or joins one that is the same and has not been sent.
     fn read(&mut self, owner: Owner, terms: Terms, operation: &OperationRef<'_>) -> Result<(), Error> {
-        let (hash, deadline) = (operation.hash.index_seed(), terms.deadline);
+        // Rows with one distribution key have the same hash, and usually differ in the last bytes of their keys.
+        let tail = operation.key.iter().rev().take(8).fold(0u64, |tail, byte| tail << 8 | u64::from(*byte));
+        let hash = operation.hash.index_seed() ^ tail.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let deadline = terms.deadline;
         let same = |&(_, slot): &(u64, u32)| {
             let call = self.calls.get(slot);
             call.work == Work::Read

@@ -262,7 +262,7 @@ pub(super) fn quoted(text: &str) -> Option<(String, usize)> {
 pub(super) fn quoted_length(text: &[u8]) -> Option<usize> {
     let (quote, mut at) = (*text.first()?, 1);
     loop {
-        at += text.get(at..)?.iter().position(|&byte| byte == quote || byte == b'\\' && quote != b'`')?;
+        at += next_special(quote, text.get(at..)?)?;
         if text[at] == quote && text.get(at + 1) != Some(&quote) {
             return Some(at + 1);
         }
@@ -270,11 +270,16 @@ pub(super) fn quoted_length(text: &[u8]) -> Option<usize> {
     }
 }
 
+/// The position of the next quote or escape in a string or quoted name.
+fn next_special(quote: u8, text: &[u8]) -> Option<usize> {
+    memchr::memchr2(quote, if quote == b'`' { quote } else { b'\\' }, text)
+}
+
 /// The value of a whole string or quoted name, as delimited by [`quoted_length`].
 pub(super) fn unquote(text: &[u8]) -> Vec<u8> {
     let (quote, mut rest) = (text[0], &text[1..text.len() - 1]);
     let mut value = Vec::with_capacity(rest.len());
-    while let Some(at) = rest.iter().position(|&byte| byte == quote || byte == b'\\' && quote != b'`') {
+    while let Some(at) = next_special(quote, rest) {
         value.extend_from_slice(&rest[..at]);
         match rest[at + 1] {
             b'0' => value.push(0),

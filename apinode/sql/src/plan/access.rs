@@ -220,6 +220,10 @@ fn values_of_each(
         if keys.len().saturating_mul(values.len()) > KEYS_MAX {
             return Ok(None);
         }
+        if let ([key], 1) = (&mut keys[..], values.len()) {
+            key.extend(values);
+            continue;
+        }
         let longer = |key: &Vec<ValueRef<'static>>| {
             values.iter().map(|value| key.iter().chain([value]).cloned().collect()).collect::<Vec<_>>()
         };
