@@ -42,6 +42,7 @@ pub use dial::Directory;
 pub use driver::{Driver, Local, Owner};
 pub use handshake::{receive_once, send_once};
 pub use listener::Listener;
+pub use local::uses_unix_socket;
 pub use mailbox::Mailbox;
 pub use metrics::Metrics;
 pub use tls::Credentials;

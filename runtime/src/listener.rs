@@ -111,18 +111,29 @@ fn bind_to(address: SocketAddr) -> io::Result<TcpListener> {
 pub struct Listener {
     doors: BTreeMap<WorkerId, Door>,
     credentials: Credentials,
+    is_tcp_only: bool,
     others: Option<(&'static [u8], mpsc::Sender<Socket>)>,
 }
 
 impl Listener {
     /// For the machines of these threads.
     pub fn new(doors: impl IntoIterator<Item = (WorkerId, Door)>) -> Listener {
-        Listener { doors: doors.into_iter().collect(), credentials: Credentials::default(), others: None }
+        Listener {
+            doors: doors.into_iter().collect(),
+            credentials: Credentials::default(),
+            is_tcp_only: false,
+            others: None,
+        }
     }
 
     /// Lets in only who sees and shows these.
     pub fn with_credentials(self, credentials: Credentials) -> Listener {
         Listener { credentials, ..self }
+    }
+
+    /// Opens no Unix socket if `is_tcp_only`, so that processes on this machine also connect by TCP.
+    pub fn with_tcp_only(self, is_tcp_only: bool) -> Listener {
+        Listener { is_tcp_only, ..self }
     }
 
     /// The connections that are no links, for a server of another protocol, which has this name by ALPN. Without one they are closed.
@@ -136,7 +147,7 @@ impl Listener {
     /// port, which is there from this call on. To be called in a runtime.
     pub fn serve(self, listener: TcpListener) -> impl Future<Output = ()> + Send {
         let beside = match listener.local_addr() {
-            Ok(port) if !self.credentials.are_given() => local::bind(port)
+            Ok(port) if !self.credentials.are_given() && !self.is_tcp_only => local::bind(port)
                 .inspect_err(|error| {
                     tracing::info!("cannot listen on a local socket; local processes will use TCP: {error}")
                 })

@@ -32,6 +32,14 @@ pub(crate) fn prepare(stream: &UnixStream) -> io::Result<()> {
     Ok(set_socket_send_buffer_size(stream, BUFFER_BYTES)?)
 }
 
+/// Whether links from this process to a node at this address use a Unix socket.
+///
+/// # Errors
+/// If the node cannot be reached.
+pub async fn uses_unix_socket(address: &str) -> io::Result<bool> {
+    Ok(connect(&TcpStream::connect(address).await?).await.is_some())
+}
+
 /// The shorter way to the process at the other end, if there is one. Any user may take a free name: only our own is believed.
 pub(crate) async fn connect(stream: &TcpStream) -> Option<UnixStream> {
     let (own, peer) = (stream.local_addr().ok()?, stream.peer_addr().ok()?);

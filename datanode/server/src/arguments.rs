@@ -50,6 +50,10 @@ pub struct Arguments {
     #[arg(long, env = "TWOFOLD_INSECURE")]
     pub insecure: bool,
 
+    /// Accept only TCP connections. By default, nodes and clients on the same machine connect through a Unix socket
+    #[arg(long, env = "TWOFOLD_TCP_ONLY")]
+    pub tcp_only: bool,
+
     /// Discard local data and copy it from this node's buddies. If all data nodes are started with this
     /// option, the cluster starts with no rows
     #[arg(long)]

@@ -170,7 +170,8 @@ fn start(
     }
     let mut doors = vec![(WorkerId::NODE, node.door())];
     doors.extend((0..).map(WorkerId).zip(mailboxes.iter().map(Mailbox::door)));
-    let mut listener = Listener::new(doors).with_credentials(credentials.clone());
+    let mut listener =
+        Listener::new(doors).with_credentials(credentials.clone()).with_tcp_only(arguments.tcp_only);
     spawn_local(metrics.clone().serve(listener.others(http::HTTP)));
     let settings = disk::Settings {
         cluster: config.name.clone(),

@@ -272,10 +272,16 @@ fn launch(
     Ok(Launched { id, name: name.into(), child, log, log_start })
 }
 
-/// Whether a variable of the environment stands for an option of a node, other than how to log or what SQL statements may use.
+/// Whether a variable of the environment stands for an option of a node, other than logging, transport or the limits of SQL statements.
 fn is_setting(name: &OsStr) -> bool {
     let name = name.to_string_lossy();
-    let inherited = ["TWOFOLD_SLOW_MS", "TWOFOLD_QUERY_MEMORY", "TWOFOLD_SPILL_DIR", "TWOFOLD_SPILL_LIMIT"];
+    let inherited = [
+        "TWOFOLD_SLOW_MS",
+        "TWOFOLD_QUERY_MEMORY",
+        "TWOFOLD_SPILL_DIR",
+        "TWOFOLD_SPILL_LIMIT",
+        "TWOFOLD_TCP_ONLY",
+    ];
     name.starts_with("TWOFOLD_") && !name.starts_with("TWOFOLD_LOG") && !inherited.contains(&&*name)
 }
 
