@@ -389,7 +389,9 @@ impl Worker {
                 self.barring(slot, &schema, partition, &versions)
             }
             _ if !self.ranges.is_empty() && mode == Some(Mode::Exclusive) && !enters => {
-                self.barring(slot, &schema, partition, &[])
+                // A row that is locked exclusively conflicts like a written one, so that its update never has to wait.
+                let locked = current.as_ref().filter(|_| self.locks.is_in_arrival_order());
+                self.barring(slot, &schema, partition, locked.map(|current| current.row).as_slice())
             }
             _ => Vec::new(),
         };

@@ -126,8 +126,10 @@ impl Worker {
     }
 
     /// The undecided writes of others among the rows of a range: what was there before, or comes. Undone statements do not count, but
-    /// those do that a later one has overwritten, as it may be undone. Prepared ones come last.
+    /// those do that a later one has overwritten, as it may be undone. So do rows that are locked exclusively, unless there are too many
+    /// locks to examine. Prepared ones come last.
     fn writers_among(&mut self, slot: u32, schema: &Schema, id: RangeId) -> Vec<Blocker> {
+        self.promote_tables([schema.id].into_iter().collect(), self.epoch);
         let range = self.ranges.get(id).expect("just asked for");
         let (rows, is_table_lock) = (&range.rows, range.is_table_lock());
         let is_in_range = |partition| rows.partition.is_none_or(|own| own == partition);
@@ -145,7 +147,7 @@ impl Worker {
             comes.is_some_and(|row| row.map_or(true, |row| rows.have(schema, partition, &row)))
                 || goes.is_some_and(|row| rows.have(schema, partition, &row))
         };
-        let mut writers = Vec::new();
+        let (mut writers, counts_locks) = (Vec::new(), self.locks.is_in_arrival_order());
         let may_have_written = |local: &Local| local.is_independent() || local.tables.contains(&schema.id);
         for (other, local) in
             self.locals.iter().filter(|(other, local)| *other != slot && may_have_written(local))
@@ -156,11 +158,20 @@ impl Worker {
                     here.writes.iter().find(|write| is_large || is_among(here.partition, &here.image(write)));
                 let is_about_to_write = |lock: &LockId| {
                     examined.set(examined.get() + 1);
+                    let LockKey { table, partition, tag, key } = self.locks.key(*lock);
+                    let locked = Image { table, schema_version: 0, tag, key, row: None };
                     self.locks.exclusive(*lock).is_some_and(|(holder, _)| holder == other)
-                        && (examined.get() > WRITES_EXAMINED_MAX || self.locks.key(*lock).table == schema.id)
+                        && match is_table_lock {
+                            true => examined.get() > WRITES_EXAMINED_MAX || table == schema.id,
+                            false => is_among(partition, &locked),
+                        }
                 };
                 let lock = match write {
-                    None if is_table_lock && !local.prepared => {
+                    None if !local.prepared
+                        && (is_table_lock
+                            || counts_locks
+                                && examined.get() + here.locks.len() as u32 <= WRITES_EXAMINED_MAX) =>
+                    {
                         here.locks.iter().copied().find(is_about_to_write)
                     }
                     write => write.map(|write| write.lock),
