@@ -127,6 +127,10 @@ pub enum Mutation {
     SearchPastWriters,
     /// A search for child rows misses those that its own transaction has written.
     ForgetOwnChildren,
+    /// A key is locked although a batch has written it.
+    LockPastBatch,
+    /// Batched writes are not promoted when the view changes.
+    KeepBatchesAtView,
 }
 
 impl Mutation {
@@ -192,5 +196,7 @@ impl Mutation {
         Mutation::SkipParentLock,
         Mutation::SearchPastWriters,
         Mutation::ForgetOwnChildren,
+        Mutation::LockPastBatch,
+        Mutation::KeepBatchesAtView,
     ];
 }

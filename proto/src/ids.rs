@@ -201,6 +201,11 @@ impl TableSet {
         self.0 >> (table.0 % 64) & 1 != 0
     }
 
+    /// Whether both sets may have a table in common.
+    pub fn intersects(self, other: TableSet) -> bool {
+        self.0 & other.0 != 0
+    }
+
     /// The tables of both sets.
     #[must_use]
     pub fn union(self, other: TableSet) -> TableSet {

@@ -94,6 +94,20 @@ impl<'a> Messages<'a> {
     pub fn new(payload: &'a [u8]) -> Messages<'a> {
         Messages(Reader::new(payload, "frame"))
     }
+
+    /// The size of the messages that have not been taken yet.
+    pub fn bytes_left(&self) -> usize {
+        self.0.rest().len()
+    }
+
+    /// Takes the next message only if it is well-formed and `parse` accepts it.
+    #[inline]
+    pub fn next_if<T>(&mut self, parse: impl FnOnce(Message<'a>) -> Option<T>) -> Option<T> {
+        let mut rest = self.clone();
+        let parsed = parse(rest.next()?.ok()?)?;
+        *self = rest;
+        Some(parsed)
+    }
 }
 
 impl<'a> Iterator for Messages<'a> {

@@ -15,6 +15,12 @@ use crate::{
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct LinkId(u64);
 
+impl Default for LinkId {
+    fn default() -> LinkId {
+        LinkId::NONE
+    }
+}
+
 impl LinkId {
     /// No link, now and ever.
     pub const NONE: LinkId = LinkId(u64::MAX);

@@ -408,6 +408,7 @@ impl IndependentWrite {
     const BYTES: usize = 28;
 
     /// Appends it.
+    #[inline]
     pub fn encode(&self, out: &mut Vec<u8>) {
         let mut fields = Fixed::<{ IndependentWrite::BYTES }>::new();
         fields.put_u32(self.request);
@@ -750,6 +751,7 @@ impl WriteSetHeader {
     const BYTES: usize = 69;
 
     /// Appends it; the participants are next.
+    #[inline]
     pub fn encode(&self, out: &mut Vec<u8>) {
         let mut fields = Fixed::<{ WriteSetHeader::BYTES }>::new();
         fields.put_u16(self.partition.0);
@@ -792,12 +794,14 @@ impl WriteSetHeader {
 
 impl Participant {
     /// Appends it.
+    #[inline]
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_u16(self.partition.0);
         out.put_u32(self.operations);
     }
 
     /// Reads it.
+    #[inline]
     pub fn parse(reader: &mut Reader<'_>) -> Result<Participant, Malformed> {
         Ok(Participant { partition: PartitionId(reader.u16()?), operations: reader.u32()? })
     }
@@ -824,6 +828,7 @@ impl<'a> Image<'a> {
     const BYTES_BEFORE_KEY: usize = 15;
 
     /// Appends it.
+    #[inline]
     pub fn encode(&self, out: &mut Vec<u8>) {
         let mut fields = Fixed::<{ Image::BYTES_BEFORE_KEY }>::new();
         fields.put_u32(self.table.0);

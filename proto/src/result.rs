@@ -224,6 +224,7 @@ impl<'a> ResultHead<'a> {
     }
 
     /// Appends it.
+    #[inline]
     pub fn encode(&self, out: &mut Vec<u8>) {
         let flag = |set: bool, flag: u8| if set { flag } else { 0 };
         out.put_u8(self.code as u8);
@@ -294,6 +295,7 @@ impl<'a> ReturnedRow<'a> {
     ///
     /// # Panics
     /// Panics if the version is 0 or does not fit 16 bits, which a checked table excludes.
+    #[inline]
     pub fn encode_whole(schema_version: u32, body: &[u8], out: &mut Vec<u8>) {
         let version = u16::try_from(schema_version).expect("schema versions fit 16 bits");
         assert!(version != 0, "schema versions begin with 1");

@@ -305,6 +305,7 @@ impl Store {
         self.partitions[usize::from(partition.0)].0.iter().find(|of| of.table == table)
     }
 
+    #[inline]
     fn fragment(&self, table: TableId, partition: PartitionId) -> Option<&Fragment> {
         self.of_table(table, partition).map(|of| &of.fragment)
     }
@@ -345,6 +346,12 @@ impl Store {
     /// What there is to tell of the ordered indexes, by table.
     pub fn indexes(&self) -> impl Iterator<Item = IndexReport> {
         self.indexes.reports()
+    }
+
+    /// Prefetches the start of a partition's list of fragments.
+    #[inline]
+    pub fn prefetch_fragments(&self, partition: PartitionId) {
+        prefetch::element(&self.partitions, partition.0.into());
     }
 
     /// Has the index entries of these places brought into the cache. Nothing depends on it.

@@ -10,6 +10,7 @@ use twofold_proto::{
     links::LinkId,
     message::{self, IndependentWrite, Kind, LockOptions, Outcome},
     operation::{LockMode, OperationKind, OperationRef},
+    schema::Schema,
     view::View,
     wire::{Malformed, Reader, Writer},
 };
@@ -17,6 +18,7 @@ use twofold_storage::{
     evaluate::{CurrentRow, evaluate},
     fragment::row_tag,
     lock::{LockId, LockKey},
+    store::Place,
 };
 
 use super::{
@@ -140,10 +142,15 @@ impl Worker {
         }
     }
 
+    /// The number of requests and transactions of all clients that are in flight here.
+    pub(super) fn open_requests(&self) -> usize {
+        self.locals.len() + self.batches.len() + self.observers.len() + self.coordinated.len()
+    }
+
     /// Whether more can be taken on, and the client takes its answers, so that more can be kept for it.
     pub(super) fn check_load(&self, client: LinkId) -> Result<(), Error> {
         let kept = self.links.get(client).map_or(0, |link| link.kept_bytes());
-        let open = self.locals.len() + self.observers.len() + self.coordinated.len();
+        let open = self.open_requests();
         if open > OPEN_MAX {
             return Err(Error::new(
                 ErrorCode::Overloaded,
@@ -186,6 +193,7 @@ impl Worker {
     }
 
     /// The link to a client, for another message. A client that has far too much to read goes instead.
+    #[inline]
     pub(super) fn client_link(&mut self, client: LinkId) -> Option<&mut Link> {
         let link = self.links.get_mut(client)?;
         if link.kept_bytes() > 2 * CLIENT_LINK_BYTES_MAX {
@@ -233,17 +241,36 @@ impl Worker {
             self.locks.observe(lock, ticket);
             return Ok(());
         }
+        self.answer_read(
+            client,
+            request,
+            operation,
+            Place { table: operation.table, partition, tag },
+            &schema,
+        );
+        Ok(())
+    }
+
+    /// Answers a read that need not wait with the latest committed row.
+    #[inline]
+    pub(super) fn answer_read(
+        &mut self,
+        client: LinkId,
+        request: u32,
+        operation: &OperationRef<'_>,
+        Place { table, partition, tag }: Place,
+        schema: &Schema,
+    ) {
         self.counters.reads += 1;
-        let row = self.store.read(operation.table, partition, tag, operation.key);
-        let current = row.map(|row| CurrentRow::stored(&schema, row));
-        let Some(link) = self.links.get_mut(client) else { return Ok(()) };
+        let row = self.store.read(table, partition, tag, operation.key);
+        let current = row.map(|row| CurrentRow::stored(schema, row));
+        let Some(link) = self.links.get_mut(client) else { return };
         let (time, scratch) = (self.time, &mut self.scratch);
         link.send(Kind::OperationConf as u8, 0, |out| {
             out.put_u32(request);
             // A refusal is in the result.
-            let _ = evaluate(&schema, operation, current.as_ref(), time, scratch, out);
+            let _ = evaluate(schema, operation, current.as_ref(), time, scratch, out);
         });
-        Ok(())
     }
 
     /// The lock and the slot of a key's writer that may be committed already: a read without a lock waits for the decision.
@@ -414,6 +441,7 @@ impl Worker {
         }
     }
 
+    #[inline]
     pub(super) fn answer_write(&mut self, client: LinkId, request: u32, epoch: Epoch, result: &[u8]) {
         if let Some(link) = self.client_link(client) {
             link.send(Kind::WriteConf as u8, 0, |out| {

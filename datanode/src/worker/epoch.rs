@@ -191,10 +191,8 @@ impl Worker {
     }
 
     /// Whether the view's takeovers are not done here yet.
-    fn is_taking_over(&self) -> bool {
-        let own = Some(self.own);
-        self.partitions.iter().any(|partition| partition.primary == own && !partition.serving)
-            || self.write_sets.iter().any(|(_, write_set)| write_set.doubt().is_some())
+    fn is_taking_over(&mut self) -> bool {
+        !self.serves_all() || self.write_sets.iter().any(|(_, write_set)| write_set.doubt().is_some())
     }
 
     pub(super) fn on_marked(&mut self, view: ViewNumber, epoch: Epoch) {
@@ -269,6 +267,7 @@ impl Worker {
         let slot = self.begin_local(id, u64::MAX, Origin::Housekeeping);
         self.locals.get_mut(slot).expect("just begun").count_operation(partition);
         let key = LockKey { table: expired.table, partition, tag: expired.tag, key: &expired.key };
+        self.promote_key(&key);
         let lock = match self.locks.acquire(&key, slot, Mode::Exclusive, (u64::MAX, id)) {
             Acquired::Granted(lock) => lock,
             Acquired::Waits(lock) => {

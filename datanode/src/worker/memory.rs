@@ -29,7 +29,15 @@ impl Worker {
     /// Memory of the locks and pending versions of all transactions.
     #[inline]
     pub(super) fn transaction_bytes(&self) -> usize {
-        self.pending_bytes + self.locks.len() * LOCKED_KEY_BYTES
+        self.pending_bytes + (self.locks.len() + self.batches.len()) * LOCKED_KEY_BYTES
+    }
+
+    /// Whether a single write of so many bytes is clear of both limits, without any of their exceptions.
+    #[inline]
+    pub(super) fn has_ample_memory(&self, bytes: usize, grows: bool) -> bool {
+        self.transaction_bytes() + LOCKED_KEY_BYTES + bytes <= self.transaction_memory
+            && (!grows
+                || self.store.has_room((self.reserved_bytes + bytes) * usize::from(self.config.replicas)))
     }
 
     /// Checks that a transaction may take so many more bytes.

@@ -5,7 +5,9 @@
 //! | module | what it does |
 //! |---|---|
 //! | `peers` | what comes over the links |
-//! | `ahead` | the rows that the next reads are about, brought into the cache |
+//! | `ahead` | prefetching |
+//! | `key_requests` | runs of key reads and single-row autocommit writes |
+//! | `batch` | batches of such writes, and their promotion to write sets |
 //! | `client` | requests of clients: reads, independent writes, questions about outcomes |
 //! | `scan` | steps of scans, by partition or by index |
 //! | `query_scan` | steps of query scans |
@@ -37,6 +39,7 @@
 
 mod ahead;
 mod apply;
+mod batch;
 mod children;
 mod client;
 mod constraints;
@@ -48,6 +51,7 @@ mod entries;
 mod epoch;
 mod foreign_keys;
 mod inspect;
+mod key_requests;
 mod large;
 mod local;
 mod lock_wait;
@@ -149,6 +153,10 @@ counters! {
     reads;
     /// Single-row autocommit writes attempted.
     writes;
+    /// Single-row autocommit writes that were replicated in a batch, without a lock.
+    batched_writes;
+    /// Batched writes that were given a lock and a write set because something else needed them.
+    promoted_writes;
     /// Statements of transactions coordinated by this worker.
     statements;
     /// Rows of fully replicated tables that statements read from this node group's copies.
@@ -334,6 +342,7 @@ pub struct Worker {
     refused: BTreeMap<TransactionId, (Coordinator, Error)>,
     lock_waits: lock_wait::LockWaits,
     write_sets: Slab<WriteSet>,
+    batches: batch::Batches,
     coordinated: BTreeMap<TransactionId, Coordinated>,
     /// Transactions that ended without their client's wish; it hears why with its next request.
     failed: BTreeMap<TransactionId, (Time, Error)>,
@@ -439,6 +448,7 @@ impl Worker {
             refused: BTreeMap::new(),
             lock_waits: Default::default(),
             write_sets: Slab::default(),
+            batches: Default::default(),
             coordinated: BTreeMap::new(),
             failed: BTreeMap::new(),
             disowned: Disowned::default(),
@@ -514,6 +524,7 @@ impl Worker {
         self.redo.loaded
             && self.locals.is_empty()
             && self.write_sets.is_empty()
+            && self.batches.is_empty()
             && self.coordinated.is_empty()
             && self.copies.is_empty()
             && self.copy_in.is_idle()
@@ -799,7 +810,7 @@ impl Machine for Worker {
         gauge(
             "write_sets",
             "Prepared, undecided write sets, as primary or replica",
-            self.write_sets.len() as u64,
+            (self.write_sets.len() + self.batches.len()) as u64,
         );
         gauge("locks", "Locked keys", self.locks.len() as u64);
         gauge("range_locks", "Locked row ranges", self.ranges.len() as u64);
@@ -823,7 +834,7 @@ impl Machine for Worker {
         self.store.versions().check();
         let partitions = self.locals.iter().flat_map(|(_, local)| local.partitions.iter());
         let partitions = partitions.chain(self.releasing.iter().map(|(_, here)| here));
-        let sums = partitions.fold((0, 0), |(bytes, reserved), here| {
+        let sums = partitions.fold(self.batches.check(), |(bytes, reserved), here| {
             (bytes + here.bytes as usize, reserved + here.reserved as usize)
         });
         assert_eq!(sums, (self.pending_bytes, self.reserved_bytes), "bytes of pending versions");
@@ -843,7 +854,7 @@ impl Machine for Worker {
                 assert_eq!(wait, Some(local::Wait::Decision(ticket)), "{observer:?} waits for nothing");
             }
         }
-        let nothing_open = self.locals.is_empty() && self.observers.is_empty() && self.coordinated.is_empty();
+        let nothing_open = self.open_requests() == 0;
         for peer in self.peers.values() {
             if let Peer::Client(client) = peer {
                 assert!(client.open == 0 || !nothing_open, "open of {:?}: {}", client.session, client.open);

@@ -1,6 +1,9 @@
 //! Facts that the simulator checks a worker by: its lock waits, its deadlock victims and the work that it has done.
 
-use twofold_proto::{ids::TransactionId, message::LockWait};
+use twofold_proto::{
+    ids::TransactionId,
+    message::{LockWait, WriteSetHeader},
+};
 
 use super::Worker;
 
@@ -34,6 +37,11 @@ impl Worker {
         self.observed.work += std::mem::take(&mut self.locks.operations);
         self.observed.edges = self.wait_edges();
         std::mem::take(&mut self.observed)
+    }
+
+    pub(super) fn note_confirmed(&mut self, header: &WriteSetHeader) {
+        self.confirmed.0 += 1;
+        self.confirmed.1.insert(header.partition, (header.number, self.view.number));
     }
 
     pub(super) fn record_waits(&mut self) {

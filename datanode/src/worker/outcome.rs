@@ -337,9 +337,14 @@ impl Outcomes {
             let (prepared, mut epoch) = entry.remove_entry();
             self.recent -= epoch.records.len();
             self.reply_bytes -= epoch.replies.len();
+            // Consecutive records usually belong to one session.
+            let mut latest: Option<(Incarnation, u64)> = None;
             for &record in &epoch.records {
-                let state = self.session(record.transaction.session, now);
-                if record.commit_number > state.mark.unwrap_or(0) {
+                let session = record.transaction.session;
+                latest = latest.filter(|(known, _)| *known == session);
+                let (_, mark) =
+                    *latest.get_or_insert_with(|| (session, self.session(session, now).mark.unwrap_or(0)));
+                if record.commit_number > mark {
                     let kept =
                         Unconfirmed { prepared, record, reply: SmallVec::from_slice(epoch.reply(&record)) };
                     self.reply_bytes += kept.reply.len();
@@ -623,6 +628,7 @@ impl Worker {
             return Err(Malformed("StatusReq"));
         }
         let id = request.transaction;
+        self.promote_all();
         let (status, reply) = match self.outcomes.find_with_reply(request.partition, id) {
             Some((outcome, reply)) => (Status::Decided(outcome), reply),
             None => (self.status(client, request), self.committed_reply(id)),

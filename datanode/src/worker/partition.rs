@@ -10,10 +10,10 @@ use twofold_proto::{
     prefetch,
 };
 
-/// A partition as one worker sees it. Each operation looks at one of thousands, so what it needs is kept in two cache
-/// lines.
+/// A partition as one worker sees it. Each write looks at one of thousands, so the fields that a batched write needs come first,
+/// in one cache line.
 #[derive(Debug, Default)]
-#[repr(align(64))]
+#[repr(C, align(64))]
 pub(super) struct Partition {
     /// Whether this worker is its primary, has reconciled it and serves it, but for the lease.
     pub serving: bool,
@@ -23,10 +23,10 @@ pub(super) struct Partition {
     pub changed: ViewNumber,
     /// Number of the newest write set.
     pub number: u64,
-    /// Slots of its open write sets, by number.
-    pub open: SmallVec<[u32; 4]>,
     /// Links to its other replicas, and what each gets and counts for.
     pub replicas: SmallVec<[(LinkId, Part); 1]>,
+    /// Slots of its open write sets.
+    pub open: SmallVec<[u32; 4]>,
     /// What matters while it changes hands.
     pub handover: Box<Handover>,
 }
@@ -51,14 +51,14 @@ impl Partition {
         self.replicas.iter().filter(move |(_, part)| *part >= least).map(|(link, _)| *link)
     }
 
-    /// Has its cache lines brought into the cache; see [`super::ahead`].
+    /// Prefetches its first cache line; see [`super::ahead`].
+    #[inline]
     pub fn prefetch(&self) {
         prefetch::line(&self.serving);
-        prefetch::line(&self.number);
-        prefetch::line(&self.open);
-        prefetch::line(&self.replicas);
     }
 }
+
+const _: () = assert!(std::mem::offset_of!(Partition, open) <= 64);
 
 /// What a worker knows of a partition that changes hands.
 #[derive(Debug, Default)]

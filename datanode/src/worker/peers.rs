@@ -13,7 +13,7 @@ use twofold_proto::{
     wire::{Malformed, Writer},
 };
 
-use super::{Task, Worker, ahead, client::parse_locking};
+use super::{Task, Worker, client::parse_locking};
 
 /// How far a client's epoch may be ahead: some hours of epochs. A worker that slept that long has lost its role.
 pub(super) const MAX_EPOCH_LEAD: u64 = 1 << 20;
@@ -166,23 +166,16 @@ impl Worker {
         }
         self.epoch = self.epoch.max(header.epoch);
         if received == Received::New {
-            let mut messages = Messages::new(payload);
-            let mut ahead = self.begin_ahead(&messages);
-            let mut looked_at = 0;
-            loop {
-                if looked_at == 0 {
-                    self.look_ahead(&mut ahead);
-                    looked_at = ahead::GROUP;
-                }
-                looked_at -= 1;
-                let Some(message) = messages.next() else { break };
-                let handled = message.and_then(|message| {
-                    let kind = Kind::from_number(message.kind)?;
-                    if is_client {
-                        self.on_client_message(id, kind, message.body)
-                    } else {
-                        self.on_data_message(id, kind, message.body)
-                    }
+            let (mut messages, mut prefetched) = (Messages::new(payload), 0);
+            while let Some(next) = messages.clone().next() {
+                let handled = next.and_then(|next| {
+                    self.on_messages(
+                        id,
+                        is_client,
+                        Kind::from_number(next.kind)?,
+                        &mut messages,
+                        &mut prefetched,
+                    )
                 });
                 if let Err(malformed) = handled {
                     return self.on_malformed(id, malformed);
@@ -206,6 +199,39 @@ impl Worker {
             self.run_tasks();
             self.continue_copies(id, 0);
         }
+    }
+
+    /// Handles the next message, which is of this kind, or a run of them. `prefetched` counts the decisions ahead whose write sets
+    /// are already prefetched.
+    fn on_messages(
+        &mut self,
+        id: LinkId,
+        is_client: bool,
+        kind: Kind,
+        messages: &mut Messages<'_>,
+        prefetched: &mut usize,
+    ) -> Result<(), Malformed> {
+        match kind {
+            Kind::ReadReq | Kind::WriteReq if is_client => {
+                let before = messages.bytes_left();
+                self.on_key_requests(id, messages)?;
+                // Otherwise the first request is invalid, and the general handler reports why.
+                if messages.bytes_left() < before {
+                    return Ok(());
+                }
+            }
+            Kind::CommitOrd if let Some(Peer::Data(peer)) = self.peers.get(&id) => {
+                return self.on_commit_ords(Said { sender: peer.endpoint, under: peer.view }, messages);
+            }
+            Kind::DecideOrd if !is_client => {
+                *prefetched = prefetched
+                    .checked_sub(1)
+                    .unwrap_or_else(|| self.prefetch_decisions(messages.clone()).saturating_sub(1));
+            }
+            _ => {}
+        }
+        let body = messages.next().expect("it was just seen")?.body;
+        if is_client { self.on_client_message(id, kind, body) } else { self.on_data_message(id, kind, body) }
     }
 
     pub(super) fn on_malformed(&mut self, id: LinkId, malformed: Malformed) {
@@ -250,7 +276,6 @@ impl Worker {
             Kind::DecideReq => self.on_decide(coordinator, message::control(body)?),
             Kind::DecideConf => self.on_decide_conf(Some(sender), message::control(body)?),
             Kind::WriteSetReq => self.on_write_set(Said { sender, under: said_under }, body)?,
-            Kind::CommitOrd => self.on_commit_ord(Said { sender, under: said_under }, body)?,
             Kind::DecideOrd => self.on_decide_ord(Said { sender, under: said_under }, body)?,
             Kind::OutcomeReq => self.on_outcome_req(Some(id), message::control(body)?),
             Kind::OutcomeConf => self.on_outcome_conf(message::control(body)?),

@@ -591,6 +591,7 @@ impl Worker {
         key: &LockKey<'_>,
         mode: Mode,
     ) -> Result<Result<LockId, Progress>, Error> {
+        self.promote_key(key);
         let local = self.locals.get(slot).expect("it runs");
         if let Err(error) = self.check_transaction_memory(local, LOCKED_KEY_BYTES)
             && self.locks.find(key).is_none()

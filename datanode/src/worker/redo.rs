@@ -111,6 +111,7 @@ struct Walk {
 
 impl Worker {
     /// A write set is committed.
+    #[inline]
     pub(super) fn log_commit(&mut self, header: &WriteSetHeader, epoch: Epoch, images: &[u8]) {
         if header.images > 0 {
             let version = Version { epoch, number: header.number };
@@ -258,13 +259,22 @@ impl Worker {
         }
     }
 
+    /// Whether [`Worker::check_writes`] would succeed. Unlike it, this counts no refusal.
+    pub(super) fn takes_writes(&self) -> bool {
+        !self.redo.congested && !self.is_durability_late() && self.check_outcomes().is_ok()
+    }
+
+    fn is_durability_late(&self) -> bool {
+        self.redo.begun.front().is_some_and(|(_, at)| self.now.since(*at) > DURABLE_WITHIN)
+    }
+
     /// Whether more can be committed: the outcomes be kept, and what is written be on disk before long.
     pub(super) fn check_writes(&mut self) -> Result<(), Error> {
-        let Redo { durable, begun, congested, .. } = &self.redo;
+        let Redo { durable, congested, .. } = &self.redo;
         let text = if *congested {
             self.counters.disk_busy += 1;
             "a data node's disk cannot keep up".into()
-        } else if begun.front().is_some_and(|(_, at)| self.now.since(*at) > DURABLE_WITHIN) {
+        } else if self.is_durability_late() {
             self.counters.not_durable += 1;
             let seconds = DURABLE_WITHIN.as_secs();
             format!("commits made after epoch {durable}, {seconds} s ago, are not on all disks yet")

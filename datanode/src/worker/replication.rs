@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{
     Said, Task, Worker,
+    ahead::RUN,
     apply::Applying,
     local::Origin,
     outcome::Doubt,
@@ -15,6 +16,7 @@ use super::{
 use smallvec::SmallVec;
 use twofold_proto::{
     ids::{PartitionId, TableId, TableSet, Version, ViewNumber},
+    link::Messages,
     links::{LinkId, Links},
     message::{DecideOrd, Image, Kind, Outcome, Participant, WriteSetHeader},
     prefetch,
@@ -40,7 +42,7 @@ pub(super) struct WriteSet {
     /// At the primary: the TC has not been answered.
     pub answer_coordinator: bool,
     /// At the primary: the link to the replica that has committed it by getting it.
-    commits_at: Option<LinkId>,
+    pub commits_at: Option<LinkId>,
     /// At the primary: the view whose replicas it waits for.
     awaits: ViewNumber,
     participants: SmallVec<[Participant; 2]>,
@@ -210,6 +212,37 @@ impl WriteSet {
     }
 }
 
+/// A `CommitOrd`, read in place.
+struct CommitOrd<'a> {
+    message: &'a [u8],
+    header: WriteSetHeader,
+    /// Where the row of the first image is.
+    place: Place,
+    /// The images, followed by the reply.
+    body: &'a [u8],
+    reply_length: u16,
+}
+
+impl<'a> CommitOrd<'a> {
+    #[inline]
+    fn parse(message: &'a [u8]) -> Result<CommitOrd<'a>, Malformed> {
+        let mut reader = Reader::new(message, "CommitOrd");
+        let header = WriteSetHeader::parse(&mut reader)?;
+        for _ in 0..header.participants {
+            Participant::parse(&mut reader)?;
+        }
+        let (body, mut place) = (reader.rest(), Place { partition: header.partition, ..Place::default() });
+        for index in 0..header.images {
+            let Image { table, tag, .. } = Image::parse(&mut reader)?;
+            if index == 0 {
+                (place.table, place.tag) = (table, tag);
+            }
+        }
+        let reply_length = reader.rest().len().try_into().map_err(|_| Malformed("CommitOrd"))?;
+        Ok(CommitOrd { message, header, place, body, reply_length })
+    }
+}
+
 /// The images of a write set, checked before.
 fn images<'a>(header: &WriteSetHeader, images: &'a [u8]) -> impl Iterator<Item = Image<'a>> {
     let mut reader = Reader::new(images, "images");
@@ -296,7 +329,7 @@ impl Worker {
 
     /// Whether what is committed now would be missing at somebody who, for all that is on disk here, has everything: if this
     /// node dies, and the register is lost, that one would serve in its place.
-    fn is_unheard_of(&self) -> bool {
+    pub(super) fn is_unheard_of(&self) -> bool {
         #[cfg(feature = "mutations")]
         if self.mutated(crate::mutation::Mutation::CommitUnheardOf) {
             return false;
@@ -327,6 +360,7 @@ impl Worker {
                     self.confirmed(slot);
                 }
             }
+            Action::Batch(slot) => self.commit_batch(slot),
             Action::Decided { coordinator, transaction, partition } => {
                 self.decided_everywhere(coordinator, transaction, partition);
             }
@@ -343,17 +377,14 @@ impl Worker {
     fn confirmed(&mut self, slot: u32) {
         let write_set = self.write_sets.get_mut(slot).expect("it is open");
         write_set.confirmed = true;
-        let header = write_set.header;
+        let (header, local) = (write_set.header, write_set.local);
         #[cfg(feature = "mutations")]
-        {
-            self.confirmed.0 += 1;
-            self.confirmed.1.insert(header.partition, (header.number, self.view.number));
-        }
+        self.note_confirmed(&header);
         if header.refusal {
             return self.decide(slot, Outcome::Aborted);
         }
         let alone = header.participants == 1;
-        let local = write_set.local.and_then(|local| self.locals.get(local));
+        let local = local.and_then(|local| self.locals.get(local));
         let independent = local.is_some_and(|local| !matches!(local.origin, Origin::Coordinated(_)));
         if independent {
             return self.decide(slot, Outcome::Committed(header.stamp));
@@ -434,7 +465,8 @@ impl Worker {
 
     /// Logs a write set if it is committed, applies it if `applies`, and keeps the outcome. `body` holds the images and then the
     /// reply, which is not logged.
-    fn settle(
+    #[inline]
+    pub(super) fn settle(
         &mut self,
         header: &WriteSetHeader,
         body: &[u8],
@@ -516,32 +548,52 @@ impl Worker {
         Ok(())
     }
 
-    /// At the only other replica: a write set that is committed now (`CommitOrd`).
-    pub(super) fn on_commit_ord(&mut self, said: Said, body: &[u8]) -> Result<(), Malformed> {
-        let mut reader = Reader::new(body, "CommitOrd");
-        let header = WriteSetHeader::parse(&mut reader)?;
-        for _ in 0..header.participants {
-            Participant::parse(&mut reader)?;
-        }
-        let encoded = reader.rest();
-        for _ in 0..header.images {
-            Image::parse(&mut reader)?;
-        }
-        if self.is_word_of_primary(header.partition, said) {
-            self.counters.replicated += 1;
-            let state = self.partition(header.partition);
-            state.number = state.number.max(header.number);
-            let outcome = Outcome::Committed(header.stamp);
-            if self.applies_at_once(&header) {
-                self.settle(&header, encoded, reader.rest().len(), outcome, true);
-            } else {
-                let mut write_set = self.write_sets.recycled();
-                write_set.read(body)?;
-                let slot = self.open_write_set(write_set);
-                self.close(slot, outcome);
+    /// At the only other replica: commits the write sets of the `CommitOrd` messages at the start of `messages`, and advances past
+    /// them.
+    pub(super) fn on_commit_ords(
+        &mut self,
+        said: Said,
+        messages: &mut Messages<'_>,
+    ) -> Result<(), Malformed> {
+        let mut run = SmallVec::<[CommitOrd<'_>; RUN]>::new();
+        loop {
+            run.clear();
+            while run.len() < RUN
+                && let Some(body) = messages
+                    .next_if(|message| (message.kind == Kind::CommitOrd as u8).then_some(message.body))
+            {
+                let order = CommitOrd::parse(body)?;
+                if let Some(state) = self.partitions.get(usize::from(order.place.partition.0)) {
+                    state.prefetch();
+                    self.store.prefetch_fragments(order.place.partition);
+                    run.push(order);
+                }
+            }
+            self.for_each_row(&run, |order| order.place, |worker, order| worker.on_commit_ord(said, order));
+            if run.len() < RUN {
+                return Ok(());
             }
         }
-        Ok(())
+    }
+
+    #[inline]
+    fn on_commit_ord(&mut self, said: Said, order: &CommitOrd<'_>) {
+        let header = &order.header;
+        if !self.is_word_of_primary(header.partition, said) {
+            return;
+        }
+        self.counters.replicated += 1;
+        let state = self.partition(header.partition);
+        state.number = state.number.max(header.number);
+        let outcome = Outcome::Committed(header.stamp);
+        if self.applies_at_once(header) {
+            self.settle(header, order.body, order.reply_length.into(), outcome, true);
+        } else {
+            let mut write_set = self.write_sets.recycled();
+            write_set.read(order.message).expect("it was parsed before");
+            let slot = self.open_write_set(write_set);
+            self.close(slot, outcome);
+        }
     }
 
     pub(super) fn find_numbered(&self, partition: PartitionId, number: u64) -> Option<u32> {

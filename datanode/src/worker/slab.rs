@@ -97,11 +97,6 @@ impl<T: Default> Slab<T> {
         self.slots.get_mut(slot as usize)?.as_deref_mut()
     }
 
-    /// The values that will be used next, but for so many: so many at most.
-    pub fn next_recycled(&self, skip: usize, count: usize) -> impl Iterator<Item = &T> {
-        self.spare.iter().rev().skip(skip).take(count).map(|value| &**value)
-    }
-
     pub fn iter(&self) -> impl Iterator<Item = (u32, &T)> {
         self.slots.iter().enumerate().filter_map(|(slot, value)| Some((slot as u32, value.as_deref()?)))
     }

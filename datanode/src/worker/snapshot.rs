@@ -247,6 +247,15 @@ impl Worker {
         partitions.iter().take(checked).try_for_each(|partition| self.check_complete(partition, moment))
     }
 
+    /// Promotes the batched writes that a read of these tables in a snapshot may have to wait for.
+    pub(super) fn promote_for_snapshot(&mut self, tables: TableSet, moment: Moment) {
+        #[cfg(feature = "mutations")]
+        if self.mutated(crate::mutation::Mutation::SnapshotPassesLocalWrite) {
+            return;
+        }
+        self.promote_tables(tables, moment.epoch);
+    }
+
     /// A read or a step of a scan in a snapshot (`SnapshotReq`).
     pub(super) fn on_snapshot_req(&mut self, client: LinkId, body: &[u8]) -> Result<(), Malformed> {
         let request = SnapshotReq::parse(body)?;
@@ -300,6 +309,7 @@ impl Worker {
         let schema = self.schema(table, version)?;
         self.check_target(client, request.pin, table, index)?;
 
+        self.promote_for_snapshot([table].into_iter().collect(), moment);
         let is_read = |other: PartitionId| partitions.map_or(other == partition, |all| all.contains(other));
         let is_awaited =
             |set: &WriteSet| is_read(set.header.partition) && moment.awaits(set) && set.may_write(table);

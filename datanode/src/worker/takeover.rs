@@ -64,6 +64,13 @@ impl Worker {
 
     fn adopt_next_view(&mut self, view: Arc<View>) {
         self.counters.views += 1;
+        #[cfg(feature = "mutations")]
+        let promotes = !self.mutated(crate::mutation::Mutation::KeepBatchesAtView);
+        #[cfg(not(feature = "mutations"))]
+        let promotes = true;
+        if promotes {
+            self.promote_all();
+        }
         let before = std::mem::replace(&mut self.view, view.clone());
         self.state = view.state(self.own.node, self.life.incarnation);
         let gone = self.update_links(&before);
@@ -247,6 +254,7 @@ impl Worker {
         }
         let state = self.partition(partition);
         (state.serving, state.changed) = (false, view);
+        self.all_served = None;
         if primary == Some(self.own) {
             let others: Vec<NodeId> = self
                 .map
@@ -608,6 +616,7 @@ impl Worker {
         }
         self.catalog_version = catalog.version;
         self.counters.catalogs += 1;
+        self.promote_all();
         self.next_table = catalog.next_table;
         let known: BTreeSet<TableId> = catalog.stored().map(|table| table.id).collect();
         let dropped: Vec<_> = self.schemas.keys().copied().filter(|id| !known.contains(id)).collect();

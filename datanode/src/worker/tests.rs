@@ -25,6 +25,7 @@ use twofold_proto::{
 use super::*;
 use crate::disk::FromDisk;
 
+mod batches;
 mod bounds;
 mod cancel;
 mod columns;

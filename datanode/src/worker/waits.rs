@@ -15,6 +15,8 @@ use super::{Task, slab::Slab};
 pub(super) enum Action {
     /// The write set in this slot, with this number, is on all replicas that count.
     Confirm { slot: u32, partition: PartitionId, number: u64, view: ViewNumber },
+    /// The backup has the writes of the batch in this slot.
+    Batch(u32),
     /// The partition's replicas know the decision.
     Decided { coordinator: Coordinator, transaction: TransactionId, partition: PartitionId },
     /// The partition's replicas have dropped what this primary lacks: a refusal is binding.

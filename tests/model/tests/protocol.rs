@@ -242,3 +242,23 @@ fn a_foreign_key_leaves_no_orphan_and_needs_every_rule() {
     // Only the loss of the shared lock lets a delete meet a child that is checked but not prepared.
     assert!(has_orphan(Rule::AwaitOpen, true) && !has_orphan(Rule::AwaitOpen, false));
 }
+
+#[test]
+fn batched_writes_behave_like_write_sets_and_need_every_rule() {
+    use stateright::{Checker, Model};
+    use twofold_model::batch::{Batches, Rule};
+
+    let check = |without| Batches(without).checker().spawn_bfs().join();
+    check(None).assert_properties();
+    for (rule, property) in [
+        (Rule::ObserveMark, "every acknowledged write is on the backup"),
+        (Rule::ObserveLock, "every acknowledged write is on the backup"),
+        (Rule::PromoteForLock, "every acknowledged write is on the backup"),
+        (Rule::PromoteAtView, "every acknowledged write is on the backup"),
+        (Rule::PromoteForStatus, "one outcome, reported once"),
+        (Rule::SkipPromoted, "one outcome, reported once"),
+        (Rule::PromoteForSnapshot, "repeated reads agree"),
+    ] {
+        assert!(check(Some(rule)).discovery(property).is_some(), "{rule:?}");
+    }
+}

@@ -774,6 +774,8 @@ impl Run<'_> {
             ("a refusal was planted", totals.planted),
             ("a request came to a worker that did not serve", totals.not_serving),
             ("an expired row was purged", totals.purged),
+            ("a write was batched", totals.batched_writes),
+            ("a batched write was promoted", totals.promoted_writes),
             ("an index was built", totals.index_builds),
             ("a row got its entry in a new unique index", totals.rows_entered),
             ("a transaction read the copy of its node group", totals.copies_read),

@@ -361,7 +361,10 @@ impl Scenario {
             | Mutation::WaitForCongestion
             | Mutation::RevisitOwnWrites
             | Mutation::OvertakeUnapplied => Profile::Calm,
-            Mutation::SkipFirstChanges | Mutation::WriteClosedTable => Profile::Calm,
+            Mutation::SkipFirstChanges | Mutation::WriteClosedTable | Mutation::LockPastBatch => {
+                Profile::Calm
+            }
+            Mutation::KeepBatchesAtView => Profile::Deaths,
             Mutation::SkipParentLock | Mutation::ForgetOwnChildren => Profile::Calm,
             Mutation::SwapWithoutLock | Mutation::SearchPastWriters => Profile::Deaths,
             Mutation::SwapBeforeDurable => Profile::Loss,
@@ -409,6 +412,15 @@ impl Scenario {
             }
             // With many rows, a later write rarely hides the difference.
             scenario.mix = vec![(Mix::Registers(100_000), 24)];
+            (scenario.rest, scenario.fault_every) = (Duration::from_millis(20), Duration::from_millis(150));
+        }
+        if matches!(mutation, Mutation::LockPastBatch | Mutation::KeepBatchesAtView) {
+            // Only then is there a batch that waits for a backup.
+            while scenario.config.replicas != 2 {
+                scenario = Scenario::with(seed, profile, &mut random);
+            }
+            let rows = if mutation == Mutation::LockPastBatch { 6 } else { 100_000 };
+            scenario.mix = vec![(Mix::Registers(rows), 24)];
             (scenario.rest, scenario.fault_every) = (Duration::from_millis(20), Duration::from_millis(150));
         }
         if mutation == Mutation::SkipOperationCount {

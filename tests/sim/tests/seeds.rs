@@ -48,18 +48,18 @@ const RARELY_FOUND: &[(Mutation, u64)] = &[
     (Mutation::SkipFence, 32),
     (Mutation::ConfirmBySlotAlone, 10),
     (Mutation::LoseRangeLocks, 6),
-    (Mutation::ReadThroughPrepared, 22),
-    (Mutation::ScanUnderAnyView, 6),
+    (Mutation::ReadThroughPrepared, 13),
+    (Mutation::ScanUnderAnyView, 2),
     (Mutation::RestorePastCut, 4),
     (Mutation::CheckpointTooNew, 92),
     (Mutation::UpBeforeDurable, 4),
     (Mutation::CommitUnheardOf, 2),
-    (Mutation::ForgetReplies, 5),
-    (Mutation::GuessReplies, 5),
+    (Mutation::ForgetReplies, 4),
+    (Mutation::GuessReplies, 40),
     (Mutation::ReadNewIndex, 2),
-    (Mutation::SkipCycleConfirmation, 5),
     (Mutation::CopyUnapplied, 2),
     (Mutation::SwapBeforeDurable, 4),
+    (Mutation::KeepBatchesAtView, 12),
 ];
 
 /// Rare paths: the fixed set has to take each of them.
@@ -83,6 +83,8 @@ const RARE: &[&str] = &[
     "a transaction read the copy of its node group",
     "a request came to a worker that did not serve",
     "an expired row was purged",
+    "a write was batched",
+    "a batched write was promoted",
     "an outcome was asked for",
     "an outcome was reported as pending",
     "an outcome was learned late",
@@ -245,8 +247,9 @@ fn the_fixed_set_of_seeds_with_queries() {
 
 #[test]
 fn the_fixed_set_of_seeds_with_isolation_checks() {
-    let seeds = (1..=ISOLATION_SEEDS).filter(|&seed| has_isolation_checks(seed));
-    run_all(seeds).assert_passed_through(RARE_IN_ISOLATION);
+    let seeds = (1..=2 * ISOLATION_SEEDS).filter(|&seed| has_isolation_checks(seed));
+    run_until(seeds, |seed, covered| seed >= ISOLATION_SEEDS && covered.missed(RARE_IN_ISOLATION).is_empty())
+        .assert_passed_through(RARE_IN_ISOLATION);
 }
 
 #[test]

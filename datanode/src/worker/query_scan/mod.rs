@@ -156,6 +156,9 @@ impl Worker {
         });
         let conf = match admitted {
             Ok(Some((compiled, moment))) => {
+                if let Some(moment) = moment {
+                    self.promote_for_snapshot(compiled.schemas().map(|schema| schema.id).collect(), moment);
+                }
                 // A takeover may have brought a snapshot more write sets to wait for.
                 let undecided = if has_waited && moment.is_none() {
                     Vec::new()

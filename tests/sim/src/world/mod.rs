@@ -170,6 +170,8 @@ impl Totals {
         sum.planted += counters.planted;
         sum.not_serving += counters.not_serving;
         sum.purged += counters.purged;
+        sum.batched_writes += counters.batched_writes;
+        sum.promoted_writes += counters.promoted_writes;
         sum.strayed += counters.strayed;
     }
 }

@@ -1,0 +1,141 @@
+//! Runs of consecutive `ReadReq` and `WriteReq` messages in a client's frame.
+//!
+//! A run is parsed once and its rows are prefetched together. Checks that hold for the whole run are not repeated for each request.
+//! Any request that could wait or fail is passed to the general handlers in `client`.
+
+use std::sync::Arc;
+
+use smallvec::SmallVec;
+use twofold_proto::{
+    ids::TableId,
+    limits::CLIENT_LINK_BYTES_MAX,
+    link::{Message, Messages},
+    links::LinkId,
+    message::{IndependentWrite, Kind},
+    operation::{LockMode, OperationKind, OperationRef},
+    schema::Schema,
+    wire::{Malformed, Reader},
+};
+use twofold_storage::{fragment::row_tag, lock::LockKey, store::Place};
+
+use super::{Worker, ahead::RUN};
+
+/// A well-formed request on a known table.
+struct KeyRequest<'a> {
+    body: &'a [u8],
+    /// A read has only the request number.
+    head: IndependentWrite,
+    operation: OperationRef<'a>,
+    place: Place,
+}
+
+/// The table of the latest request. Consecutive requests usually share it.
+#[derive(Default)]
+struct LatestTable(Option<(Arc<Schema>, bool)>);
+
+impl LatestTable {
+    /// A table's schema, and whether its writes can be batched.
+    #[inline]
+    fn get(&mut self, worker: &Worker, table: TableId) -> Option<(&Schema, bool)> {
+        if self.0.as_ref().is_none_or(|(schema, _)| schema.id != table) {
+            self.0 = worker.schemas.get(&table).map(|schema| (schema.clone(), worker.can_batch(schema)));
+        }
+        self.0.as_ref().map(|(schema, can_batch)| (&**schema, *can_batch))
+    }
+}
+
+impl Worker {
+    /// Handles the key requests at the start of `messages`, and advances past them.
+    pub(super) fn on_key_requests(
+        &mut self,
+        client: LinkId,
+        messages: &mut Messages<'_>,
+    ) -> Result<(), Malformed> {
+        let (mut table, mut result) = (LatestTable::default(), Ok(()));
+        let mut run = SmallVec::<[KeyRequest<'_>; RUN]>::new();
+        loop {
+            run.clear();
+            while run.len() < RUN
+                && let Some(request) = messages.next_if(|message| self.parse_key_request(message, &mut table))
+            {
+                self.store.prefetch_fragments(request.place.partition);
+                if request.operation.writes() {
+                    self.partitions[usize::from(request.place.partition.0)].prefetch();
+                }
+                run.push(request);
+            }
+            let mut takes_reads = self.has_lease() && self.check_load(client).is_ok();
+            self.for_each_row(
+                &run,
+                |request| request.place,
+                |worker, request| {
+                    if result.is_err() || worker.run_directly(client, request, takes_reads, &mut table) {
+                        return;
+                    }
+                    worker.close_batches();
+                    let kind = if request.operation.writes() { Kind::WriteReq } else { Kind::ReadReq };
+                    result = worker.on_client_message(client, kind, request.body);
+                    worker.run_tasks();
+                    // The request may have raised the table's version, or be waiting.
+                    table.0 = None;
+                    takes_reads = takes_reads && worker.check_load(client).is_ok();
+                },
+            );
+            if run.len() < RUN || result.is_err() {
+                self.close_batches();
+                return result;
+            }
+        }
+    }
+
+    #[inline]
+    fn parse_key_request<'a>(&self, message: Message<'a>, table: &mut LatestTable) -> Option<KeyRequest<'a>> {
+        let (mut reader, is_write) =
+            (Reader::new(message.body, "request"), message.kind == Kind::WriteReq as u8);
+        let head = if is_write {
+            IndependentWrite::parse(&mut reader).ok()?
+        } else if message.kind == Kind::ReadReq as u8 {
+            IndependentWrite { request: reader.u32().ok()?, number: 0, timestamp: 0, commit_number: 0 }
+        } else {
+            return None;
+        };
+        let operation = OperationRef::parse(&mut reader).ok()?;
+        let is_read = operation.kind == OperationKind::Read && operation.lock == LockMode::None;
+        if !reader.is_empty() || !(if is_write { operation.writes() } else { is_read }) {
+            return None;
+        }
+        let (schema, _) = table.get(self, operation.table)?;
+        let partition = operation.hash.partition(self.config.partitions);
+        let place =
+            Place { table: operation.table, partition, tag: row_tag(schema, &operation.hash, operation.key) };
+        Some(KeyRequest { body: message.body, head, operation, place })
+    }
+
+    /// Answers a read or batches a write, if nothing is in its way.
+    #[inline]
+    fn run_directly(
+        &mut self,
+        client: LinkId,
+        KeyRequest { head, operation, place, .. }: &KeyRequest<'_>,
+        takes_reads: bool,
+        table: &mut LatestTable,
+    ) -> bool {
+        let Some((schema, can_batch)) = table.get(self, operation.table) else { return false };
+        if !(1..=schema.version).contains(&operation.schema_version) {
+            return false;
+        }
+        if operation.writes() {
+            return can_batch && self.batch_write(client, head, operation, *place, schema);
+        }
+        let key =
+            LockKey { table: place.table, partition: place.partition, tag: place.tag, key: operation.key };
+        let is_clear = takes_reads
+            && self.query_scans.served.contains(place.partition)
+            && self.links.get(client).is_some_and(|link| link.kept_bytes() <= CLIENT_LINK_BYTES_MAX)
+            && (self.locks.is_empty() || self.undecided(&key).is_none());
+        if is_clear {
+            self.answer_read(client, head.request, operation, *place, schema);
+        }
+        is_clear
+    }
+}
