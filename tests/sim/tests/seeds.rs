@@ -30,7 +30,7 @@ const SEEDS: u64 = STABLE_SEEDS;
 const FIRST_SEEDS: u64 = 50;
 /// A second fixed set has the seeds with query scans up to this one.
 const QUERY_SEEDS: u64 = SEEDS + 100;
-/// A third has those with snapshots, lock checks and large transactions up to this one.
+/// A third has those with snapshots, lock checks and large transactions up to this one, and more until every rare path is reached.
 const ISOLATION_SEEDS: u64 = SEEDS + 60;
 /// A fourth has those with large values up to this one.
 const LARGE_VALUE_SEEDS: u64 = SEEDS + 40;
@@ -134,6 +134,8 @@ const RARE_IN_QUERIES: &[&str] = &[
     "an SQL query was checked",
     "an SQL transfer was checked",
     "an SQL audit was checked",
+    "an SQL update was deferred",
+    "an SQL statement was undone",
     "an SQL statement ran a query scan",
     "an SQL statement ran a plain scan",
     "an SQL statement spilled to a file",

@@ -14,8 +14,8 @@ use twofold_apinode::{
         budget::KeptRows,
         error::SqlError,
         exec::{
-            self, Backend, ClusterState, Compiled, Consistency, Entered, Execution, Halt, IndexScan, Pending,
-            Replies, Route, Snapshot, TempFile, Transaction,
+            self, Backend, ClusterState, Compiled, Consistency, Entered, Execution, Halt, IndexScan, Locked,
+            Pending, Replies, Route, Snapshot, TempFile, Transaction,
         },
         expression::{Context, Expr, stored_call::Request},
         plan::{query::Query as Plan, statistics::TableStatistics, tree::SystemSource},
@@ -115,6 +115,12 @@ impl Backend for Runner {
     fn transaction(&self) -> Option<Transaction<'_>> {
         let open = self.open.as_ref().filter(|open| !open.has_ended())?;
         Some(Transaction { isolation: open.isolation, written: &open.written })
+    }
+
+    fn locked(&mut self) -> Option<Locked<'_>> {
+        // A commit does not name the session's table locks, so an update that it carried would wait for them.
+        let may_defer = self.open.is_some() && self.table_locks.is_none() && self.has_snapshots();
+        self.open.as_mut().filter(|_| may_defer)?.locked()
     }
 
     fn consistency(&self) -> Consistency {

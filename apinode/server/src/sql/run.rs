@@ -621,10 +621,10 @@ impl Runner {
     /// A statement of several steps: where no transaction is open it has one of its own. To be followed by `leave`.
     pub fn enter(&mut self) -> Entered {
         match &self.open {
-            Some(open) => Entered { own: false, from: open.next() },
+            Some(open) => Entered { own: false, from: open.position() },
             None => {
                 self.open_transaction(self.is_read_only());
-                Entered { own: true, from: 1 }
+                Entered::OWN
             }
         }
     }

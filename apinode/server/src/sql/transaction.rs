@@ -12,7 +12,7 @@ use twofold_apinode::{
     },
     sql::{
         error::{SqlError, codes},
-        exec::Written,
+        exec::{Locked, LockedRows, Position, Refused, Written},
         session,
     },
 };
@@ -46,9 +46,10 @@ pub(crate) struct Open {
     /// That snapshot, once it is open.
     pub(super) snapshot: Option<Rc<OpenSnapshot>>,
     pub read_only: bool,
-    /// Their names, and the number of the first statement after each; in their order.
-    pub(super) savepoints: Vec<(String, u32)>,
+    /// Their names and positions, in their order.
+    pub(super) savepoints: Vec<(String, Position)>,
     pub written: Written,
+    locked: LockedRows,
     /// When its last statement was answered.
     heard: Instant,
     /// When its commit is answered.
@@ -98,6 +99,7 @@ impl Open {
             read_only,
             savepoints: Vec::new(),
             written: Written::default(),
+            locked: LockedRows::default(),
             heard: Instant::now(),
             durability,
             deadline,
@@ -120,9 +122,15 @@ impl Open {
         self.name.as_ref().map(Transaction::handle)
     }
 
-    /// The number that the next statement will have.
-    pub fn next(&self) -> u32 {
-        self.number
+    /// The position behind all statements so far.
+    pub fn position(&self) -> Position {
+        self.locked.position(self.number)
+    }
+
+    /// The rows that it has locked, until it ends.
+    pub fn locked(&mut self) -> Option<Locked<'_>> {
+        self.name.as_ref()?;
+        Some(Locked { rows: &mut self.locked, written: &mut self.written, request: self.number })
     }
 
     /// Runs operations as one statement.
@@ -132,21 +140,46 @@ impl Open {
         operations: &[Operation],
         end: End,
     ) -> Result<(Results, Option<Held>), Failure> {
-        let number = self.number;
-        let (results, held) = self.send(handle, Operations::encode(operations), end, None).await?;
+        if self.locked.must_flush_before(operations) {
+            Box::pin(self.carry(handle, &[], End::Stay)).await?;
+        }
+        self.carry(handle, operations, end).await
+    }
+
+    /// Sends the deferred updates, followed by these operations.
+    async fn carry(
+        &mut self,
+        handle: &Handle,
+        operations: &[Operation],
+        end: End,
+    ) -> Result<(Results, Option<Held>), Failure> {
+        let (number, mut held) = (self.number, None);
+        let encoded = Operations::encode(self.locked.start(operations).iter().chain(operations));
+        let answer = self.send(handle, encoded, end, None).await.map(|(results, memory)| {
+            held = memory;
+            results
+        });
+        let results = self.locked.finish(number, answer).map_err(|refused| match refused {
+            Refused::Request(failure) => failure,
+            Refused::Deferred(failure) => {
+                // Dropping its name rolls it back.
+                self.name = None;
+                failure
+            }
+        })?;
         if end == End::Stay {
             self.written.record(number, operations, &results);
         }
         Ok((results, held))
     }
 
-    /// Undoes all statements from this number on.
-    pub async fn undo(&mut self, handle: &Handle, from: u32) -> Result<(), Failure> {
-        if from >= self.number || self.begin.is_some() {
+    /// Undoes all statements from this position on.
+    pub async fn undo(&mut self, handle: &Handle, from: Position) -> Result<(), Failure> {
+        self.locked.undo(from, &mut self.written);
+        if from.request >= self.number || self.begin.is_some() {
             return Ok(());
         }
-        self.written.undo(from);
-        self.send(handle, Operations::default(), End::Stay, Some(from)).await.map(drop)
+        self.send(handle, Operations::default(), End::Stay, Some(from.request)).await.map(drop)
     }
 
     /// Keeps it from being taken for idle while it is in use without a statement of its own: scans are none.
@@ -174,7 +207,12 @@ impl Open {
             return Ok(());
         }
         // Whatever became of it, nobody can go on with it.
-        self.send(handle, Operations::default(), end, None).await.map(drop).map_err(ended)
+        match end {
+            End::Rollback => self.send(handle, Operations::default(), end, None).await,
+            _ => self.carry(handle, &[], end).await,
+        }
+        .map(drop)
+        .map_err(ended)
     }
 
     async fn send(
@@ -234,20 +272,20 @@ impl Open {
             let text = format!("A transaction can have at most {SAVEPOINTS_MAX} savepoints");
             return Err(SqlError::new(codes::UNKNOWN_ERROR, text));
         }
-        self.savepoints.push((name, self.number));
+        self.savepoints.push((name, self.position()));
         Ok(())
     }
 
-    /// Forgets a savepoint and all later ones, the savepoint itself only if it is said so. Gives the statement behind it.
+    /// Forgets a savepoint and all later ones, the savepoint itself only if it is said so. Gives its position.
     ///
     /// # Errors
     /// 1305 if there is none of this name.
-    pub fn take_savepoint(&mut self, name: &str, itself: bool) -> Result<u32, SqlError> {
+    pub fn take_savepoint(&mut self, name: &str, itself: bool) -> Result<Position, SqlError> {
         let place = self.savepoints.iter().position(|(known, _)| known.eq_ignore_ascii_case(name));
         let Some(place) = place else { return Err(unknown_savepoint(name)) };
-        let number = self.savepoints[place].1;
+        let position = self.savepoints[place].1;
         self.savepoints.truncate(place + usize::from(!itself));
-        Ok(number)
+        Ok(position)
     }
 }
 

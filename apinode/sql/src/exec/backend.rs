@@ -18,7 +18,7 @@ use twofold_proto::{
     stored_program::TriggerEvent,
 };
 
-use super::{Entered, Pending, Written};
+use super::{Entered, Locked, Pending, Written};
 use crate::{
     budget::KeptRows,
     error::SqlError,
@@ -38,6 +38,11 @@ pub trait Backend {
 
     /// The session's open transaction.
     fn transaction(&self) -> Option<Transaction<'_>>;
+
+    /// The rows that the open transaction has locked, if the backend sends deferred updates.
+    fn locked(&mut self) -> Option<Locked<'_>> {
+        None
+    }
 
     /// The rows that reads without locks see at present.
     fn consistency(&self) -> Consistency {

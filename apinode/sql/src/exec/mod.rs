@@ -11,6 +11,7 @@ mod aggregate;
 mod apply;
 mod backend;
 mod band;
+mod client;
 mod constraint;
 mod distinct;
 mod duplicate_entry;
@@ -19,7 +20,9 @@ mod hash_table;
 mod insert;
 mod isolation;
 mod join;
+mod latest_plan;
 mod local_join;
+mod locked_rows;
 mod lookup;
 mod own_rows;
 mod pipeline;
@@ -52,14 +55,16 @@ pub use self::{
         Backend, ClusterState, Consistency, Firing, IndexScan, Replies, ResultWriter, Route, Snapshot,
         TempFile, Transaction,
     },
+    latest_plan::PLAN_LIFETIME,
+    locked_rows::{Locked, LockedRows, Position, Refused},
     read::KEYS_AT_ONCE,
     rebuild::{DatedSnapshot, Progress, Rebuild, RebuildHost},
     rows::row_count,
-    statement::{Compiled, Execution, PLAN_LIFETIME, execute},
+    statement::{Compiled, Execution, execute},
     transaction::Entered,
     written::Written,
 };
-use self::{lookup::KeySet, pipeline::Pipeline, spill::Spool, trace::Trace};
+use self::{client::Client, lookup::KeySet, pipeline::Pipeline, spill::Spool, trace::Trace};
 use crate::{
     error::SqlError,
     expression::Context,
@@ -148,6 +153,11 @@ impl Env<'_> {
 /// A consumer of rows. An async closure is one.
 trait Sink<'e> {
     fn push<'a>(&'a mut self, env: &'a mut Env<'e>, batch: Batch) -> Pending<'a, Flow>;
+
+    /// The client, if it gets the rows as they are.
+    fn client(&mut self) -> Option<Client<'_>> {
+        None
+    }
 }
 
 impl<'e, F: AsyncFnMut(&mut Env<'e>, Batch) -> Flow> Sink<'e> for F {

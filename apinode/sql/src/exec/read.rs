@@ -466,6 +466,15 @@ impl<'e> Reader<'e> {
                 step = self.rows.map_or(0, |rows| rows.max(4 * step).clamp(least, u32::MAX.into()));
                 let Some(results) = replies.next(step as u32).await? else { break };
                 env.allow_for(&results);
+                let is_final = !self.locks && mark.is_none() && self.is_filtered && self.rows.is_none();
+                if is_final
+                    && (repeat.is_none() || replies.is_finished())
+                    && let Some(client) = sink.client()
+                {
+                    client.write_reply(self.scan, &results).await?;
+                    env.pause().await?;
+                    continue;
+                }
                 let found = self.found(&results, &columns, mark.is_some(), &moves, env)?;
                 if let Some(scan) = repeat.take()
                     && !replies.is_finished()

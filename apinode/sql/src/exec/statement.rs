@@ -4,15 +4,15 @@ use std::{
     cell::{OnceCell, RefCell},
     collections::BTreeMap,
     ops::Deref,
-    rc::{Rc, Weak},
-    time::Duration,
+    rc::Rc,
 };
 
 use twofold_proto::collation::Collation;
 
 use super::{
-    Backend, Consistency, Demand, Env, Flow, Halt, ResultWriter, apply, explain, insert,
-    isolation::{locks_plain_reads, needs_transaction},
+    Backend, Client, Consistency, Demand, Env, Flow, Halt, ResultWriter, apply, explain, insert,
+    isolation::needs_transaction,
+    latest_plan::{LatestPlan, remote_tables},
     open,
     rows::first_rows,
     sample,
@@ -31,9 +31,6 @@ use crate::{
     wire::result::{Done, ResultColumn},
 };
 
-/// How long a statement may reuse a plan that was made with statistics. Row counts are trusted for as long.
-pub const PLAN_LIFETIME: Duration = Duration::from_secs(1);
-
 /// A bound statement, with whatever its executions can share.
 #[derive(Debug)]
 pub struct Compiled {
@@ -42,8 +39,8 @@ pub struct Compiled {
     pub warnings: Vec<(crate::expression::Level, SqlError)>,
     /// Set if the plan depends on neither values nor statistics.
     query: OnceCell<Rc<Query>>,
-    /// Otherwise its latest plan, and when that expires. The backend owns the plan, because it holds large samples of tables.
-    latest: RefCell<(Weak<Query>, Duration)>,
+    /// Otherwise its latest plan.
+    latest: RefCell<LatestPlan>,
     /// Set if the result's columns do not depend on values.
     columns: OnceCell<Vec<ResultColumn>>,
     /// If it can call stored functions or fire triggers: the catalog names of its tables, which those must not write.
@@ -189,12 +186,10 @@ async fn plan(
     context: &Context<'_>,
     backend: &mut dyn Backend,
 ) -> Result<Rc<Query>, SqlError> {
-    // Placeholders change the estimates, and a transaction can hide rows from the data nodes. EXPLAIN shows the newest statistics.
+    // EXPLAIN shows the newest statistics.
     let is_explained = matches!(compiled.statement, Statement::Explain(_) | Statement::ExplainTree { .. });
-    let is_reusable =
-        context.parameters.is_empty() && backend.transaction().is_none() && !joins_sets && !is_explained;
-    let (latest, expires) = compiled.latest.borrow().clone();
-    if let Some(query) = latest.upgrade().filter(|_| is_reusable && backend.clock() < expires) {
+    let is_reusable = !joins_sets && !is_explained;
+    if is_reusable && let Some(query) = compiled.latest.borrow().reuse(context.parameters, backend) {
         return Ok(query);
     }
     let query =
@@ -211,24 +206,13 @@ async fn plan(
             return Ok(compiled.query.get_or_init(|| Rc::new(simple)).clone());
         }
     }
-    let footprint = query.footprint;
-    // The transaction that such a statement is about to begin may be SERIALIZABLE.
-    let locks_all = locks_plain_reads(backend, footprint.is_write) || needs_transaction(backend, &footprint);
     for table in &tables {
-        let id = table.schema.id;
-        facts.statistics.insert(id, sample::current(table, backend).await?);
-        let is_hidden =
-            locks_all || backend.transaction().is_some_and(|open| open.written.may_include(id, None));
-        let can_query = backend.cluster().has_query_scans && table.schema.parts().is_none();
-        facts.remote.extend((can_query && !is_hidden).then_some(id));
+        facts.statistics.insert(table.schema.id, sample::current(table, backend).await?);
     }
+    facts.remote = remote_tables(&query, backend);
     let query = Rc::new(query.optimized(&facts, &scratch)?.0);
-    if is_reusable && !footprint.has_locking_reads {
-        // The first execution retains nothing, because most texts never come again.
-        if !expires.is_zero() {
-            backend.retain_plan(&query);
-        }
-        compiled.latest.replace((Rc::downgrade(&query), backend.clock() + PLAN_LIFETIME));
+    if is_reusable {
+        compiled.latest.borrow_mut().record(&query, facts.remote, context.parameters, backend);
     }
     Ok(query)
 }
@@ -283,13 +267,7 @@ async fn send_rows<'e>(
         rows = first_rows(rows, 0, limit);
     }
     writer.begin(columns);
-    rows.each(env, async |_, batch| {
-        for row in batch.rows() {
-            write_row(writer, columns, row).await?;
-        }
-        Ok(())
-    })
-    .await
+    rows.run(env, &mut Client { writer, columns }).await
 }
 
 pub(super) async fn write_row(

@@ -15,7 +15,7 @@ use twofold_proto::{
 };
 
 use super::{
-    Consistency, Env, Flow, Halt, Route, Snapshot, Written, duplicate_entry::duplicate_entry,
+    Consistency, Env, Flow, Halt, Position, Route, Snapshot, Written, duplicate_entry::duplicate_entry,
     isolation::ReadMode,
 };
 use crate::{
@@ -35,8 +35,13 @@ const REQUEST_BYTES: usize = TRANSACTION_BYTES_MAX / 4;
 pub struct Entered {
     /// The transaction is this statement's alone.
     pub own: bool,
-    /// The number of the statement's first request in the transaction.
-    pub from: u32,
+    /// Where in the transaction the statement begins.
+    pub from: Position,
+}
+
+impl Entered {
+    /// A statement that has begun its own transaction.
+    pub const OWN: Entered = Entered { own: true, from: Position::START };
 }
 
 impl Env<'_> {
@@ -91,8 +96,55 @@ impl Env<'_> {
         Ok(restored)
     }
 
+    /// Runs operations without a request, if the transaction's copies of its locked rows suffice.
+    async fn on_locked_rows(
+        &mut self,
+        table: &Schema,
+        operations: &[Operation],
+    ) -> Result<Option<Results>, SqlError> {
+        if !self.backend.locked().is_some_and(|locked| locked.rows.has_rows(table, operations)) {
+            return Ok(None);
+        }
+        // This also keeps the transaction from being taken for idle, or finds that it has been.
+        self.pause().await?;
+        Ok(self.backend.locked().and_then(|locked| locked.run(table, operations)))
+    }
+
+    /// Likewise for writes. Those of a table with generated columns need an option that the next request may not have.
+    async fn defer(&mut self, table: &BoundTable, writes: &[Operation]) -> Result<Option<Results>, SqlError> {
+        if table.computed.iter().any(|(column, _)| table.columns[*column].is_generated()) {
+            return Ok(None);
+        }
+        self.on_locked_rows(&table.schema, writes).await
+    }
+
+    /// Reads rows with an exclusive lock, and keeps copies of them.
+    async fn lock_and_keep(
+        &mut self,
+        table: &Schema,
+        reads: &mut [Operation],
+        mode: &ReadMode,
+    ) -> Result<Results, SqlError> {
+        let mut asked = Vec::with_capacity(reads.len());
+        for read in &mut *reads {
+            read.version = true;
+            asked.push(std::mem::replace(&mut read.before, Columns::All));
+        }
+        let (whole, mut results) = (self.look_up(table, reads, mode, |_| true).await?, Results::new(0));
+        let ended = || Error::new(ErrorCode::NoSuchTransaction, "the transaction has ended");
+        let locked = self.backend.locked().ok_or_else(ended)?;
+        for ((read, columns), result) in reads.iter_mut().zip(asked).zip(whole.iter()) {
+            (read.before, read.version) = (columns, false);
+            results.push(&locked.rows.keep(table, read, result?)?);
+        }
+        Ok(results)
+    }
+
     /// Writes in the open transaction, in as many requests as their size requires.
     pub(super) async fn put(&mut self, table: &BoundTable, operations: &[Operation]) -> Result<(), SqlError> {
+        if self.defer(table, operations).await?.is_some() {
+            return Ok(());
+        }
         let (mut start, mut bytes) = (0, 0);
         for end in 1..=operations.len() {
             if end < operations.len() {
@@ -158,7 +210,11 @@ impl Env<'_> {
         for (part, is_own) in [(own, true), (others, false)] {
             let (positions, reads): (Vec<usize>, Vec<Operation>) = part.into_iter().unzip();
             if !reads.is_empty() {
-                let found = if is_own { self.in_open(&reads).await? } else { snapshot.read(&reads).await };
+                let found = match is_own {
+                    true if let Some(found) = self.on_locked_rows(table, &reads).await? => found,
+                    true => self.in_open(&reads).await?,
+                    false => snapshot.read(&reads).await,
+                };
                 scatter(&found, &positions, &mut results);
             }
         }
@@ -182,6 +238,12 @@ impl Env<'_> {
         let written = |written: &Written| keys.iter().any(|key| written.may_include(table.id, Some(key)));
         let results = match &mode.snapshot {
             Some(snapshot) => Box::pin(self.read_snapshot(&**snapshot, table, reads)).await?,
+            None if let Some(results) = self.on_locked_rows(table, &reads).await? => results,
+            None if mode.lock == LockMode::Exclusive
+                && self.backend.locked().is_some_and(|locked| locked.rows.wants(table, reads.len())) =>
+            {
+                Box::pin(self.lock_and_keep(table, &mut reads, mode)).await?
+            }
             None => self.look_up(table, &mut reads, mode, written).await?,
         };
         if let Some(failure) = results.iter().find_map(Result::err) {
@@ -221,6 +283,9 @@ impl Env<'_> {
         table: &BoundTable,
         operation: &Operation,
     ) -> Result<(ResultCode, bool, bool), SqlError> {
+        if let Some(results) = self.defer(table, std::slice::from_ref(operation)).await? {
+            return head(results.get(0)?);
+        }
         let route = if self.in_transaction() { Route::Transaction(End::Stay) } else { Route::Independent };
         match self.backend.execute(std::slice::from_ref(operation), route).await {
             Ok(results) => head(results.get(0).map_err(|failure| write_failed(table, operation, failure))?),

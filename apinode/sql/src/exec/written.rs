@@ -59,7 +59,7 @@ impl Written {
         }
     }
 
-    fn insert(&mut self, request: u32, table: TableId, key: &[u8]) {
+    pub(super) fn insert(&mut self, request: u32, table: TableId, key: &[u8]) {
         if self.contains(table, key) {
             return;
         }

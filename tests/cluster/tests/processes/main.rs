@@ -19,6 +19,7 @@ mod operate;
 mod register;
 mod replies;
 mod sql;
+mod sql_locked_rows;
 mod sql_locks;
 mod sql_session;
 mod sql_snapshots;

@@ -54,7 +54,7 @@ struct Caller {
     found_rows: u64,
     row_count: i64,
     warnings: Warnings,
-    savepoints: Vec<(String, u32)>,
+    savepoints: Vec<(String, twofold_apinode::sql::exec::Position)>,
     began: i64,
     frozen_now: Option<i64>,
 }
@@ -272,7 +272,7 @@ impl Runner {
         } else if self.open.is_none() && is_query && !self.next_isolation().is_read_committed() {
             // On its own, the query would read a snapshot instead of taking locks.
             self.open = Some(self.new_transaction(self.next_isolation(), self.is_read_only(), true));
-            return Some(Entered { own: true, from: 1 });
+            return Some(Entered::OWN);
         }
         Some(self.enter())
     }

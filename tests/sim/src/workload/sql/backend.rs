@@ -13,13 +13,15 @@ use std::{
 
 use twofold_apinode::{
     query::{Query, StepLimits, Streams},
-    request::{Answer, Begin, End, Failure, Isolation, Options, Request, Results, Scope, Statement},
+    request::{
+        Answer, Begin, End, Failure, Isolation, Operations, Options, Request, Results, Scope, Statement,
+    },
     sql::{
         budget::KeptRows,
         error::SqlError,
         exec::{
-            Backend, ClusterState, Entered, IndexScan, Pending, Replies, Route, TempFile, Transaction,
-            Written,
+            Backend, ClusterState, Entered, IndexScan, Locked, LockedRows, Pending, Refused, Replies, Route,
+            TempFile, Transaction, Written,
         },
         expression::{Context, Expr},
         plan::{statistics::TableStatistics, tree::SystemSource},
@@ -72,6 +74,7 @@ struct Open {
     has_begun: bool,
     next_statement: u32,
     written: Written,
+    locked: LockedRows,
     /// The requests that have written, if [`SimulatedBackend::revisits`] is set.
     writes: Vec<(Vec<Operation>, Results)>,
 }
@@ -110,6 +113,7 @@ impl SimulatedBackend {
             has_begun: false,
             next_statement: 1,
             written: Written::default(),
+            locked: LockedRows::default(),
             writes: Vec::new(),
         });
     }
@@ -119,35 +123,38 @@ impl SimulatedBackend {
         let result = match &self.open {
             Some(open) if !open.has_begun => Ok(()),
             None if end == End::Rollback => Ok(()),
-            _ => self.send(&[], end, None).await.map(drop),
+            _ if end == End::Rollback => self.send(Operations::default(), end, None).await.map(drop),
+            _ => self.carry(&[], end).await.map(drop),
         };
+        // A commit leaves the transaction open if one of its deferred updates times out.
+        if self.open.as_ref().is_some_and(|open| open.has_begun) {
+            _ = self.send(Operations::default(), End::Rollback, None).await;
+        }
         self.open = None;
         result
     }
 
-    async fn send(
-        &mut self,
-        operations: &[Operation],
-        end: End,
-        undo: Option<u32>,
-    ) -> Result<Results, Failure> {
-        let ended = || Error::new(ErrorCode::NoSuchTransaction, "the transaction has ended");
+    /// Sends the deferred updates, followed by these operations.
+    async fn carry(&mut self, operations: &[Operation], end: End) -> Result<Results, Failure> {
         let open = self.open.as_mut().ok_or_else(ended)?;
-        let number = undo.unwrap_or(open.next_statement);
-        let begin = (!open.has_begun).then_some(Begin { isolation: open.isolation, timestamp: None });
-        (open.has_begun, open.next_statement) = (true, number + 1);
-        if let Some(from) = undo {
-            open.written.undo(from);
+        let (number, mut locked) = (open.next_statement, std::mem::take(&mut open.locked));
+        let deferred = locked.start(operations);
+        if !deferred.is_empty() {
+            self.port.mark("an SQL update was deferred");
         }
-        let (encoded, options, undo) = (rows::operations(operations), Options::default(), undo.is_some());
-        let statement = Statement { handle: self.id, begin, number, undo, operations: encoded, end, options };
-        let (state, result) = match self.port.ask(Request::Statement(statement)).await {
-            Ok(Answer::Statement { state, results, .. }) => (state, Ok(results)),
-            Ok(other) => panic!("{other:?} answers no statement"),
-            Err(failure) => (failure.state, Err(failure)),
+        let answer = self.send(Operations::encode(deferred.iter().chain(operations)), end, None).await;
+        let result = match locked.finish(number, answer) {
+            Ok(results) => Ok(results),
+            Err(Refused::Request(failure)) => Err(failure),
+            Err(Refused::Deferred(failure)) => {
+                _ = self.send(Operations::default(), End::Rollback, None).await;
+                self.open = None;
+                Err(failure)
+            }
         };
-        self.open.take_if(|_| state != TransactionState::Open);
-        if let (Some(open), Ok(results)) = (&mut self.open, &result) {
+        let Some(open) = &mut self.open else { return result };
+        open.locked = locked;
+        if let Ok(results) = &result {
             if self.revisits && operations.iter().any(|operation| operation.kind.writes()) {
                 // The new keys come first, as if they had been written before the scan began.
                 open.written.undo(0);
@@ -160,6 +167,31 @@ impl SimulatedBackend {
         }
         result
     }
+
+    async fn send(
+        &mut self,
+        operations: Operations,
+        end: End,
+        undo: Option<u32>,
+    ) -> Result<Results, Failure> {
+        let open = self.open.as_mut().ok_or_else(ended)?;
+        let number = undo.unwrap_or(open.next_statement);
+        let begin = (!open.has_begun).then_some(Begin { isolation: open.isolation, timestamp: None });
+        (open.has_begun, open.next_statement) = (true, number + 1);
+        let (options, undo) = (Options::default(), undo.is_some());
+        let statement = Statement { handle: self.id, begin, number, undo, operations, end, options };
+        let (state, result) = match self.port.ask(Request::Statement(statement)).await {
+            Ok(Answer::Statement { state, results, .. }) => (state, Ok(results)),
+            Ok(other) => panic!("{other:?} answers no statement"),
+            Err(failure) => (failure.state, Err(failure)),
+        };
+        self.open.take_if(|_| state != TransactionState::Open);
+        result
+    }
+}
+
+fn ended() -> Error {
+    Error::new(ErrorCode::NoSuchTransaction, "the transaction has ended")
 }
 
 impl Backend for SimulatedBackend {
@@ -171,24 +203,32 @@ impl Backend for SimulatedBackend {
         self.open.as_ref().map(|open| Transaction { isolation: open.isolation, written: &open.written })
     }
 
+    fn locked(&mut self) -> Option<Locked<'_>> {
+        let open = self.open.as_mut().filter(|_| !self.revisits)?;
+        Some(Locked { rows: &mut open.locked, written: &mut open.written, request: open.next_statement })
+    }
+
     fn enter(&mut self) -> Entered {
         match &self.open {
-            Some(open) => Entered { own: false, from: open.next_statement },
+            Some(open) => Entered { own: false, from: open.locked.position(open.next_statement) },
             None => {
                 self.begin(Isolation::ReadCommitted);
-                Entered { own: true, from: 1 }
+                Entered::OWN
             }
         }
     }
 
     fn leave(&mut self, entered: Entered, succeeded: bool) -> Pending<'_, Result<(), SqlError>> {
         Box::pin(async move {
-            match &self.open {
+            match &mut self.open {
                 Some(_) if entered.own => {
                     self.end(if succeeded { End::Commit } else { End::Rollback }).await?
                 }
-                Some(open) if !succeeded && entered.from < open.next_statement => {
-                    self.send(&[], End::Stay, Some(entered.from)).await?;
+                Some(open) if !succeeded => {
+                    open.locked.undo(entered.from, &mut open.written);
+                    if entered.from.request < open.next_statement {
+                        self.send(Operations::default(), End::Stay, Some(entered.from.request)).await?;
+                    }
                 }
                 _ => {}
             }
@@ -203,7 +243,12 @@ impl Backend for SimulatedBackend {
     ) -> Pending<'a, Result<Results, Failure>> {
         Box::pin(async move {
             match route {
-                Route::Transaction(end) => return self.send(operations, end, None).await,
+                Route::Transaction(end) => {
+                    if self.open.as_ref().is_some_and(|open| open.locked.must_flush_before(operations)) {
+                        self.carry(&[], End::Stay).await?;
+                    }
+                    return self.carry(operations, end).await;
+                }
                 Route::WithoutWaiting(_) => unreachable!("this backend reports `Consistency::Latest`"),
                 Route::Independent => {}
             }

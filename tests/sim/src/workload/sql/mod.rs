@@ -101,6 +101,19 @@ async fn transfer(connection: &mut Connection, random: &mut Random) -> Result<()
         connection.run(&format!("SELECT balance FROM accounts WHERE id = {from} FOR UPDATE")).await?;
     let after = before[0][0] - amount;
     connection.run(&format!("UPDATE accounts SET balance = {after} WHERE id = {from}")).await?;
+    if random.one_in(3) {
+        // The update above is deferred. It travels with this statement, and must survive its rollback.
+        let other = if random.one_in(2) { from } else { (to + 1) % ACCOUNTS };
+        match connection.run(&format!("UPDATE accounts SET id = {to} WHERE id = {other}")).await {
+            Err(error) if error.number() == 1062 => {
+                connection.backend.port.mark("an SQL statement was undone")
+            }
+            result => {
+                return Err(result
+                    .map_or_else(Problem::from, |_| Problem::Wrong("a duplicate key was stored".into())));
+            }
+        }
+    }
     // These two conditions need scans, which must see the transaction's own write.
     connection.run(&format!("UPDATE accounts SET balance = balance + {amount} WHERE id + 0 = {to}")).await?;
     let text = format!("SELECT balance FROM accounts WHERE id + 0 = {from}");

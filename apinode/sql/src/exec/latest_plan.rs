@@ -1,0 +1,100 @@
+//! Decides whether a plan that was made with statistics can serve another execution of its statement.
+
+use std::{
+    collections::BTreeSet,
+    rc::{Rc, Weak},
+    time::Duration,
+};
+
+use twofold_proto::ids::TableId;
+
+use super::{
+    Backend,
+    isolation::{locks_plain_reads, needs_transaction},
+};
+use crate::{
+    expression::datum_type,
+    plan::{query::Query, tree::Preference},
+    types::SqlType,
+    value::Datum,
+};
+
+/// How long a statement may reuse a plan that was made with statistics. Row counts are trusted for as long.
+pub const PLAN_LIFETIME: Duration = Duration::from_secs(1);
+/// A plan for a statement with placeholders is reused once so many executions in a row were planned alike.
+const ALIKE_MIN: u8 = 5;
+
+/// A statement's latest plan.
+#[derive(Debug, Default)]
+pub(super) struct LatestPlan {
+    /// The backend owns the plan, because it holds large samples of tables.
+    query: Weak<Query>,
+    expires: Duration,
+    remote: BTreeSet<TableId>,
+    /// The types of the placeholders, which decide how a join compares values.
+    types: Vec<SqlType>,
+    /// The scans in the order of the plan, each with its table, its access path and the magnitude of its rows.
+    shape: Vec<(TableId, Preference, u32)>,
+    /// How many plans in a row have had this shape.
+    alike: u8,
+}
+
+impl LatestPlan {
+    /// The plan, if it is valid for these values and in the session's present transaction.
+    pub fn reuse(&self, parameters: &[Datum], backend: &dyn Backend) -> Option<Rc<Query>> {
+        let query = self.query.upgrade()?;
+        let is_valid = backend.clock() < self.expires
+            && parameters.iter().map(type_of).eq(self.types.iter().copied())
+            && remote_tables(&query, backend) == self.remote;
+        is_valid.then_some(query)
+    }
+
+    /// Records a new plan, which was made for these [`remote_tables`].
+    pub fn record(
+        &mut self,
+        query: &Rc<Query>,
+        remote: BTreeSet<TableId>,
+        parameters: &[Datum],
+        backend: &mut dyn Backend,
+    ) {
+        let scans = query.scans().into_iter();
+        let shape: Vec<_> = scans
+            .map(|scan| (scan.table.schema.id, scan.preference, (scan.examined as u64 | 1).ilog(16)))
+            .collect();
+        // The first execution retains nothing, because most texts never come again.
+        let is_repeated = self.alike > 0;
+        let alike = if shape == self.shape { self.alike.saturating_add(1) } else { 1 };
+        let (expires, types) = (backend.clock() + PLAN_LIFETIME, parameters.iter().map(type_of).collect());
+        *self = LatestPlan { query: Weak::new(), expires, remote, types, shape, alike };
+        if is_repeated && (parameters.is_empty() || alike >= ALIKE_MIN) {
+            backend.retain_plan(query);
+            self.query = Rc::downgrade(query);
+        }
+    }
+}
+
+/// A value's type without its length.
+fn type_of(value: &Datum) -> SqlType {
+    match value {
+        Datum::Text(_) => SqlType::Varchar(0),
+        Datum::Binary(_) => SqlType::Varbinary(0),
+        value => datum_type(value),
+    }
+}
+
+/// The tables whose rows a query scan can read. A transaction's locks and writes hide rows from it.
+pub(super) fn remote_tables(query: &Query, backend: &dyn Backend) -> BTreeSet<TableId> {
+    // The transaction that such a statement is about to begin may be SERIALIZABLE.
+    if locks_plain_reads(backend, query.footprint.is_write)
+        || needs_transaction(backend, &query.footprint)
+        || !backend.cluster().has_query_scans
+    {
+        return BTreeSet::new();
+    }
+    let is_written = |id| backend.transaction().is_some_and(|open| open.written.may_include(id, None));
+    let schemas = query.scans().into_iter().map(|scan| &scan.table.schema);
+    schemas
+        .filter(|schema| schema.parts().is_none() && !is_written(schema.id))
+        .map(|schema| schema.id)
+        .collect()
+}
