@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 use twofold_proto::time::{Duration, Time};
+use twofold_runtime::Clock;
 
 /// Latencies are told apart from about this many nanoseconds on, to three digits.
 const LATENCY_MIN: u64 = 100;
@@ -42,6 +43,56 @@ impl Window {
     #[inline]
     pub fn counts(&self, now: Time) -> bool {
         self.from <= now && now < self.until
+    }
+}
+
+/// Parses a number of operations per second.
+pub fn rate(text: &str) -> Result<f64, String> {
+    let rate = text.parse().ok().filter(|rate| (1.0..=1e9).contains(rate));
+    rate.ok_or_else(|| "expected a number of operations per second, from 1 to 1000000000".into())
+}
+
+/// The times at which one sender starts its requests, at a fixed rate.
+///
+/// A request that is late because the previous one was slow counts from the time when it was due. One that is late because of the
+/// sender's timer does not: that delay, up to a millisecond, is not the server's.
+#[derive(Clone, Copy, Debug)]
+pub struct Schedule {
+    interval: Duration,
+    due: Time,
+    timer_lag: Duration,
+}
+
+impl Schedule {
+    /// The schedule of sender `number` out of `senders`, which take turns to start `rate` requests per second.
+    pub fn new(start: Time, rate: f64, number: usize, senders: usize) -> Schedule {
+        let after = |requests: usize| Duration::from_secs_f64(requests as f64 / rate);
+        Schedule { interval: after(senders), due: start + after(number), timer_lag: Duration::ZERO }
+    }
+
+    /// When the next request is due.
+    pub fn due(&self) -> Time {
+        self.due
+    }
+
+    /// Starts the request that is due, for a sender that has been idle since `idle`. Returns the time that its latency counts from.
+    pub fn start(&mut self, now: Time, idle: Time) -> Time {
+        if idle <= self.due {
+            self.timer_lag = now.since(self.due);
+        }
+        let start = now.min(self.due + self.timer_lag);
+        self.due = self.due + self.interval;
+        start
+    }
+
+    /// Sleeps until the next request is due, but not beyond `end`, and [starts](Self::start) it.
+    pub async fn wait(schedule: &mut Option<Schedule>, end: Time) -> Time {
+        let idle = Clock.now();
+        let Some(schedule) = schedule else { return idle };
+        if idle < schedule.due {
+            tokio::time::sleep(schedule.due.min(end).since(idle)).await;
+        }
+        schedule.start(Clock.now(), idle)
     }
 }
 
@@ -153,6 +204,17 @@ impl Tally {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_slow_reply_counts_against_later_requests_but_a_late_timer_does_not() {
+        let at = Time::from_millis;
+        let mut schedule = Schedule::new(at(0), 200.0, 1, 2);
+        assert_eq!(schedule.due(), at(5));
+        assert_eq!(schedule.start(at(6), at(0)), at(6));
+        // The reply takes 30 ms, during which three requests fall due.
+        let starts = [36, 37, 38].map(|now| schedule.start(at(now), at(now)));
+        assert_eq!((starts, schedule.due()), ([16, 26, 36].map(at), at(45)));
+    }
 
     #[test]
     fn what_is_answered_in_the_window_counts() {

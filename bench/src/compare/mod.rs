@@ -30,18 +30,19 @@ use clap::Args;
 use serde::{Deserialize, Serialize};
 use twofold_client::find::Found;
 use twofold_proto::config::Address;
-use twofold_runtime::Credentials;
+use twofold_runtime::{Credentials, thread, uses_unix_socket};
 
 use crate::{
     Failure, Verdict,
     cpu::{Process, Processes},
+    dbt2::transactions::Kind,
     queries::{self, SuiteResult},
     report::{self, CpuResult, LatencyResult, PhaseResult},
 };
 
 use outcome::{Outcome, Round};
 use servers::Competitor;
-use works::{Client, FILL, NOT_MEASURED, Part, Server, Side, WORKS, Work};
+use works::{Client, FILL, NOT_MEASURED, Part, Quantity, Server, Side, WORKS, Work};
 
 /// How long the cluster may take to give its config.
 const CONNECT_TIME: Duration = Duration::from_secs(10);
@@ -49,14 +50,18 @@ const CONNECT_TIME: Duration = Duration::from_secs(10);
 const SQL_TIMES: u32 = 4;
 const DBT2_SIZE: &str = "--warehouses 4";
 const DBT2_TERMINALS: &str = "--terminals 8";
+const VALKEY: &str = "valkey-server";
 
-/// Runs the same workloads on a Twofold cluster and on memcached, Redis, MariaDB or PostgreSQL, interleaved,
-/// and prints a table of targets and results.
+/// Runs the same workloads on a Twofold cluster and on memcached, Redis, Valkey, MariaDB or PostgreSQL,
+/// interleaved, and prints a table of targets and results.
 ///
 /// This command starts the other servers from system packages; the cluster must already be running
 /// (see `twofold cluster`). All servers run on this machine. A round is void if the other server falls
 /// more than 30 % below its reference result, measured on a comparable idle machine. A workload without a
 /// valid round is void.
+///
+/// Both sides of a workload use the same transport: Unix sockets where Twofold's native client uses them, and
+/// otherwise TCP. Data nodes that run with --tcp-only make it TCP throughout.
 #[derive(Args, Clone, Debug)]
 pub struct Arguments {
     /// Management nodes of the cluster: HOST or HOST:PORT, separated by commas
@@ -89,12 +94,16 @@ pub struct Arguments {
     #[arg(value_parser = clap::value_parser!(u32).range(1..=3600))]
     measure: u32,
 
+    /// Skip the round at half load that measures p99 and p99.9
+    #[arg(long)]
+    no_half_load: bool,
+
     /// Threads per client
     #[arg(long, env = "TWOFOLD_BENCH_THREADS", default_value_t = 1)]
     threads: u16,
 
-    /// Offset added to the ports of memcached (11311), Redis (6379; 6380 and 6381 when replicated), MariaDB
-    /// (3406) and PostgreSQL (5532)
+    /// Offset added to the ports of memcached (11311), Redis (6379; 6380 and 6381 when replicated), Valkey
+    /// (6382), MariaDB (3406) and PostgreSQL (5532)
     #[arg(long, env = "TWOFOLD_BENCH_OFFSET", default_value_t = 0, value_parser = clap::value_parser!(u16).range(..40_000))]
     offset: u16,
 
@@ -113,6 +122,16 @@ pub struct Arguments {
     point_reads: bool,
 }
 
+/// One measurement of one side.
+#[derive(Clone, Copy)]
+struct Run {
+    side: Side,
+    /// Whether the client connects to another server through its Unix socket.
+    is_local: bool,
+    /// Operations per second, if they are limited.
+    rate: Option<f64>,
+}
+
 /// An element of the JSON output.
 #[derive(Serialize)]
 #[serde(untagged)]
@@ -125,6 +144,8 @@ struct Comparison<'a> {
     arguments: &'a Arguments,
     /// Those that are needed; where one has a replica, that comes behind it.
     competitors: BTreeMap<Server, Vec<Competitor>>,
+    /// Whether the data nodes are reached through Unix sockets.
+    has_unix_sockets: bool,
     /// The SQL port of the cluster's API node.
     sql_port: u16,
     /// The cluster's processes.
@@ -156,19 +177,24 @@ fn write_json(arguments: &Arguments, outcomes: &[Outcome], suites: &[SuiteResult
 }
 
 fn compare_workloads(arguments: &Arguments) -> Result<Vec<Outcome>, Failure> {
-    let works: Vec<&Work> = WORKS
+    let mut works: Vec<&Work> = WORKS
         .iter()
         .filter(|work| arguments.parts.contains(&work.part))
         .filter(|work| work.name.contains(&arguments.only) || work.versus.contains(&arguments.only))
         .collect();
+    if works.iter().any(|work| work.theirs.server == Server::Valkey) && !servers::is_installed(VALKEY) {
+        println!("skipping the comparisons with Valkey: {VALKEY} is not in PATH");
+        works.retain(|work| work.theirs.server != Server::Valkey);
+    }
     let comparison = Comparison::start(arguments, &works)?;
     comparison.tell_setup();
     comparison.fill(&works)?;
     let mut outcomes = Vec::new();
-    for &work in &works {
-        let outcome = comparison.compare(work)?;
-        outcome.lines(work).iter().for_each(|line| println!("{line}"));
-        outcomes.push(outcome);
+    for group in works.chunk_by(|one, other| one.ours == other.ours) {
+        for (work, outcome) in group.iter().zip(comparison.compare(group)?) {
+            outcome.lines(work).iter().for_each(|line| println!("{line}"));
+            outcomes.push(outcome);
+        }
     }
     // Servers have something to say when they end, and the table comes last.
     drop(comparison);
@@ -216,6 +242,10 @@ impl Comparison<'_> {
             let dir = files.path().join(name);
             fs::create_dir(&dir).map(|()| dir).map_err(cannot)
         };
+        let data_node = config.data_nodes.first().ok_or("the cluster has no data node")?.address.to_string();
+        let has_unix_sockets = thread::runtime()
+            .and_then(|runtime| runtime.block_on(uses_unix_socket(&data_node)))
+            .map_err(|error| format!("{data_node}: {error}"))?;
         let port = |usual: u16| usual + arguments.offset;
         let mut competitors = BTreeMap::new();
         let servers: BTreeSet<Server> =
@@ -223,11 +253,19 @@ impl Comparison<'_> {
         for server in servers {
             let started = match server {
                 Server::Twofold => continue,
-                Server::Memcached => vec![Competitor::memcached(port(11311), cores())?],
-                Server::Redis => vec![Competitor::redis(port(6379), None, None)?],
+                Server::Memcached => {
+                    let local =
+                        has_unix_sockets.then(|| Competitor::local_memcached(&dir("memcached")?, cores()));
+                    [Competitor::memcached(port(11311), cores())]
+                        .into_iter()
+                        .chain(local)
+                        .collect::<Result<_, _>>()?
+                }
+                Server::Redis => vec![Competitor::volatile("redis-server", port(6379), &dir("redis")?)?],
+                Server::Valkey => vec![Competitor::volatile(VALKEY, port(6382), &dir("valkey")?)?],
                 Server::ReplicatedRedis => {
-                    let first = Competitor::redis(port(6380), Some(&dir("first")?), None)?;
-                    let second = Competitor::redis(port(6381), Some(&dir("second")?), Some(port(6380)))?;
+                    let first = Competitor::redis(port(6380), &dir("first")?, None)?;
+                    let second = Competitor::redis(port(6381), &dir("second")?, Some(port(6380)))?;
                     first.await_replica()?;
                     vec![first, second]
                 }
@@ -236,7 +274,7 @@ impl Comparison<'_> {
             };
             competitors.insert(server, started);
         }
-        Ok(Comparison { arguments, competitors, sql_port: sql.port, nodes, files })
+        Ok(Comparison { arguments, competitors, has_unix_sockets, sql_port: sql.port, nodes, files })
     }
 
     fn tell_setup(&self) {
@@ -245,6 +283,10 @@ impl Comparison<'_> {
             "Twofold {} at {}, memcached protocol at {server}",
             env!("CARGO_PKG_VERSION"),
             mgm.join(",")
+        );
+        println!(
+            "data nodes are reached through {}",
+            if self.has_unix_sockets { "Unix sockets" } else { "TCP" }
         );
         self.competitors.values().flatten().for_each(|server| println!("{}", server.told));
         println!(
@@ -257,18 +299,22 @@ impl Comparison<'_> {
 
     /// Puts items and rows where they are asked for later.
     fn fill(&self, works: &[&Work]) -> Result<(), Failure> {
-        let sides: BTreeSet<(Client, Server)> = works
+        let sides: BTreeSet<(Client, Server, bool)> = works
             .iter()
-            .flat_map(|work| [work.ours, work.theirs])
-            .map(|side| (side.client, side.server))
-            .filter(|(_, server)| *server != Server::ReplicatedRedis)
+            .flat_map(|work| self.runs(work))
+            // Only memcached has a second instance for its socket.
+            .map(|Run { side, is_local, .. }| {
+                (side.client, side.server, is_local && side.server == Server::Memcached)
+            })
+            .filter(|(_, server, _)| *server != Server::ReplicatedRedis)
             .collect();
-        for (client, server) in sides {
-            let side = |words| Side { server, client, words };
+        for (client, server, is_local) in sides {
+            let run = |words| Run { side: Side { server, client, words }, is_local, rate: None };
             match client {
-                Client::Memcached => drop(self.measure(side(FILL))?),
-                Client::Lookup => drop(self.measure(side("--phases insert"))?),
+                Client::Memcached => drop(self.measure(run(FILL))?),
+                Client::Lookup => drop(self.measure(run("--phases insert"))?),
                 Client::Sysbench => sysbench::prepare(server, self.port(server))?,
+                Client::Load => sysbench::create_database(self.port(server), sysbench::LOAD_DATABASE)?,
                 Client::Dbt2 => {
                     let load = format!("dbt2 load --server 127.0.0.1:{} {DBT2_SIZE}", self.port(server));
                     servers::run(&own_program()?, load.split(' '))?;
@@ -278,18 +324,46 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    fn compare(&self, work: &Work) -> Result<Outcome, Failure> {
-        println!("{}: {} | {}: {}", work.name, self.line(work.ours), work.versus, self.line(work.theirs));
+    /// Twofold's and the other server's measurement at full load.
+    fn runs(&self, work: &Work) -> [Run; 2] {
+        let run = |side, is_local| Run { side, is_local, rate: None };
+        [run(work.ours, false), run(work.theirs, self.has_unix_sockets && work.is_native())]
+    }
+
+    /// Compares works that have the same side of Twofold. Each round measures that side once.
+    fn compare(&self, works: &[&Work]) -> Result<Vec<Outcome>, Failure> {
+        let measure = |run, name: &str| {
+            self.measure(run).inspect(|result| println!("{}  {name}", report::line(result)))
+        };
+        let [ours, _] = self.runs(works[0]);
+        println!("{}: {}", works[0].name, self.line(ours));
+        works.iter().for_each(|work| println!("{}: {}", work.versus, self.line(self.runs(work)[1])));
         println!("{}", report::heading());
-        let mut rounds = Vec::new();
+        let mut rounds = vec![Vec::new(); works.len()];
         for _ in 0..self.arguments.rounds {
-            let ours = self.measure(work.ours)?;
-            println!("{}  Twofold", report::line(&ours));
-            let theirs = self.measure(work.theirs)?;
-            println!("{}  {}", report::line(&theirs), work.versus);
-            rounds.push(Round { ours, theirs });
+            let ours = measure(ours, "Twofold")?;
+            for (work, rounds) in works.iter().zip(&mut rounds) {
+                rounds.push(Round { ours: ours.clone(), theirs: measure(self.runs(work)[1], work.versus)? });
+            }
         }
-        Ok(Outcome::new(work, rounds))
+        let mut outcomes: Vec<Outcome> =
+            works.iter().zip(rounds).map(|(work, rounds)| Outcome::new(work, rounds)).collect();
+        // The operations per second that one unit of the compared quantity stands for.
+        let unit = match works[0].quantity {
+            _ if self.arguments.no_half_load => return Ok(outcomes),
+            Quantity::PerSecond => 1.0,
+            Quantity::PerMinute => 100.0 / Kind::NewOrder.share() as f64 / 60.0,
+            Quantity::Median | Quantity::ServerCpu => return Ok(outcomes),
+        };
+        let at_half = |run: Run, peak: f64, name: &str| {
+            measure(Run { rate: Some((peak * unit / 2.0).max(1.0)), ..run }, &format!("{name}, half load"))
+        };
+        let ours = at_half(ours, outcomes[0].medians[0], "Twofold")?;
+        for (work, outcome) in works.iter().zip(&mut outcomes) {
+            let theirs = at_half(self.runs(work)[1], outcome.medians[1], work.versus)?;
+            outcome.half_load = Some(Round { ours: ours.clone(), theirs });
+        }
+        Ok(outcomes)
     }
 
     /// Where a server is asked; of the cluster it is SQL's.
@@ -306,50 +380,64 @@ impl Comparison<'_> {
     }
 
     /// What the client is run with.
-    fn words(&self, side: Side) -> String {
+    fn words(&self, Run { side, is_local, rate }: Run) -> String {
         let Arguments { mgm, server, rows, measure, threads, .. } = self.arguments;
         let (mgm, port) = (mgm.join(","), self.port(side.server));
-        let pids = || self.pids(side.server).iter().map(u32::to_string).collect::<Vec<_>>().join(",");
-        let where_and_what = match (side.client, side.server) {
+        let pids = self.pids(side.server).iter().map(u32::to_string).collect::<Vec<_>>().join(",");
+        let socket = self
+            .competitors
+            .get(&side.server)
+            .filter(|_| is_local)
+            .and_then(|all| all.last()?.socket.as_ref());
+        let address = socket
+            .map_or(format!("--server 127.0.0.1:{port}"), |path| format!("--socket {}", path.display()));
+        let what = rate.map_or(side.words.to_owned(), |rate| format!("--rate={rate:.0} {}", side.words));
+        let target = match (side.client, side.server) {
             (Client::Lookup, _) => format!("lookup --mgm {mgm} --rows {rows}"),
             (Client::Memcached, Server::Twofold) => {
                 format!("memcached --mgm {mgm} --server {server} --items {rows}")
             }
             (Client::Memcached, Server::Memcached) => {
-                format!("memcached --server 127.0.0.1:{port} --items {rows}")
+                format!("memcached {address} --server-pids {pids} --items {rows}")
             }
-            (Client::Memcached, _) => format!(
-                "memcached --server 127.0.0.1:{port} --protocol redis --server-pids {} --items {rows}",
-                pids()
-            ),
+            (Client::Memcached, _) => {
+                format!("memcached {address} --protocol redis --server-pids {pids} --items {rows}")
+            }
             (Client::Dbt2, _) => {
                 let times = format!("--warm-up 3 --measure {} --cool-down 0.2", SQL_TIMES * measure);
-                let target = format!("--server 127.0.0.1:{port} --mgm {mgm} --server-pids {}", pids());
-                return format!("dbt2 run {} {target} {DBT2_TERMINALS} {times}", side.words);
+                return format!(
+                    "dbt2 run {what} {address} --mgm {mgm} --server-pids {pids} {DBT2_TERMINALS} {times}"
+                );
             }
-            (Client::Sysbench, _) => {
-                return format!("{} {}", sysbench::target(side.server, port), side.words);
-            }
+            (Client::Sysbench, _) => return format!("{} {what}", sysbench::target(side.server, port)),
+            (Client::Load, _) => return format!("{} {what}", sysbench::load_target(port)),
         };
-        let times = format!("--warm-up 0.5 --measure {measure} --cool-down 0.2");
-        format!("{where_and_what} {} --threads {threads} {times}", side.words)
+        format!("{target} {what} --threads {threads} --warm-up 0.5 --measure {measure} --cool-down 0.2")
     }
 
-    fn line(&self, side: Side) -> String {
-        let program = if side.client == Client::Sysbench { "sysbench" } else { "twofold-bench" };
-        format!("{program} {}", self.words(side))
+    fn line(&self, run: Run) -> String {
+        let program = if matches!(run.side.client, Client::Sysbench | Client::Load) {
+            "sysbench"
+        } else {
+            "twofold-bench"
+        };
+        format!("{program} {}", self.words(run))
     }
 
-    fn measure(&self, side: Side) -> Result<PhaseResult, Failure> {
-        if side.server == Server::Redis && side.words.contains("fill") {
-            self.competitors[&Server::Redis][0].flush()?;
+    fn measure(&self, run @ Run { side, .. }: Run) -> Result<PhaseResult, Failure> {
+        if matches!(side.server, Server::Redis | Server::Valkey) && side.words.contains("fill") {
+            self.competitors[&side.server][0].flush()?;
         }
-        if side.client == Client::Sysbench {
-            let servers = Processes::find(&self.pids(side.server), [].into_iter())?;
-            return sysbench::measure(&self.words(side), servers, SQL_TIMES * self.arguments.measure);
+        let servers = || Processes::find(&self.pids(side.server), [].into_iter());
+        match side.client {
+            Client::Sysbench => {
+                return sysbench::measure(&self.words(run), servers()?, SQL_TIMES * self.arguments.measure);
+            }
+            Client::Load => return sysbench::load(&self.words(run), &servers()?),
+            Client::Lookup | Client::Memcached | Client::Dbt2 => {}
         }
         let json = self.files.path().join("measured.json");
-        let words = format!("{} --json {}", self.words(side), json.display());
+        let words = format!("{} --json {}", self.words(run), json.display());
         servers::run(&own_program()?, words.split(' '))?;
         let text = fs::read_to_string(&json).map_err(|error| error.to_string())?;
         let wrong = |error: serde_json::Error| error.to_string();

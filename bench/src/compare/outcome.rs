@@ -44,6 +44,8 @@ pub struct Outcome {
     pub reached: bool,
     /// All rounds.
     pub rounds: Vec<Round>,
+    /// One more round, in which each side was offered half of its median throughput.
+    pub half_load: Option<Round>,
 }
 
 fn quantity(work: &Work, result: &PhaseResult) -> f64 {
@@ -51,6 +53,7 @@ fn quantity(work: &Work, result: &PhaseResult) -> f64 {
         Quantity::PerSecond => result.per_second,
         Quantity::PerMinute => result.per_second * 60.0,
         Quantity::Median => result.latency_us.p50,
+        Quantity::ServerCpu => result.cpu_us_per_operation.servers.unwrap_or_default(),
     }
 }
 
@@ -58,7 +61,7 @@ fn quantity(work: &Work, result: &PhaseResult) -> f64 {
 fn counts(work: &Work, round: &Round) -> bool {
     let (theirs, Some(reference)) = (quantity(work, &round.theirs), work.reference) else { return true };
     match work.quantity {
-        Quantity::Median => theirs <= reference / VOID_BELOW,
+        Quantity::Median | Quantity::ServerCpu => theirs <= reference / VOID_BELOW,
         Quantity::PerSecond | Quantity::PerMinute => theirs >= reference * VOID_BELOW,
     }
 }
@@ -108,7 +111,7 @@ impl Outcome {
             used.iter().any(|round| !round.ours.failed.is_empty() || !round.theirs.failed.is_empty());
         let share = work.target.map(|target| {
             let speed = match work.quantity {
-                Quantity::Median => target / middle,
+                Quantity::Median | Quantity::ServerCpu => target / middle,
                 Quantity::PerSecond | Quantity::PerMinute => middle / target,
             };
             work.cpu_most.map_or(speed, |most| speed.min(most / in_all))
@@ -125,6 +128,7 @@ impl Outcome {
             share,
             reached: share.is_some_and(|share| share >= 1.0) && !failed && !valid.is_empty(),
             rounds,
+            half_load: None,
         }
     }
 
@@ -148,7 +152,7 @@ impl Outcome {
     /// A line of the table, and one for each remark.
     pub fn lines(&self, work: &Work) -> Vec<String> {
         let (sign, digits) = match work.quantity {
-            Quantity::Median => ('≤', 1),
+            Quantity::Median | Quantity::ServerCpu => ('≤', 1),
             Quantity::PerSecond | Quantity::PerMinute => ('≥', 0),
         };
         let [[our_servers, our_client], [their_servers, their_client]] = self.cpu_us;
@@ -168,7 +172,13 @@ impl Outcome {
             format!("{their_servers:.2} + {their_client:.2}"),
             self.verdict()
         );
-        std::iter::once(line).chain(self.remarks.iter().map(|remark| format!("    {remark}"))).collect()
+        let tails = self.half_load.iter().map(|Round { ours, theirs }| {
+            let [ours, theirs] = [ours, theirs]
+                .map(|side| format!("{:.0} / {:.0} µs", side.latency_us.p99, side.latency_us.p999));
+            format!("p99 / p99.9 at half load: Twofold {ours}, other {theirs}")
+        });
+        let remarks = tails.chain(self.remarks.iter().cloned());
+        std::iter::once(line).chain(remarks.map(|remark| format!("    {remark}"))).collect()
     }
 }
 

@@ -3,8 +3,8 @@
 use std::{
     io::{Read, Write},
     net::{Ipv4Addr, SocketAddr, TcpStream},
-    os::unix::{fs::chown, process::CommandExt},
-    path::Path,
+    os::unix::{fs::chown, net::UnixStream, process::CommandExt},
+    path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     thread::sleep,
     time::{Duration, Instant},
@@ -19,12 +19,17 @@ const START_TIME: Duration = Duration::from_secs(20);
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 /// The user and the group `nobody`.
 const NOBODY: u32 = 65534;
+/// The options that all instances of these servers have. The two blanks after `--save` enclose an empty word.
+const MEMCACHED: &str = "-m 1024 -c 16384 -u nobody";
+const REDIS: &str = "--bind 127.0.0.1 --save  --daemonize no --loglevel warning";
 
 /// A server on this machine. Dropping it ends it.
 #[derive(Debug)]
 pub struct Competitor {
     child: Child,
     port: u16,
+    /// Its Unix socket, if it has one.
+    pub socket: Option<PathBuf>,
     /// The version, and how it was started.
     pub told: String,
 }
@@ -43,26 +48,52 @@ impl Competitor {
     /// # Errors
     /// If it does not start.
     pub fn memcached(port: u16, cores: usize) -> Result<Competitor, Failure> {
-        let words = format!("-l 127.0.0.1 -p {port} -U 0 -t {cores} -m 1024 -c 16384 -u nobody");
-        Competitor::start("memcached", &words, port)
+        Competitor::start(
+            "memcached",
+            &format!("-l 127.0.0.1 -p {port} -U 0 -t {cores} {MEMCACHED}"),
+            port,
+            None,
+        )
     }
 
-    /// Redis: without files, or with an append-only file in `dir`; a replica of another one if that is named.
+    /// memcached on a Unix socket in `dir`. It then opens no port.
     ///
     /// # Errors
     /// As above.
-    pub fn redis(port: u16, dir: Option<&Path>, replica_of: Option<u16>) -> Result<Competitor, Failure> {
-        let mut words = format!("--bind 127.0.0.1 --port {port} --save  --daemonize no --loglevel warning");
-        match dir {
-            None => words += " --appendonly no",
-            Some(dir) => {
-                words += &format!(" --appendonly yes --appendfsync everysec --dir {}", dir.display())
-            }
+    pub fn local_memcached(dir: &Path, cores: usize) -> Result<Competitor, Failure> {
+        if geteuid().is_root() {
+            give_to_nobody(dir)?;
         }
+        let socket = dir.join("socket");
+        Competitor::start(
+            "memcached",
+            &format!("-s {} -t {cores} {MEMCACHED}", socket.display()),
+            0,
+            Some(socket),
+        )
+    }
+
+    /// Redis or Valkey without files, on a port and on a Unix socket in `dir`.
+    ///
+    /// # Errors
+    /// As above.
+    pub fn volatile(program: &str, port: u16, dir: &Path) -> Result<Competitor, Failure> {
+        let socket = dir.join("socket");
+        let words = format!("{REDIS} --port {port} --appendonly no --unixsocket {}", socket.display());
+        Competitor::start(program, &words, port, Some(socket))
+    }
+
+    /// Redis with an append-only file in `dir`; a replica of another one if that is named.
+    ///
+    /// # Errors
+    /// As above.
+    pub fn redis(port: u16, dir: &Path, replica_of: Option<u16>) -> Result<Competitor, Failure> {
+        let mut words =
+            format!("{REDIS} --port {port} --appendonly yes --appendfsync everysec --dir {}", dir.display());
         if let Some(of) = replica_of {
             words += &format!(" --replicaof 127.0.0.1 {of}");
         }
-        Competitor::start("redis-server", &words, port)
+        Competitor::start("redis-server", &words, port, None)
     }
 
     /// MariaDB with an empty directory, and root without a password. It flushes its log once a second.
@@ -95,7 +126,7 @@ impl Competitor {
              {settings} --innodb-log-file-size=1G --skip-log-bin --log-warnings=1",
             dir.display()
         );
-        Competitor::start("mariadbd", &words, port)
+        Competitor::start("mariadbd", &words, port, Some(dir.join("socket")))
     }
 
     /// PostgreSQL with an empty directory, and root without a password. It flushes its log some times a second.
@@ -104,7 +135,7 @@ impl Competitor {
     /// As above.
     pub fn postgresql(port: u16, dir: &Path) -> Result<Competitor, Failure> {
         if refuses_this_user("postgres") {
-            chown(dir, Some(NOBODY), Some(NOBODY)).map_err(|error| format!("{}: {error}", dir.display()))?;
+            give_to_nobody(dir)?;
         }
         let data = format!("-D {}", dir.display());
         let install = format!("{data} --username=root --auth=trust --no-locale --encoding=UTF8 --no-sync");
@@ -113,12 +144,13 @@ impl Competitor {
             "{data} -h 127.0.0.1 -p {port} --unix-socket-directories= --synchronous-commit=off --shared-buffers=2GB \
              --log-min-messages=panic"
         );
-        Competitor::start("postgres", &words, port)
+        Competitor::start("postgres", &words, port, None)
     }
 
-    fn start(program: &str, words: &str, port: u16) -> Result<Competitor, Failure> {
+    /// Starts a server and waits until it listens. Port 0 means that it has only a socket.
+    fn start(program: &str, words: &str, port: u16, socket: Option<PathBuf>) -> Result<Competitor, Failure> {
         let address = address(port);
-        if TcpStream::connect(address).is_ok() {
+        if port != 0 && TcpStream::connect(address).is_ok() {
             return Err(format!("cannot start {program}: {address} is already in use; see --offset").into());
         }
         let cannot = |error| format!("{program}: {error} (is the package installed and in PATH?)");
@@ -133,18 +165,23 @@ impl Competitor {
             .map_err(cannot)?;
         let user = if refuses_this_user(program) { " (as user nobody: cannot run as root)" } else { "" };
         let told = format!("{version}\n  {program} {}{user}", words.replace("--save  ", "--save '' "));
-        let mut server = Competitor { child, port, told };
+        let mut server = Competitor { child, port, socket, told };
         let end = Instant::now() + START_TIME;
-        while TcpStream::connect(address).is_err() {
+        while !server.is_listening() {
             if let Ok(Some(status)) = server.child.try_wait() {
                 return Err(format!("{program} {words}: {status}").into());
             }
             if Instant::now() > end {
-                return Err(format!("timed out waiting for {program} to listen on {address}").into());
+                return Err(format!("timed out waiting for {program} {words} to listen").into());
             }
             sleep(LOOK_AGAIN);
         }
         Ok(server)
+    }
+
+    fn is_listening(&self) -> bool {
+        (self.port == 0 || TcpStream::connect(address(self.port)).is_ok())
+            && self.socket.as_ref().is_none_or(|socket| UnixStream::connect(socket).is_ok())
     }
 
     /// Where it listens.
@@ -195,6 +232,15 @@ impl Competitor {
         };
         ask().map_err(|error: std::io::Error| format!("{}: {error}", address(self.port)).into())
     }
+}
+
+fn give_to_nobody(dir: &Path) -> Result<(), Failure> {
+    chown(dir, Some(NOBODY), Some(NOBODY)).map_err(|error| format!("{}: {error}", dir.display()).into())
+}
+
+/// Whether a server program is in PATH.
+pub fn is_installed(program: &str) -> bool {
+    Command::new(program).arg("--version").output().is_ok()
 }
 
 /// PostgreSQL does not run as root.

@@ -9,6 +9,8 @@ pub enum Server {
     Memcached,
     /// Redis, without a replica and without files.
     Redis,
+    /// Valkey, configured like [`Server::Redis`].
+    Valkey,
     /// Redis with a replica, both with an append-only file.
     ReplicatedRedis,
     /// MariaDB, without a replica.
@@ -28,6 +30,8 @@ pub enum Client {
     Dbt2,
     /// `sysbench`, with its own scripts.
     Sysbench,
+    /// `sysbench prepare`, which loads a table with INSERT statements.
+    Load,
 }
 
 /// One side of a comparison.
@@ -50,6 +54,8 @@ pub enum Quantity {
     PerMinute,
     /// Median latency: the ratio should be no more than the target.
     Median,
+    /// The servers' CPU time for each operation: the ratio should be no more than the target.
+    ServerCpu,
 }
 
 /// Which of the targets.
@@ -91,6 +97,13 @@ pub struct Work {
     pub cpu_most: Option<f64>,
 }
 
+impl Work {
+    /// Whether Twofold's client connects to the data nodes. It then uses their transport, and so must the other side's client.
+    pub fn is_native(&self) -> bool {
+        self.ours.client == Client::Lookup || self.ours.words == NATIVE_DRIVER
+    }
+}
+
 const fn native(words: &'static str) -> Side {
     Side { server: Server::Twofold, client: Client::Lookup, words }
 }
@@ -121,6 +134,17 @@ const fn postgresql(script: &'static str) -> Work {
     Work { theirs, versus: "PostgreSQL", target: None, ..work }
 }
 
+/// The same work with Valkey in the place of Redis.
+const fn valkey(work: Work, versus: &'static str) -> Work {
+    Work {
+        theirs: Side { server: Server::Valkey, ..work.theirs },
+        versus,
+        target: None,
+        cpu_most: None,
+        ..work
+    }
+}
+
 /// DBT2 on MariaDB, and here as it is said.
 const fn dbt2(name: &'static str, words: &'static str, target: f64) -> Work {
     let ours = Side { server: Server::Twofold, client: Client::Dbt2, words };
@@ -129,6 +153,7 @@ const fn dbt2(name: &'static str, words: &'static str, target: f64) -> Work {
     Work { part, name, ours, theirs, versus: "MariaDB by SQL", quantity, target: Some(target), ..LOOKUP }
 }
 
+const NATIVE_DRIVER: &str = "--driver native";
 const SETS_BY_50: &str = "--connections 50 --phases set";
 const GETS_BY_50: &str = "--connections 50 --phases get";
 
@@ -146,54 +171,85 @@ const LOOKUP: Work = Work {
 
 const MEMCACHED: Work = Work { part: Part::Memcached, versus: "memcached", ..LOOKUP };
 
-/// All of them, in an order in which each finds the rows and items that it needs.
-pub const WORKS: [Work; 28] = [
+const INSERTS: Work = Work {
+    name: "inserts in batches",
+    ours: native("--definers 16 --in-flight 1600 --batch-limit 400 --phases insert"),
+    theirs: redis("--connections 16 --pipeline 100 --phases fill"),
+    versus: "Redis SET, new keys, pipelined",
+    reference: Some(655e3),
+    ..LOOKUP
+};
+
+const UPDATES: Work = Work {
+    name: "updates in batches",
+    ours: native("--definers 16 --in-flight 1600 --batch-limit 400 --phases update"),
+    theirs: redis("--connections 16 --pipeline 100 --phases set"),
+    versus: "Redis SET pipelined",
+    target: Some(1.3),
+    reference: Some(489e3),
+    cpu_most: Some(3.0),
+    ..LOOKUP
+};
+
+const READS: Work = Work {
+    name: "reads in batches",
+    ours: native("--definers 16 --in-flight 1600 --phases read"),
+    theirs: redis("--connections 16 --multi-get 100 --phases get"),
+    versus: "Redis MGET",
+    target: Some(3.0),
+    reference: Some(722e3),
+    cpu_most: Some(0.9),
+    ..LOOKUP
+};
+
+const CALLERS_READS: Work = Work {
+    name: "reads, 50 callers",
+    ours: native("--mode callers --callers 50 --phases read"),
+    theirs: redis(GETS_BY_50),
+    versus: "Redis GET, 50 connections",
+    target: Some(3.0),
+    reference: Some(99e3),
+    ..LOOKUP
+};
+
+const CALLERS_UPDATES: Work = Work {
+    name: "updates, 50 callers",
+    ours: native("--mode callers --callers 50 --phases update"),
+    theirs: redis(SETS_BY_50),
+    versus: "Redis SET, 50 connections",
+    target: Some(2.0),
+    reference: Some(94e3),
+    ..LOOKUP
+};
+
+const PROCEDURES: Work = {
+    let work = dbt2("DBT2 by stored procedures", "--driver procedures", 2.0);
     Work {
-        name: "inserts in batches",
-        ours: native("--definers 16 --in-flight 1600 --batch-limit 400 --phases insert"),
-        theirs: redis("--connections 16 --pipeline 100 --phases fill"),
-        versus: "Redis SET, new keys, pipelined",
-        reference: Some(655e3),
-        ..LOOKUP
-    },
-    Work {
-        name: "updates in batches",
-        ours: native("--definers 16 --in-flight 1600 --batch-limit 400 --phases update"),
-        theirs: redis("--connections 16 --pipeline 100 --phases set"),
-        versus: "Redis SET pipelined",
-        target: Some(1.3),
-        reference: Some(489e3),
-        cpu_most: Some(3.0),
-        ..LOOKUP
-    },
-    Work {
-        name: "reads in batches",
-        ours: native("--definers 16 --in-flight 1600 --phases read"),
-        theirs: redis("--connections 16 --multi-get 100 --phases get"),
-        versus: "Redis MGET",
-        target: Some(3.0),
-        reference: Some(722e3),
-        cpu_most: Some(0.9),
-        ..LOOKUP
-    },
-    Work {
-        name: "reads, 50 callers",
-        ours: native("--mode callers --callers 50 --phases read"),
-        theirs: redis(GETS_BY_50),
-        versus: "Redis GET, 50 connections",
-        target: Some(3.0),
-        reference: Some(99e3),
-        ..LOOKUP
-    },
-    Work {
-        name: "updates, 50 callers",
-        ours: native("--mode callers --callers 50 --phases update"),
-        theirs: redis(SETS_BY_50),
-        versus: "Redis SET, 50 connections",
-        target: Some(2.0),
-        reference: Some(94e3),
-        ..LOOKUP
-    },
+        theirs: Side { server: Server::MariaDb, ..work.ours },
+        versus: "MariaDB by stored procedures",
+        ..work
+    }
+};
+
+const LOAD: Work = {
+    let work = sysbench("load 1 million rows: CPU", 1.0);
+    let ours = Side { client: Client::Load, words: "oltp_point_select", ..work.ours };
+    Work { ours, theirs: Side { server: Server::MariaDb, ..ours }, quantity: Quantity::ServerCpu, ..work }
+};
+
+/// All of them, in an order in which each finds the rows and items that it needs. Consecutive ones with the same side of
+/// Twofold share its measurements.
+pub const WORKS: [Work; 35] = [
+    INSERTS,
+    valkey(INSERTS, "Valkey SET, new keys, pipelined"),
+    UPDATES,
+    valkey(UPDATES, "Valkey SET pipelined"),
+    READS,
+    valkey(READS, "Valkey MGET"),
+    CALLERS_READS,
+    valkey(CALLERS_READS, "Valkey GET, 50 connections"),
+    CALLERS_UPDATES,
+    valkey(CALLERS_UPDATES, "Valkey SET, 50 connections"),
     Work {
         name: "read, one caller: median",
         ours: native("--mode single --phases read"),
@@ -276,9 +332,9 @@ pub const WORKS: [Work; 28] = [
     },
     sysbench("oltp_point_select", 1.3),
     postgresql("oltp_point_select"),
-    sysbench("oltp_read_only", 1.0),
+    sysbench("oltp_read_only", 1.2),
     postgresql("oltp_read_only"),
-    sysbench("oltp_read_write", 1.0),
+    sysbench("oltp_read_write", 1.2),
     postgresql("oltp_read_write"),
     sysbench("oltp_update_index", 1.5),
     postgresql("oltp_update_index"),
@@ -286,8 +342,10 @@ pub const WORKS: [Work; 28] = [
     postgresql("oltp_update_non_index"),
     sysbench("oltp_insert", 1.5),
     postgresql("oltp_insert"),
+    LOAD,
     dbt2("DBT2 by SQL", "--driver sql", 1.0),
-    dbt2("DBT2, native client", "--driver native", 5.0),
+    PROCEDURES,
+    dbt2("DBT2, native client", NATIVE_DRIVER, 5.0),
 ];
 
 /// How items are put where they are to be there: not measured.

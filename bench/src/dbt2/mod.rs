@@ -6,6 +6,7 @@
 //! | `transactions` | what terminals enter, and how it is mixed |
 //! | `driver` | what a driver does |
 //! | `sql`, `sql_transactions` | that by SQL, at any server of MySQL's protocol |
+//! | `procedures` | that by stored procedures, at the same servers |
 //! | `native`, `native_transactions` | that by the native client |
 //! | `load`, `run`, `check` | the subcommands |
 //! | `counts`, `report`, `page` | what happened; text and JSON; HTML |
@@ -20,6 +21,7 @@ pub mod native;
 mod native_transactions;
 mod page;
 mod population;
+mod procedures;
 pub mod random;
 mod report;
 mod run;
@@ -39,6 +41,7 @@ use crate::{
     Failure, Verdict,
     cpu::Processes,
     lookup::seconds,
+    measure::rate,
     report::{progress_bar, write_json},
 };
 
@@ -93,6 +96,8 @@ enum Command {
 enum Driver {
     /// SQL over the MySQL protocol
     Sql,
+    /// Stored procedures over the MySQL protocol, one CALL per transaction
+    Procedures,
     /// Twofold's native client, bypassing API nodes
     Native,
 }
@@ -107,6 +112,10 @@ struct TargetArguments {
     #[arg(long, env = "TWOFOLD_BENCH_SQL", value_name = "HOST:PORT", default_value = "127.0.0.1:3306")]
     #[arg(value_parser = |text: &str| Address::parse(text, SQL_PORT))]
     server: Address,
+
+    /// Unix socket of the SQL server, to use instead of TCP (MariaDB and MySQL)
+    #[arg(long, env = "TWOFOLD_BENCH_SOCKET", value_name = "PATH")]
+    socket: Option<String>,
 
     /// One or more management nodes (native driver): HOST or HOST:PORT, separated by commas
     #[arg(long, env = "TWOFOLD_MGM", value_name = "HOST:PORT", value_delimiter = ',')]
@@ -169,6 +178,10 @@ struct RunArguments {
     /// Use TPC-C keying and think times, so each terminal runs two or three transactions per minute
     #[arg(long, env = "TWOFOLD_BENCH_THINK")]
     think: bool,
+
+    /// Start this many transactions per second [default: as many as possible]
+    #[arg(long, env = "TWOFOLD_BENCH_RATE", value_parser = rate, conflicts_with = "think")]
+    rate: Option<f64>,
 
     /// Warm-up time in seconds
     #[arg(long, env = "TWOFOLD_BENCH_WARM_UP", value_name = "SECONDS", default_value = "5", value_parser = seconds)]
@@ -247,7 +260,7 @@ fn wait<T>(future: impl Future<Output = T>) -> Result<T, Failure> {
 
 fn with_target(arguments: &TargetArguments, task: Task<'_>) -> Result<Verdict, Failure> {
     match arguments.driver {
-        Driver::Sql => {
+        Driver::Sql | Driver::Procedures => {
             let password = match &arguments.password_file {
                 None => None,
                 Some(path) => {
@@ -256,10 +269,28 @@ fn with_target(arguments: &TargetArguments, task: Task<'_>) -> Result<Verdict, F
                     text.lines().next().map(String::from)
                 }
             };
-            let found = Server::find(&arguments.server, &arguments.user, password, &arguments.database);
-            let server = wait(found)?
+            let found = Server::find(
+                &arguments.server,
+                arguments.socket.as_deref(),
+                &arguments.user,
+                password,
+                &arguments.database,
+            );
+            let mut server = wait(found)?
                 .map_err(|fault| format!("{}: {fault}; see --server and --user", arguments.server))?;
-            perform(&server, "SQL", std::slice::from_ref(&arguments.server), task)
+            let calls_procedures = arguments.driver == Driver::Procedures && matches!(task, Task::Run(_));
+            if calls_procedures {
+                wait(server.use_procedures())??;
+            }
+            perform(
+                &server,
+                if calls_procedures { "stored procedures" } else { "SQL" },
+                std::slice::from_ref(&arguments.server),
+                task,
+            )
+        }
+        Driver::Native if arguments.socket.is_some() => {
+            Err("--socket cannot be used with --driver native".into())
         }
         Driver::Native => {
             let found = Found::find_blocking(
@@ -333,6 +364,7 @@ fn measure<T: Target>(
         terminals,
         threads: arguments.threads.min(u16::try_from(terminals).unwrap_or(u16::MAX)),
         think: arguments.think,
+        rate: arguments.rate,
         times: [arguments.warm_up, arguments.measure, arguments.cool_down],
         seed: arguments.seed.unwrap_or_else(clock::random_seed),
         events,

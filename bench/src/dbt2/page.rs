@@ -153,7 +153,7 @@ mod tests {
         counts.fault(Kind::Payment, fault, true);
         let events = vec![Event { at: 1.5, command: "kill a & b".into() }];
         let times = [second, 2 * second, second];
-        let plan = Plan { terminals: 8, threads: 1, think: false, times, seed: 1, events };
+        let plan = Plan { terminals: 8, threads: 1, think: false, rate: None, times, seed: 1, events };
         let nobody = crate::cpu::Processes { clients: Vec::new(), servers: Vec::new() };
         let samples = [nobody.sample(), nobody.sample()];
         let ran = Ran { counts, interval: second, samples };

@@ -28,7 +28,7 @@ use super::{
 use crate::{
     Failure,
     cpu::{Processes, Sample},
-    measure::Window,
+    measure::{Schedule, Window},
     report::{self, PROGRESS_EVERY},
 };
 
@@ -62,6 +62,8 @@ pub struct Plan {
     pub threads: u16,
     /// Whether users type and think.
     pub think: bool,
+    /// Transactions per second of all terminals together, if that is limited.
+    pub rate: Option<f64>,
     /// Before, while and after it counts.
     pub times: [Duration; 3],
     /// Fixes what is entered.
@@ -225,7 +227,10 @@ async fn terminals<T: Target>(
     for (number, session) in sessions {
         let mut random = Random::new(common.plan.seed ^ (number + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15));
         let terminal = Terminal::new(number, common.loaded.sizes, common.constants, random.fork());
-        tasks.push(spawn_local(sit(session, terminal, common.clone(), counts.clone())));
+        let Common { plan, window, .. } = &common;
+        let schedule =
+            plan.rate.map(|rate| Schedule::new(window.start, rate, number as usize, plan.terminals as usize));
+        tasks.push(spawn_local(sit(session, terminal, schedule, common.clone(), counts.clone())));
     }
     for task in tasks {
         task.await.map_err(|error| super::sql::failed(error.to_string()))?;
@@ -234,7 +239,13 @@ async fn terminals<T: Target>(
 }
 
 /// What a user does until the end.
-async fn sit(mut session: impl Session, mut terminal: Terminal, common: Common, counts: Rc<RefCell<Counts>>) {
+async fn sit(
+    mut session: impl Session,
+    mut terminal: Terminal,
+    mut schedule: Option<Schedule>,
+    common: Common,
+    counts: Rc<RefCell<Counts>>,
+) {
     let window = common.window;
     sleep(window.start.since(Clock.now())).await;
     if common.plan.think {
@@ -248,7 +259,7 @@ async fn sit(mut session: impl Session, mut terminal: Terminal, common: Common, 
         if common.plan.think {
             pause(kind.keying(), window.end).await;
         }
-        let begun = Clock.now();
+        let begun = Schedule::wait(&mut schedule, window.end).await;
         let mut rest = REST_MIN;
         loop {
             let result = session.run(&transaction).await;

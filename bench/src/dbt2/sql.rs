@@ -36,6 +36,8 @@ pub struct Server {
     opts: Opts,
     database: String,
     version: String,
+    /// Whether each transaction is one CALL.
+    calls_procedures: bool,
 }
 
 impl Server {
@@ -45,6 +47,7 @@ impl Server {
     /// If there is none, or it lets nobody in.
     pub async fn find(
         address: &Address,
+        socket: Option<&str>,
         user: &str,
         password: Option<String>,
         database: &str,
@@ -52,11 +55,17 @@ impl Server {
         let opts = OptsBuilder::default()
             .ip_or_hostname(address.host.clone())
             .tcp_port(address.port)
+            .socket(socket)
             .user(Some(user))
             .pass(password)
             .prefer_socket(false)
             .stmt_cache_size(STATEMENTS);
-        let mut server = Server { opts: opts.into(), database: database.into(), version: String::new() };
+        let mut server = Server {
+            opts: opts.into(),
+            database: database.into(),
+            version: String::new(),
+            calls_procedures: false,
+        };
         let mut session = server.session().await?;
         let row = session.first("SELECT @@version_comment, @@version", ()).await?;
         server.version = match row {
@@ -64,6 +73,16 @@ impl Server {
             None => return Err(failed("the server did not report its version")),
         };
         Ok(server)
+    }
+
+    /// Creates the stored procedures, and runs transactions through them from now on.
+    ///
+    /// # Errors
+    /// If the server refuses them.
+    pub async fn use_procedures(&mut self) -> Result<(), Fault> {
+        self.connect().await?.create_procedures().await?;
+        self.calls_procedures = true;
+        Ok(())
     }
 
     async fn session(&self) -> Result<SqlSession, Fault> {
@@ -114,7 +133,7 @@ pub struct SqlSession {
     server: Server,
     conn: Option<Conn>,
     /// Whether a COMMIT is under way, so that a lost answer leaves it open what happened.
-    committing: bool,
+    pub(super) committing: bool,
 }
 
 /// Something that will never work.
@@ -242,6 +261,7 @@ impl Session for SqlSession {
 
     async fn run(&mut self, transaction: &Transaction) -> Result<Done, Fault> {
         let result = match transaction {
+            _ if self.server.calls_procedures => self.call(transaction).await,
             Transaction::NewOrder(order) => self.new_order(order).await,
             Transaction::Payment(payment) => self.payment(payment).await,
             Transaction::OrderStatus(status) => self.order_status(status).await,

@@ -15,11 +15,11 @@ use std::{
 
 use twofold_apinode::request::{Durability, Failure};
 use twofold_client::embed::{Turn, Workload};
-use twofold_proto::{error::ErrorCode, operation::OperationRef, time::Time};
+use twofold_proto::{error::ErrorCode, operation::OperationRef, placement::KeyHash, time::Time};
 
 use crate::{
     keys::Keys,
-    measure::{Tally, Window},
+    measure::{Schedule, Tally, Window},
 };
 
 use super::rows::Operations;
@@ -59,6 +59,8 @@ pub struct Plan {
     pub batch: u32,
     /// Operations that are handed over in one turn at most.
     pub turn_limit: u32,
+    /// When batches start, if their rate is limited.
+    pub schedule: Option<Schedule>,
 }
 
 /// What a thread did in a phase.
@@ -72,7 +74,7 @@ pub struct Outcome {
 
 #[derive(Clone, Copy, Debug)]
 struct Definer {
-    /// When it defined its batch.
+    /// When it defined its batch. Between batches, when the last one was answered.
     defined: Time,
     /// Operations of its batch that are not handed over, and that are not answered.
     to_submit: u32,
@@ -85,6 +87,9 @@ struct Work {
     definers: Vec<Definer>,
     /// Those with operations to hand over.
     ready: VecDeque<u32>,
+    /// The keys that are being submitted, and their hashes.
+    keys: Vec<[u8; 8]>,
+    hashes: Vec<KeyHash>,
     unanswered: u32,
     finished: Time,
     tally: Tally,
@@ -154,6 +159,13 @@ impl Draw {
 }
 
 impl Work {
+    /// When the first ready definer may go on.
+    fn due(&self) -> Option<Time> {
+        let is_between_batches = self.definers[*self.ready.front()? as usize].to_submit == 0;
+        let schedule = self.plan.schedule.filter(|_| is_between_batches);
+        Some(schedule.map_or(self.plan.window.start, |schedule| schedule.due().min(self.plan.window.end)))
+    }
+
     /// Hands over what the ready definers define.
     fn submit(&mut self, now: Time, submit: &mut impl FnMut(u64, OperationRef<'_>)) {
         let mut allowed = self.plan.turn_limit;
@@ -162,17 +174,22 @@ impl Work {
         {
             let definer = &mut self.definers[number as usize];
             if definer.to_submit == 0 {
+                definer.defined = match &mut self.plan.schedule {
+                    Some(schedule) if schedule.due() > now => break,
+                    Some(schedule) => schedule.start(now, definer.defined),
+                    None => now,
+                };
                 definer.to_submit = self.plan.next_batch(now);
-                definer.defined = now;
             }
             let count = definer.to_submit.min(allowed);
-            let mut submitted = 0;
-            while submitted < count
-                && let Some(key) = self.plan.draw.next()
-            {
-                submit(u64::from(number) << KEY_BITS | key, self.plan.operations.on(key));
-                submitted += 1;
+            self.keys.clear();
+            self.hashes.clear();
+            self.keys.extend((0..count).map_while(|_| self.plan.draw.next()).map(u64::to_be_bytes));
+            KeyHash::of_each(&self.keys, &mut self.hashes);
+            for (key, &hash) in self.keys.iter().copied().map(u64::from_be_bytes).zip(&self.hashes) {
+                submit(u64::from(number) << KEY_BITS | key, self.plan.operations.with_hash(key, hash));
             }
+            let submitted = self.keys.len() as u32;
             definer.unanswered += submitted;
             definer.to_submit = if submitted < count { 0 } else { definer.to_submit - submitted };
             self.unanswered += submitted;
@@ -195,6 +212,8 @@ impl Workload for Definers {
         self.work = Some(Work {
             definers: vec![definer; plan.definers],
             ready: (0..plan.definers as u32).collect(),
+            keys: Vec::new(),
+            hashes: Vec::new(),
             unanswered: 0,
             finished: plan.window.start,
             tally: Tally::default(),
@@ -224,6 +243,7 @@ impl Workload for Definers {
         work.unanswered -= 1;
         self.answered += 1;
         if definer.unanswered == 0 && definer.to_submit == 0 {
+            definer.defined = now;
             work.ready.push_back(number);
         }
         work.finished = now;
@@ -233,7 +253,7 @@ impl Workload for Definers {
         let Some(work) = &mut self.work else { return Turn::Wait };
         work.retried_before.get_or_insert_with(|| retried.clone());
         self.progress.store(self.answered, Ordering::Relaxed);
-        if now < work.plan.window.start || work.ready.is_empty() {
+        if work.due().is_none_or(|due| now < due) {
             return Turn::Wait;
         }
         if !work.plan.is_over(now) {
@@ -258,8 +278,7 @@ impl Workload for Definers {
     }
 
     fn due(&self) -> Option<Time> {
-        let work = self.work.as_ref()?;
-        (!work.ready.is_empty()).then_some(work.plan.window.start)
+        self.work.as_ref()?.due()
     }
 }
 
@@ -330,6 +349,7 @@ mod tests {
             definers: 2,
             batch: 3,
             turn_limit: u32::MAX,
+            schedule: None,
         }
     }
 

@@ -25,7 +25,7 @@ use crate::{
     Failure, Verdict,
     cpu::{Processes, Sample},
     keys::{Distribution, Keys},
-    measure::{Tally, Window},
+    measure::{Schedule, Tally, Window, rate},
     native::{self, Cluster, ClusterArguments, Durability},
     report::{self, PROGRESS_EVERY, PhaseResult, Report},
 };
@@ -123,6 +123,10 @@ pub struct Arguments {
     #[arg(long, env = "TWOFOLD_BENCH_CALLERS", default_value_t = 50)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(IN_FLIGHT_MAX)))]
     callers: u32,
+
+    /// Start this many operations per second [default: as many as possible]
+    #[arg(long, env = "TWOFOLD_BENCH_RATE", value_parser = rate)]
+    rate: Option<f64>,
 
     /// Durability level of writes
     #[arg(long, env = "TWOFOLD_BENCH_DURABILITY", value_enum, default_value_t = Durability::Memory)]
@@ -432,6 +436,9 @@ impl Bench<'_> {
                 definers: self.load.definers_of(number),
                 batch: self.load.batch,
                 turn_limit: arguments.batch_limit.unwrap_or(u32::MAX),
+                schedule: arguments.rate.map(|rate| {
+                    Schedule::new(window.start, rate / f64::from(self.load.batch), number, self.load.threads)
+                }),
             });
         }
     }

@@ -121,9 +121,14 @@ impl Operations {
         Operations { kind, table, schema_version, key: [0; 8], body, first, changing, counter: 0, columns }
     }
 
-    /// The operation on the row with this key.
+    #[cfg(test)]
+    fn on(&mut self, key: u64) -> OperationRef<'_> {
+        self.with_hash(key, KeyHash::of(&key.to_be_bytes()))
+    }
+
+    /// The operation on the row with this key, whose big-endian bytes have this hash.
     #[inline]
-    pub fn on(&mut self, key: u64) -> OperationRef<'_> {
+    pub fn with_hash(&mut self, key: u64, hash: KeyHash) -> OperationRef<'_> {
         self.key = key.to_be_bytes();
         if let Some(first) = self.first {
             self.body[first..first + COLUMN_BYTES].copy_from_slice(&(key as u32).to_le_bytes());
@@ -137,7 +142,7 @@ impl Operations {
             lock: if self.kind == OperationKind::Read { LockMode::None } else { LockMode::Exclusive },
             table: self.table,
             schema_version: self.schema_version,
-            hash: KeyHash::of(&self.key),
+            hash,
             key: &self.key,
             body: &self.body,
         }

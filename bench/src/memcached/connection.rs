@@ -9,22 +9,24 @@ use std::{
     task::{Poll, ready},
 };
 
-use tokio::{
-    io::{AsyncRead, AsyncWriteExt, ReadBuf},
-    net::TcpStream,
-};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use twofold_proto::time::Time;
 use twofold_runtime::Clock;
 
 use crate::{
     keys::Keys,
-    measure::{Tally, Window},
+    measure::{Schedule, Tally, Window},
 };
 
 use super::protocol::{Answers, Piece, Protocol};
 
 /// Bytes that are read at once at most.
 pub const READ_BYTES: usize = 64 << 10;
+
+/// A TCP connection or a Unix socket.
+pub trait Stream: AsyncRead + AsyncWrite + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
 
 /// What a connection asks for.
 #[derive(Clone, Debug)]
@@ -153,19 +155,29 @@ impl Pipeline {
 }
 
 /// Runs a connection until its window ends, or there is nothing more to ask for.
-pub async fn run(mut stream: TcpStream, mut asks: Asks, common: Rc<Common>) {
-    if let Err(error) = exchange(&mut stream, &mut asks, &common).await {
+pub async fn run(
+    mut stream: Box<dyn Stream>,
+    mut asks: Asks,
+    schedule: Option<Schedule>,
+    common: Rc<Common>,
+) {
+    if let Err(error) = exchange(&mut *stream, &mut asks, schedule, &common).await {
         common.tally.borrow_mut().fail(format!("connection: {error}"));
     }
 }
 
-async fn exchange(stream: &mut TcpStream, asks: &mut Asks, common: &Common) -> Result<(), String> {
+async fn exchange(
+    stream: &mut dyn Stream,
+    asks: &mut Asks,
+    mut schedule: Option<Schedule>,
+    common: &Common,
+) -> Result<(), String> {
     let (mut answers, mut pipeline) = (Answers::new(common.protocol), Pipeline::default());
     // What is sent, and what has come and is no whole line yet.
     let (mut request, mut rest) = (Vec::new(), Vec::new());
     loop {
-        pipeline.sent = Clock.now();
-        if pipeline.sent >= common.window.end {
+        pipeline.sent = Schedule::wait(&mut schedule, common.window.end).await;
+        if Clock.now() >= common.window.end {
             return Ok(());
         }
         request.clear();
@@ -196,7 +208,7 @@ async fn exchange(stream: &mut TcpStream, asks: &mut Asks, common: &Common) -> R
 
 /// Waits for bytes, and has them taken in.
 async fn read(
-    stream: &mut TcpStream,
+    stream: &mut dyn Stream,
     common: &Common,
     mut take_in: impl FnMut(&[u8]) -> Result<(), String>,
 ) -> Result<(), String> {

@@ -6,7 +6,7 @@ pub mod protocol;
 use std::{
     cell::RefCell,
     net::{SocketAddr, ToSocketAddrs},
-    path::PathBuf,
+    path::{Path, PathBuf},
     rc::Rc,
     sync::mpsc::{Receiver, Sender, channel},
     thread::{JoinHandle, available_parallelism, sleep},
@@ -15,7 +15,7 @@ use std::{
 
 use clap::{Args, ValueEnum};
 use serde::Serialize;
-use tokio::{net::TcpStream, task::spawn_local, time::timeout};
+use tokio::{net::UnixStream, task::spawn_local, time::timeout};
 use twofold_proto::{config::Address, random::Random, time::Time};
 use twofold_runtime::{Clock, clock, descriptors, thread};
 
@@ -24,12 +24,12 @@ use crate::{
     cpu::{Processes, Sample},
     keys::{Distribution, Keys},
     lookup::seconds,
-    measure::{Tally, Window},
+    measure::{Schedule, Tally, Window, rate},
     native::{Cluster, ClusterArguments},
     report::{self, PROGRESS_EVERY, PhaseResult, Report},
 };
 
-use connection::{Asks, Common, READ_BYTES};
+use connection::{Asks, Common, READ_BYTES, Stream};
 use protocol::{KEYS_MAX, Protocol};
 
 /// How long all connections of a thread have to be made.
@@ -74,6 +74,10 @@ pub struct Arguments {
     #[arg(long, env = "TWOFOLD_BENCH_SERVER", value_name = "HOST:PORT", default_value = "127.0.0.1:11211")]
     server: String,
 
+    /// Unix socket of the server, to use instead of --server
+    #[arg(long, env = "TWOFOLD_BENCH_SOCKET", value_name = "PATH")]
+    socket: Option<PathBuf>,
+
     /// Phases to run, in order
     #[arg(long, env = "TWOFOLD_BENCH_PHASES", value_enum, value_delimiter = ',')]
     #[arg(default_values_t = [Phase::Fill, Phase::Set, Phase::Get])]
@@ -93,6 +97,10 @@ pub struct Arguments {
     #[arg(long, env = "TWOFOLD_BENCH_MULTI_GET", value_name = "KEYS", default_value_t = 1)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=1000))]
     multi_get: u32,
+
+    /// Start this many operations per second [default: as many as possible]
+    #[arg(long, env = "TWOFOLD_BENCH_RATE", value_parser = rate)]
+    rate: Option<f64>,
 
     /// Server protocol
     #[arg(long, env = "TWOFOLD_BENCH_PROTOCOL", value_enum, default_value_t = Spoken::Memcached)]
@@ -198,7 +206,9 @@ pub fn run(arguments: &Arguments) -> Result<Verdict, Failure> {
     let unknown = |error: &dyn std::fmt::Display| format!("--server {}: {error}", arguments.server);
     let server = arguments.server.to_socket_addrs().map_err(|error| unknown(&error))?.next();
     let server = server.ok_or_else(|| unknown(&"no address found"))?;
-    let mut addresses = vec![Address { host: server.ip().to_string(), port: server.port() }];
+    let by_tcp =
+        arguments.socket.is_none().then(|| Address { host: server.ip().to_string(), port: server.port() });
+    let mut addresses = Vec::from_iter(by_tcp);
     if !arguments.mgm.is_empty() {
         let cluster = ClusterArguments {
             mgm: arguments.mgm.clone(),
@@ -215,7 +225,7 @@ pub fn run(arguments: &Arguments) -> Result<Verdict, Failure> {
     let bench = Bench { arguments, server, protocol, threads, connections, seed, processes };
     let results = bench.run()?;
     let settings = Settings {
-        server: arguments.server.clone(),
+        server: arguments.server_name(),
         connections,
         threads,
         pipeline: arguments.pipeline,
@@ -231,6 +241,10 @@ pub fn run(arguments: &Arguments) -> Result<Verdict, Failure> {
 }
 
 impl Arguments {
+    fn server_name(&self) -> String {
+        self.socket.as_ref().map_or_else(|| self.server.clone(), |path| path.display().to_string())
+    }
+
     fn protocol(&self) -> Result<Protocol, Failure> {
         match self.protocol {
             Spoken::Redis => Ok(Protocol::Redis { replicas: self.replicas }),
@@ -248,7 +262,11 @@ impl Bench<'_> {
         println!(
             "{:?} at {}: {items} items of {value_size} bytes, {} connections in {} threads, pipeline depth {pipeline}, \
              {multi_get} keys per get, keys {keys:?}, seed {}",
-            self.arguments.protocol, self.server, self.connections, self.threads, self.seed
+            self.arguments.protocol,
+            self.arguments.server_name(),
+            self.connections,
+            self.threads,
+            self.seed
         );
         println!("{}", report::heading());
         let mut results = Vec::new();
@@ -313,7 +331,12 @@ impl Bench<'_> {
             .collect();
         let (ready_sender, ready) = channel();
         let (window, window_receiver) = channel();
-        let server = self.server;
+        let (server, socket) = (self.server, self.arguments.socket.clone());
+        let per_command = if phase == Phase::Get { self.arguments.multi_get } else { 1 };
+        let rate = self.arguments.rate.map(|rate| rate / f64::from(pipeline * per_command));
+        let (threads, connections) = (self.threads, self.connections);
+        let schedule =
+            move |start, index| Some(Schedule::new(start, rate?, thread + index * threads, connections));
         let common = move |window| Common {
             window,
             protocol,
@@ -325,7 +348,7 @@ impl Bench<'_> {
             finished: std::cell::Cell::new(Time(0)),
         };
         let main = move || async move {
-            let connected = connect(server, asks.len()).await;
+            let connected = connect(server, socket.as_deref(), asks.len()).await;
             let streams = match connected {
                 Ok(streams) => streams,
                 Err(error) => {
@@ -336,7 +359,7 @@ impl Bench<'_> {
             let _ = ready_sender.send(Ok(()));
             // Nothing else runs in this thread yet.
             let Ok(window) = window_receiver.recv() else { return (Tally::default(), Time(0)) };
-            run_connections(streams, asks, common(window)).await
+            run_connections(streams, asks, |index| schedule(window.start, index), common(window)).await
         };
         let ended = thread::spawn(&format!("client{thread}"), main).map_err(|error| error.to_string())?;
         Ok(Running { ready, window, ended })
@@ -368,26 +391,44 @@ impl Bench<'_> {
     }
 }
 
-async fn connect(server: SocketAddr, count: usize) -> Result<Vec<TcpStream>, String> {
-    let mut streams = Vec::with_capacity(count);
+async fn connect(
+    server: SocketAddr,
+    socket: Option<&Path>,
+    count: usize,
+) -> Result<Vec<Box<dyn Stream>>, String> {
+    let mut streams: Vec<Box<dyn Stream>> = Vec::with_capacity(count);
     for _ in 0..count {
+        if let Some(path) = socket {
+            let stream =
+                UnixStream::connect(path).await.map_err(|error| format!("{}: {error}", path.display()))?;
+            streams.push(Box::new(stream));
+            continue;
+        }
         let stream = timeout(CONNECT_TIME, twofold_runtime::tcp::connect_to(server)).await;
         let stream = stream
             .map_err(|_| format!("timed out connecting to {server}"))?
             .map_err(|error| format!("{server}: {error}"))?;
         stream.set_nodelay(true).map_err(|error| format!("{server}: {error}"))?;
-        streams.push(stream);
+        streams.push(Box::new(stream));
     }
     Ok(streams)
 }
 
-async fn run_connections(streams: Vec<TcpStream>, asks: Vec<Asks>, common: Common) -> (Tally, Time) {
+async fn run_connections(
+    streams: Vec<Box<dyn Stream>>,
+    asks: Vec<Asks>,
+    schedule: impl Fn(usize) -> Option<Schedule>,
+    common: Common,
+) -> (Tally, Time) {
     let common = Rc::new(common);
     let left = common.window.end.since(Clock.now()).min(FILL_MAX) + LATE_MAX;
     let tasks: Vec<_> = streams
         .into_iter()
         .zip(asks)
-        .map(|(stream, asks)| spawn_local(connection::run(stream, asks, common.clone())))
+        .enumerate()
+        .map(|(index, (stream, asks))| {
+            spawn_local(connection::run(stream, asks, schedule(index), common.clone()))
+        })
         .collect();
     let all = async {
         for task in tasks {

@@ -54,6 +54,7 @@ pub fn run(size: &Size<'_>, load: Load) -> Measured {
                 definers: definers as usize,
                 batch: in_flight / definers,
                 turn_limit: u32::MAX,
+                schedule: None,
             };
             cluster.world.tell(thread, Said::Plan(Box::new(plan)));
         }

@@ -332,7 +332,7 @@ impl World {
                 continue;
             }
             let Some(out) = thread.actor.links().writing(link) else { continue };
-            let bytes: Vec<u8> = out.unwritten().flatten().copied().collect();
+            let bytes: Vec<u8> = out.unwritten().collect::<Vec<_>>().concat();
             if !bytes.is_empty() {
                 out.wrote(bytes.len());
                 bill.called();

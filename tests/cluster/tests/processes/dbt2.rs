@@ -69,6 +69,17 @@ fn dbt2_goes_on_when_a_data_node_dies_and_all_conditions_hold() {
     }
 }
 
+#[test]
+fn the_stored_procedures_keep_all_conditions() {
+    let cluster = Cluster::start(&[]);
+    load(&cluster, "native", "2");
+    let json = cluster.file("procedures.json");
+    let options = ["--warm-up", "0", "--measure", "2", "--cool-down", "0", "--terminals", "4", "--json"];
+    done(&cluster, "procedures", &[&["run"], &options[..], &[json.to_str().unwrap()]].concat());
+    assert!(committed(&json).iter().sum::<u64>() > 0);
+    assert_eq!(done(&cluster, "native", &["check"]).matches("  holds: ").count(), 11);
+}
+
 /// A change of one row, and what takes it back.
 struct Corruption {
     condition: usize,
