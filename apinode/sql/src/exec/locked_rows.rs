@@ -52,7 +52,7 @@ struct Row {
     body: Vec<u8>,
 }
 
-/// See the [module](self).
+/// One transaction's copies of its locked rows, and its deferred updates.
 #[derive(Debug, Default)]
 pub struct LockedRows {
     rows: BTreeMap<TableId, BTreeMap<Vec<u8>, Row>>,

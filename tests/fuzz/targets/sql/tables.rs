@@ -98,7 +98,7 @@ impl Backend for Tables {
     }
 
     fn enter(&mut self) -> Entered {
-        Entered { own: true, from: 1 }
+        Entered::OWN
     }
 
     fn leave(&mut self, _: Entered, _: bool) -> Pending<'_, Result<(), SqlError>> {
