@@ -135,11 +135,10 @@ pub fn put_images(
     out: &mut Vec<u8>,
     write: impl FnOnce(&mut Vec<u8>),
 ) {
-    let mut head = [IMAGES; 19];
-    head[1..3].copy_from_slice(&partition.0.to_le_bytes());
-    head[3..11].copy_from_slice(&version.epoch.0.to_le_bytes());
-    head[11..].copy_from_slice(&version.number.to_le_bytes());
-    out.put(&head);
+    out.put_u8(IMAGES);
+    out.put_u16(partition.0);
+    out.put_u64(version.epoch.0);
+    out.put_u64(version.number);
     put_block_with(out, write);
 }
 
