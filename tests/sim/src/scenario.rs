@@ -581,6 +581,7 @@ impl Scenario {
     /// A workload of the mix.
     pub fn workload(&self, mix: Mix, users: usize) -> Box<dyn Workload> {
         let patience = |one_in, least, most| self.impatient.then_some((one_in, least, most));
+        let has_small_memory = self.config.transaction_memory < ClusterConfig::default().transaction_memory;
         match mix {
             Mix::Registers(rows) => {
                 let registers = Registers::new(rows, self.profile == Profile::Loss, self.copied);
@@ -591,10 +592,12 @@ impl Scenario {
                 Box::new(Users::new(users, patience(4, 1, 80), registers))
             }
             Mix::Lists(lists) => {
-                Box::new(Users::new(users, patience(3, 2, 60), Lists::new(lists, Isolation::Serializable)))
+                let lists = Lists::new(lists, Isolation::Serializable).with_small_memory(has_small_memory);
+                Box::new(Users::new(users, patience(3, 2, 60), lists))
             }
             Mix::ListsReadCommitted(lists) => {
-                Box::new(Users::new(users, patience(3, 2, 60), Lists::new(lists, Isolation::ReadCommitted)))
+                let lists = Lists::new(lists, Isolation::ReadCommitted).with_small_memory(has_small_memory);
+                Box::new(Users::new(users, patience(3, 2, 60), lists))
             }
             Mix::Bank(accounts) => Box::new(Users::new(users, patience(3, 2, 60), Banking::new(accounts))),
             Mix::Ids => Box::new(Users::new(users, None, Ids::default())),

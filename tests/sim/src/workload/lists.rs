@@ -23,9 +23,6 @@ use crate::{
     history::{FinalContent, Isolation, Operation, Outcome, SystemRestart},
 };
 
-/// Several versions of a long list can exceed a small `transaction_memory`.
-const TOO_LARGE: ErrorCode = ErrorCode::TooLarge;
-
 /// An interactive transaction of a user.
 #[derive(Debug)]
 pub struct Interactive {
@@ -60,6 +57,8 @@ pub struct Lists {
     isolation: Isolation,
     /// Lists that are there for sure.
     present: BTreeSet<u64>,
+    /// The permanent errors that any statement may have.
+    expected: &'static [ErrorCode],
 }
 
 impl Lists {
@@ -69,7 +68,13 @@ impl Lists {
             Isolation::Serializable => "lists",
             Isolation::ReadCommitted => "lists_read_committed",
         };
-        Lists { name, lists, isolation, present: BTreeSet::new() }
+        Lists { name, lists, isolation, present: BTreeSet::new(), expected: &[] }
+    }
+
+    /// Accepts `TooLarge` if `transaction_memory` is small, which several versions of a long list can exceed.
+    #[must_use]
+    pub fn with_small_memory(self, is_small: bool) -> Lists {
+        Lists { expected: if is_small { &[ErrorCode::TooLarge] } else { &[] }, ..self }
     }
 
     /// A few reads and appends. Only lists that are there are read: to read what is not fails a statement.
@@ -172,8 +177,8 @@ impl Lists {
         let appended = user.transaction().operations.iter().filter(|operation| operation.changes());
         let appended: Vec<u64> = appended.map(|operation| operation.key.row).collect();
         let outcome = match answer {
-            Answer::Failed(failure) => user.fail(failure, &[TOO_LARGE]),
-            _ => user.ended(answer, &[TOO_LARGE]),
+            Answer::Failed(failure) => user.fail(failure, self.expected),
+            _ => user.ended(answer, self.expected),
         };
         if let Outcome::Committed { .. } = outcome {
             self.present.extend(appended);
@@ -188,8 +193,8 @@ impl Lists {
         user: &mut User<'_, Waits>,
     ) -> Step {
         let (number, start) = interactive.starts.pop().expect("it has a statement");
-        let doom = [ErrorCode::DuplicateKey, TOO_LARGE];
-        user.undo(start, failure, if interactive.doomed { &doom } else { &[TOO_LARGE] });
+        let doom = [&[ErrorCode::DuplicateKey], self.expected].concat();
+        user.undo(start, failure, if interactive.doomed { &doom } else { self.expected });
         interactive.number = number + 1;
         interactive.starts.push((number, start));
         interactive.left = interactive.left.max(u32::from(interactive.ends && user.random.one_in(2)));
