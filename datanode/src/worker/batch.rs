@@ -16,7 +16,6 @@ use twofold_proto::{
     operation::OperationRef,
     reply::LONG_RESULTS_BYTES_MAX,
     schema::Schema,
-    time::ClusterTime,
     wire::{Reader, Writer},
 };
 use twofold_storage::{
@@ -28,6 +27,7 @@ use twofold_storage::{
 use super::{
     Peer, Worker,
     local::{LOCKED_KEY_BYTES, Origin},
+    memory::may_grow,
     pacing::{BYTES_PER_UNIT, ROW_WORK},
     partition::Part,
     replication::outstanding,
@@ -234,10 +234,8 @@ impl Worker {
                 return true;
             }
         };
-        let fits = |expiry: ClusterTime, body: &[u8], old: &CurrentRow<'_>| {
-            body.len() <= old.row.body().len() && (expiry.0 == 0 || old.expiry.0 != 0)
-        };
-        let reserves = row.is_some_and(|(expiry, body)| !current.is_some_and(|old| fits(expiry, body, &old)));
+        let replaced = current.map(|old| (old.row.body().len(), old.expiry));
+        let reserves = row.is_some_and(|(expiry, body)| may_grow((body.len(), expiry), replaced));
         let bytes = Image::HEADER_BYTES + operation.key.len() + self.scratch.len();
         if !self.has_ample_memory(bytes, reserves)
             || current.is_none() && self.store.is_crowded(table, partition, tag)

@@ -228,9 +228,7 @@ impl Worker {
 
     /// Tells the node once no row of this worker lacks an entry, and none will after a restart of the cluster.
     fn tell_entered(&mut self) {
-        let own = Some(self.own);
-        let is_taking_over =
-            self.partitions.iter().any(|partition| partition.primary == own && !partition.serving);
+        let is_taking_over = !self.serves_all();
         let entering = &mut self.entering;
         let is_open = !entering.left.is_empty()
             || !entering.under_way.is_empty()

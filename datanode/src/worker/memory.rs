@@ -17,6 +17,15 @@ const SHARE_MIN: u64 = 32 << 20;
 /// Transactions of up to this size may use twice the share, so that a large one cannot shut them out.
 const SMALL_TRANSACTION_BYTES: usize = 256 << 10;
 
+/// Whether a row may need more memory than the one that it replaces. Each is given as the size of its body and its expiry time.
+#[inline]
+pub(super) fn may_grow(
+    (bytes, expiry): (usize, ClusterTime),
+    replaced: Option<(usize, ClusterTime)>,
+) -> bool {
+    replaced.is_none_or(|(old_bytes, old_expiry)| bytes > old_bytes || (expiry.0 != 0 && old_expiry.0 == 0))
+}
+
 impl Worker {
     /// Derives this worker's shares from the settings of the node.
     pub(super) fn divide_memory(&mut self) {

@@ -37,6 +37,7 @@ use super::{
     large::follow_references,
     local::{LOCKED_KEY_BYTES, Local, Origin, PendingWrite, Statement, Taken, Wait},
     lock_wait::Blocker,
+    memory::may_grow,
     pacing::{BYTES_PER_UNIT, ROW_WORK},
     partition::Part,
 };
@@ -498,10 +499,7 @@ impl Worker {
             }
             (Ok(Action::Put { expiry }), Some(lock)) => {
                 let version = schema.version as u16;
-                let fits = |(bytes, before): (usize, ClusterTime)| {
-                    new_body.len() <= bytes && (expiry.0 == 0 || before.0 != 0)
-                };
-                let grows = !replaced.is_some_and(fits);
+                let grows = may_grow((new_body.len(), expiry), replaced);
                 self.pend(slot, lock, version, Some((expiry, &new_body)), grows)
                     .map_err(|error| (true, error))
             }

@@ -280,15 +280,7 @@ impl Cluster {
 
     fn connect_client(&mut self) {
         for node in 0..self.nodes.len() {
-            let hello = Hello {
-                version: PROTOCOL_VERSION,
-                cluster: "test".into(),
-                from: Endpoint::new(NodeId(0), WorkerId(0)),
-                incarnation: SESSION,
-                to: endpoint(node),
-                to_incarnation: Incarnation(0),
-                received: 0,
-            };
+            let hello = client_hello(node);
             self.step(node, Input::Link(LinkInput::Hello { connection: 2, hello }));
             let incarnation = self.nodes[node].worker.life.incarnation;
             self.client[node].connected(incarnation, 0).unwrap();
@@ -472,6 +464,19 @@ impl Cluster {
         for other in (0..self.nodes.len()).filter(|&other| other != node) {
             self.tell(other, ToWorker::Fenced(life));
         }
+    }
+}
+
+/// The greeting of a client that has received nothing from this node.
+fn client_hello(node: usize) -> Hello {
+    Hello {
+        version: PROTOCOL_VERSION,
+        cluster: "test".into(),
+        from: Endpoint::new(NodeId(0), WorkerId(0)),
+        incarnation: SESSION,
+        to: endpoint(node),
+        to_incarnation: Incarnation(0),
+        received: 0,
     }
 }
 
@@ -927,15 +932,7 @@ impl Cluster {
     }
 
     fn connect_client_again(&mut self, node: usize) {
-        let hello = Hello {
-            version: PROTOCOL_VERSION,
-            cluster: "test".into(),
-            from: Endpoint::new(NodeId(0), WorkerId(0)),
-            incarnation: SESSION,
-            to: endpoint(node),
-            to_incarnation: Incarnation(0),
-            received: 0,
-        };
+        let hello = client_hello(node);
         self.step(node, Input::Link(LinkInput::Hello { connection: 3, hello }));
         let incarnation = self.nodes[node].worker.life.incarnation;
         self.client[node].connected(incarnation, 0).unwrap();
@@ -958,15 +955,7 @@ fn a_client_that_has_forgotten_its_link_gets_a_new_one() {
     let mut cluster = Cluster::new(2);
     let node = cluster.write(1, &write(5, 50));
     cluster.settle();
-    let hello = Hello {
-        version: PROTOCOL_VERSION,
-        cluster: "test".into(),
-        from: Endpoint::new(NodeId(0), WorkerId(0)),
-        incarnation: SESSION,
-        to: endpoint(node),
-        to_incarnation: Incarnation(0),
-        received: 0,
-    };
+    let hello = client_hello(node);
     let mut replies = Vec::new();
     for connection in [3, 4] {
         let Node { worker, effects } = &mut cluster.nodes[node];

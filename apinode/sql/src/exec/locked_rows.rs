@@ -10,7 +10,6 @@ use twofold_proto::{
     evaluate::{Action, CurrentRow, evaluate},
     failure::Failure,
     ids::{TableId, Version},
-    message::TransactionState,
     operation::{Change, Operation, OperationKind, OperationRef, ResultRef, ReturnedRow},
     row::RowRef,
     schema::Schema,
@@ -18,7 +17,7 @@ use twofold_proto::{
     wire::Reader,
 };
 
-use super::Written;
+use super::{Written, transaction::scatter};
 
 /// A transaction makes copies and defers updates only until those and its other writes have this size.
 const BYTES_MAX: usize = 256 << 10;
@@ -90,9 +89,14 @@ impl LockedRows {
         Position { request, deferred: self.deferred.len() }
     }
 
+    /// The deferred updates that no successful request has carried.
+    fn unsent(&self) -> &[Operation] {
+        &self.deferred[self.carriers.len()..]
+    }
+
     /// Whether the deferred updates must be sent in a request of their own, before these operations.
     pub fn must_flush_before(&self, operations: &[Operation]) -> bool {
-        let unsent = &self.deferred[self.carriers.len()..];
+        let unsent = self.unsent();
         // If the outcome of the request were unknown, sending the update again could overwrite the later write.
         let overwrites = |later: &Operation| {
             later.kind.writes()
@@ -112,7 +116,7 @@ impl LockedRows {
                 rows.remove(&operation.key);
             }
         }
-        &self.deferred[self.carriers.len()..]
+        self.unsent()
     }
 
     /// Takes the answer to the request that was started last, and removes what concerns the deferred updates.
@@ -120,15 +124,14 @@ impl LockedRows {
     /// # Errors
     /// If the request has failed. It has then had no effect, so the next one carries the same updates.
     pub fn finish(&mut self, request: u32, answer: Result<Results, Failure>) -> Result<Results, Refused> {
-        let carried = self.deferred.len() - self.carriers.len();
+        let carried = self.unsent().len();
         if answer.is_err() {
             self.rows.clear();
         }
         let results = answer.map_err(|failure| match failure.operation {
             Some(at) if usize::from(at) < carried && failure.token.is_none() => {
                 let text = format!("an earlier update of the transaction was refused: {}", failure.error);
-                let failure = Failure::from(Error::new(ErrorCode::TransactionFailed, text));
-                Refused::Deferred(Failure { state: TransactionState::Aborted, ..failure })
+                Refused::Deferred(Error::new(ErrorCode::TransactionFailed, text).into())
             }
             at => Refused::Request(Failure {
                 operation: at.and_then(|at| at.checked_sub(carried as u16)),
@@ -145,12 +148,7 @@ impl LockedRows {
             return Ok(results);
         }
         let mut own = Results::new(results.len().saturating_sub(carried));
-        for (at, result) in results.iter().skip(carried).enumerate() {
-            match result {
-                Ok(result) => own.set(at, result),
-                Err(failure) => own.fail(at, failure.clone()),
-            }
-        }
+        scatter(results.iter().skip(carried), 0.., &mut own);
         Ok(own)
     }
 
@@ -161,7 +159,7 @@ impl LockedRows {
         self.carriers
             .truncate(self.carriers.partition_point(|carrier| *carrier < to.request).min(to.deferred));
         written.undo(to.request);
-        for update in &self.deferred[self.carriers.len()..] {
+        for update in self.unsent() {
             written.insert(to.request, update.table, &update.key);
         }
     }

@@ -92,7 +92,7 @@ impl Env<'_> {
             Failure { operation, ..failure }
         })?;
         let mut restored = Results::new(order.len());
-        scatter(&results, &order, &mut restored);
+        scatter(results.iter(), order, &mut restored);
         Ok(restored)
     }
 
@@ -215,7 +215,7 @@ impl Env<'_> {
                     true => self.in_open(&reads).await?,
                     false => snapshot.read(&reads).await,
                 };
-                scatter(&found, &positions, &mut results);
+                scatter(found.iter(), positions, &mut results);
             }
         }
         Ok(results)
@@ -309,8 +309,12 @@ fn locking_route(when_locked: WhenLocked) -> Route {
 }
 
 /// Copies each result to its position in `all`.
-fn scatter(results: &Results, positions: &[usize], all: &mut Results) {
-    for (result, &position) in results.iter().zip(positions) {
+pub(super) fn scatter<'r>(
+    results: impl Iterator<Item = Result<&'r [u8], &'r Failure>>,
+    positions: impl IntoIterator<Item = usize>,
+    all: &mut Results,
+) {
+    for (result, position) in results.zip(positions) {
         match result {
             Ok(result) => all.set(position, result),
             Err(failure) => all.fail(position, failure.clone()),
