@@ -8,6 +8,10 @@
 //! - growing and shrinking are one pass over the array, and touch no row,
 //! - a scan goes by hash: its cursor is a tag, which stays good however the index changes in between,
 //! - entries of equal tag stand side by side; scans give them out together.
+//!
+//! Checkpoints, copies, table scans and expiry go through rows in tag order. A fragment that they have half filled or half emptied
+//! has all its tags in one part of the range, so its entries can be far from their homes. Lookups therefore fall back to a binary
+//! search, and such an index does not shrink.
 
 use twofold_proto::{placement::KeyHash, prefetch, schema::Schema};
 
@@ -41,6 +45,10 @@ fn mix_in(seed: u64, key: &[u8]) -> u64 {
 
 /// Capacity of the first index.
 const CAPACITY_MIN: usize = 8;
+/// Slots that a lookup probes one by one. Evenly spread tags rarely need more.
+const LINEAR_PROBES: usize = 16;
+/// An index shrinks only if no entry would then be further than this from its home.
+const DISPLACEMENT_MAX: usize = 256;
 
 /// A slot of the index.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -178,13 +186,26 @@ impl Fragment {
         self.slots.copy_within(at + 1..end, at);
         self.slots[end - 1] = Entry::EMPTY;
         self.rows -= 1;
-        if self.len() < max_rows(self.capacity as usize) / 3 {
+        // An attempt to shrink reads the whole index, so larger ones make fewer attempts.
+        if self.len() < max_rows(self.capacity as usize) / 3
+            && self.len().is_multiple_of(self.capacity as usize / DISPLACEMENT_MAX + 1)
+        {
             // Small enough that many more have to go before the next time, or to come before it grows.
             let capacity = if self.rows == 0 { 0 } else { (self.len() * 3 / 2).max(CAPACITY_MIN) };
-            if capacity < self.capacity as usize {
+            if capacity < self.capacity as usize && self.is_spread(capacity as u32) {
                 self.resize(capacity, arena);
             }
         }
+    }
+
+    /// Whether every entry would be within [`DISPLACEMENT_MAX`] of its home in an index of this capacity.
+    fn is_spread(&self, capacity: u32) -> bool {
+        let mut next = 0;
+        self.slots.iter().filter(|entry| !entry.is_empty()).all(|entry| {
+            let home = home(entry.tag, capacity);
+            next = home.max(next) + 1;
+            next - home <= DISPLACEMENT_MAX
+        })
     }
 
     /// The rows from a cursor on, in groups of equal tag, by ascending tag. A scan begins with cursor 0 and goes on
@@ -233,18 +254,24 @@ impl Fragment {
     /// The first slot from the tag's home on that is empty or has this tag or a greater one.
     #[inline]
     fn first_at_least(&self, tag: u32) -> usize {
-        let mut at = self.home(tag);
-        while self.slots.get(at).is_some_and(|entry| !entry.is_empty() && entry.tag < tag) {
-            at += 1;
-        }
-        at
+        self.probe(tag, |entry| !entry.is_empty() && entry.tag < tag)
     }
 
     /// The first slot from the tag's home on that is empty or has a greater tag.
     fn first_greater(&self, tag: u32) -> usize {
-        let mut at = self.home(tag);
-        while self.slots.get(at).is_some_and(|entry| !entry.is_empty() && entry.tag <= tag) {
+        self.probe(tag, |entry| !entry.is_empty() && entry.tag <= tag)
+    }
+
+    /// The first slot from the tag's home on for which `is_before` is false. It must be false for empty slots and greater tags.
+    #[inline]
+    fn probe(&self, tag: u32, is_before: impl Fn(&Entry) -> bool) -> usize {
+        let home = self.home(tag);
+        let mut at = home;
+        while self.slots.get(at).is_some_and(&is_before) {
             at += 1;
+            if at - home == LINEAR_PROBES {
+                return at + gallop(&self.slots[at..], is_before);
+            }
         }
         at
     }
@@ -317,6 +344,17 @@ impl Fragment {
         );
         assert!(self.len() <= max_rows(self.capacity as usize), "{rows} rows in {} slots", self.capacity);
     }
+}
+
+/// The length of the prefix of `slots` for which `is_before` holds, in time logarithmic in the result. It holds for no later slot,
+/// because an entry behind an empty slot has its home behind it too, and hence a greater tag.
+#[cold]
+fn gallop(slots: &[Entry], is_before: impl Fn(&Entry) -> bool) -> usize {
+    let mut end = LINEAR_PROBES;
+    while slots.get(end).is_some_and(&is_before) {
+        end *= 2;
+    }
+    slots[..end.min(slots.len())].partition_point(is_before)
 }
 
 /// One more overflow slot; more will be needed before long.

@@ -169,6 +169,44 @@ fn it_grows_and_shrinks_in_small_steps() {
     assert_eq!((tested.fragment.bytes(), tested.arena.used_bytes()), (0, 0));
 }
 
+/// The tag of a key, such that ascending keys below 2^16 cover the range of tags in order.
+fn ascending_tag(key: u32) -> u32 {
+    key << 16
+}
+
+#[test]
+fn filling_in_tag_order_needs_few_probes() {
+    let mut tested = Tested::new();
+    (0..20_000).for_each(|key| tested.change(ascending_tag(key), key, false));
+    tested.check();
+    for key in (0..=20_000).step_by(1000) {
+        let (tag, probes) = (ascending_tag(key), std::cell::Cell::new(0));
+        let at = tested.fragment.probe(tag, |entry| {
+            probes.set(probes.get() + 1);
+            !entry.is_empty() && entry.tag < tag
+        });
+        assert_eq!(at, key as usize, "all entries are in one cluster");
+        assert!(probes.get() <= 50, "{} probes for key {key}", probes.get());
+    }
+}
+
+#[test]
+fn emptying_in_tag_order_leaves_no_long_cluster() {
+    let mut tested = Tested::new();
+    (0..1 << 16)
+        .map(|key: u32| key.reverse_bits() >> 16)
+        .for_each(|key| tested.change(ascending_tag(key), key, false));
+    for key in 0..1 << 16 {
+        tested.change(ascending_tag(key), key, true);
+        if key % 4096 == 0 {
+            // Removing an entry moves the rest of its cluster.
+            let longest = tested.fragment.slots.split(Entry::is_empty).map(<[Entry]>::len).max().unwrap();
+            assert!(longest <= 2 * DISPLACEMENT_MAX, "a cluster of {longest} after key {key}");
+        }
+    }
+    assert_eq!(tested.arena.used_bytes(), 0);
+}
+
 #[test]
 fn any_number_of_rows_may_share_a_tag() {
     for tag in [0, 7 << 28, u32::MAX] {
