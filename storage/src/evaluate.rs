@@ -1,8 +1,31 @@
 //! The evaluation of operations, which clients share for [large values](twofold_proto::large).
 
 pub use twofold_proto::evaluate::*;
+use twofold_proto::operation::{OperationKind, OperationRef, ResultCode, ResultHead, ReturnedRow};
 
 use crate::arena::StoredRow;
+
+/// The body of a read that asks for all columns and nothing else.
+const WHOLE_ROW: [u8; 3] = [4, 0xff, 0xff];
+
+/// Appends the result that [`evaluate`] would, if the operation reads the whole row as it is stored. Otherwise returns false.
+#[inline]
+pub fn append_whole_row(
+    operation: &OperationRef<'_>,
+    current: &CurrentRow<'_>,
+    result: &mut Vec<u8>,
+) -> bool {
+    let is_plain = operation.kind == OperationKind::Read
+        && operation.body == WHOLE_ROW
+        && operation.schema_version == current.schema_version
+        && current.expiry.0 == 0
+        && !current.row.has_references();
+    if is_plain {
+        ResultHead { existed: true, before: true, ..ResultHead::new(ResultCode::Ok) }.encode(result);
+        ReturnedRow::encode_whole(current.schema_version, current.row.body(), result);
+    }
+    is_plain
+}
 
 impl<'a> From<StoredRow<'a>> for RawRow<'a> {
     #[inline]
@@ -13,6 +36,49 @@ impl<'a> From<StoredRow<'a>> for RawRow<'a> {
             expiry: stored.expiry(),
             key: stored.key(),
             body: stored.body(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use twofold_proto::{
+        ids::{TableId, Version},
+        operation::{Columns, Operation},
+        row::encode_row,
+        schema::{Column, ColumnType, Schema, Table},
+        time::ClusterTime,
+        value::Value,
+        wire::Reader,
+    };
+
+    use super::*;
+
+    #[test]
+    fn whole_rows_are_answered_as_the_evaluator_does() {
+        let columns = vec![Column::new("k", ColumnType::U32), Column::new("v", ColumnType::U32)];
+        let schema = Schema::new(Table { id: TableId(1), ..Table::new("t", columns, vec![0]) }).unwrap();
+        let (key, body) = encode_row(&schema, &[Value::UInt(1), Value::UInt(2)]).unwrap();
+        let cases = [
+            (Columns::All, false, 0),
+            (Columns::All, true, 0),
+            (Columns::All, false, 5),
+            (Columns::None, false, 0),
+        ];
+        for (case, (before, with_version, expiry)) in cases.into_iter().enumerate() {
+            let mut read = Operation::new(OperationKind::Read, &schema, key.clone()).unwrap();
+            (read.before, read.version) = (before, with_version);
+            let bytes = read.to_bytes();
+            let read = OperationRef::parse(&mut Reader::new(&bytes, "read")).unwrap();
+            let (version, expiry) = (Version::default(), ClusterTime(expiry));
+            let current = CurrentRow::stored(
+                &schema,
+                RawRow { schema_version: 1, version, expiry, key: &key, body: &body },
+            );
+            let (mut direct, mut evaluated) = (Vec::new(), Vec::new());
+            let _ = evaluate(&schema, &read, Some(&current), ClusterTime(9), &mut Vec::new(), &mut evaluated);
+            assert_eq!(append_whole_row(&read, &current, &mut direct), case == 0, "case {case}");
+            assert_eq!(direct, if case == 0 { evaluated } else { Vec::new() }, "case {case}");
         }
     }
 }

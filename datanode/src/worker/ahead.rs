@@ -7,19 +7,38 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 use twofold_proto::{
+    ids::{PartitionId, TransactionId},
     link::Messages,
     message::{DecideOrd, Kind},
+    prefetch,
+    wire::Reader,
 };
-use twofold_storage::store::Place;
+use twofold_storage::{fragment::row_tag, store::Place};
 
-use super::{Task, Worker, local::Local, replication::WriteSet, waits::Action};
+use super::{Task, Worker, local::Local, query::parse_operation, replication::WriteSet, waits::Action};
 
 /// Messages that are parsed before any of them is handled.
 pub(super) const RUN: usize = 64;
 /// How many rows ahead of its use a row is prefetched.
 const DISTANCE: usize = 8;
+/// How many bytes beyond its end an output buffer is prefetched.
+const APPEND_DISTANCE: usize = 1024;
+/// The most bytes of a write set's images that are prefetched.
+pub(super) const IMAGE_BYTES_MAX: usize = 1024;
 /// Decisions or tasks whose write sets are prefetched together.
 pub(super) const GROUP: usize = 8;
+/// Operations of a statement, or partitions of a commit, that are prefetched together.
+pub(super) const WIDE_GROUP: usize = 16;
+
+/// Prefetches the memory that an output buffer will soon grow into, for as many elements as were just appended. Otherwise each
+/// store to it misses the cache, and holds up the stores and loads behind it.
+#[inline]
+pub(super) fn prefetch_end<T>(buffer: &[T], appended: usize) {
+    let (ahead, step) = (APPEND_DISTANCE / size_of::<T>(), (64 / size_of::<T>()).max(1));
+    (0..appended.min(ahead))
+        .step_by(step)
+        .for_each(|at| prefetch::element(buffer, buffer.len() + ahead + at));
+}
 
 impl Worker {
     /// Calls `each` for all items in order, with their rows prefetched.
@@ -38,6 +57,43 @@ impl Worker {
             self.store.prefetch_rows(items.get(index + DISTANCE).map(&place).into_iter());
             each(self, item);
         }
+    }
+
+    /// Prefetches the partitions and rows of the next operations of a statement.
+    pub(super) fn prefetch_operations(&self, operations: &[u8]) {
+        let mut reader = Reader::new(operations, "operations");
+        let next = || {
+            let (_, operation) = parse_operation(&mut reader).ok()?;
+            let partition = operation.hash.partition(self.config.partitions);
+            self.store.prefetch_fragments(partition);
+            self.partitions[usize::from(partition.0)].prefetch();
+            let tag = row_tag(self.schemas.get(&operation.table)?, &operation.hash, operation.key);
+            Some(Place { table: operation.table, partition, tag })
+        };
+        let places: SmallVec<[Place; WIDE_GROUP]> = std::iter::from_fn(next).take(WIDE_GROUP).collect();
+        self.store.prefetch_entries(places.iter().copied());
+        self.store.prefetch_rows(places.iter().copied());
+    }
+
+    /// Prefetches what a Prepare or a decision needs for the first of these partitions.
+    pub(super) fn prefetch_participants(&self, id: TransactionId, partitions: &[PartitionId]) {
+        if partitions.len() == 1 {
+            return;
+        }
+        let group = || partitions.iter().copied().take(WIDE_GROUP);
+        let Some(local) = self.local_ids.get(&id).and_then(|slot| self.locals.get(*slot)) else { return };
+        for partition in group() {
+            prefetch::element(&self.partitions, partition.0.into());
+            self.store.prefetch_fragments(partition);
+        }
+        let parts: SmallVec<[_; WIDE_GROUP]> =
+            group().filter_map(|partition| local.partitions.get(partition)).collect();
+        let sets: SmallVec<[&WriteSet; WIDE_GROUP]> =
+            parts.iter().filter_map(|here| self.write_sets.get(here.write_set?)).collect();
+        sets.iter().for_each(|set| set.prefetch());
+        parts.iter().for_each(|here| prefetch::lines(&here.images[..here.images.len().min(IMAGE_BYTES_MAX)]));
+        self.locks.prefetch(parts.iter().filter_map(|here| here.locks.first().copied()));
+        self.prefetch_images(&sets);
     }
 
     /// Prefetches for the group of `DecideOrd` messages at the start of `messages`. Returns their number.

@@ -26,6 +26,7 @@ use twofold_storage::{
 
 use super::{
     Peer, Worker,
+    ahead::prefetch_end,
     local::{LOCKED_KEY_BYTES, Origin},
     memory::may_grow,
     pacing::{BYTES_PER_UNIT, ROW_WORK},
@@ -267,9 +268,11 @@ impl Worker {
         };
         if let Some(link) = backup.and_then(|link| self.links.get_mut(link)) {
             link.send(Kind::CommitOrd as u8, 0, |out| {
+                let before = out.len();
                 header(batch, &batched, coordinator).encode(out);
                 Participant { partition, operations: 1 }.encode(out);
                 out.put(&batch.bytes[start..]);
+                prefetch_end(out, out.len() - before);
             });
         }
         let mark = Mark { key: mark_of(place), slot, index: batch.writes.len() as u32 };

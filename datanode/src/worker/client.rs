@@ -15,7 +15,7 @@ use twofold_proto::{
     wire::{Malformed, Reader, Writer},
 };
 use twofold_storage::{
-    evaluate::{CurrentRow, evaluate},
+    evaluate::{CurrentRow, append_whole_row, evaluate},
     fragment::row_tag,
     lock::{LockId, LockKey},
     store::Place,
@@ -268,8 +268,10 @@ impl Worker {
         let (time, scratch) = (self.time, &mut self.scratch);
         link.send(Kind::OperationConf as u8, 0, |out| {
             out.put_u32(request);
-            // A refusal is in the result.
-            let _ = evaluate(schema, operation, current.as_ref(), time, scratch, out);
+            if !current.as_ref().is_some_and(|current| append_whole_row(operation, current, out)) {
+                // A refusal is in the result.
+                let _ = evaluate(schema, operation, current.as_ref(), time, scratch, out);
+            }
         });
     }
 

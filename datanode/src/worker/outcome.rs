@@ -18,6 +18,7 @@ use twofold_proto::{
 
 use super::{
     Task, Worker,
+    ahead::prefetch_end,
     pacing::{Job, PARTITION_WORK},
     partition::Parked,
 };
@@ -182,6 +183,7 @@ impl Outcomes {
         let record =
             Record { partition, number, transaction, commit_number, outcome, reply_start, reply_length };
         epoch.records.push(record);
+        prefetch_end(&epoch.records, 1);
         epoch.replies.extend_from_slice(reply);
         self.recent += 1;
         self.reply_bytes += reply.len();

@@ -16,6 +16,7 @@ use twofold_storage::{lock::LockKey, store::Place};
 
 use super::{
     Task, Worker,
+    ahead::WIDE_GROUP,
     local::{Local, Origin},
     pacing::{BYTES_PER_UNIT, Job, LOCK_WORK, PARTITION_WORK},
     partition::{Parked, Part},
@@ -42,6 +43,9 @@ impl Worker {
             if self.pacing.is_over(start) {
                 request.partitions.drain(..place);
                 return self.postpone_for_replicas(Job::Prepare(coordinator, request, Vec::new()));
+            }
+            if place.is_multiple_of(WIDE_GROUP) {
+                self.prefetch_participants(request.transaction, &request.partitions[place..]);
             }
             let partition = request.partitions[place];
             let reply = if place == 0 { reply } else { &[] };
@@ -281,6 +285,9 @@ impl Worker {
                 return self.postpone_for_replicas(Job::Decide(coordinator, request));
             }
             self.pacing.charge(PARTITION_WORK);
+            if place.is_multiple_of(WIDE_GROUP) {
+                self.prefetch_participants(id, &request.partitions[place..]);
+            }
             let partition = request.partitions[place];
             if !self.is_primary(partition) {
                 continue;

@@ -32,6 +32,7 @@ use twofold_storage::{
 
 use super::{
     Task, Worker,
+    ahead::WIDE_GROUP,
     children::is_search,
     constraints::key_changes,
     large::follow_references,
@@ -217,9 +218,13 @@ impl Worker {
             if statement.left == 0 {
                 return Ran::Complete;
             }
-            let before = reader.rest();
+            let (before, begins_group) =
+                (reader.rest(), statement.left > 1 && usize::from(statement.done).is_multiple_of(WIDE_GROUP));
             if self.pacing.is_over(start) {
                 return Ran::Waits { wait: Wait::Turn, operations: before };
+            }
+            if begins_group {
+                self.prefetch_operations(before);
             }
             let parsed = if independent {
                 OperationRef::parse(reader).map(|operation| (0, operation))
@@ -822,7 +827,7 @@ pub(super) fn lock_mode(operation: &OperationRef<'_>, serializable: bool) -> Opt
 }
 
 /// An operation of a statement, after its index there.
-fn parse_operation<'a>(reader: &mut Reader<'a>) -> Result<(u16, OperationRef<'a>), Malformed> {
+pub(super) fn parse_operation<'a>(reader: &mut Reader<'a>) -> Result<(u16, OperationRef<'a>), Malformed> {
     Ok((reader.u16()?, OperationRef::parse(reader)?))
 }
 

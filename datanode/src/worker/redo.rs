@@ -24,7 +24,7 @@ use twofold_storage::{
     store::{CopyCursor, Place},
 };
 
-use super::{Effect, Peer, Worker};
+use super::{Effect, Peer, Worker, ahead::prefetch_end};
 use crate::{
     disk::{FromDisk, Horizon, ToDisk},
     local::Word,
@@ -116,7 +116,9 @@ impl Worker {
         if header.images > 0 {
             let version = Version { epoch, number: header.number };
             for piece in pieces(images, |reader| Image::parse(reader).map(drop)) {
+                let before = self.redo.records.len();
                 put_images(header.partition, version, &mut self.redo.records, |out| out.put(piece));
+                prefetch_end(&self.redo.records, self.redo.records.len() - before);
                 self.hand_over(HANDED_BYTES);
             }
         }

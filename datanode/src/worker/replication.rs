@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{
     Said, Task, Worker,
-    ahead::RUN,
+    ahead::{IMAGE_BYTES_MAX, RUN},
     apply::Applying,
     local::Origin,
     outcome::Doubt,
@@ -125,7 +125,7 @@ impl WriteSet {
 
     /// Likewise the images.
     pub fn prefetch_images(&self) {
-        prefetch::lines(&self.images);
+        prefetch::lines(&self.images[..self.images.len().min(IMAGE_BYTES_MAX)]);
     }
 
     /// Takes a message in. If it is malformed, this is no write set.
