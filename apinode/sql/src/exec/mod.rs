@@ -26,6 +26,7 @@ mod locked_rows;
 mod lookup;
 mod own_rows;
 mod pipeline;
+mod point;
 mod read;
 mod rebuild;
 mod recursive;

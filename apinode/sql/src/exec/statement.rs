@@ -14,6 +14,7 @@ use super::{
     isolation::needs_transaction,
     latest_plan::{LatestPlan, remote_tables},
     open,
+    point::PointRead,
     rows::first_rows,
     sample,
     trace::Trace,
@@ -261,6 +262,9 @@ async fn send_rows<'e>(
     env: &mut Env<'e>,
     writer: &mut dyn ResultWriter,
 ) -> Flow {
+    if let Some(read) = PointRead::of(&query.root, env).filter(|_| limit != Some(0)) {
+        return read.run(columns, env, writer).await;
+    }
     // An error that opening finds is reported without a result.
     let mut rows = open(&query.root, env, Demand { rows: limit, visible: true, ..Demand::default() }).await?;
     if let Some(limit) = limit {

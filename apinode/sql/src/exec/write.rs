@@ -24,7 +24,9 @@ use crate::{
     plan::{
         Access, Pushed, Wish, access,
         conditions::contains,
-        interpreted, push,
+        interpreted,
+        point::Point,
+        push,
         query::{Query, Target},
         rows,
     },
@@ -111,12 +113,20 @@ pub(super) fn direct_write(
     if !context.time_zone.is_utc() && filter.is_some_and(|filter| contains(filter, &is_timestamp)) {
         return Ok(None);
     }
-    let Access::Keys(mut keys) = access(table, filter, &Wish::default(), context)? else { return Ok(None) };
-    let (Some(key), true) = (keys.pop(), keys.is_empty()) else { return Ok(None) };
     let mut conditions = FilterBuilder::new();
-    if push(table, filter, context, &mut conditions)? != Pushed::All {
-        return Ok(None);
-    }
+    let key = match Point::of(table, filter, context) {
+        Some(Point { key, is_exact: true }) => key,
+        _ => {
+            let Access::Keys(mut keys) = access(table, filter, &Wish::default(), context)? else {
+                return Ok(None);
+            };
+            let (Some(key), true) = (keys.pop(), keys.is_empty()) else { return Ok(None) };
+            if push(table, filter, context, &mut conditions)? != Pushed::All {
+                return Ok(None);
+            }
+            key
+        }
+    };
     let mut operation = match assignments.map(|assignments| pushed_changes(table, assignments, None, context))
     {
         Some(Some(changes)) => update_of(table, key, changes)?,

@@ -17,6 +17,7 @@ pub mod local_time;
 pub mod lookup;
 mod lower;
 pub mod optimize;
+pub(crate) mod point;
 pub mod query;
 pub mod range;
 mod resolve;

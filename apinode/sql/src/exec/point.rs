@@ -1,0 +1,78 @@
+//! Runs a SELECT of one row by its primary key, without opening operators.
+
+use twofold_expr::batch::Batch;
+use twofold_proto::operation::LockMode;
+
+use super::{
+    Env, Flow, ResultWriter,
+    isolation::Extent,
+    read::decode,
+    rows::{all_hold, evaluate_into, pick, window_of},
+    statement::write_row,
+};
+use crate::{
+    expression::Expr,
+    plan::{
+        point::Point,
+        tree::{ColumnId, Node, Plan, Scan},
+    },
+    wire::result::ResultColumn,
+};
+
+/// A plan that only reads one row and computes values from it.
+pub(super) struct PointRead<'e> {
+    scan: &'e Scan,
+    point: Point,
+    projection: Option<&'e [(ColumnId, Expr)]>,
+}
+
+impl<'e> PointRead<'e> {
+    /// The read that a plan amounts to with the present values, if it does.
+    pub fn of(mut plan: &'e Plan, env: &Env<'_>) -> Option<PointRead<'e>> {
+        if env.backend.runs_programs() {
+            return None;
+        }
+        let mut projection = None;
+        loop {
+            plan = match &plan.node {
+                Node::Project { input, exprs } if projection.replace(&exprs[..]).is_none() => input,
+                Node::Limit { input, bounds }
+                    if matches!(window_of(bounds, &env.context), Ok((0, Some(1..)))) =>
+                {
+                    input
+                }
+                Node::Scan(scan) if scan.preconditions.is_empty() && scan.hints.ignored.is_empty() => {
+                    let point = Point::of(&scan.table, scan.filter.as_ref(), &env.context)?;
+                    return Some(PointRead { scan, point, projection });
+                }
+                _ => return None,
+            };
+        }
+    }
+
+    /// Reads the row with the locks and the snapshot that an opened scan would use, and writes the result.
+    pub async fn run(
+        self,
+        columns: &[ResultColumn],
+        env: &mut Env<'_>,
+        writer: &mut dyn ResultWriter,
+    ) -> Flow {
+        let PointRead { scan, point: Point { key, is_exact }, projection } = self;
+        let (locks, mut mode) = (scan.lock != LockMode::None && env.in_transaction(), env.latest(scan));
+        writer.begin(columns);
+        if !locks && env.is_consistent() && !env.may_skip_snapshot(Extent::Row) {
+            mode.snapshot = Some(env.snapshot().await?);
+        }
+        let results = env.read_keys(&scan.table.schema, &[key], &scan.read, &mode).await?;
+        let mut batch = Batch::with_capacity(scan.read.len(), 1);
+        if !decode(&scan.table, [&scan.read, &scan.read], results.get(0)?, None, &mut batch)?
+            || !(is_exact || all_hold(&scan.conditions, batch.row(0), &env.context)?)
+        {
+            return Ok(());
+        }
+        let (batch, mut values) = (pick(batch, &scan.output), Vec::new());
+        let Some(exprs) = projection else { return write_row(writer, columns, batch.row(0)).await };
+        evaluate_into(exprs.iter().map(|(_, expr)| expr), batch.row(0), &env.context, &mut values)?;
+        write_row(writer, columns, &values).await
+    }
+}

@@ -1,0 +1,69 @@
+//! Recognizes a filter that names one row by its primary key, as most statements of an application do.
+
+use twofold_proto::key::encode_key;
+
+use super::access::{Held, as_own, held};
+use crate::{
+    bind::BoundTable,
+    expression::{Binary, Context, Conversion, Expr},
+    value::Datum,
+};
+
+/// The only row that can satisfy a filter.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Point {
+    /// Its encoded primary key.
+    pub key: Vec<u8>,
+    /// Whether the row with this key satisfies the filter, so that the filter need not be evaluated.
+    pub is_exact: bool,
+}
+
+impl Point {
+    /// The point of a filter that equates each column of the key with a value of its own kind. This has no side effects, and
+    /// finds a subset of what [`super::access`] finds.
+    pub fn of(table: &BoundTable, filter: Option<&Expr>, context: &Context<'_>) -> Option<Point> {
+        let (conditions, columns) = (filter?.conjuncts(), &table.schema.primary_key);
+        let (mut values, mut is_exact) =
+            (Vec::with_capacity(columns.len()), conditions.len() == columns.len());
+        for column in columns.iter().map(|column| usize::from(*column)) {
+            let operand =
+                conditions.iter().find_map(|condition| equated(as_own(table, condition), column))?;
+            let (datum, sql_type) = (operand.evaluate(&[], context).ok()?, table.sql_type(column));
+            match datum {
+                Datum::Int(_) | Datum::UInt(_) if sql_type.is_integer() => {}
+                // Encoding the key can trim a string, which the comparison would not.
+                Datum::Text(_) | Datum::Binary(_) if sql_type.is_text() || sql_type.is_binary() => {
+                    is_exact = false
+                }
+                _ => return None,
+            }
+            let Held::Value(value) = held(table, column, &datum) else { return None };
+            values.push(value);
+        }
+        let mut key = Vec::new();
+        encode_key(&table.schema, &values, &mut key).ok()?;
+        Some(Point { key, is_exact })
+    }
+}
+
+/// The value that a condition equates a column with.
+fn equated(condition: &Expr, column: usize) -> Option<&Expr> {
+    let Expr::Binary(Binary::Equal, left, right) = condition else { return None };
+    match (&**left, &**right) {
+        (Expr::Column(own, _), value) | (value, Expr::Column(own, _))
+            if *own == column && is_value(value) =>
+        {
+            Some(value)
+        }
+        _ => None,
+    }
+}
+
+/// Whether an expression is a literal, a placeholder or a variable of a stored program.
+fn is_value(expr: &Expr) -> bool {
+    match expr {
+        Expr::Constant(..) | Expr::Parameter(_) => true,
+        Expr::Collated(inner, _) | Expr::Convert(inner, Conversion::Declare(_)) => is_value(inner),
+        _ => false,
+    }
+}
