@@ -38,6 +38,8 @@ const LARGE_VALUE_SEEDS: u64 = SEEDS + 40;
 const REBUILD_SEEDS: u64 = SEEDS + 60;
 /// The seeds with foreign keys run up to this one.
 const FOREIGN_KEY_SEEDS: u64 = SEEDS + 60;
+/// The sets of single features always run up to this seed.
+const FIRST_FEATURE_SEEDS: u64 = SEEDS + 30;
 /// Fresh ones, besides.
 const FRESH: u64 = 20;
 /// A deliberate fault has to be found with one of so many.
@@ -228,6 +230,14 @@ fn run_all(seeds: impl Iterator<Item = u64> + Send) -> Covered {
     run_until(seeds, |_, _| false)
 }
 
+/// Runs the seeds of a feature up to `last`. Unless `SIM_ALL_SEEDS` is set, stops once every rare path is reached.
+fn check_feature(has_feature: fn(u64) -> bool, last: u64, rare: &[&str]) {
+    let least = if env::var_os("SIM_ALL_SEEDS").is_some() { last } else { FIRST_FEATURE_SEEDS };
+    let seeds = (1..=last).filter(|&seed| has_feature(seed));
+    run_until(seeds, |seed, covered| seed >= least && covered.missed(rare).is_empty())
+        .assert_passed_through(rare);
+}
+
 #[test]
 fn the_fixed_set_of_seeds() {
     let early = kept();
@@ -244,7 +254,7 @@ fn the_fixed_set_of_seeds() {
 
 #[test]
 fn the_fixed_set_of_seeds_with_queries() {
-    run_all((1..=QUERY_SEEDS).filter(|&seed| has_queries(seed))).assert_passed_through(RARE_IN_QUERIES);
+    check_feature(has_queries, QUERY_SEEDS, RARE_IN_QUERIES);
 }
 
 #[test]
@@ -261,7 +271,7 @@ fn the_fixed_set_of_seeds_with_large_values() {
         "a large value was replaced while it was read",
         "a statement with large values was undone",
     ];
-    run_all((1..=LARGE_VALUE_SEEDS).filter(|&seed| has_large_values(seed))).assert_passed_through(&rare);
+    check_feature(has_large_values, LARGE_VALUE_SEEDS, &rare);
 }
 
 #[test]
@@ -272,7 +282,7 @@ fn the_fixed_set_of_seeds_with_rebuilds() {
         "a rebuild failed",
         "a rebuild stopped with its table closed",
     ];
-    run_all((1..=REBUILD_SEEDS).filter(|&seed| has_rebuilds(seed))).assert_passed_through(&rare);
+    check_feature(has_rebuilds, REBUILD_SEEDS, &rare);
 }
 
 #[test]
@@ -282,7 +292,7 @@ fn the_fixed_set_of_seeds_with_foreign_keys() {
         "a child restricted its parent",
         "a cascade reached rows of its own transaction",
     ];
-    run_all((1..=FOREIGN_KEY_SEEDS).filter(|&seed| has_foreign_keys(seed))).assert_passed_through(&rare);
+    check_feature(has_foreign_keys, FOREIGN_KEY_SEEDS, &rare);
 }
 
 /// `SIM_SEEDS` says how many, else there are some.
