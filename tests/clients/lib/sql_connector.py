@@ -103,8 +103,11 @@ def test_transactions_and_errors():
 
 
 def test_a_connection_is_killed():
-    for pure in BOTH:
+    for pure in BOTH * 3:
         c, other = connect(pure), connect(pure)
+        # Freeing these takes a while, during which the closed connection must already be unknown.
+        for n in range(20):
+            run(other, f"PREPARE s{n} FROM 'SELECT RAND() IN ({', '.join(['RAND() + 1'] * 1000)})'")
         assert any(row[0] == other.connection_id for row in run(c, "SHOW PROCESSLIST"))
         run(c, f"KILL {other.connection_id}")
         assert number(lambda: run(other, "SELECT 1")) in (-1, 2006, 2013, 2055), "it is gone"

@@ -115,6 +115,8 @@ impl Call {
             error = self.known.watch.ended() => Err(sql_status(&error.into(), 0)),
             ended = live => ended,
         };
+        // A client that receives the error must no longer find the session in the process list.
+        drop(place);
         if let Err(status) = ended {
             // Nobody may be there to hear it.
             let _ = responses.send((Err(self.known.signer.sign_status(status)), None)).await;

@@ -92,6 +92,8 @@ pub(super) async fn converse(thread: Rc<Thread>, stream: TcpStream) -> io::Resul
         encoding: Encoding::default(),
         cursor_memory: Kept::default(),
     };
+    // Dropped before the socket, so a client that sees it close no longer finds the connection in the process list.
+    let _place = place;
     let live = async {
         match time::timeout(LOGIN_TIME, connection.greet(peer)).await {
             Ok(true) => connection.serve(peer).await,
