@@ -215,6 +215,9 @@ const ROW: u8 = 1 << 5;
 const ASSIGNMENTS: u8 = 1 << 6;
 const AGGREGATES: u8 = 1 << 7;
 
+/// The body of a read that asks for all columns and nothing else.
+pub const WHOLE_ROW_BODY: [u8; 3] = [BEFORE, ALL_COLUMNS.to_le_bytes()[0], ALL_COLUMNS.to_le_bytes()[1]];
+
 /// The body of an operation, its parts delimited but not looked into.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct BodyRef<'a> {

@@ -6,7 +6,7 @@ use std::slice;
 use prefetch_index::prefetch_index;
 
 /// Bytes of a cache line.
-const LINE: usize = 64;
+pub const LINE: usize = 64;
 
 /// The cache line that a value begins in.
 #[inline(always)]

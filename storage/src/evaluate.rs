@@ -1,12 +1,11 @@
 //! The evaluation of operations, which clients share for [large values](twofold_proto::large).
 
 pub use twofold_proto::evaluate::*;
-use twofold_proto::operation::{OperationKind, OperationRef, ResultCode, ResultHead, ReturnedRow};
+use twofold_proto::operation::{
+    OperationKind, OperationRef, ResultCode, ResultHead, ReturnedRow, WHOLE_ROW_BODY,
+};
 
 use crate::arena::StoredRow;
-
-/// The body of a read that asks for all columns and nothing else.
-const WHOLE_ROW: [u8; 3] = [4, 0xff, 0xff];
 
 /// Appends the result that [`evaluate`] would, if the operation reads the whole row as it is stored. Otherwise returns false.
 #[inline]
@@ -16,7 +15,7 @@ pub fn append_whole_row(
     result: &mut Vec<u8>,
 ) -> bool {
     let is_plain = operation.kind == OperationKind::Read
-        && operation.body == WHOLE_ROW
+        && operation.body == WHOLE_ROW_BODY
         && operation.schema_version == current.schema_version
         && current.expiry.0 == 0
         && !current.row.has_references();

@@ -34,7 +34,7 @@ pub(super) const WIDE_GROUP: usize = 16;
 /// store to it misses the cache, and holds up the stores and loads behind it.
 #[inline]
 pub(super) fn prefetch_end<T>(buffer: &[T], appended: usize) {
-    let (ahead, step) = (APPEND_DISTANCE / size_of::<T>(), (64 / size_of::<T>()).max(1));
+    let (ahead, step) = (APPEND_DISTANCE / size_of::<T>(), (prefetch::LINE / size_of::<T>()).max(1));
     (0..appended.min(ahead))
         .step_by(step)
         .for_each(|at| prefetch::element(buffer, buffer.len() + ahead + at));

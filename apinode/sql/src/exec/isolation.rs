@@ -81,6 +81,11 @@ impl Env<'_> {
         ReadMode { lock: scan.lock.max(least), when_locked: scan.when_locked, snapshot: None }
     }
 
+    /// Whether a scan keeps locks on the rows that it returns.
+    pub(super) fn locks_rows(&self, scan: &Scan) -> bool {
+        scan.lock != LockMode::None && (self.in_transaction() || scan.returns_key())
+    }
+
     /// Whether a scan without a locking clause must show the same moment as the statement's other reads.
     pub(super) fn is_consistent(&self) -> bool {
         self.backend.consistency() != Consistency::Latest && !self.locks_plain_reads() && !self.is_dry()

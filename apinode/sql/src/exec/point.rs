@@ -1,7 +1,6 @@
 //! Runs a SELECT of one row by its primary key, without opening operators.
 
 use twofold_expr::batch::Batch;
-use twofold_proto::operation::LockMode;
 
 use super::{
     Env, Flow, ResultWriter,
@@ -58,9 +57,9 @@ impl<'e> PointRead<'e> {
         writer: &mut dyn ResultWriter,
     ) -> Flow {
         let PointRead { scan, point: Point { key, is_exact }, projection } = self;
-        let (locks, mut mode) = (scan.lock != LockMode::None && env.in_transaction(), env.latest(scan));
+        let mut mode = env.latest(scan);
         writer.begin(columns);
-        if !locks && env.is_consistent() && !env.may_skip_snapshot(Extent::Row) {
+        if !env.locks_rows(scan) && env.is_consistent() && !env.may_skip_snapshot(Extent::Row) {
             mode.snapshot = Some(env.snapshot().await?);
         }
         let results = env.read_keys(&scan.table.schema, &[key], &scan.read, &mode).await?;

@@ -4,9 +4,7 @@ use std::collections::BTreeSet;
 
 use twofold_cluster_client::query::QuerySource;
 use twofold_expr::program::{KeyFilter, Output, Program, is_pushable_at};
-use twofold_proto::{
-    error::counted, filter::FilterBuilder, index::EntryRange, key::distribution_hash, operation::LockMode,
-};
+use twofold_proto::{error::counted, filter::FilterBuilder, index::EntryRange, key::distribution_hash};
 
 use super::{
     Demand, Env, Halt, Opened, Source,
@@ -63,7 +61,7 @@ pub(super) fn open<'e>(
         }
     }
     // A query scan neither locks rows nor sees the transaction's writes.
-    let locks = scan.lock != LockMode::None && (env.in_transaction() || scan.returns_key());
+    let locks = env.locks_rows(scan);
     let has_written = env.may_have_written(scan.table.schema.id);
     let can_query = !locks
         && env.backend.cluster().has_query_scans
