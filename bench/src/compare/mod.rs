@@ -7,13 +7,17 @@
 //! | `sysbench` | runs it, and reads what it prints |
 //! | `query_suites` | the `queries` part, which has its own MariaDB and report |
 //! | `outcome` | ratios, which rounds count, the table |
+//! | `reference` | reads the other servers' speeds from an earlier run |
+//! | `steal` | detects a busy hypervisor |
 //!
 //! Each measurement is a run of sysbench, or of this program, whose JSON is read, so that one leaves nothing behind for the
 //! next, and can be had again by hand.
 
 mod outcome;
 mod query_suites;
+mod reference;
 mod servers;
+mod steal;
 mod sysbench;
 mod works;
 
@@ -42,6 +46,7 @@ use crate::{
 
 use outcome::{Outcome, Round};
 use servers::Competitor;
+use steal::{STOLEN_MAX, Ticks};
 use works::{Client, FILL, NOT_MEASURED, Part, Quantity, Server, Side, WORKS, Work};
 
 /// How long the cluster may take to give its config.
@@ -57,8 +62,8 @@ const VALKEY: &str = "valkey-server";
 ///
 /// This command starts the other servers from system packages; the cluster must already be running
 /// (see `twofold cluster`). All servers run on this machine. A round is void if the other server falls
-/// more than 30 % below its reference result, measured on a comparable idle machine. A workload without a
-/// valid round is void.
+/// more than 30 % below its reference result (see --reference), or if a hypervisor steals more than 5 % of
+/// the CPU time (see --attempts). A workload without a valid round is void.
 ///
 /// Both sides of a workload use the same transport: Unix sockets where Twofold's native client uses them, and
 /// otherwise TCP. Data nodes that run with --tcp-only make it TCP throughout.
@@ -85,6 +90,10 @@ pub struct Arguments {
     #[arg(long, env = "TWOFOLD_BENCH_ROUNDS", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
 
+    /// Maximum attempts at a measurement during which a hypervisor steals more than 5 % of the CPU time
+    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..))]
+    attempts: u32,
+
     /// Number of rows or items
     #[arg(long, env = "TWOFOLD_BENCH_ROWS", default_value_t = 500_000)]
     rows: u64,
@@ -110,6 +119,11 @@ pub struct Arguments {
     /// Write the results to this file, as JSON
     #[arg(long, env = "TWOFOLD_BENCH_JSON", value_name = "FILE")]
     json: Option<PathBuf>,
+
+    /// Take reference results from this --json file of an earlier run on the same idle machine and transport.
+    /// Other workloads keep the built-in results, which a slower machine does not reach
+    #[arg(long, value_name = "FILE")]
+    reference: Option<PathBuf>,
 
     #[command(flatten, next_help_heading = "Options for queries")]
     query_data: queries::Data,
@@ -157,6 +171,9 @@ struct Comparison<'a> {
 pub fn run(arguments: &Arguments) -> Result<Verdict, Failure> {
     let suites = query_suites::select(arguments)?;
     let only_queries = arguments.parts.iter().all(|part| *part == Part::Queries);
+    if only_queries && arguments.reference.is_some() {
+        return Err("--reference does not apply to queries".into());
+    }
     let outcomes = if only_queries { Vec::new() } else { compare_workloads(arguments)? };
     // Written now as well, so that an error in the query suites does not lose these results.
     write_json(arguments, &outcomes, &[])?;
@@ -177,8 +194,8 @@ fn write_json(arguments: &Arguments, outcomes: &[Outcome], suites: &[SuiteResult
 }
 
 fn compare_workloads(arguments: &Arguments) -> Result<Vec<Outcome>, Failure> {
-    let mut works: Vec<&Work> = WORKS
-        .iter()
+    let mut works: Vec<Work> = WORKS
+        .into_iter()
         .filter(|work| arguments.parts.contains(&work.part))
         .filter(|work| work.name.contains(&arguments.only) || work.versus.contains(&arguments.only))
         .collect();
@@ -186,6 +203,13 @@ fn compare_workloads(arguments: &Arguments) -> Result<Vec<Outcome>, Failure> {
         println!("skipping the comparisons with Valkey: {VALKEY} is not in PATH");
         works.retain(|work| work.theirs.server != Server::Valkey);
     }
+    if works.is_empty() && !arguments.parts.contains(&Part::Queries) {
+        return Err(format!("no workload matches --only '{}'", arguments.only).into());
+    }
+    if let Some(path) = &arguments.reference {
+        reference::load(path, &mut works)?;
+    }
+    let works: Vec<&Work> = works.iter().collect();
     let comparison = Comparison::start(arguments, &works)?;
     comparison.tell_setup();
     comparison.fill(&works)?;
@@ -207,6 +231,11 @@ fn compare_workloads(arguments: &Arguments) -> Result<Vec<Outcome>, Failure> {
     println!("{}", outcome::heading());
     for (work, outcome) in works.iter().zip(&outcomes) {
         outcome.lines(work).iter().for_each(|line| println!("{line}"));
+    }
+    if outcomes.iter().any(|outcome| outcome.valid < outcome.rounds.len()) {
+        println!(
+            "void rounds: this machine is busy, or slower than the reference; see --attempts and --reference"
+        );
     }
     for (_, target, how) in NOT_MEASURED.iter().filter(|(part, ..)| arguments.parts.contains(part)) {
         println!("not measured here: {target}: {how}");
@@ -332,18 +361,18 @@ impl Comparison<'_> {
 
     /// Compares works that have the same side of Twofold. Each round measures that side once.
     fn compare(&self, works: &[&Work]) -> Result<Vec<Outcome>, Failure> {
-        let measure = |run, name: &str| {
-            self.measure(run).inspect(|result| println!("{}  {name}", report::line(result)))
-        };
         let [ours, _] = self.runs(works[0]);
         println!("{}: {}", works[0].name, self.line(ours));
         works.iter().for_each(|work| println!("{}: {}", work.versus, self.line(self.runs(work)[1])));
         println!("{}", report::heading());
         let mut rounds = vec![Vec::new(); works.len()];
         for _ in 0..self.arguments.rounds {
-            let ours = measure(ours, "Twofold")?;
+            let ours = self.measure_undisturbed(ours, "Twofold")?;
             for (work, rounds) in works.iter().zip(&mut rounds) {
-                rounds.push(Round { ours: ours.clone(), theirs: measure(self.runs(work)[1], work.versus)? });
+                rounds.push(Round::new(
+                    ours.clone(),
+                    self.measure_undisturbed(self.runs(work)[1], work.versus)?,
+                ));
             }
         }
         let mut outcomes: Vec<Outcome> =
@@ -356,14 +385,36 @@ impl Comparison<'_> {
             Quantity::Median | Quantity::ServerCpu => return Ok(outcomes),
         };
         let at_half = |run: Run, peak: f64, name: &str| {
-            measure(Run { rate: Some((peak * unit / 2.0).max(1.0)), ..run }, &format!("{name}, half load"))
+            self.measure_undisturbed(
+                Run { rate: Some((peak * unit / 2.0).max(1.0)), ..run },
+                &format!("{name}, half load"),
+            )
         };
         let ours = at_half(ours, outcomes[0].medians[0], "Twofold")?;
         for (work, outcome) in works.iter().zip(&mut outcomes) {
             let theirs = at_half(self.runs(work)[1], outcome.medians[1], work.versus)?;
-            outcome.half_load = Some(Round { ours: ours.clone(), theirs });
+            outcome.half_load = Some(Round::new(ours.clone(), theirs));
         }
         Ok(outcomes)
+    }
+
+    /// Measures until little CPU time is stolen or no attempt is left. Returns the last result and its stolen share.
+    fn measure_undisturbed(&self, run: Run, name: &str) -> Result<(PhaseResult, f64), Failure> {
+        let mut attempts_left = self.arguments.attempts;
+        loop {
+            let before = Ticks::now();
+            let result = self.measure(run)?;
+            let stolen = Ticks::now().stolen_since(before);
+            println!("{}  {name}", report::line(&result));
+            attempts_left -= 1;
+            if stolen > STOLEN_MAX {
+                println!("    void: the hypervisor stole {:.1} % of the CPU time", stolen * 100.0);
+            }
+            // Another attempt would hide failed operations.
+            if stolen <= STOLEN_MAX || attempts_left == 0 || !result.failed.is_empty() {
+                return Ok((result, stolen));
+            }
+        }
     }
 
     /// Where a server is asked; of the cluster it is SQL's.

@@ -4,7 +4,10 @@ use serde::Serialize;
 
 use crate::report::{PhaseResult, median};
 
-use super::works::{Quantity, Work};
+use super::{
+    steal::STOLEN_MAX,
+    works::{Quantity, Work},
+};
 
 /// A round in which the other server falls below its reference by more than that does not count: the machine was busy,
 /// or it was not run as it can be.
@@ -17,6 +20,15 @@ pub struct Round {
     pub ours: PhaseResult,
     /// The other's.
     pub theirs: PhaseResult,
+    /// The larger share of CPU time that a hypervisor stole during the two measurements.
+    pub stolen: f64,
+}
+
+impl Round {
+    /// Pairs two results, each with its stolen share.
+    pub fn new(ours: (PhaseResult, f64), theirs: (PhaseResult, f64)) -> Round {
+        Round { ours: ours.0, theirs: theirs.0, stolen: ours.1.max(theirs.1) }
+    }
 }
 
 /// All rounds of a work.
@@ -57,8 +69,11 @@ fn quantity(work: &Work, result: &PhaseResult) -> f64 {
     }
 }
 
-/// Whether the other server was as fast as it is known to be.
+/// Whether the machine had its cores, and the other server was as fast as it is known to be.
 fn counts(work: &Work, round: &Round) -> bool {
+    if round.stolen > STOLEN_MAX {
+        return false;
+    }
     let (theirs, Some(reference)) = (quantity(work, &round.theirs), work.reference) else { return true };
     match work.quantity {
         Quantity::Median | Quantity::ServerCpu => theirs <= reference / VOID_BELOW,
@@ -172,10 +187,11 @@ impl Outcome {
             format!("{their_servers:.2} + {their_client:.2}"),
             self.verdict()
         );
-        let tails = self.half_load.iter().map(|Round { ours, theirs }| {
+        let tails = self.half_load.iter().map(|Round { ours, theirs, stolen }| {
             let [ours, theirs] = [ours, theirs]
                 .map(|side| format!("{:.0} / {:.0} µs", side.latency_us.p99, side.latency_us.p999));
-            format!("p99 / p99.9 at half load: Twofold {ours}, other {theirs}")
+            let void = if *stolen > STOLEN_MAX { " (void)" } else { "" };
+            format!("p99 / p99.9 at half load: Twofold {ours}, other {theirs}{void}")
         });
         let remarks = tails.chain(self.remarks.iter().cloned());
         std::iter::once(line).chain(remarks.map(|remark| format!("    {remark}"))).collect()
@@ -207,7 +223,7 @@ mod tests {
     }
 
     fn round(ours: f64, theirs: f64) -> Round {
-        Round { ours: result(ours, ours, 0.5), theirs: result(theirs, theirs, 0.5) }
+        Round { ours: result(ours, ours, 0.5), theirs: result(theirs, theirs, 0.5), stolen: 0.0 }
     }
 
     fn work(quantity: Quantity, target: f64, reference: f64) -> Work {
@@ -229,6 +245,19 @@ mod tests {
         assert_eq!(Outcome::new(&unbounded, vec![round(0.9, 1.0)]).verdict(), "✗✗ missed by 55 %");
         let for_information = Outcome::new(&Work { target: None, ..unbounded }, vec![round(2.0, 1.0)]);
         assert_eq!((for_information.reached, for_information.verdict().as_str()), (false, "–"));
+    }
+
+    #[test]
+    fn steal_time_on_either_side_voids_a_round() {
+        let work = Work { reference: None, ..work(Quantity::PerSecond, 1.0, 1.0) };
+        let side = |per_second, stolen| (result(per_second, 1.0, 1.0), stolen);
+        let rounds = vec![
+            Round::new(side(1.0, 0.3), side(2.0, 0.0)),
+            Round::new(side(4.0, 0.0), side(1.0, 0.06)),
+            Round::new(side(4.0, 0.05), side(2.0, 0.01)),
+        ];
+        let outcome = Outcome::new(&work, rounds);
+        assert_eq!((outcome.valid, outcome.ratio), (1, [2.0; 3]));
     }
 
     #[test]
