@@ -20,6 +20,9 @@ use twofold_proto::{
     value::ValueRef,
 };
 
+/// The capacity that a request starts with for each operation.
+const TYPICAL_OPERATION_BYTES: usize = 96;
+
 /// What the result of an operation is read by.
 #[derive(Clone, Debug)]
 pub struct Shape {
@@ -58,16 +61,21 @@ fn twice<T>(schema: &Schema, index: u16) -> Result<T, Error> {
 /// # Errors
 /// If there is no such column, or it is named twice.
 pub fn columns(schema: &Schema, names: &[String]) -> Result<Vec<u16>, Error> {
-    if names.is_empty() {
-        return Ok((0..schema.columns.len() as u16).collect());
-    }
-    let mut indexes = Vec::with_capacity(names.len().min(schema.columns.len()));
+    projection(schema, names.iter().map(String::as_str))
+}
+
+/// Like [`columns`], for borrowed names.
+fn projection<'n>(schema: &Schema, names: impl Iterator<Item = &'n str>) -> Result<Vec<u16>, Error> {
+    let mut indexes = Vec::with_capacity(names.size_hint().0.min(schema.columns.len()));
     for name in names {
         let index = column(schema, name)?;
         if indexes.contains(&index) {
             return twice(schema, index);
         }
         indexes.push(index);
+    }
+    if indexes.is_empty() {
+        indexes.extend(0..schema.columns.len() as u16);
     }
     Ok(indexes)
 }
@@ -107,7 +115,7 @@ pub fn key(schema: &Schema, values: &[ValueRef<'_>]) -> Result<Vec<u8>, Error> {
         );
         return error(ErrorCode::BadValue, text);
     }
-    let mut key = Vec::new();
+    let mut key = Vec::with_capacity(columns * size_of::<u64>());
     encode_key(schema, values, &mut key).map_err(|refusal| match refusal.code {
         ResultCode::RowTooBig => Error { code: ErrorCode::KeyTooLarge, ..refusal.error(schema, None) },
         _ => {
@@ -280,7 +288,12 @@ impl Assembly {
     /// # Errors
     /// As [`columns`].
     pub fn before(&mut self, names: &[String]) -> Result<(), Error> {
-        self.shape.before = columns(&self.shape.schema, names)?;
+        self.return_old(names.iter().map(String::as_str))
+    }
+
+    /// Like [`Assembly::before`], for borrowed names.
+    pub(crate) fn return_old<'n>(&mut self, names: impl Iterator<Item = &'n str>) -> Result<(), Error> {
+        self.shape.before = projection(&self.shape.schema, names)?;
         self.operation.before = Columns::List(self.shape.before.clone());
         Ok(())
     }
@@ -290,7 +303,12 @@ impl Assembly {
     /// # Errors
     /// As [`columns`].
     pub fn after(&mut self, names: &[String]) -> Result<(), Error> {
-        self.shape.after = columns(&self.shape.schema, names)?;
+        self.return_new(names.iter().map(String::as_str))
+    }
+
+    /// Like [`Assembly::after`], for borrowed names.
+    pub(crate) fn return_new<'n>(&mut self, names: impl Iterator<Item = &'n str>) -> Result<(), Error> {
+        self.shape.after = projection(&self.shape.schema, names)?;
         self.operation.after = Columns::List(self.shape.after.clone());
         Ok(())
     }
@@ -396,6 +414,8 @@ impl Assembled {
             return Err(Error::new(ErrorCode::TooLarge, text).into());
         }
         let (mut assembled, mut most) = (Assembled::default(), TRANSACTION_BYTES_MAX);
+        assembled.shapes.reserve(given.len());
+        assembled.operations.bytes.reserve(given.len() * TYPICAL_OPERATION_BYTES);
         for (index, assembly) in given.enumerate() {
             let assembly = match assembly.and_then(|assembly| assembly.fits().map(|()| assembly)) {
                 Ok(assembly) => assembly,

@@ -31,7 +31,7 @@ impl Table {
 
     /// Reads a row. A row that is not there is no error. The key has the primary key's columns, in its order.
     pub fn read<'v>(&self, key: impl IntoIterator<Item = impl Into<ValueRef<'v>>>) -> Operation {
-        self.of_key(OperationKind::Read, key).then(|assembly| assembly.before(&[]))
+        self.of_key(OperationKind::Read, key)
     }
 
     /// Inserts a row: an error if there is one. Columns that are not named take their default.
@@ -169,6 +169,10 @@ impl Operation {
     /// The operation as it is sent. `now` supplies cluster time if the expiry time is relative.
     pub(crate) fn resolve(self, now: impl FnOnce() -> ClusterTime) -> Result<Assembly, error::Error> {
         let mut assembly = self.0?;
+        // Filled in only now, because most reads go on to name their columns.
+        if assembly.shape.kind == Read && assembly.shape.before.is_empty() {
+            assembly.before(&[])?;
+        }
         if let Some(time) = assembly.time_to_live {
             let millis = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
             assembly.operation.expiry = Some(ClusterTime(now().0.saturating_add(millis)));
@@ -212,12 +216,14 @@ impl Operation {
 
     /// Returns these columns of the row as it was; all, if there are none.
     pub fn returning_old<'n>(self, names: impl IntoIterator<Item = &'n str>) -> Operation {
-        self.part(&[Read, Update, Write, Delete], "old row", |assembly| assembly.before(&owned(names)))
+        self.part(&[Read, Update, Write, Delete], "old row", |assembly| {
+            assembly.return_old(names.into_iter())
+        })
     }
 
     /// Returns these columns of the row as it becomes; all, if there are none.
     pub fn returning_new<'n>(self, names: impl IntoIterator<Item = &'n str>) -> Operation {
-        self.part(&[Insert, Update, Write], "new row", |assembly| assembly.after(&owned(names)))
+        self.part(&[Insert, Update, Write], "new row", |assembly| assembly.return_new(names.into_iter()))
     }
 
     /// Returns version and expiry of the row as it was.
