@@ -61,8 +61,7 @@ enum Command {
     Lookup(lookup::Arguments),
     /// Benchmarks get and set on any memcached server or on Redis
     Memcached(memcached::Arguments),
-    /// Compares Twofold with memcached, Redis, MariaDB or PostgreSQL in interleaved runs, and prints a table
-    /// of targets and results
+    // A doc comment here would replace the longer help text of the arguments.
     Compare(compare::Arguments),
     /// Loads an API node at several times its capacity and reports its goodput
     Overload(overload::Arguments),

@@ -174,6 +174,11 @@ pub fn run(arguments: &Arguments) -> Result<Verdict, Failure> {
     if only_queries && arguments.reference.is_some() {
         return Err("--reference does not apply to queries".into());
     }
+    if let Some(path) = &arguments.json {
+        // Fail before measuring, but keep the contents: the file may also be the reference.
+        let opened = fs::OpenOptions::new().create(true).append(true).open(path);
+        opened.map_err(|error| format!("--json {}: {error}", path.display()))?;
+    }
     let outcomes = if only_queries { Vec::new() } else { compare_workloads(arguments)? };
     // Written now as well, so that an error in the query suites does not lose these results.
     write_json(arguments, &outcomes, &[])?;
@@ -204,7 +209,7 @@ fn compare_workloads(arguments: &Arguments) -> Result<Vec<Outcome>, Failure> {
         works.retain(|work| work.theirs.server != Server::Valkey);
     }
     if works.is_empty() && !arguments.parts.contains(&Part::Queries) {
-        return Err(format!("no workload matches --only '{}'", arguments.only).into());
+        return Err(format!("no workload matches --only '{}' (case-sensitive)", arguments.only).into());
     }
     if let Some(path) = &arguments.reference {
         reference::load(path, &mut works)?;
@@ -226,7 +231,7 @@ fn compare_workloads(arguments: &Arguments) -> Result<Vec<Outcome>, Failure> {
     println!(
         "targets and results: ratios are medians of the valid rounds; throughput per second (DBT2: per \
          minute), median latency in µs; CPU µs of servers + client; ✓ reached, ✗ missed, ✗✗ missed by more \
-         than half\n"
+         than half, – no target\n"
     );
     println!("{}", outcome::heading());
     for (work, outcome) in works.iter().zip(&outcomes) {

@@ -117,6 +117,12 @@ impl Outcome {
         if let Some(most) = work.cpu_most {
             remarks.push(format!("total CPU time {in_all:.2} µs (limit: {most} µs)"));
         }
+        let slow = rounds.iter().filter(|round| round.stolen <= STOLEN_MAX && !counts(work, round)).count();
+        if let Some(reference) = work.reference.filter(|_| slow > 0) {
+            remarks.push(format!(
+                "rounds in which the other server fell short of its reference of {reference:.0}: {slow}"
+            ));
+        }
         for (side, results) in [("Twofold", &ours), (work.versus, &theirs)] {
             for (why, count) in results.iter().flat_map(|result| &result.failed) {
                 remarks.push(format!("{side}: {count} operations failed: {why}"));
@@ -240,6 +246,7 @@ mod tests {
         let void = Outcome::new(&work, vec![round(210.0, 60.0)]);
         assert_eq!((void.valid, void.ratio[0], void.reached), (0, 3.5, false));
         assert_eq!(void.verdict(), "VOID");
+        assert_eq!(void.remarks, ["rounds in which the other server fell short of its reference of 100: 1"]);
         let unbounded = Work { reference: None, ..work };
         assert!(Outcome::new(&unbounded, vec![round(2.0, 1.0)]).reached);
         assert_eq!(Outcome::new(&unbounded, vec![round(0.9, 1.0)]).verdict(), "✗✗ missed by 55 %");
