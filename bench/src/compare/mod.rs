@@ -214,7 +214,6 @@ fn compare_workloads(arguments: &Arguments) -> Result<Vec<Outcome>, Failure> {
     if let Some(path) = &arguments.reference {
         reference::load(path, &mut works)?;
     }
-    let works: Vec<&Work> = works.iter().collect();
     let comparison = Comparison::start(arguments, &works)?;
     comparison.tell_setup();
     comparison.fill(&works)?;
@@ -260,7 +259,7 @@ fn cores() -> usize {
 }
 
 impl Comparison<'_> {
-    fn start<'a>(arguments: &'a Arguments, works: &[&Work]) -> Result<Comparison<'a>, Failure> {
+    fn start<'a>(arguments: &'a Arguments, works: &[Work]) -> Result<Comparison<'a>, Failure> {
         let config = Found::find_blocking(&arguments.mgm, &Credentials::default(), CONNECT_TIME)
             .map_err(|error| format!("{}; is the cluster up? see --mgm", error.text))?
             .config;
@@ -332,7 +331,7 @@ impl Comparison<'_> {
     }
 
     /// Puts items and rows where they are asked for later.
-    fn fill(&self, works: &[&Work]) -> Result<(), Failure> {
+    fn fill(&self, works: &[Work]) -> Result<(), Failure> {
         let sides: BTreeSet<(Client, Server, bool)> = works
             .iter()
             .flat_map(|work| self.runs(work))
@@ -365,8 +364,8 @@ impl Comparison<'_> {
     }
 
     /// Compares works that have the same side of Twofold. Each round measures that side once.
-    fn compare(&self, works: &[&Work]) -> Result<Vec<Outcome>, Failure> {
-        let [ours, _] = self.runs(works[0]);
+    fn compare(&self, works: &[Work]) -> Result<Vec<Outcome>, Failure> {
+        let [ours, _] = self.runs(&works[0]);
         println!("{}: {}", works[0].name, self.line(ours));
         works.iter().for_each(|work| println!("{}: {}", work.versus, self.line(self.runs(work)[1])));
         println!("{}", report::heading());
