@@ -123,13 +123,14 @@ impl Outcome {
                 "rounds in which the other server fell short of its reference of {reference:.0}: {slow}"
             ));
         }
-        for (side, results) in [("Twofold", &ours), (work.versus, &theirs)] {
-            for (why, count) in results.iter().flat_map(|result| &result.failed) {
+        // A busy machine excuses slowness but not failures, so void rounds are included.
+        let sides = rounds.iter().flat_map(|round| [("Twofold", &round.ours), (work.versus, &round.theirs)]);
+        let failed = sides.clone().any(|(_, result)| !result.failed.is_empty());
+        for (side, result) in sides {
+            for (why, count) in &result.failed {
                 remarks.push(format!("{side}: {count} operations failed: {why}"));
             }
         }
-        let failed =
-            used.iter().any(|round| !round.ours.failed.is_empty() || !round.theirs.failed.is_empty());
         let share = work.target.map(|target| {
             let speed = match work.quantity {
                 Quantity::Median | Quantity::ServerCpu => target / middle,
@@ -265,6 +266,15 @@ mod tests {
         ];
         let outcome = Outcome::new(&work, rounds);
         assert_eq!((outcome.valid, outcome.ratio), (1, [2.0; 3]));
+    }
+
+    #[test]
+    fn a_failure_in_a_void_round_misses_the_target() {
+        let mut void = Round { stolen: 0.3, ..round(2.0, 1.0) };
+        void.ours.failed.insert("timeout".into(), 3);
+        let outcome = Outcome::new(&work(Quantity::PerSecond, 1.0, 1.0), vec![round(2.0, 1.0), void]);
+        assert!(!outcome.reached);
+        assert_eq!(outcome.remarks, ["Twofold: 3 operations failed: timeout"]);
     }
 
     #[test]
