@@ -65,6 +65,8 @@ pub fn operations(request: &Request) -> usize {
         | Request::Status(_)
         | Request::AwaitDurable(_)
         | Request::Change(_)
+        | Request::Stream(_)
+        | Request::Schema
         | Request::Inspect(_)
         | Request::Primaries => 0,
     }

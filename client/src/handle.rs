@@ -142,13 +142,15 @@ impl Tables {
             let schema =
                 Schema::new(table.clone()).map_err(|invalid| Error::new(ErrorCode::BadTable, invalid.0))?;
             let parts = catalog.parts.get(&table.id).copied();
-            let schema = schema.with_constraints(constraints.remove(&table.id));
+            let schema =
+                schema.with_constraints(constraints.remove(&table.id)).with_role(catalog.role(table.id));
             let is_closed = catalog.closed.contains_key(&table.id);
             by_name.insert(table.name.clone(), Arc::new(schema.with_parts(parts).with_closed(is_closed)));
         }
         let version = CatalogVersion { begun, number: catalog.version };
         let failed_builds = catalog.failed_builds.clone();
         let token_key = by_name.remove(TOKEN_KEY_TABLE);
+        by_name.remove(twofold_stream::replication::sources::SOURCES_TABLE);
         let views = catalog.views.iter().map(|view| (view.name.clone(), Arc::new(view.clone()))).collect();
         let (prefixes, first_ids) = (Vec::new(), catalog.first_ids.clone());
         let generated = catalog.with_generated_columns();

@@ -58,6 +58,7 @@
 
 pub mod admission;
 pub mod assemble;
+pub mod changes;
 mod clock;
 mod cluster;
 pub mod connect;
@@ -70,6 +71,7 @@ pub mod query;
 mod row;
 pub mod scan;
 mod snapshot;
+mod stream_host;
 #[cfg(test)]
 mod tests;
 mod transaction;

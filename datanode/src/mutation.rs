@@ -131,6 +131,14 @@ pub enum Mutation {
     LockPastBatch,
     /// Batched writes are not promoted when the view changes.
     KeepBatchesAtView,
+    /// A node that has rejoined serves the epochs that it missed to change streams.
+    StreamCopiedEpochs,
+    /// Workers do not send their catalog marks to each other.
+    KeepCatalogMarks,
+    /// A copy counts as consistent before the stream has the rows that it omitted.
+    EndCopyEarly,
+    /// A stamp ignores the one that it replaces.
+    StampByClock,
 }
 
 impl Mutation {
@@ -198,5 +206,9 @@ impl Mutation {
         Mutation::ForgetOwnChildren,
         Mutation::LockPastBatch,
         Mutation::KeepBatchesAtView,
+        Mutation::StreamCopiedEpochs,
+        Mutation::KeepCatalogMarks,
+        Mutation::EndCopyEarly,
+        Mutation::StampByClock,
     ];
 }

@@ -282,6 +282,8 @@ codes! {
     NO_COLUMNS = 1113, "42000";
     /// No memory for more rows.
     TABLE_FULL = 1114, "HY000";
+    /// A write to a standby. Drivers recognize this number after a failover.
+    READ_ONLY_SERVER = 1290, "HY000";
     /// A character set that there is not.
     UNKNOWN_CHARSET = 1115, "42000";
     /// A row over the limit.
@@ -742,7 +744,8 @@ impl From<Failure> for SqlError {
             BadValue => codes::WRONG_VALUE_FOR_COLUMN,
             TableExists => codes::TABLE_EXISTS,
             DuplicateKey => codes::DUPLICATE_KEY,
-            NotSupported => codes::NOT_SUPPORTED,
+            NotSupported | Replication => codes::NOT_SUPPORTED,
+            ReadOnly => codes::READ_ONLY_SERVER,
             Deadlock | PrimaryChanged | NoSuchTransaction | TransactionFailed => codes::DEADLOCK,
             LockWaitTimeout | Timeout => codes::LOCK_WAIT_TIMEOUT,
             NotServing | Overloaded | TooMany | NoLeader | SnapshotTooOld => codes::TEMPORARY,
@@ -752,7 +755,7 @@ impl From<Failure> for SqlError {
             NotKnown => codes::ACCESS_DENIED,
             AccessDenied => codes::DATABASE_DENIED,
             BadTable | NoSuchRow | ConditionFalse | BadConfig | JoinRefused | LastOfGroup | NoSuchNode
-            | RegisterLost | NotRunning | NotRebuilt | BadSetting => codes::UNKNOWN_ERROR,
+            | RegisterLost | NotRunning | NotRebuilt | BadSetting | StreamGap => codes::UNKNOWN_ERROR,
         };
         let told = match error.code {
             DuplicateEntry => in_own_words(&error.text),

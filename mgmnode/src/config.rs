@@ -21,6 +21,8 @@ pub const NODE_ID_MAX: u16 = 255;
 const DATA_MEMORY_MIN: u64 = 16 << 20;
 /// Least [`ClusterConfig::redo_bytes`]: some segments, and room for checkpoints to keep pace.
 const REDO_MIN: u64 = 256 << 20;
+/// The minimum of `change_retention`, in bytes.
+const RETENTION_MIN: u64 = 64 << 20;
 /// The minimum of `transaction_memory` and `snapshot_memory`, in bytes.
 const BUDGET_MIN: u64 = 1 << 20;
 const LOOPBACK: &str = "127.0.0.1";
@@ -61,6 +63,7 @@ settings! {
     "cluster": "transaction_memory" = "\"512MiB\"", "memory of each data node for the locks and pending writes of open transactions, 1MiB or more";
     "cluster": "snapshot_memory" = "\"256MiB\"", "memory of each data node for old row versions that snapshots need, 1MiB or more";
     "cluster": "repeatable_read" = "\"serializable\"", "default behavior of SQL's REPEATABLE READ: \"serializable\" or \"snapshot\"";
+    "cluster": "change_retention" = "\"1GiB\"", "recent redo that each data node keeps on disk for change streams, backups and replication, 64MiB or more";
     "mgm": "id" = "1", "management node ID, 1 to 255; without any [[mgm]] section, node 1 is implied";
     "mgm": "host" = "\"127.0.0.1\"", "host name or address at which other nodes reach this node";
     "mgm": "port" = "1186", "port for nodes, the command line and gRPC";
@@ -139,7 +142,7 @@ const NODES: &str = "the set of management and data nodes is fixed at the first 
 const LONGEST_VALUE: usize = 100;
 
 /// The settings of `[cluster]`, and their values as a file has them.
-fn cluster_settings(config: &ClusterConfig) -> [(&'static str, String); 14] {
+fn cluster_settings(config: &ClusterConfig) -> [(&'static str, String); 15] {
     let repeatable_read = if config.snapshot_repeatable_read { "snapshot" } else { "serializable" };
     [
         ("name", format!("\"{}\"", config.name)),
@@ -156,6 +159,7 @@ fn cluster_settings(config: &ClusterConfig) -> [(&'static str, String); 14] {
         ("transaction_memory", format!("\"{}\"", size_text(config.transaction_memory))),
         ("snapshot_memory", format!("\"{}\"", size_text(config.snapshot_memory))),
         ("repeatable_read", format!("\"{repeatable_read}\"")),
+        ("change_retention", format!("\"{}\"", size_text(config.change_retention))),
     ]
 }
 
@@ -163,6 +167,7 @@ fn cluster_settings(config: &ClusterConfig) -> [(&'static str, String); 14] {
 pub(crate) fn check_supported(key: &str, version: ClusterVersion) -> Result<(), Error> {
     let since = match key {
         "transaction_memory" | "snapshot_memory" | "repeatable_read" => ClusterVersion::V6,
+        "change_retention" => ClusterVersion::V10,
         _ => ClusterVersion::OLDEST,
     };
     if version < since { Err(version.unsupported(&format!("the setting `{key}`"), since)) } else { Ok(()) }
@@ -170,12 +175,17 @@ pub(crate) fn check_supported(key: &str, version: ClusterVersion) -> Result<(), 
 
 /// Returns `config` with defaults in place of the settings that `version` lacks.
 pub(crate) fn supported_part(config: &ClusterConfig, version: ClusterVersion) -> ClusterConfig {
-    if version >= ClusterVersion::V6 {
+    if version >= ClusterVersion::V10 {
         return config.clone();
+    }
+    let config =
+        ClusterConfig { change_retention: ClusterConfig::default().change_retention, ..config.clone() };
+    if version >= ClusterVersion::V6 {
+        return config;
     }
     let ClusterConfig { transaction_memory, snapshot_memory, snapshot_repeatable_read, .. } =
         ClusterConfig::default();
-    ClusterConfig { transaction_memory, snapshot_memory, snapshot_repeatable_read, ..config.clone() }
+    ClusterConfig { transaction_memory, snapshot_memory, snapshot_repeatable_read, ..config }
 }
 
 /// The value of a setting of `[cluster]`, as a file has it.
@@ -486,6 +496,7 @@ impl<'a> Reader<'a> {
             ),
             snapshot_memory: self.size(cluster, "snapshot_memory", BUDGET_MIN, others.snapshot_memory),
             snapshot_repeatable_read: self.snapshot_repeatable_read(cluster, others.snapshot_repeatable_read),
+            change_retention: self.size(cluster, "change_retention", RETENTION_MIN, others.change_retention),
             ..others.clone()
         }
     }
@@ -854,7 +865,7 @@ impl<'a> Reader<'a> {
 }
 
 /// A size such as `1GiB`, in bytes.
-fn bytes(text: &str) -> Option<u64> {
+pub fn bytes(text: &str) -> Option<u64> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let (number, unit) = text.split_at(digits);
     let shift = match unit.trim_start() {

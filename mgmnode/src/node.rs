@@ -391,6 +391,7 @@ impl ManagementNode {
                 self.report(now, link, Life { node: peer.node, incarnation }, peer.worker, message.body)
             }
             Kind::GoneOrd => self.gone(now, peer.node, message.body, effects),
+            Kind::StreamReq => self.stream_request(link, message.body),
             Kind::CatalogReq => self.catalog_request(now, link, message.body),
             Kind::RegisterConf => {
                 self.register_told(Life { node: peer.node, incarnation }, message.body, effects)

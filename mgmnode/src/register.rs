@@ -2,9 +2,11 @@
 
 mod constraints;
 mod cutover;
+mod history;
 mod large;
 mod programs;
 mod redefine;
+mod replication;
 mod sql_views;
 mod truncate;
 
@@ -44,6 +46,9 @@ const FAILED_BUILDS_MAX: usize = 32;
 const EVENTS_BYTES_MAX: usize = events::ENTRIES_MAX * (events::TEXT_BYTES_MAX + 32);
 
 const _: () = assert!(CATALOG_BYTES_MAX + COMMAND_BYTES_MAX + EVENTS_BYTES_MAX < MESSAGE_BYTES_MAX);
+const _: () = assert!(
+    CATALOG_BYTES_MAX + history::HISTORY_BYTES_MAX + EVENTS_BYTES_MAX + (512 << 10) < MESSAGE_BYTES_MAX
+);
 
 /// Who proposed a change, so that it finds its answer.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize, Encode, Decode)]
@@ -217,6 +222,10 @@ pub struct Register {
     system_restart: Option<SystemRestart>,
     #[n(5)]
     log: EventLog,
+    /// Requires cluster version 10.
+    #[cbor(n(6), default)]
+    #[serde(skip)]
+    history: history::History,
     /// The highest version of any applied entry. A snapshot records it in its header.
     #[cbor(skip)]
     #[serde(skip)]
@@ -224,7 +233,7 @@ pub struct Register {
 }
 
 twofold_proto::v3_structs! {
-    Register { config, set, membership, catalog, system_restart, log } later { version };
+    Register { config, set, membership, catalog, system_restart, log } later { history, version };
 }
 
 impl SystemRestart {
@@ -336,37 +345,39 @@ impl Register {
                 Applied::Rebuilt(self.rebuild(predecessor, view, catalog))
             }
             Command::Catalog { origin, change } => {
-                let result = match change {
-                    CatalogChange::CreateTable(table) => self.create(table),
-                    CatalogChange::DropTable(name) => {
-                        self.check_unreferenced(&name).and_then(|()| self.drop(&name))
-                    }
-                    CatalogChange::CreateIndex { table, index } => self.create_index(&table, index),
-                    CatalogChange::DropIndex { table, index } => self.drop_index(&table, &index),
-                    CatalogChange::EndBuild { index, view, failure } => self.end_build(index, view, failure),
-                    CatalogChange::AddColumns { table, columns } => self.add_columns(&table, columns),
-                    CatalogChange::Advance { view, catalog } => self.advance(view, catalog),
-                    CatalogChange::CreateView { view, replace } => self.create_view(view, replace),
-                    CatalogChange::DropView(name) => self.drop_view(&name),
-                    CatalogChange::TruncateTable(name) => {
-                        self.check_unreferenced(&name).and_then(|()| self.truncate(&name))
-                    }
-                    CatalogChange::CreateConstrained { table, constraints } => {
-                        self.create_constrained(table, *constraints)
-                    }
-                    CatalogChange::ReplaceConstraints { table, old, new } => {
-                        self.replace_constraints(table, &old, new)
-                    }
-                    CatalogChange::DropReferenced(name) => self.drop(&name),
-                    CatalogChange::TruncateReferenced(name) => self.truncate(&name),
-                    CatalogChange::AddParts(table) => self.add_parts(table),
-                    CatalogChange::Redefine { tables, views } => self.redefine(tables, views),
-                    CatalogChange::CloseTable { table, shadow } => self.close_table(table, shadow),
-                    CatalogChange::SwapTable(swap) => self.swap_table(*swap),
-                    CatalogChange::Program(change) => self.change_program(*change),
-                };
-                Applied::Catalog(origin, result)
+                Applied::Catalog(origin, self.change_catalog(origin, change))
             }
+        }
+    }
+
+    fn apply_change(&mut self, change: CatalogChange) -> Result<u64, Error> {
+        match change {
+            CatalogChange::CreateTable(table) => self.create(table),
+            CatalogChange::DropTable(name) => self.check_unreferenced(&name).and_then(|()| self.drop(&name)),
+            CatalogChange::CreateIndex { table, index } => self.create_index(&table, index),
+            CatalogChange::DropIndex { table, index } => self.drop_index(&table, &index),
+            CatalogChange::EndBuild { index, view, failure } => self.end_build(index, view, failure),
+            CatalogChange::AddColumns { table, columns } => self.add_columns(&table, columns),
+            CatalogChange::Advance { view, catalog } => self.advance(view, catalog),
+            CatalogChange::CreateView { view, replace } => self.create_view(view, replace),
+            CatalogChange::DropView(name) => self.drop_view(&name),
+            CatalogChange::TruncateTable(name) => {
+                self.check_unreferenced(&name).and_then(|()| self.truncate(&name))
+            }
+            CatalogChange::CreateConstrained { table, constraints } => {
+                self.create_constrained(table, *constraints)
+            }
+            CatalogChange::ReplaceConstraints { table, old, new } => {
+                self.replace_constraints(table, &old, new)
+            }
+            CatalogChange::DropReferenced(name) => self.drop(&name),
+            CatalogChange::TruncateReferenced(name) => self.truncate(&name),
+            CatalogChange::AddParts(table) => self.add_parts(table),
+            CatalogChange::Redefine { tables, views } => self.redefine(tables, views),
+            CatalogChange::CloseTable { table, shadow } => self.close_table(table, shadow),
+            CatalogChange::SwapTable(swap) => self.swap_table(*swap),
+            CatalogChange::Program(change) => self.change_program(*change),
+            CatalogChange::Patch(delta) => self.patch(&delta),
         }
     }
 
@@ -374,6 +385,7 @@ impl Register {
         let Some(config) = self.config.as_ref().filter(|_| predecessor == self.view().number) else {
             return false;
         };
+        self.history = Default::default();
         self.system_restart = SystemRestart::told_by(&view, 0);
         (self.membership, self.catalog) = (Membership::rebuilt(config, &view), catalog);
         true
@@ -558,7 +570,10 @@ impl Register {
             ));
         }
         self.catalog.closed.retain(|_, shadow| shadow.is_some());
-        for table in &mut self.catalog.tables {
+        let mirrored: Vec<bool> =
+            self.catalog.tables.iter().map(|table| self.catalog.is_read_only(&table.name)).collect();
+        for (table, _) in self.catalog.tables.iter_mut().zip(mirrored).filter(|(_, is_mirrored)| !is_mirrored)
+        {
             table.version = table.newest_version();
             table.retain_indexes(|index| index.state != IndexState::Leaving);
             for index in &mut table.indexes {
@@ -600,16 +615,15 @@ impl Register {
     }
 
     fn drop(&mut self, name: &str) -> Result<u64, Error> {
-        self.remove_table(self.place(name)?);
+        let place = self.place(name)?;
+        self.catalog.replication.active.remove(&self.catalog.tables[place].id);
+        self.remove_table(place);
         self.drop_triggers(name);
         Ok(self.changed())
     }
 
     fn remove_table(&mut self, place: usize) {
-        let dropped = self.catalog.tables.remove(place);
-        self.catalog.first_ids.remove(&dropped.id);
-        self.catalog.parts.remove(&dropped.id);
-        self.catalog.constraints.remove(&dropped.id);
+        self.catalog.remove(self.catalog.tables[place].id);
     }
 }
 

@@ -19,6 +19,8 @@ pub const GRPC_PORT: u16 = 50051;
 pub const DEFAULT_TRANSACTION_MEMORY: u64 = 512 << 20;
 /// The default of [`ClusterConfig::snapshot_memory`].
 pub const DEFAULT_SNAPSHOT_MEMORY: u64 = 256 << 20;
+/// The default of [`ClusterConfig::change_retention`].
+pub const DEFAULT_CHANGE_RETENTION: u64 = 1 << 30;
 
 /// Where a process listens.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize, Encode, Decode)]
@@ -220,6 +222,10 @@ pub struct ClusterConfig {
     #[cbor(n(19), default)]
     #[serde(skip)]
     pub snapshot_repeatable_read: bool,
+    /// Bytes of its latest redo that a data node keeps for change streams. Requires cluster version 10.
+    #[cbor(n(20), decode_with = "Decode::decode", nil = "present::<DEFAULT_CHANGE_RETENTION>")]
+    #[serde(skip, default = "constant::<DEFAULT_CHANGE_RETENTION>")]
+    pub change_retention: u64,
 }
 
 /// Supplies serde with the value of a field that its frozen layout lacks.
@@ -257,6 +263,7 @@ impl Default for ClusterConfig {
             transaction_memory: DEFAULT_TRANSACTION_MEMORY,
             snapshot_memory: DEFAULT_SNAPSHOT_MEMORY,
             snapshot_repeatable_read: false,
+            change_retention: DEFAULT_CHANGE_RETENTION,
         }
     }
 }
@@ -289,6 +296,7 @@ impl ClusterConfig {
             transaction_memory: other.transaction_memory,
             snapshot_memory: other.snapshot_memory,
             snapshot_repeatable_read: other.snapshot_repeatable_read,
+            change_retention: other.change_retention,
             version: other.version,
             ..self.clone()
         }

@@ -207,7 +207,7 @@ pub fn rename_columns(names: &mut [String], renamed: &[(String, String)]) {
 }
 
 /// The database and the table of a name in the catalog.
-fn split_name(name: &str) -> (&str, &str) {
+pub fn split_name(name: &str) -> (&str, &str) {
     name.split_once('.').unwrap_or(("twofold", name))
 }
 

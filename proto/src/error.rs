@@ -164,6 +164,13 @@ codes! {
     CascadeTooDeep = 1024, Permanent, "delete or change the deepest rows first";
     /// A foreign key needs the table or index.
     NeededByConstraint = 1025, Permanent, "drop the foreign key first";
+
+    /// The cluster no longer has the changes that follow a stream position.
+    StreamGap = 1026, Permanent, "start again from a new copy, and consider raising change_retention";
+    /// The cluster is a standby.
+    ReadOnly = 1027, Permanent, "write to its source, or run `twofold replication promote`";
+    /// The request conflicts with the way in which the cluster is replicated.
+    Replication = 1028, Permanent, "see `twofold replication --help`";
 }
 
 impl fmt::Display for ErrorCode {

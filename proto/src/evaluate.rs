@@ -133,6 +133,33 @@ pub fn evaluate(
     evaluated
 }
 
+/// Like [`evaluate`], for a [verbatim](crate::message::LockOptions::is_verbatim) write. The new body keeps the operation's version
+/// of the schema, and deleting a missing row does nothing.
+///
+/// # Errors
+/// If the row is not one of the table.
+pub fn evaluate_verbatim(
+    schema: &Schema,
+    operation: &OperationRef<'_>,
+    existed: bool,
+    new_body: &mut Vec<u8>,
+    result: &mut Vec<u8>,
+) -> Result<Action, Refusal> {
+    let action = operation.parse_body().map_err(Refusal::from).and_then(|body| match body.row {
+        Some(row) => {
+            new_body
+                .extend_from_slice(check_row(schema, operation.schema_version, operation.key, row)?.body());
+            Ok(Action::Put { expiry: body.expiry.unwrap_or_default() })
+        }
+        None if existed => Ok(Action::Delete),
+        None => Ok(Action::Nothing),
+    });
+    let code = action.map_or_else(|refusal| refusal.code, |_| ResultCode::Ok);
+    let changed = action.is_ok_and(|action| action != Action::Nothing);
+    ResultHead { existed, changed, ..ResultHead::new(code) }.encode(result);
+    action
+}
+
 fn evaluate_live(
     schema: &Schema,
     operation: &OperationRef<'_>,

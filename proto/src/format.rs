@@ -48,6 +48,8 @@ impl ClusterVersion {
     pub const V8: ClusterVersion = ClusterVersion(8);
     /// Adds stored procedures, functions and triggers, and privileges by statement kind and by table.
     pub const V9: ClusterVersion = ClusterVersion(9);
+    /// Adds the change stream, on which backups and replication between clusters are built.
+    pub const V10: ClusterVersion = ClusterVersion(10);
     /// The oldest version that this build supports.
     pub const OLDEST: ClusterVersion = ClusterVersion::V3;
     /// The newest version that this build supports. It announces this number in its handshakes.
@@ -136,6 +138,10 @@ impl ClusterVersion {
             CatalogChange::Program(_) => {
                 return (self < ClusterVersion::V9)
                     .then(|| ("a stored procedure, function or trigger".into(), ClusterVersion::V9));
+            }
+            CatalogChange::Patch(_) => {
+                return (self < ClusterVersion::V10)
+                    .then(|| ("restore or replication".into(), ClusterVersion::V10));
             }
             CatalogChange::DropTable(_)
             | CatalogChange::CreateIndex { .. }

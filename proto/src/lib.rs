@@ -3,6 +3,8 @@
 
 pub mod aggregate;
 pub mod annotation;
+pub mod catalog_delta;
+pub mod change;
 pub mod collation;
 pub mod config;
 pub mod constraint;
@@ -32,6 +34,7 @@ pub mod prefetch;
 pub mod random;
 pub mod range_lock;
 pub mod redefine;
+pub mod replication;
 pub mod reply;
 pub mod result;
 pub mod row;

@@ -32,6 +32,7 @@ mod locking;
 mod query;
 mod scan;
 mod snapshot;
+mod stream;
 
 pub use inspect::{
     FragmentReport, IndexReport, InspectConf, InspectReq, LockReport, Report, Subject, TransactionReport,
@@ -41,6 +42,7 @@ pub use locking::{CycleOrd, LockOptions, LockWait, ProbeOrd, WhenLocked, YieldOr
 pub use query::{ALL_TAGS, QueryConf, QueryRef, QueryReq, QueryTarget, StepRange, StepSource};
 pub use scan::{RangeConf, RangeReq, ScanConf, ScanReq};
 pub use snapshot::{PinConf, PinReq, Pinned, SealReq, SnapshotReq, changes_program, changes_through};
+pub use stream::{Export, LogPage, LogRead, LoggedCommit, StreamReply, StreamRequest, StreamResult};
 
 macro_rules! kinds {
     ($($(#[$doc:meta])* $name:ident = $number:literal;)*) => {
@@ -236,6 +238,13 @@ kinds! {
     UnpinOrd = 100;
     /// Client to a worker that has the pin: a [`SnapshotReq`].
     SnapshotReq = 101;
+
+    /// From cluster version 10, like all later kinds. Client to node: a bincode request number and [`StreamRequest`].
+    StreamReq = 110;
+    /// The answer: in bincode, that number and a [`StreamReply`] or an error; then the reply's data.
+    StreamConf = 111;
+    /// Worker to worker: a bincode epoch, and a catalog version that a primary uses in that epoch.
+    CatalogMarkOrd = 112;
 }
 
 /// Appends the bincode of a control message.
@@ -826,6 +835,10 @@ impl<'a> Image<'a> {
     /// Bytes of an encoded image beyond its key and its body, at most.
     pub const HEADER_BYTES: usize = 27;
     const BYTES_BEFORE_KEY: usize = 15;
+    /// The position of the flags, whose lowest bit is set if there is a row.
+    pub(crate) const FLAGS_OFFSET: usize = 10;
+    /// The flag of an image that ends with [notes](crate::change).
+    pub(crate) const HAS_NOTES: u8 = 2;
 
     /// Appends it.
     #[inline]
@@ -847,14 +860,20 @@ impl<'a> Image<'a> {
     /// Reads it.
     #[inline]
     pub fn parse(reader: &mut Reader<'a>) -> Result<Image<'a>, Malformed> {
+        Image::parse_with_notes(reader).map(|(image, _)| image)
+    }
+
+    #[inline]
+    pub(crate) fn parse_with_notes(reader: &mut Reader<'a>) -> Result<(Image<'a>, &'a [u8]), Malformed> {
         let mut fields = reader.fixed::<{ Image::BYTES_BEFORE_KEY }>()?;
         let table = TableId(fields.u32()?);
         let schema_version = fields.u16()?;
         let tag = fields.u32()?;
-        let present = fields.u8()? != 0;
+        let flags = fields.u8()?;
         let key = reader.bytes(fields.u32()? as usize)?;
-        let row = if present { Some((ClusterTime(reader.u64()?), reader.block()?)) } else { None };
-        Ok(Image { table, schema_version, tag, key, row })
+        let row = if flags & 1 != 0 { Some((ClusterTime(reader.u64()?), reader.block()?)) } else { None };
+        let notes = if flags & Image::HAS_NOTES != 0 { reader.block()? } else { &[] };
+        Ok((Image { table, schema_version, tag, key, row }, notes))
     }
 }
 
@@ -1183,6 +1202,14 @@ pub struct Catalog {
     #[cbor(n(10), default)]
     #[serde(skip)]
     pub programs: Vec<crate::stored_program::StoredProgram>,
+    /// A random number that identifies the cluster in stream positions. It is 0 until the first change at cluster version 10.
+    #[cbor(n(11), default)]
+    #[serde(skip)]
+    pub identity: u64,
+    /// The cluster's role in replication. Requires cluster version 10.
+    #[cbor(n(12), default)]
+    #[serde(skip)]
+    pub replication: crate::replication::Replication,
 }
 
 /// An index that could not be built, and was dropped.
@@ -1200,12 +1227,14 @@ pub struct FailedBuild {
 }
 
 impl Catalog {
-    /// All tables that have rows, including the internal ones for unique indexes, copies and large values.
+    /// All tables that have rows, including the internal ones for unique indexes, copies, large values and stamps.
     pub fn stored(&self) -> impl Iterator<Item = Cow<'_, Table>> {
         self.tables.iter().flat_map(|table| {
             let entries = table.indexes.iter().filter_map(entries_table);
             let parts = self.parts.get(&table.id).copied().map(crate::large::parts_table);
-            let internal = entries.chain(copies_table(table)).chain(parts);
+            let active = self.replication.active.get(&table.id);
+            let stamps = active.map(|active| crate::replication::stamps_table(table, active.stamps));
+            let internal = entries.chain(copies_table(table)).chain(parts).chain(stamps);
             std::iter::once(Cow::Borrowed(table)).chain(internal.map(Cow::Owned))
         })
     }
@@ -1388,6 +1417,10 @@ pub enum CatalogChange {
     /// Create, alter or drop a stored procedure, function or trigger. Requires cluster version 9.
     #[n(21)]
     Program(#[n(0)] Box<crate::stored_program::ProgramChange>),
+    /// Apply an encoded [`CatalogDelta`](crate::catalog_delta::CatalogDelta), or fail with `TableChanged` if the catalog has
+    /// another version. The sender assigns IDs. The answer also waits for joining nodes. Requires cluster version 10.
+    #[n(22)]
+    Patch(#[cbor(n(0), with = "minicbor::bytes")] Vec<u8>),
 }
 
 /// See [`CatalogChange::SwapTable`].

@@ -14,6 +14,7 @@ use crate::{
     constraint::TableConstraints,
     ids::{IndexId, TableId},
     limits::{COLUMNS_MAX, INDEXES_MAX, KEY_BYTES_MAX, LARGE_ROW_BYTES_MAX, ROW_BYTES_MAX, VALUE_BYTES_MAX},
+    replication::Role,
     result::ResultCode,
     value::{Value, ValueRef},
     wire::Malformed,
@@ -841,6 +842,7 @@ pub struct Schema {
     /// Whether rows own the parts that they refer to. The copies of a fully replicated table do not.
     owns_parts: bool,
     is_closed: bool,
+    role: Role,
     row_bytes_max: usize,
     constraints: Option<Arc<TableConstraints>>,
     pub(crate) distribution: Distribution,
@@ -888,6 +890,7 @@ impl Schema {
             parts,
             owns_parts,
             is_closed: false,
+            role: Role::Ordinary,
             row_bytes_max,
             constraints,
             distribution,
@@ -924,6 +927,18 @@ impl Schema {
     #[must_use]
     pub fn with_closed(self, is_closed: bool) -> Schema {
         self.changed(|schema| schema.is_closed = is_closed)
+    }
+
+    /// The same schema with the role that the catalog [gives](crate::message::Catalog::role) the table.
+    #[must_use]
+    pub fn with_role(self, role: Role) -> Schema {
+        self.changed(|schema| schema.role = role)
+    }
+
+    /// How replication affects the table's writes.
+    #[inline]
+    pub fn role(&self) -> Role {
+        self.role
     }
 
     /// Whether the table refuses locks and writes.

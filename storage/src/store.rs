@@ -23,6 +23,7 @@ use crate::{
 };
 
 mod changes;
+mod export;
 mod steps;
 mod walk;
 

@@ -34,6 +34,7 @@ PURE_CRATES = {
     "apinode",
     "apinode/cluster",
     "apinode/sql",
+    "stream",
     "tests/sim",
     "tests/model",
 }

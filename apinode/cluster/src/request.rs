@@ -10,8 +10,8 @@ use twofold_proto::{
     ids::{Endpoint, Epoch, IndexId, NodeId, PartitionId, TableId, TableSet},
     index::EntryRange,
     message::{
-        CatalogChange, QueryConf, QueryReq, QueryTarget, Report, Status, Subject, TransactionState,
-        WhenLocked,
+        Catalog, CatalogChange, QueryConf, QueryReq, QueryTarget, Report, Status, StreamReply, StreamRequest,
+        Subject, TransactionState, WhenLocked,
     },
     operation::Operation,
     partition_set::PartitionSet,
@@ -192,6 +192,8 @@ pub struct Locking {
     pub skips_foreign_keys: bool,
     /// Whether the writes contain the values of their generated columns, which only SQL can compute.
     pub maintains_generated: bool,
+    /// See [`LockOptions::is_verbatim`](twofold_proto::message::LockOptions::is_verbatim).
+    pub is_verbatim: bool,
 }
 
 /// What changes the way in which a request runs.
@@ -269,6 +271,10 @@ pub enum Request {
     },
     /// Runs a request in a scope. It is answered as usual.
     Within(Scope, Box<Request>),
+    /// A request of the change stream, which is not retried. [`Answer::Stream`] or [`Answer::Failed`]. Requires cluster version 10.
+    Stream(Box<StreamRequest>),
+    /// The client's catalog. [`Answer::Schema`] or [`Answer::Failed`]. Requires cluster version 10.
+    Schema,
 }
 
 /// What a frontend is told.
@@ -317,6 +323,10 @@ pub enum Answer {
     Query(QueryConf),
     /// The snapshot is open. It contains the commits up to this epoch.
     Snapshot(Epoch),
+    /// The reply to [`Request::Stream`], and its data.
+    Stream(Box<StreamReply>, Vec<u8>),
+    /// The catalog.
+    Schema(Arc<Catalog>),
 }
 
 impl Answer {

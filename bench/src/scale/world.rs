@@ -419,6 +419,8 @@ impl World {
             | ToDisk::Begin(..)
             | ToDisk::Rows(..)
             | ToDisk::Upgrade(_)
+            | ToDisk::LogsAfter(_)
+            | ToDisk::ReadLog(_)
             | ToDisk::End(..) => {}
         }
     }

@@ -64,11 +64,13 @@ pub fn start(
         Ok(sender)
     };
     let (log, background) = (lane(Lane::Log, "redo")?, lane(Lane::Background, "checkpoints")?);
+    let stream = lane(Lane::Stream, "stream")?;
     spawn("disk", move || {
         run(disk, &inputs, &metrics, |effect| match effect {
             // A lane ends with the process.
             Effect::Io(Lane::Log, request) => _ = log.send(request),
             Effect::Io(Lane::Background, request) => _ = background.send(request),
+            Effect::Io(Lane::Stream, request) => _ = stream.send(request),
             Effect::Worker(worker, message) => to_worker(worker, ToWorker::Disk(message)),
             Effect::Node(word) => to_node(word),
         });
@@ -131,6 +133,9 @@ fn carry_out(
     match request {
         Request::List => list(directory).map(Answer::Files).map_err(|error| (directory.to_path_buf(), error)),
         Request::Read(name) => fs::read(at(name)).map(Answer::Bytes).map_err(|error| (at(name), error)),
+        Request::ReadAt(name, offset, bytes) => {
+            writer.read_at(&at(name), *offset, *bytes).map(Answer::Bytes).map_err(|error| (at(name), error))
+        }
         Request::Create(name, bytes) => done(at(name), create(directory, writer, name, *bytes)),
         Request::Write(name, offset, bytes) => done(at(name), writer.write_at(&at(name), *offset, bytes)),
         Request::Sync(name) => {

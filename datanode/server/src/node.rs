@@ -193,7 +193,7 @@ fn start(
         }
     });
     start_disk(
-        Disk::new(settings),
+        Disk::new(settings).with_retention(config.change_retention),
         dir,
         (disk.clone(), inputs),
         metrics.clone(),

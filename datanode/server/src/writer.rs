@@ -1,4 +1,4 @@
-//! Writing past the page cache (O_DIRECT, open(2)). What is written here is read after a restart, if ever: the kernel's
+//! Writing past the page cache (O_DIRECT, open(2)). What is written here is seldom read again: the kernel's
 //! copies of it would take processor time, and push what is worked with out of the caches.
 
 use std::{
@@ -69,6 +69,27 @@ impl Writer {
     pub fn write_at(&mut self, path: &Path, offset: usize, bytes: &[u8]) -> io::Result<()> {
         let file = File::options().write(true).open(path)?;
         self.write(path, &file, offset, pieces_of(bytes))
+    }
+
+    /// Reads a part of a segment. The page cache is bypassed where possible, because its readahead would race with direct writes.
+    ///
+    /// # Errors
+    /// If the file is missing, unreadable or too short.
+    pub fn read_at(&mut self, path: &Path, offset: usize, length: usize) -> io::Result<Vec<u8>> {
+        let direct = File::options().read(true).custom_flags(OFlags::DIRECT.bits() as i32).open(path);
+        direct
+            .and_then(|file| self.read(&file, offset, length))
+            .or_else(|_| self.read(&File::open(path)?, offset, length))
+    }
+
+    fn read(&mut self, file: &File, offset: usize, length: usize) -> io::Result<Vec<u8>> {
+        let mut bytes = Vec::with_capacity(length);
+        while bytes.len() < length {
+            let piece = &mut self.memory[self.start..][..PIECE.min(length - bytes.len())];
+            file.read_exact_at(piece, (offset + bytes.len()) as u64)?;
+            bytes.extend_from_slice(piece);
+        }
+        Ok(bytes)
     }
 
     /// `next` puts what is to be written next at the start of the memory, which has what it was left with, and says how

@@ -79,11 +79,14 @@ impl Disk {
         self.version = self.version.max(open.version);
         self.manifest.branches.push(Branch { at: Position::new(segment, 0), limit: horizon.limit });
         let begin = self.manifest.redo.segment();
+        let retained = self.retained.restore(std::mem::take(&mut self.manifest.spans), horizon.limit);
         let checkpoints = self.manifest.checkpoints.iter();
         let parts = checkpoints.flat_map(|checkpoint| checkpoint.parts.clone());
-        let is_needed = |number: &u64| (begin..=end.segment()).contains(number);
+        let is_needed =
+            |number: &u64| (retained.unwrap_or(begin).min(begin)..=end.segment()).contains(number);
         let (needed, others): (Vec<u64>, Vec<u64>) = open.segments.iter().copied().partition(is_needed);
-        let left = parts.map(Source::Part).chain(needed.iter().copied().map(Source::Segment)).collect();
+        let loaded = needed.iter().copied().filter(|segment| *segment >= begin);
+        let left = parts.map(Source::Part).chain(loaded.map(Source::Segment)).collect();
         self.log.begin(end, segment);
         self.log.segments = needed.into_iter().collect();
         // Before anything is made: the disk may be full of them.
@@ -159,10 +162,13 @@ impl Disk {
         let mut frames = Frames::new(&bytes, self.manifest.mark(number));
         let whole_horizon = load.horizon.clone();
         while is_part || Position::new(number, frames.offset) < load.end {
-            let Ok((_, header, payload)) = frames.read_next() else { break };
+            let Ok((at, header, payload)) = frames.read_next() else { break };
             let end = Position::new(number, frames.offset);
             match if is_part { Ok(true) } else { load.chain.take(&header, end) } {
                 Ok(true) => {
+                    if !is_part {
+                        self.retained.loaded(&header, payload, Position::new(number, at)..end);
+                    }
                     // The frames of a checkpoint name the place from which on it may lack something.
                     let place = if is_part { header.flushed } else { end };
                     let limit = self.manifest.limit(place).filter(|limit| *limit < whole_horizon.limit);

@@ -171,8 +171,10 @@ impl Disk {
                 worker,
                 workers: settings.workers,
             };
+            let at = Position::new(file, start + bytes.len());
             put_frame(&header, &records, &mut bytes);
             log.previous = Position::new(file, start + bytes.len());
+            self.retained.current.add(&header, &records, at..log.previous);
             log.queued -= records.len();
             log.written[usize::from(worker.0)] += records.len() as u64;
             self.checkpoints.grew(records.len() as u64);
@@ -215,8 +217,8 @@ impl Disk {
     /// A file that the manifest does without, now that it is on disk. A segment becomes the next one, as long as redo may take its
     /// room: to fill a new one with zeros is as much to write as what goes into it.
     pub(super) fn do_without(&mut self, file: String, effects: &mut Vec<Effect>) {
-        let has_room =
-            self.log.segments.len() as u64 * (self.settings.segment_bytes as u64) < self.settings.redo_bytes;
+        let has_room = self.log.segments.len() as u64 * (self.settings.segment_bytes as u64)
+            < self.settings.redo_bytes + self.retention();
         if number_of(&file, SEGMENT).is_some() && has_room {
             self.add_segment(|name| Request::Rename(file, name), effects);
         } else {
@@ -239,7 +241,8 @@ impl Disk {
 
     /// Segments that the manifest makes superfluous: their files' names.
     pub(super) fn take_unneeded(&mut self) -> Vec<String> {
-        let unneeded: Vec<u64> = self.log.segments.range(..self.manifest.redo.segment()).copied().collect();
+        let first = self.trim_retained();
+        let unneeded: Vec<u64> = self.log.segments.range(..first).copied().collect();
         self.log.segments.retain(|number| !unneeded.contains(number));
         unneeded.into_iter().map(segment_name).collect()
     }

@@ -1,8 +1,7 @@
 //! The data node's disk: one redo log for all workers, their checkpoints, and the loading of both.
 //!
-//! A machine like the others: what is to be read and written are effects, and what came of it are inputs. There are two
-//! *lanes*; in each, requests are carried out one after the other, in order. Redo goes through one of them, so nothing else holds up a flush;
-//! what is not urgent through the other.
+//! A machine like the others: what is to be read and written are effects, and what came of it are inputs. There are three
+//! [lanes](Lane); in each, requests are carried out one after the other, in order. Redo has its own, so nothing else holds up a flush.
 //!
 //! A life of the machine:
 //!
@@ -21,6 +20,7 @@ mod log;
 mod open;
 #[cfg(any(test, feature = "mutations"))]
 pub mod simulated;
+mod stream;
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -29,14 +29,16 @@ use twofold_proto::{
     figure::Figure,
     format::ClusterVersion,
     ids::{Epoch, Incarnation, NodeId, ViewNumber, WorkerId},
+    links::LinkId,
     machine::Machine,
-    message::Catalog,
+    message::{Catalog, StreamResult},
     time::{ClusterTime, Duration, Time},
     view::{MemberState, View},
 };
 use twofold_storage::disk::{manifest::Manifest, redo::Position};
 
-use self::{checkpoint::Checkpoints, load::Load, log::Log, open::Open};
+use self::{checkpoint::Checkpoints, load::Load, log::Log, open::Open, stream::Retained};
+pub use stream::RelayedRead;
 
 /// The file that says what is valid in a directory, and whose it is.
 pub const MANIFEST: &str = "manifest";
@@ -73,6 +75,8 @@ pub enum Lane {
     Log,
     /// All else.
     Background,
+    /// The reads of change streams.
+    Stream,
 }
 
 /// Something to do with the files of the node's directory.
@@ -94,6 +98,8 @@ pub enum Request {
     Rename(String, String),
     /// Removes files, one after the other, and flushes that. They may be missing.
     Remove(Vec<String>),
+    /// From an offset of a file, so many bytes: [`Answer::Bytes`].
+    ReadAt(String, usize, usize),
 }
 
 /// What a request brought.
@@ -178,6 +184,10 @@ pub enum ToDisk {
     End(WorkerId, Epoch),
     /// The node has learned a higher cluster version: write its formats from now on.
     Upgrade(ClusterVersion),
+    /// The node is `up`, and has logged every commit after this epoch. Earlier ones may have reached it as a copy.
+    LogsAfter(Epoch),
+    /// A worker relays a request of a change stream. It is answered with [`FromDisk::Log`].
+    ReadLog(Box<RelayedRead>),
 }
 
 /// From the disk to a worker.
@@ -193,6 +203,8 @@ pub enum FromDisk {
     Checkpoint,
     /// It may send so many bytes more of its checkpoint's rows.
     Budget(usize),
+    /// The answer for a client, to the request with this number.
+    Log(LinkId, u32, Box<StreamResult>),
 }
 
 /// What was found on disk.
@@ -329,6 +341,7 @@ pub struct Disk {
     unneeded: Vec<String>,
     log: Log,
     checkpoints: Checkpoints,
+    retained: Retained,
     durable: Epoch,
     congested: bool,
     log_lane: VecDeque<Purpose>,
@@ -352,6 +365,7 @@ impl Disk {
             life: Incarnation::default(),
             view: View::default(),
             catalog: Catalog::default(),
+            spans: Vec::new(),
         };
         Disk {
             stage: Stage::Opening(Open::default()),
@@ -361,6 +375,7 @@ impl Disk {
             unneeded: Vec::new(),
             log: Log::new(settings.workers),
             checkpoints: Checkpoints::default(),
+            retained: Retained::new(settings.life),
             durable: Epoch::default(),
             congested: false,
             log_lane: VecDeque::new(),
@@ -373,6 +388,7 @@ impl Disk {
         match lane {
             Lane::Log => self.log_lane.push_back(purpose),
             Lane::Background => self.background.push_back(purpose),
+            Lane::Stream => unreachable!("`stream` tracks its own requests"),
         }
         effects.push(Effect::Io(lane, request));
     }
@@ -381,6 +397,7 @@ impl Disk {
         let purposes = match lane {
             Lane::Log => &mut self.log_lane,
             Lane::Background => &mut self.background,
+            Lane::Stream => return self.on_log_read(result, effects),
         };
         let purpose = purposes.pop_front().expect("answers come to requests alone");
         if matches!(self.stage, Stage::Failed) {
@@ -441,17 +458,17 @@ impl Disk {
         self.manifest_changed = false;
         let Manifest { life, view, catalog, .. } = &self.manifest;
         let word = Word::Remembered { life: *life, view: view.number, catalog: catalog.version };
-        let request = Request::Replace(MANIFEST.into(), self.manifest.encode_for(self.version));
         let mut unneeded = std::mem::take(&mut self.unneeded);
         unneeded.extend(self.take_unneeded());
+        let request = Request::Replace(MANIFEST.into(), self.manifest.encode_for(self.version));
         self.request(Lane::Log, Purpose::Manifest(Box::new(word), unneeded), request, effects);
     }
 
     fn on_local(&mut self, now: Time, message: ToDisk, effects: &mut Vec<Effect>) {
-        if matches!(self.stage, Stage::Failed) {
-            return;
-        }
         match message {
+            ToDisk::ReadLog(relayed) => return self.read_log(*relayed, effects),
+            _ if matches!(self.stage, Stage::Failed) => return,
+            ToDisk::LogsAfter(epoch) => self.retained.serve_after(epoch),
             ToDisk::Restore(horizon) => self.restore(horizon, effects),
             ToDisk::Remember { view, catalog } => {
                 // It has copied all; until it is `up` it may have to once more.
@@ -465,6 +482,8 @@ impl Disk {
             }
             ToDisk::Config(config) => {
                 (self.settings.redo_bytes, self.settings.flush) = (config.redo_bytes, config.flush());
+                self.manifest_changed |= config.change_retention < self.retention() && self.is_whole();
+                self.retained.bytes = config.change_retention;
             }
             ToDisk::Upgrade(version) => {
                 // Replacing the manifest is the whole migration, so a crash leaves either version intact.

@@ -62,6 +62,10 @@ impl Files {
                 let file = self.files.get(name).ok_or_else(|| fault(false, name))?;
                 return Ok(Answer::Bytes(file.bytes.clone()));
             }
+            Request::ReadAt(name, offset, length) => {
+                let bytes = self.files.get(name).and_then(|file| file.bytes.get(*offset..offset + length));
+                return Ok(Answer::Bytes(bytes.ok_or_else(|| fault(false, name))?.to_vec()));
+            }
             Request::Create(name, bytes) => {
                 self.find_room(*bytes).ok_or_else(|| fault(true, name))?;
                 self.files.insert(name.clone(), File { bytes: vec![0; *bytes], ..File::default() });

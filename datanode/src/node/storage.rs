@@ -227,6 +227,15 @@ impl Node {
             return;
         }
         self.storage.asked = true;
+        if self.state() == Some(MemberState::Up) && self.storage.version() >= ClusterVersion::V10 {
+            let copied = self.storage.oldest;
+            #[cfg(feature = "mutations")]
+            let copied = match self.epochs.mutation {
+                Some(crate::mutation::Mutation::StreamCopiedEpochs) => Epoch::default(),
+                _ => copied,
+            };
+            effects.push(Effect::Disk(ToDisk::LogsAfter(copied)));
+        }
         let (view, catalog) = (self.view.clone(), self.catalog.clone().unwrap_or_default());
         effects.push(Effect::Disk(ToDisk::Remember { view, catalog }));
     }

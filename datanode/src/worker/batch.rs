@@ -14,6 +14,7 @@ use twofold_proto::{
     links::LinkId,
     message::{Coordinator, Image, IndependentWrite, Kind, Outcome, Participant, WriteSetHeader},
     operation::OperationRef,
+    replication::Role,
     reply::LONG_RESULTS_BYTES_MAX,
     schema::Schema,
     wire::{Reader, Writer},
@@ -177,6 +178,7 @@ impl Worker {
     pub(super) fn can_batch(&self, schema: &Schema) -> bool {
         !(schema.is_followed()
             || schema.is_closed()
+            || schema.role() != Role::Ordinary
             || schema.owns_parts()
             || schema.parts().is_some()
             || schema.resolved_constraints().is_some()
@@ -226,6 +228,8 @@ impl Worker {
                 return false;
             }
             Ok(Change::Put { expiry }) => Some((expiry, &self.scratch[..])),
+            // The change stream needs the values of its key.
+            Ok(Change::Delete) if schema.has_collated_key() => return false,
             Ok(Change::Delete) => None,
             Ok(Change::Nothing) | Err(_) => {
                 let result = std::mem::take(result);

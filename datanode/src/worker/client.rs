@@ -108,6 +108,7 @@ impl Worker {
             Kind::SealReq => self.on_seal(client, message::control(body)?),
             Kind::UnpinOrd => Reader::new(body, "UnpinOrd").u64().map(|pin| self.unpin(client, pin)),
             Kind::SnapshotReq => self.on_snapshot_req(client, body),
+            Kind::StreamReq => self.on_stream_req(client, body),
             Kind::ScanReq => self.on_scan(client, body),
             Kind::RangeReq => self.on_range(client, body),
             Kind::QueryReq => self.on_query(client, body, None),

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 
 use twofold_proto::{
+    change::Notes,
+    evaluate::CurrentRow,
     ids::{Epoch, PartitionId, TableId, TransactionId, ViewNumber},
     links::LinkId,
     time::{ClusterTime, Duration},
@@ -279,7 +281,16 @@ impl Worker {
             Acquired::Wound(_) => return self.end_local(slot),
         };
         self.locals.get_mut(slot).expect("just begun").hold(slot, lock, &mut self.locks);
-        let pended = self.pend(slot, lock, schema.version as u16, None, false);
+        let row = self.store.row(expired.table, partition, expired.tag, &expired.key);
+        let key_values = &self.deleted_key(row.map(|row| CurrentRow::stored(&schema, row)).as_ref());
+        let pended = self.pend(
+            slot,
+            lock,
+            schema.version as u16,
+            None,
+            Notes { key_values, ..Notes::default() },
+            false,
+        );
         pended.expect("a deletion needs no memory");
         self.counters.purged += 1;
         self.independent_done(slot);

@@ -11,7 +11,7 @@ use twofold_proto::{
     prefetch,
     row::RowRef,
     schema::Schema,
-    time::Time,
+    time::{ClusterTime, Time},
     wire::Reader,
 };
 use twofold_storage::{
@@ -173,6 +173,8 @@ pub(super) struct Extra {
     pub steps: Vec<Step>,
     /// The first statement of an undo that is not finished.
     pub undo_from: Option<u32>,
+    /// The latest time at which it can be prepared, if it has stamped a row.
+    pub commit_by: Option<ClusterTime>,
     /// Its pending versions in the indexes that foreign keys have searched.
     pub pending_indexes: BTreeMap<IndexId, PendingIndex>,
 }

@@ -31,6 +31,8 @@
 //! | `takeover` | a new view: who serves what, reconciling |
 //! | `copy` | partitions copied to a joining node |
 //! | `redo` | what it logs, its checkpoint, loading |
+//! | `stream` | catalog marks, and the requests of change streams |
+//! | `stamps` | the stamps of active-active tables |
 //! | `enter` | unique indexes that come to tables with rows |
 //! | `epoch` | what the worker is done with; housekeeping |
 //! | `inspect` | what it tells people of itself |
@@ -71,6 +73,8 @@ mod replication;
 mod scan;
 mod slab;
 mod snapshot;
+mod stamps;
+mod stream;
 mod tables;
 mod takeover;
 #[cfg(test)]
@@ -362,6 +366,7 @@ pub struct Worker {
     copies: Vec<copy::CopyOut>,
     copy_in: copy::CopyIn,
     redo: redo::Redo,
+    marks: stream::CatalogMarks,
     tasks: VecDeque<Task>,
     epoch: Epoch,
     complete: Epoch,
@@ -464,6 +469,7 @@ impl Worker {
             copies: Vec::new(),
             copy_in: copy::CopyIn::default(),
             redo: redo::Redo::default(),
+            marks: Default::default(),
             tasks: VecDeque::new(),
             epoch: Epoch::default(),
             complete: Epoch::default(),
@@ -746,7 +752,10 @@ impl Machine for Worker {
         std::mem::swap(&mut self.effects, effects);
         match input {
             Input::Link(input) => self.step_link(input),
-            Input::Node(input) => self.step_node(input),
+            Input::Node(input) => {
+                self.step_node(input);
+                self.mark_catalog();
+            }
             Input::Timer => {
                 self.on_timer();
                 self.run_backlog();

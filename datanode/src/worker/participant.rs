@@ -38,6 +38,7 @@ impl Worker {
         if self.local_ids.get(&request.transaction).copied().is_some_and(|slot| !self.continue_undo(slot)) {
             return self.postpone(Job::Prepare(coordinator, request, reply.to_vec()));
         }
+        self.refuse_old_stamps(request.transaction);
         let start = self.pacing.start();
         for place in 0..request.partitions.len() {
             if self.pacing.is_over(start) {

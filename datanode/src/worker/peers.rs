@@ -280,6 +280,7 @@ impl Worker {
             Kind::OutcomeReq => self.on_outcome_req(Some(id), message::control(body)?),
             Kind::OutcomeConf => self.on_outcome_conf(message::control(body)?),
             Kind::ReplicaStateOrd => self.on_replica_state(sender.node, message::control(body)?),
+            Kind::CatalogMarkOrd => self.on_catalog_mark(message::control(body)?),
             Kind::CopyReq => self.on_copy_req(id, body)?,
             Kind::CopyBeginOrd => self.on_copy_begin(Said { sender, under: said_under }, body)?,
             Kind::CopyRowsOrd => self.on_copy_rows(Said { sender, under: said_under }, body)?,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 use twofold_proto::{
+    change::{Notes, RowChange},
     copies::copy_changes,
     error::{Error, ErrorCode},
     ids::{PartitionId, TableId, TransactionId},
@@ -15,6 +16,7 @@ use twofold_proto::{
         LockOptions, SERIALIZABLE, TENTATIVE, WhenLocked, WoundOrd,
     },
     operation::{LockMode, OperationKind, OperationRef},
+    replication::{Role, read_only},
     reply::PLAIN_RESULT_BYTES,
     result::{ResultCode, ResultHead},
     row::RowRef,
@@ -24,7 +26,7 @@ use twofold_proto::{
     wire::{Malformed, Reader, Writer, put_block_with},
 };
 use twofold_storage::{
-    evaluate::{Action, CurrentRow, evaluate},
+    evaluate::{Action, CurrentRow, evaluate, evaluate_verbatim},
     fragment::row_tag,
     lock::{Acquired, LockId, LockKey, Mode},
     store::TAG_ROWS_MAX,
@@ -324,6 +326,16 @@ impl Worker {
         let local = self.locals.get_mut(slot).expect("it runs");
         let statement = local.statement.as_ref().expect("it runs");
         let (serializable, enters) = (statement.serializable, statement.enters);
+        let is_verbatim =
+            local.options().is_verbatim && operation.writes() && operation.kind != OperationKind::Update;
+        let (role, version) = if is_verbatim {
+            (Role::Ordinary, operation.schema_version)
+        } else {
+            (schema.role(), schema.version)
+        };
+        if role == Role::ReadOnly && operation.writes() {
+            return Err((true, read_only(&format!("table `{}`", schema.name))));
+        }
         let mode = lock_mode(operation, serializable);
         #[cfg(feature = "mutations")]
         let mode = mode.filter(|&mode| {
@@ -379,7 +391,11 @@ impl Worker {
                 row.map(|row| CurrentRow::stored(&schema, row))
             }
         };
-        let action = evaluate(&schema, operation, current.as_ref(), self.time, &mut new_body, &mut results);
+        let action = match is_verbatim {
+            true => evaluate_verbatim(&schema, operation, current.is_some(), &mut new_body, &mut results),
+            false => evaluate(&schema, operation, current.as_ref(), self.time, &mut new_body, &mut results),
+        };
+        let deleted_key = self.deleted_key(current.as_ref().filter(|_| action == Ok(Action::Delete)));
         let is_new = current.is_none();
         let replaced = current.as_ref().map(|current| (current.row.body().len(), current.expiry));
         self.pacing.charge((replaced.map_or(0, |(bytes, _)| bytes) / BYTES_PER_UNIT) as u64);
@@ -388,7 +404,7 @@ impl Worker {
                 if !self.ranges.is_empty() && (inserts_look || !is_new) =>
             {
                 let after = matches!(action, Ok(Action::Put { .. }));
-                let after = after.then(|| RowRef::new(&schema, schema.version, operation.key, &new_body));
+                let after = after.then(|| RowRef::new(&schema, version, operation.key, &new_body));
                 let after = after.transpose().expect("just built");
                 let versions: SmallVec<[RowRef<'_>; 2]> =
                     current.iter().map(|current| current.row).chain(after).collect();
@@ -418,11 +434,22 @@ impl Worker {
                     let updates = before.is_some() && *action != Action::Delete;
                     !updates || self.mutation != Some(crate::mutation::Mutation::SkipCopiesAtUpdate)
                 });
-                entries_of(&schema, index, operation, *action, before, &new_body, copies)
+                match is_verbatim {
+                    true => Ok(verbatim_copies(
+                        &schema,
+                        index,
+                        operation,
+                        before,
+                        (*action != Action::Delete).then_some(&new_body),
+                        copies,
+                    )),
+                    false => entries_of(&schema, index, operation, *action, before, &new_body, copies),
+                }
             }
             _ => Ok(Vec::new()),
         };
         if schema.owns_parts()
+            && !is_verbatim
             && let (Ok(action @ (Action::Put { .. } | Action::Delete)), Ok(changes)) = (action, &mut entries)
         {
             let after = RowRef::new(&schema, schema.version, operation.key, &new_body);
@@ -440,7 +467,7 @@ impl Worker {
         }
         if matches!(action, Ok(Action::Put { .. }))
             && self.generated.contains(&schema.id)
-            && !local.options().maintains_generated
+            && !(is_verbatim || local.options().maintains_generated)
         {
             let text = format!(
                 "table `{}` has generated columns, so only SQL can insert or update its rows",
@@ -449,6 +476,7 @@ impl Worker {
             entries = Err(Error::new(ErrorCode::NotSupported, text));
         }
         if schema.resolved_constraints().is_some()
+            && !is_verbatim
             && let (Ok(action @ (Action::Put { .. } | Action::Delete)), Ok(changes)) = (action, &mut entries)
         {
             let before = current.as_ref().filter(|row| row.is_live(self.time)).map(|current| &current.row);
@@ -464,15 +492,25 @@ impl Worker {
             }
             entries = checked.and(entries);
         }
+        let (mut held_up, mut stamp) = (None, None);
         if let Some(lock) = lock.filter(|_| !self.ranges.is_empty() || !self.lock_waits.barred.is_empty()) {
-            let after = matches!(action, Ok(Action::Put { .. })).then_some(&new_body[..]);
-            if let Some(progress) = self.make_way(slot, &schema, &barring, (lock, after)) {
-                results.truncate(frame);
-                self.locals.get_mut(slot).expect("it runs").statement.as_mut().expect("it runs").results =
-                    results;
-                self.scratch = new_body;
-                return Ok(progress);
+            let has_body = matches!(action, Ok(Action::Put { .. })) && version == schema.version;
+            held_up = self.make_way(slot, &schema, &barring, (lock, has_body.then_some(&new_body[..])));
+        }
+        if role != Role::Ordinary && held_up.is_none() && action.is_ok_and(|action| action != Action::Nothing)
+        {
+            match self.lock_stamp(slot, index, role, &key) {
+                Ok(Ok(locked)) => stamp = locked,
+                Ok(Err(progress)) => held_up = Some(progress),
+                Err(error) => entries = Err(error),
             }
+        }
+        if let Some(progress) = held_up {
+            results.truncate(frame);
+            self.locals.get_mut(slot).expect("it runs").statement.as_mut().expect("it runs").results =
+                results;
+            self.scratch = new_body;
+            return Ok(progress);
         }
         let length = (results.len() - start) as u32;
         results[frame + 2..start].copy_from_slice(&length.to_le_bytes());
@@ -502,14 +540,28 @@ impl Worker {
                 let text = format!("{row}: limit reached: {TAG_ROWS_MAX} other keys have the same hash");
                 Err((true, Error::new(ErrorCode::TooMany, text)))
             }
-            (Ok(Action::Put { expiry }), Some(lock)) => {
-                let version = schema.version as u16;
-                let grows = may_grow((new_body.len(), expiry), replaced);
-                self.pend(slot, lock, version, Some((expiry, &new_body)), grows)
+            (Ok(action @ (Action::Put { .. } | Action::Delete)), Some(lock)) => {
+                let row =
+                    if let Action::Put { expiry } = action { Some((expiry, &new_body[..])) } else { None };
+                let grows = row.is_some_and(|(expiry, body)| may_grow((body.len(), expiry), replaced));
+                let notes = Notes {
+                    key_values: &deleted_key,
+                    ..stamp.as_ref().map(|stamp| stamp.notes).unwrap_or_default()
+                };
+                let image = Image {
+                    table: key.table,
+                    schema_version: version as u16,
+                    tag: key.tag,
+                    key: key.key,
+                    row,
+                };
+                self.pend(slot, lock, image.schema_version, row, notes, grows)
+                    .and_then(|()| {
+                        stamp.map_or(Ok(()), |stamp| {
+                            self.pend_stamp(slot, &stamp, &schema, &RowChange { image, notes })
+                        })
+                    })
                     .map_err(|error| (true, error))
-            }
-            (Ok(Action::Delete), Some(lock)) => {
-                self.pend(slot, lock, schema.version as u16, None, false).map_err(|error| (true, error))
             }
             (Ok(Action::Nothing), _) => Ok(()),
             // The answer says what is wrong.
@@ -530,11 +582,13 @@ impl Worker {
         lock: LockId,
         schema_version: u16,
         row: Option<(ClusterTime, &[u8])>,
+        notes: Notes<'_>,
         grows: bool,
     ) -> Result<(), Error> {
         let key = self.locks.key(lock);
         let local = self.locals.get(slot).expect("it runs");
-        let bytes = Image::HEADER_BYTES + key.key.len() + row.map_or(0, |(_, body)| body.len());
+        let bytes =
+            Image::HEADER_BYTES + key.key.len() + row.map_or(0, |(_, body)| body.len()) + notes.bytes();
         if local.partitions.get(key.partition).map_or(0, |here| here.images.len()) + bytes
             > TRANSACTION_BYTES_MAX
         {
@@ -567,7 +621,8 @@ impl Worker {
             here.images.reserve_exact(bytes + PLAIN_RESULT_BYTES + here.images.len() / 4);
         }
         let from = here.images.len() as u32;
-        Image { table: key.table, schema_version, tag: key.tag, key: key.key, row }.encode(&mut here.images);
+        let image = Image { table: key.table, schema_version, tag: key.tag, key: key.key, row };
+        RowChange { image, notes }.encode(&mut here.images);
         let bytes = here.images.len() as u32 - from;
         let reserved = if grows { bytes } else { 0 };
         (here.bytes, here.reserved) = (here.bytes + bytes, here.reserved + reserved);
@@ -587,7 +642,7 @@ impl Worker {
     }
 
     /// Locks a key for an operation, or returns how the operation goes on without the lock.
-    fn lock(
+    pub(super) fn lock(
         &mut self,
         slot: u32,
         index: u16,
@@ -867,6 +922,24 @@ fn entries_of(
         copy_changes(table, index, before, after.map(|row| (schema.version, row)), &mut entries);
     }
     Ok(entries)
+}
+
+/// Like [`entries_of`] for a verbatim write, whose sender writes the entries itself.
+fn verbatim_copies(
+    schema: &Schema,
+    index: u16,
+    operation: &OperationRef<'_>,
+    before: Option<&CurrentRow<'_>>,
+    new_body: Option<&[u8]>,
+    copies: Option<TableId>,
+) -> Vec<u8> {
+    let (version, mut changes) = (operation.schema_version, Vec::new());
+    if let Some(table) = copies {
+        let after = new_body
+            .map(|body| (version, RowRef::new(schema, version, operation.key, body).expect("just checked")));
+        copy_changes(table, index, before.map(|row| (row.schema_version, row.row)), after, &mut changes);
+    }
+    changes
 }
 
 /// Results by index.

@@ -296,7 +296,11 @@ impl Worker {
         let local = self.locals.get_mut(slot).expect("it runs");
         if std::mem::take(&mut local.statement.as_mut().expect("it runs").has_new_lock) {
             let here = local.partitions.get_mut(partition).expect("it has the lock");
-            assert_eq!(here.locks.pop(), Some(lock), "the newest lock is the last");
+            // After a wait for the row's stamp, that lock is the newest, and both are kept.
+            if here.locks.last() != Some(&lock) {
+                return;
+            }
+            here.locks.pop();
             local.bytes -= LOCKED_KEY_BYTES;
             self.locks.release(lock, slot, &mut self.woken);
             self.wake();

@@ -19,7 +19,7 @@ use twofold_proto::{
 use twofold_storage::{
     disk::{
         frame::PAYLOAD_MAX,
-        redo::{Images, Record, put_complete, put_images, put_rows, put_time, records},
+        redo::{Images, Record, put_catalog, put_complete, put_images, put_rows, put_time, records},
     },
     store::{CopyCursor, Place},
 };
@@ -135,6 +135,11 @@ impl Worker {
     /// A row was removed that the primary has not.
     pub(super) fn log_image(&mut self, partition: PartitionId, version: Version, image: &Image<'_>) {
         put_images(partition, version, &mut self.redo.records, |out| image.encode(out));
+        self.hand_over(HANDED_BYTES);
+    }
+
+    pub(super) fn log_catalog(&mut self, epoch: Epoch, version: u64) {
+        put_catalog(epoch, version, &mut self.redo.records);
         self.hand_over(HANDED_BYTES);
     }
 
@@ -310,6 +315,7 @@ impl Worker {
                 let message = ToDisk::Begin(self.own.worker, self.store.used_bytes());
                 self.effects.push(Effect::Disk(message));
             }
+            FromDisk::Log(client, request, result) => self.answer_stream(client, request, &result),
             FromDisk::Budget(bytes) => self.continue_checkpoint(bytes),
         }
     }
@@ -362,7 +368,7 @@ impl Worker {
                         }
                     }
                 }
-                Record::Complete(_) | Record::Time(_) => {}
+                Record::Complete(_) | Record::Time(_) | Record::Catalog(..) => {}
             }
         }
         self.apply_restored(&mut group);

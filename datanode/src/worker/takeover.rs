@@ -616,6 +616,7 @@ impl Worker {
         }
         self.catalog_version = catalog.version;
         self.counters.catalogs += 1;
+        self.mark_catalog();
         self.promote_all();
         self.next_table = catalog.next_table;
         let known: BTreeSet<TableId> = catalog.stored().map(|table| table.id).collect();
@@ -631,18 +632,19 @@ impl Worker {
         for table in catalog.stored() {
             let constraints = resolved.remove(&table.id);
             let (known, parts) = (self.schemas.get(&table.id), catalog.parts.get(&table.id).copied());
-            let is_closed = catalog.closed.contains_key(&table.id);
+            let (is_closed, role) = (catalog.closed.contains_key(&table.id), catalog.role(table.id));
             #[cfg(feature = "mutations")]
             let is_closed = is_closed && !self.mutated(crate::mutation::Mutation::WriteClosedTable);
             if known.is_none_or(|schema| {
                 *schema.table() != *table
                     || schema.parts() != parts
                     || schema.is_closed() != is_closed
+                    || schema.role() != role
                     || schema.resolved_constraints() != constraints.as_ref()
             }) {
                 let version = known.map_or(0, |schema| schema.version);
                 let schema = Schema::new(table.into_owned()).expect("the register checks tables");
-                let schema = schema.with_closed(is_closed).with_constraints(constraints);
+                let schema = schema.with_closed(is_closed).with_role(role).with_constraints(constraints);
                 let schema =
                     if copies.contains(&schema.id) { schema.of_copies() } else { schema.with_parts(parts) };
                 let next = schema.next().filter(|_| version > schema.version).cloned();

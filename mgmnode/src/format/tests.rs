@@ -64,6 +64,7 @@ fn config() -> ClusterConfig {
         // The recordings predate these fields, so they must decode to the defaults.
         transaction_memory: 512 << 20,
         snapshot_memory: 256 << 20,
+        change_retention: 1 << 30,
         snapshot_repeatable_read: false,
     }
 }

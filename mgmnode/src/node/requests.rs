@@ -9,7 +9,9 @@ use twofold_proto::{
     hidden::is_hidden,
     ids::{Endpoint, Incarnation, NodeId},
     links::LinkId,
-    message::{CatalogChange, CatalogConf, CatalogReq, Kind, Life, ReportOrd},
+    message::{
+        CatalogChange, CatalogConf, CatalogReq, Kind, Life, ReportOrd, StreamReply, StreamRequest, control,
+    },
     redefine::Redefinition,
     schema::{Index, IndexState, Table},
     stored_program::ProgramChange,
@@ -103,6 +105,8 @@ pub(super) struct PendingChange {
     deadline: Time,
     /// The catalog's version with it, once it is agreed.
     version: Option<u64>,
+    /// A patch skips the steps of ordinary changes, so joining nodes must know it before any row depends on it.
+    awaits_joining: bool,
 }
 
 /// What the log says of a change that people have made.
@@ -156,7 +160,7 @@ fn catalog_event(change: &CatalogChange) -> Option<Event> {
             format!("{} `{}.{}` was {verb}", key.kind.keyword().to_lowercase(), key.database, key.name)
         }
         CatalogChange::SwapTable(swap) => format!("table `{}` was rebuilt", swap.name),
-        CatalogChange::CloseTable { .. } => return None,
+        CatalogChange::CloseTable { .. } | CatalogChange::Patch(_) => return None,
         CatalogChange::ReplaceConstraints { table, .. } => {
             format!("the constraints of table number {table} were changed")
         }
@@ -221,6 +225,7 @@ impl ManagementNode {
         self.last_change += 1;
         let number = self.last_change;
         let origin = Origin { node: self.id, incarnation: self.links.incarnation(), number };
+        let awaits_joining = matches!(change, CatalogChange::Patch(_));
         let events = catalog_event(&change).into_iter().collect();
         let proposal = self.proposal(Some(Command::Catalog { origin, change }), events);
         let command = format::encode(self.register.version(), &proposal);
@@ -230,9 +235,29 @@ impl ManagementNode {
             self.answer(link, request, Err(Error::new(ErrorCode::TooLarge, text)));
         } else if self.replica.propose(command) {
             let deadline = now + CHANGE_TIMEOUT;
-            self.changes.push(PendingChange { number, link, request, deadline, version: None });
+            self.changes.push(PendingChange {
+                number,
+                link,
+                request,
+                deadline,
+                version: None,
+                awaits_joining,
+            });
         } else {
             self.answer(link, request, Err(self.no_leader()));
+        }
+        Ok(())
+    }
+
+    /// Returns an earlier catalog to a change stream.
+    pub(super) fn stream_request(&mut self, link: LinkId, body: &[u8]) -> Result<(), Malformed> {
+        let (request, StreamRequest::Catalog(version)) = control(body)? else {
+            return Err(Malformed("StreamReq"));
+        };
+        let reply = |catalog| (StreamReply::Catalog, format::encode(self.register.version(), &catalog));
+        let result = self.register.catalog_at(version).map(reply);
+        if let Some(link) = self.links.get_mut(link) {
+            link.send_stream_conf(request, &result);
         }
         Ok(())
     }
@@ -305,8 +330,10 @@ impl ManagementNode {
     fn next_step(&self) -> Option<CatalogChange> {
         let catalog = self.register.catalog();
         let waits = |index: &Index| !matches!(index.state, IndexState::Building { .. } | IndexState::Public);
-        let is_to_come =
-            |table: &Table| table.newest_version() > table.version || table.indexes.iter().any(waits);
+        let is_to_come = |table: &Table| {
+            (table.newest_version() > table.version || table.indexes.iter().any(waits))
+                && !catalog.is_read_only(&table.name)
+        };
         if !catalog.tables.iter().any(is_to_come) && catalog.closed.values().all(Option::is_some) {
             return None;
         }
@@ -372,19 +399,23 @@ impl ManagementNode {
             return;
         }
         let behind = self.is_behind();
-        let up = self.register.view().up_members();
-        let known = up.map(|member| {
-            let life = Life { node: member.node, incarnation: member.incarnation };
-            self.reporters.get(&life).map_or(0, |reporter| reporter.report.catalog)
-        });
-        let known = known.min().unwrap_or(u64::MAX);
-        let is_done =
-            |change: &PendingChange| change.version.is_some_and(|version| version <= known && !behind);
+        let known_by = |least: MemberState| {
+            let members = self.register.view().members.iter().filter(|member| member.state >= least);
+            members
+                .map(|member| self.report_of(member).map_or(0, |report| report.catalog))
+                .min()
+                .unwrap_or(u64::MAX)
+        };
+        let (by_up, by_all) = (known_by(MemberState::Up), known_by(MemberState::Syncing));
+        let is_done = |change: &PendingChange| {
+            let known = if change.awaits_joining { by_all } else { by_up };
+            change.version.is_some_and(|version| version <= known && !behind)
+        };
         let ended: Vec<PendingChange> =
             self.changes.extract_if(.., |change| is_done(change) || now >= change.deadline).collect();
         for change in ended {
             let result = match change.version {
-                Some(version) if version <= known && !behind => Ok(version),
+                Some(version) if is_done(&change) => Ok(version),
                 _ => {
                     let text = "not all data nodes applied the schema change in time";
                     Err(Error::new(ErrorCode::OutcomePending, text))

@@ -12,8 +12,8 @@ use std::{
 use crate::{
     collation::Collation,
     config::{
-        Address, ApiNodeConfig, ClusterConfig, DEFAULT_SNAPSHOT_MEMORY, DEFAULT_TRANSACTION_MEMORY,
-        DataNodeConfig, ManagementNodeConfig, MemcachedPrefix,
+        Address, ApiNodeConfig, ClusterConfig, DEFAULT_CHANGE_RETENTION, DEFAULT_SNAPSHOT_MEMORY,
+        DEFAULT_TRANSACTION_MEMORY, DataNodeConfig, ManagementNodeConfig, MemcachedPrefix,
     },
     constraint::{Check, CheckState, Constraints, ForeignKey, ReferentialAction, Revision},
     error::{Error, ErrorCode},
@@ -116,7 +116,7 @@ v3_structs! {
         memcached
     } later {
         transaction_memory = DEFAULT_TRANSACTION_MEMORY, snapshot_memory = DEFAULT_SNAPSHOT_MEMORY,
-        snapshot_repeatable_read
+        snapshot_repeatable_read, change_retention = DEFAULT_CHANGE_RETENTION
     };
 
     Member { node, incarnation, state, workers, restored };
@@ -129,7 +129,9 @@ v3_structs! {
     Index { id, name, columns, state, entries };
     Table { id, name, version, columns, primary_key, distribution_key, copies, indexes, comment };
     FailedBuild { table, index, error };
-    Catalog { version, tables, next_table, failed_builds } later { views, first_ids, parts, constraints, closed, programs };
+    Catalog { version, tables, next_table, failed_builds } later {
+        views, first_ids, parts, constraints, closed, programs, identity, replication
+    };
     // Never stored at version 3. A client that has not learned the cluster version yet may send it so.
     SqlView { name, query, columns, lists_columns, collation, algorithm, definer_user, definer_host, invoker };
     StoredProgram {
@@ -173,7 +175,7 @@ v3_enums! {
         11 CreateConstrained { table, constraints }, 12 ReplaceConstraints { table, old, new },
         13 DropReferenced(name), 14 TruncateReferenced(name),
         15 Redefine { tables, views },
-        19 CloseTable { table, shadow }, 20 SwapTable(swap), 21 Program(change)
+        19 CloseTable { table, shadow }, 20 SwapTable(swap), 21 Program(change), 22 Patch(delta)
     };
     ErrorCode {
         0 Malformed, 1 NoSuchTable, 2 StaleSchema, 3 TooLarge, 4 RowTooLarge, 5 KeyTooLarge, 6 BadColumn,
@@ -183,7 +185,8 @@ v3_enums! {
         25 NotServing, 26 Stopping, 27 Overloaded, 28 OutcomePending, 29 Timeout, 30 TableFull, 31 TooMany,
         32 BadConfig, 33 JoinRefused, 34 NoLeader, 35 LastOfGroup, 36 NoSuchNode, 37 RegisterLost, 38 NotRunning,
         39 NotRebuilt, 40 BadSetting, 41 Internal, 42 SnapshotTooOld, 43 TableChanged, 44 NoParentRow,
-        45 RowIsReferenced, 46 CheckViolated, 47 CascadeTooDeep, 48 NeededByConstraint
+        45 RowIsReferenced, 46 CheckViolated, 47 CascadeTooDeep, 48 NeededByConstraint, 49 StreamGap, 50 ReadOnly,
+        51 Replication
     };
 }
 

@@ -35,6 +35,9 @@ pub struct LockOptions {
     /// Whether the sender keeps generated columns correct. Without it, rows of tables that have any cannot be inserted or updated.
     /// Requires cluster version 8.
     pub maintains_generated: bool,
+    /// Whether Insert, Write and Delete operations store exactly what they are given, even on a standby. They check no condition or
+    /// constraint, and maintain no internal table but copies. Requires cluster version 10.
+    pub is_verbatim: bool,
 }
 
 impl LockOptions {
@@ -42,6 +45,8 @@ impl LockOptions {
     const SKIPS_FOREIGN_KEYS: u8 = 0x80;
     /// The bit of the first byte that holds `maintains_generated`.
     const MAINTAINS_GENERATED: u8 = 0x40;
+    /// The bit of the first byte that holds `is_verbatim`.
+    const IS_VERBATIM: u8 = 0x20;
 
     /// Appends the options.
     pub fn encode(&self, out: &mut Vec<u8>) {
@@ -49,7 +54,8 @@ impl LockOptions {
         out.put_u8(
             self.when_locked as u8
                 | flag(self.skips_foreign_keys, Self::SKIPS_FOREIGN_KEYS)
-                | flag(self.maintains_generated, Self::MAINTAINS_GENERATED),
+                | flag(self.maintains_generated, Self::MAINTAINS_GENERATED)
+                | flag(self.is_verbatim, Self::IS_VERBATIM),
         );
         out.put_u32(self.timeout_ms);
         out.put_u64(self.table_locks);
@@ -60,7 +66,9 @@ impl LockOptions {
         let all = [WhenLocked::Wait, WhenLocked::Fail, WhenLocked::Skip];
         let first = reader.u8()?;
         let when_locked = *all
-            .get(usize::from(first & !(Self::SKIPS_FOREIGN_KEYS | Self::MAINTAINS_GENERATED)))
+            .get(usize::from(
+                first & !(Self::SKIPS_FOREIGN_KEYS | Self::MAINTAINS_GENERATED | Self::IS_VERBATIM),
+            ))
             .ok_or(Malformed("lock options"))?;
         let skips_foreign_keys = first & Self::SKIPS_FOREIGN_KEYS != 0;
         Ok(LockOptions {
@@ -69,6 +77,7 @@ impl LockOptions {
             table_locks: reader.u64()?,
             skips_foreign_keys,
             maintains_generated: first & Self::MAINTAINS_GENERATED != 0,
+            is_verbatim: first & Self::IS_VERBATIM != 0,
         })
     }
 }

@@ -15,7 +15,7 @@ use twofold_proto::{
     wire::{Malformed, Reader, Writer},
 };
 
-use super::{frame::FileMark, redo::Position};
+use super::{frame::FileMark, redo::Position, span::Span};
 
 /// The manifest.
 #[derive(Clone, PartialEq, Serialize, Deserialize, Debug, Encode, Decode)]
@@ -48,6 +48,10 @@ pub struct Manifest {
     /// The newest catalog that it has adopted.
     #[n(8)]
     pub catalog: Catalog,
+    /// The redo that change streams can read, oldest first. Requires cluster version 10.
+    #[cbor(n(9), default)]
+    #[serde(skip)]
+    pub spans: Vec<Span>,
 }
 
 /// A life that began with the state of an epoch, whatever was written after it.
@@ -85,7 +89,7 @@ twofold_proto::v3_structs! {
     Position { 0 };
     Branch { at, limit };
     Checkpoint { life, worker, parts, begin, newest };
-    Manifest { cluster, node, key, checkpoints, redo, branches, life, view, catalog };
+    Manifest { cluster, node, key, checkpoints, redo, branches, life, view, catalog } later { spans };
 }
 
 /// Why a manifest cannot be used.
@@ -171,6 +175,7 @@ mod tests {
             life: Incarnation(7),
             view: View::default(),
             catalog: Catalog::default(),
+            spans: Vec::new(),
         };
         for version in (ClusterVersion::OLDEST.0..=ClusterVersion::NEWEST.0).map(ClusterVersion) {
             let bytes = manifest.encode_for(version);

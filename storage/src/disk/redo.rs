@@ -47,6 +47,7 @@ const IMAGES: u8 = 1;
 const ROWS: u8 = 2;
 const COMPLETE: u8 = 3;
 const TIME: u8 = 4;
+const CATALOG: u8 = 5;
 
 /// What one version made of some keys of a partition: a commit, or a removal that a copy brought.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -59,6 +60,11 @@ pub struct Images<'a> {
 }
 
 impl<'a> Images<'a> {
+    /// The images as they were logged, with their notes.
+    pub fn encoded(&self) -> &'a [u8] {
+        self.images
+    }
+
     /// The rows, or their absence.
     pub fn images(&self) -> impl Iterator<Item = Result<Image<'a>, Malformed>> + use<'a> {
         all(self.images, "image", Image::parse)
@@ -109,6 +115,8 @@ pub enum Record<'a> {
     Complete(Epoch),
     /// Cluster time when this was written.
     Time(ClusterTime),
+    /// In this epoch, a primary used the catalog of this version. Requires cluster version 10.
+    Catalog(Epoch, u64),
 }
 
 impl Record<'_> {
@@ -122,7 +130,7 @@ impl Record<'_> {
         match self {
             Record::Images(images) => images.images().try_for_each(|image| fits(image?))?,
             Record::Rows(rows) => rows.rows().try_for_each(|row| fits(row?.image()))?,
-            Record::Complete(_) | Record::Time(_) => {}
+            Record::Complete(_) | Record::Time(_) | Record::Catalog(..) => {}
         }
         Ok(self)
     }
@@ -161,6 +169,13 @@ pub fn put_time(time: ClusterTime, out: &mut Vec<u8>) {
     out.put_u64(time.0);
 }
 
+/// Appends a [`Record::Catalog`].
+pub fn put_catalog(epoch: Epoch, version: u64, out: &mut Vec<u8>) {
+    out.put_u8(CATALOG);
+    out.put_u64(epoch.0);
+    out.put_u64(version);
+}
+
 /// The records of a frame's payload, up to the first that is malformed.
 pub fn records(payload: &[u8]) -> impl Iterator<Item = Result<Record<'_>, Malformed>> {
     all(payload, "record", parse)
@@ -176,6 +191,7 @@ fn parse<'a>(reader: &mut Reader<'a>) -> Result<Record<'a>, Malformed> {
         ROWS => Ok(Record::Rows(Rows { partition: PartitionId(reader.u16()?), rows: reader.block()? })),
         COMPLETE => Ok(Record::Complete(Epoch(reader.u64()?))),
         TIME => Ok(Record::Time(ClusterTime(reader.u64()?))),
+        CATALOG => Ok(Record::Catalog(Epoch(reader.u64()?), reader.u64()?)),
         _ => Err(Malformed("record")),
     }
 }

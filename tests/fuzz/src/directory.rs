@@ -45,6 +45,7 @@ pub fn manifest() -> Manifest {
         life: WRITER,
         view: fixture::view(),
         catalog: (**CATALOG).clone(),
+        spans: Vec::new(),
     }
 }
 

@@ -257,6 +257,7 @@ fn was_done(catalog: &twofold_proto::message::Catalog, change: &CatalogChange, c
         | CatalogChange::AddParts(_)
         | CatalogChange::CloseTable { .. }
         | CatalogChange::SwapTable(_)
+        | CatalogChange::Patch(_)
         | CatalogChange::EndBuild { .. }
         | CatalogChange::Advance { .. } => false,
     }

@@ -238,6 +238,7 @@ impl Client {
             Kind::QueryRef => self.on_query_ref(link, body),
             Kind::TransactionConf => self.on_transaction_conf(link, body),
             Kind::TransactionRef => self.on_transaction_ref(link, message::control(body)?),
+            Kind::StreamConf => self.on_stream_conf(body),
             Kind::DurableConf => self.on_durable_conf(body),
             Kind::InspectConf => {
                 self.on_inspect_conf(link, message::control(body)?, body.len());
@@ -276,6 +277,7 @@ impl Client {
                 }
                 self.adopt_catalog(catalog);
             }
+            Kind::StreamConf => self.on_stream_conf(body)?,
             Kind::CatalogConf => self.on_catalog_conf(link, message::control(body)?),
             // What management nodes tell everybody may grow; the rest is not for clients.
             _ => {}
@@ -373,6 +375,7 @@ impl Client {
         if is_new_view {
             self.reroute_snapshots(None);
         }
+        self.expire_stream_requests();
         self.calls_lost();
         self.run_all_waiting();
         self.release_durable();

@@ -16,6 +16,7 @@
 //! | `durable` | commits that are answered once they are on all disks |
 //! | `session` | numbers of transactions and commits, and the mark |
 //! | `catalog` | changes of the catalog |
+//! | `stream` | requests of the change stream |
 //! | `inspect` | what workers tell people of themselves |
 //!
 //! What fails without having been applied is tried again until the request's deadline, but for the statements
@@ -47,6 +48,7 @@ mod ranges;
 mod replies;
 mod session;
 mod snapshots;
+mod stream;
 #[cfg(test)]
 pub(crate) mod tests;
 mod transactions;
@@ -296,6 +298,7 @@ pub struct Client {
     changes: BTreeMap<u32, Change>,
     next_change: u32,
     inspections: Inspections,
+    streams: stream::StreamRequests,
     /// Calls that wait for a moment to be sent.
     timers: BTreeSet<(Time, u32)>,
     /// When deadlines are looked at next.
@@ -356,6 +359,7 @@ impl Client {
             changes: BTreeMap::new(),
             next_change: 0,
             inspections: Inspections::default(),
+            streams: Default::default(),
             timers: BTreeSet::new(),
             next_sweep: NEVER,
             idle_at: NEVER,
@@ -540,6 +544,8 @@ impl Client {
             Request::AwaitDurable(epoch) => self.await_durable(token, epoch),
             Request::Change(change) => self.submit_change(token, change),
             Request::Inspect(subject) => self.submit_inspection(token, subject),
+            Request::Stream(request) => self.submit_stream(token, &request),
+            Request::Schema => self.submit_schema(token),
             Request::Primaries => self.submit_primaries(token, within),
             Request::QueryStep(step) => self.submit_query(token, step, within),
         }
@@ -573,6 +579,7 @@ impl Client {
         self.ask_durable();
         self.tick_changes();
         self.tick_inspections();
+        self.expire_stream_requests();
     }
 
     /// After [`Input::Stop`]: ends the session when everything is answered.
@@ -581,6 +588,7 @@ impl Client {
             || self.calls.has_owned()
             || !self.changes.is_empty()
             || !self.inspections.is_empty()
+            || !self.streams.is_empty()
             || self.snapshots.is_opening()
             || !self.jobs.is_empty()
         {
@@ -643,7 +651,7 @@ impl Machine for Client {
         let due =
             waiting.min(changes).min(self.next_sweep).min(self.idle_at).min(self.mark_at).min(self.flush_at);
         let due = due.min(self.held.due()).min(self.inspections.due()).min(self.snapshots.due());
-        let due = due.min(self.jobs.due());
+        let due = due.min(self.jobs.due()).min(self.streams.due());
         (due != NEVER).then_some(due)
     }
 

@@ -164,6 +164,9 @@ impl Client {
         if (Locking { skips_foreign_keys, ..locking }) != Locking::default() {
             self.require(ClusterVersion::V6, "lock options")?;
         }
+        if locking.is_verbatim {
+            self.require(ClusterVersion::V10, "verbatim writes")?;
+        }
         let number = |handle| {
             let token = self.transactions.get(&handle).and_then(|holder| holder.token);
             let lost = || Error::new(ErrorCode::TransactionFailed, "the session's table locks were lost");
@@ -177,6 +180,7 @@ impl Client {
             table_locks: locking.table_locks.map_or(Ok(0), number)?,
             skips_foreign_keys,
             maintains_generated: locking.maintains_generated && self.cluster_version >= ClusterVersion::V8,
+            is_verbatim: locking.is_verbatim,
         })
     }
 

@@ -28,7 +28,10 @@ pub fn code(code: ErrorCode) -> Code {
         NoSuchTable | NoSuchRow | NoSuchNode | NoSuchIndex => Code::NotFound,
         TableExists | DuplicateKey | DuplicateEntry | IndexExists | ColumnExists => Code::AlreadyExists,
         ConditionFalse | LastOfGroup | NotRunning | RegisterLost | NotRebuilt => Code::FailedPrecondition,
-        NoParentRow | RowIsReferenced | CascadeTooDeep | NeededByConstraint => Code::FailedPrecondition,
+        NoParentRow | RowIsReferenced | CascadeTooDeep | NeededByConstraint | ReadOnly | Replication => {
+            Code::FailedPrecondition
+        }
+        StreamGap => Code::OutOfRange,
         CheckViolated => Code::InvalidArgument,
         NotSupported => Code::Unimplemented,
         Deadlock | LockWaitTimeout | PrimaryChanged | NoSuchTransaction | TransactionFailed

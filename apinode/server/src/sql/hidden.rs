@@ -19,6 +19,7 @@ use twofold_proto::{
     format::ClusterVersion,
     hidden::{hidden_name, hidden_owner},
     message::CatalogChange,
+    replication::STANDBY_OWNER,
     schema::{Schema, Table},
 };
 
@@ -129,6 +130,8 @@ pub(super) async fn sweep_hidden_tables(thread: Rc<Thread>) {
         for name in thread.handle.tables().newest().hidden_names() {
             hidden_owner(name).into_iter().for_each(|id| by_owner.entry(id).or_default().push(name.into()));
         }
+        // Replication drops these itself.
+        by_owner.remove(&STANDBY_OWNER);
         for (owner, names) in by_owner {
             if OwnerLease::is_held(&thread.handle, owner).await != Ok(false) {
                 continue;

@@ -166,6 +166,7 @@ impl Runner {
             skips_foreign_keys: !self.session.checks_foreign_keys()
                 && self.handle().cluster_version() >= ClusterVersion::V8,
             maintains_generated: false,
+            is_verbatim: false,
         }
     }
 

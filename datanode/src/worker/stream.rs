@@ -1,0 +1,175 @@
+//! A worker's part in the change stream: it dates catalog changes, exports rows and relays reads of redo. See
+//! `docs/change-stream.md`.
+
+use std::collections::BTreeMap;
+
+use twofold_proto::{
+    change::{Notes, RowChange, key_note},
+    error::{Error, ErrorCode},
+    evaluate::CurrentRow,
+    format::ClusterVersion,
+    ids::{Epoch, TableId},
+    links::LinkId,
+    message::{Export, Image, Kind, StreamReply, StreamRequest, StreamResult, control},
+    replication::{Role, Stamp},
+    wire::Malformed,
+};
+
+use super::{Effect, Worker};
+use crate::disk::{RelayedRead, ToDisk};
+
+/// The rows that one export request examines.
+const EXPORT_BYTES: usize = 256 << 10;
+
+/// A *mark* says that a primary uses a catalog version in an epoch. The earliest mark of a version dates it in the stream.
+#[derive(Debug, Default)]
+pub(super) struct CatalogMarks {
+    /// The version that this worker has marked itself.
+    own: u64,
+    /// The highest version of any mark.
+    highest: u64,
+    /// The logged marks of epochs that are not complete, as the highest version by epoch.
+    recent: BTreeMap<Epoch, u64>,
+}
+
+impl Worker {
+    /// Marks the adopted catalog, before this worker can stamp a write set under it.
+    pub(super) fn mark_catalog(&mut self) {
+        let version = self.catalog_version;
+        if self.marks.own >= version
+            || self.version < ClusterVersion::V10
+            || !self.has_lease()
+            || !self.redo.loaded
+        {
+            return;
+        }
+        if self.marks.highest < version {
+            // The writes that came before the change stay in an earlier epoch.
+            self.epoch = self.epoch.next();
+        }
+        self.marks.own = version;
+        self.publish_mark(self.epoch, version, true);
+    }
+
+    pub(super) fn on_catalog_mark(&mut self, (epoch, version): (Epoch, u64)) {
+        if self.marks.recent.range(..=epoch).all(|(_, known)| *known < version) && epoch > self.complete {
+            // If the sender fails, this worker may pass its write sets to a replica that never got the mark.
+            self.publish_mark(epoch, version, false);
+        }
+    }
+
+    /// Logs a mark, and sends it to the workers of the buddies or of all nodes. An epoch is not complete before they have it.
+    fn publish_mark(&mut self, epoch: Epoch, version: u64, to_all: bool) {
+        self.marks.recent.retain(|marked, _| *marked > self.complete);
+        let known = self.marks.recent.entry(epoch).or_default();
+        (*known, self.marks.highest) = (version.max(*known), version.max(self.marks.highest));
+        self.log_catalog(epoch, version);
+        #[cfg(feature = "mutations")]
+        if self.mutated(crate::mutation::Mutation::KeepCatalogMarks) {
+            return;
+        }
+        for (to, &link) in &self.data_links {
+            let is_buddy = to.node != self.own.node && self.config.group_of(to.node) == self.group;
+            if let Some(link) = self.links.get_mut(link).filter(|_| to_all || is_buddy) {
+                link.send_control(Kind::CatalogMarkOrd, &(epoch, version));
+            }
+        }
+    }
+
+    /// The [`Notes::key_values`] for deleting a row.
+    pub(super) fn deleted_key(&self, row: Option<&CurrentRow<'_>>) -> Vec<u8> {
+        let row = row.filter(|_| self.version >= ClusterVersion::V10);
+        row.map_or_else(Vec::new, |current| key_note(&current.row).expect("stored rows are valid"))
+    }
+
+    pub(super) fn on_stream_req(&mut self, client: LinkId, body: &[u8]) -> Result<(), Malformed> {
+        let (request, asked) = control(body)?;
+        let result = match (asked, self.check_load(client)) {
+            (StreamRequest::Catalog(_), _) => return Err(Malformed("StreamReq")),
+            (_, Err(error)) => Err(error),
+            (StreamRequest::Head(_), _) => self.stream_head(),
+            (StreamRequest::Export(export), _) => self.export(&export),
+            (StreamRequest::Log(_, read), _) => {
+                let relayed = RelayedRead { worker: self.own.worker, client, request, read };
+                self.effects.push(Effect::Disk(ToDisk::ReadLog(Box::new(relayed))));
+                return Ok(());
+            }
+        };
+        self.answer_stream(client, request, &result);
+        Ok(())
+    }
+
+    pub(super) fn answer_stream(&mut self, client: LinkId, request: u32, result: &StreamResult) {
+        if let Some(link) = self.client_link(client) {
+            link.send_stream_conf(request, result);
+        }
+    }
+
+    fn stream_head(&self) -> StreamResult {
+        let (durable, catalog) = (self.redo.durable, self.catalog_version.max(self.marks.highest));
+        if !self.has_lease() || durable.restart() != self.view.restart {
+            return Err(Error::new(ErrorCode::NotServing, format!("node {} is not serving", self.own.node)));
+        }
+        Ok((StreamReply::Head { durable, catalog }, Vec::new()))
+    }
+
+    fn export(&mut self, export: &Export) -> StreamResult {
+        let &Export { partition, unchanged_since, cursor, ref tables } = export;
+        self.check_serving(partition)?;
+        if self.unapplied.has(partition) {
+            return Err(Error::new(
+                ErrorCode::NotServing,
+                format!("partition {partition} is applying a large commit"),
+            ));
+        }
+        if tables.last().is_some_and(|table| table.0 >= self.next_table) {
+            return Err(Error::new(
+                ErrorCode::StaleSchema,
+                format!("node {} has not received the latest schema change", self.own.node),
+            ));
+        }
+        // By the ID of an active-active table or of its stamps, if those are wanted: both IDs.
+        let mut stamped = BTreeMap::<TableId, (TableId, TableId)>::new();
+        for schema in self.schemas.values() {
+            if let Role::Active { stamps, .. } = schema.role()
+                && tables.contains(&stamps)
+            {
+                stamped.extend([schema.id, stamps].map(|id| (id, (schema.id, stamps))));
+            }
+        }
+        let mut out = Vec::new();
+        let next = self.store.export(
+            partition,
+            cursor,
+            |id| tables.contains(&id),
+            EXPORT_BYTES,
+            |image, epoch| {
+                if epoch > unchanged_since {
+                    return;
+                }
+                let Some(&(table, stamps)) = stamped.get(&image.table) else { return image.encode(&mut out) };
+                let find = |table| self.store.row(table, partition, image.tag, image.key);
+                let stamp = find(stamps).map(|row| CurrentRow::stored(&self.schemas[&stamps], row).row);
+                let notes = Notes {
+                    stamp: stamp.and_then(|row| Stamp::of(&row).ok()).unwrap_or_default(),
+                    ..Notes::default()
+                };
+                if image.table == table {
+                    RowChange { image, notes }.encode(&mut out);
+                } else if find(table).is_none() {
+                    let key_values = &stamp.and_then(|row| key_note(&row).ok()).unwrap_or_default();
+                    RowChange {
+                        image: Image { table, row: None, ..image },
+                        notes: Notes { key_values, ..notes },
+                    }
+                    .encode(&mut out);
+                }
+            },
+        );
+        #[cfg(feature = "mutations")]
+        if self.mutated(crate::mutation::Mutation::EndCopyEarly) {
+            return Ok((StreamReply::Export { next, epoch: unchanged_since }, out));
+        }
+        Ok((StreamReply::Export { next, epoch: self.epoch }, out))
+    }
+}

@@ -1,0 +1,202 @@
+//! Catalog patches, and the schema changes that replication forbids. See `docs/replication.md`.
+
+use std::collections::BTreeSet;
+
+use twofold_proto::{
+    catalog_delta::CatalogDelta,
+    error::{Error, ErrorCode},
+    format::ClusterVersion,
+    limits::TABLES_MAX,
+    message::{Catalog, CatalogChange},
+    replication::{SITES_MAX, read_only},
+    schema::Table,
+};
+
+use super::{Origin, Register, check, first_table};
+
+impl Register {
+    /// Applies a change unless replication forbids it, and records it in the history.
+    pub(super) fn change_catalog(&mut self, origin: Origin, change: CatalogChange) -> Result<u64, Error> {
+        use CatalogChange::{Advance, EndBuild, Patch};
+        if self.version < ClusterVersion::V10 {
+            return self.apply_change(change);
+        }
+        let before = self.catalog.clone();
+        let is_by_user = !matches!(change, Patch(_) | Advance { .. } | EndBuild { .. });
+        let checked = self.apply_change(change).and_then(|_| {
+            let undo = CatalogDelta::between(&self.catalog, &before);
+            if is_by_user {
+                check_standby(&before, &self.catalog, &undo)?;
+            }
+            check_active(&before, &self.catalog).map(|()| undo)
+        });
+        let undo = checked.inspect_err(|_| self.catalog = before)?;
+        if undo.from != undo.to {
+            self.history.record(&undo);
+            if self.catalog.identity == 0 {
+                // Incarnations are random, and the same on all replicas of the entry.
+                self.catalog.identity = origin.incarnation.0;
+            }
+        }
+        Ok(self.catalog.version)
+    }
+
+    /// The catalog as it was at a version.
+    ///
+    /// # Errors
+    /// If the history does not reach back that far, or the version is not known here yet.
+    pub fn catalog_at(&self, version: u64) -> Result<Catalog, Error> {
+        self.history.catalog_at(&self.catalog, version)
+    }
+
+    /// On failure, the caller restores the catalog.
+    pub(super) fn patch(&mut self, delta: &[u8]) -> Result<u64, Error> {
+        let delta = CatalogDelta::parse(delta)?;
+        let (version, next_table) = (self.catalog.version, self.catalog.next_table);
+        if delta.from != version {
+            return Err(Error::new(ErrorCode::TableChanged, "the catalog was changed concurrently"));
+        }
+        delta.apply(&mut self.catalog)?;
+        self.catalog.version = version;
+        self.catalog.next_table =
+            self.catalog.next_table.max(next_table).max(first_table(self.view().number));
+        for entry in &delta.tables {
+            check(&entry.table, self.version)?;
+            entry.constraints.check(&entry.table)?;
+        }
+        let catalog = &self.catalog;
+        if catalog.tables.len() > TABLES_MAX {
+            return Err(Error::new(
+                ErrorCode::TooMany,
+                format!("too many tables (the limit is {TABLES_MAX})"),
+            ));
+        }
+        let (mut ids, mut names) = (BTreeSet::new(), BTreeSet::new());
+        let is_valid = |table: &Table| table.id.0 < catalog.next_table && table.check().is_ok();
+        if !catalog.stored().all(|table| is_valid(&table) && ids.insert(table.id))
+            || catalog.replication.site > SITES_MAX
+        {
+            return Err(Error::new(
+                ErrorCode::Malformed,
+                "the catalog patch has an invalid ID or internal table",
+            ));
+        }
+        let mut all =
+            catalog.tables.iter().map(|table| &table.name).chain(catalog.views.iter().map(|view| &view.name));
+        if let Some(name) = all.find(|name| !names.insert(*name)) {
+            return Err(Error::new(ErrorCode::TableExists, format!("table or view `{name}` already exists")));
+        }
+        self.check_size("the new definitions")?;
+        Ok(self.changed())
+    }
+}
+
+fn check_standby(before: &Catalog, after: &Catalog, undo: &CatalogDelta) -> Result<(), Error> {
+    if before.replication.standby.is_none() {
+        return Ok(());
+    }
+    let changed =
+        undo.tables.iter().map(|entry| &entry.table.id).chain(&undo.removed).chain(after.closed.keys());
+    let mut tables = changed.flat_map(|&id| [before.table_by_id(id), after.table_by_id(id)]).flatten();
+    match tables.find(|table| before.is_read_only(&table.name)) {
+        Some(table) => Err(read_only(&format!("table `{}`", table.name))),
+        None if (&before.views, &before.programs) != (&after.views, &after.programs) => {
+            Err(read_only("views or stored programs"))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Sites match tables and columns by name, and a replaced table would lose its stamps.
+fn check_active(before: &Catalog, after: &Catalog) -> Result<(), Error> {
+    for id in after.replication.active.keys() {
+        let old = before
+            .table_by_id(*id)
+            .ok_or_else(|| Error::new(ErrorCode::Malformed, "unknown active-active table"))?;
+        let keeps_names = |new: &Table| {
+            old.name == new.name
+                && old.columns.iter().zip(&new.columns).all(|(old, new)| old.name == new.name)
+        };
+        let obstacle = match after.table_by_id(*id).filter(|_| !after.closed.contains_key(id)) {
+            Some(new) if keeps_names(new) => after.obstacle_to_convergence(new),
+            Some(_) => Some("it or one of its columns is renamed"),
+            None => Some("it is truncated, rebuilt or replaced"),
+        };
+        if let Some(obstacle) = obstacle {
+            let text = format!("active-active table `{}` cannot converge if {obstacle}", old.name);
+            return Err(Error::new(ErrorCode::Replication, text));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use twofold_proto::{
+        hidden::hidden_name,
+        ids::{Incarnation, NodeId, TableId},
+        replication::{ActiveTable, Standby},
+        schema::Index,
+    };
+
+    use super::*;
+    use crate::testing::table;
+
+    fn change(register: &mut Register, change: CatalogChange) -> Result<u64, ErrorCode> {
+        let origin = Origin { node: NodeId(1), incarnation: Incarnation(7), number: 1 };
+        register.change_catalog(origin, change).map_err(|error| error.code)
+    }
+
+    /// A register with the table `t`, after a patch.
+    fn patched(edit: impl Fn(&mut Catalog)) -> Register {
+        let mut register = Register { version: ClusterVersion::V10, ..Register::default() };
+        change(&mut register, CatalogChange::CreateTable(table("t"))).unwrap();
+        let mut wanted = register.catalog.clone();
+        edit(&mut wanted);
+        let patch = CatalogChange::Patch(CatalogDelta::between(&register.catalog, &wanted).to_bytes());
+        assert_eq!(change(&mut register, patch.clone()), Ok(2));
+        assert_eq!(change(&mut register, patch), Err(ErrorCode::TableChanged));
+        register
+    }
+
+    #[test]
+    fn the_history_survives_a_snapshot_and_is_bounded() {
+        let mut register = patched(|_| ());
+        let before = register.catalog.clone();
+        change(&mut register, CatalogChange::TruncateTable("t".into())).unwrap();
+        change(&mut register, CatalogChange::DropTable("t".into())).unwrap();
+        assert_eq!(Register::decode(&register.encode()).unwrap().catalog_at(2), Ok(before));
+        for _ in 0..6 {
+            let large = Table { comment: "c".repeat(1 << 20), ..table("t") };
+            change(&mut register, CatalogChange::CreateTable(large)).unwrap();
+            change(&mut register, CatalogChange::DropTable("t".into())).unwrap();
+        }
+        assert_eq!(register.catalog_at(2).unwrap_err().code, ErrorCode::StreamGap);
+    }
+
+    #[test]
+    fn a_standby_accepts_only_temporary_tables() {
+        let mut register = patched(|catalog| catalog.replication.standby = Some(Standby::default()));
+        let before = register.clone();
+        for refused in [CatalogChange::CreateTable(table("u")), CatalogChange::DropTable("t".into())] {
+            assert_eq!(change(&mut register, refused), Err(ErrorCode::ReadOnly));
+        }
+        assert_eq!(register, before);
+        assert_eq!(change(&mut register, CatalogChange::CreateTable(table(&hidden_name(5, 1)))), Ok(3));
+    }
+
+    #[test]
+    fn an_active_table_stays_able_to_converge() {
+        let mut register = patched(|catalog| {
+            let active = ActiveTable { stamps: TableId(catalog.next_table), is_ready: true };
+            catalog.replication.active.insert(catalog.tables[0].id, active);
+            catalog.next_table += 1;
+        });
+        let unique = CatalogChange::CreateIndex { table: "t".into(), index: Index::unique("u", vec![0]) };
+        for refused in [unique, CatalogChange::TruncateTable("t".into())] {
+            assert_eq!(change(&mut register, refused), Err(ErrorCode::Replication));
+        }
+        assert_eq!(change(&mut register, CatalogChange::DropTable("t".into())), Ok(3));
+        assert_eq!(register.catalog.stored().count(), 0);
+    }
+}

@@ -1,0 +1,152 @@
+//! An index of redo by epoch, for the change stream. See `docs/change-stream.md`.
+
+use std::{collections::VecDeque, ops::Range};
+
+use minicbor::{Decode, Encode};
+use twofold_proto::ids::{Epoch, Incarnation};
+
+use super::{
+    frame::FrameHeader,
+    redo::{Position, Record, records},
+};
+
+/// Extents grow to about this size.
+const EXTENT_BYTES: usize = 1 << 20;
+/// The latest extents are not merged, so that a reader that keeps up reads little twice.
+const UNMERGED_EXTENTS: usize = 32;
+
+/// Consecutive frames of one segment.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
+struct Extent {
+    #[n(0)]
+    start: Position,
+    #[n(1)]
+    end: Position,
+    /// No record before its end has a later epoch.
+    #[n(2)]
+    newest: Epoch,
+    /// All records up to this epoch are before its end.
+    #[n(3)]
+    complete: Epoch,
+}
+
+impl Extent {
+    fn bytes(&self) -> usize {
+        self.end.offset().saturating_sub(self.start.offset())
+    }
+}
+
+/// The redo of one incarnation, and the epochs of which it has every commit.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub struct Span {
+    /// The incarnation.
+    #[n(0)]
+    pub life: Incarnation,
+    /// The epoch before the first that it has.
+    #[n(1)]
+    pub after: Epoch,
+    /// The last epoch that counts, once a later incarnation has started.
+    #[n(2)]
+    pub through: Option<Epoch>,
+    #[n(3)]
+    extents: VecDeque<Extent>,
+    /// The latest complete epoch that each worker has logged.
+    #[cbor(skip)]
+    workers: Vec<Epoch>,
+}
+
+impl Span {
+    /// An incarnation that has logged nothing.
+    pub fn new(life: Incarnation) -> Span {
+        Span { life, after: Epoch::default(), through: None, extents: VecDeque::new(), workers: Vec::new() }
+    }
+
+    /// Indexes the next frame, which is at `place`.
+    pub fn add(&mut self, header: &FrameHeader, payload: &[u8], place: Range<Position>) {
+        let (mut newest, complete) =
+            self.extents.back().map_or_else(Default::default, |last| (last.newest, last.complete));
+        self.workers.resize(header.workers.into(), complete);
+        for record in records(payload).flatten() {
+            newest = newest.max(match record {
+                Record::Images(images) => images.version.epoch,
+                Record::Catalog(epoch, _) => epoch,
+                Record::Complete(epoch) => {
+                    self.workers
+                        .get_mut(usize::from(header.worker.0))
+                        .into_iter()
+                        .for_each(|own| *own = epoch);
+                    epoch
+                }
+                Record::Rows(_) | Record::Time(_) => continue,
+            });
+        }
+        let complete = self.workers.iter().copied().min().unwrap_or(complete);
+        self.extents.push_back(Extent { start: place.start, end: place.end, newest, complete });
+        // A reader takes whole extents, so one must be flushed entirely or not at all.
+        let Some(previous) = self.extents.len().checked_sub(2) else { return };
+        if self.extents[previous].end > header.flushed {
+            self.merge(previous);
+        } else if let Some(old) = previous.checked_sub(UNMERGED_EXTENTS) {
+            self.merge(old);
+        }
+    }
+
+    /// Joins an extent with the next, if it is small.
+    fn merge(&mut self, at: usize) {
+        let (first, second) = (self.extents[at], self.extents[at + 1]);
+        if first.end == second.start && first.bytes() < EXTENT_BYTES {
+            self.extents[at] = Extent { start: first.start, ..second };
+            self.extents.remove(at + 1);
+        }
+    }
+
+    /// The last epoch that it has.
+    pub fn last_epoch(&self) -> Epoch {
+        let complete = self.extents.back().map_or(self.after, |last| last.complete);
+        self.through.map_or(complete, |through| through.min(complete))
+    }
+
+    /// The first segment that it needs.
+    pub fn first_segment(&self) -> Option<u64> {
+        self.extents.front().map(|first| first.start.segment())
+    }
+
+    /// Gives up the segments before this one.
+    pub fn trim(&mut self, segment: u64) {
+        while let Some(gone) = self.extents.pop_front_if(|first| first.start.segment() < segment) {
+            self.after = self.after.max(gone.newest);
+        }
+    }
+
+    /// A copy for the manifest, with one extent for each segment before `end`.
+    #[must_use]
+    pub fn summary(&self, end: u64) -> Span {
+        let mut extents = VecDeque::<Extent>::new();
+        for extent in self.extents.iter().take_while(|extent| extent.start.segment() < end) {
+            let start =
+                extents.pop_back_if(|last| last.end == extent.start).map_or(extent.start, |last| last.start);
+            extents.push_back(Extent { start, ..*extent });
+        }
+        Span { extents, workers: Vec::new(), ..*self }
+    }
+
+    /// Where the records after an epoch begin, and the epoch that is complete about `bytes` later.
+    pub fn seek(&self, after: Epoch, bytes: usize) -> Option<(Position, Epoch)> {
+        let first = self.extents.partition_point(|extent| extent.newest <= after);
+        let mut read = 0;
+        let last = self.extents.range(first..).find(|extent| {
+            read += extent.bytes();
+            read >= bytes && extent.complete > after
+        });
+        Some((self.extents.get(first)?.start, last.or(self.extents.back())?.complete))
+    }
+
+    /// The next frames from `cursor` on, within one segment, until the epoch `through` is complete. `None` if there are no more.
+    pub fn next_frames(&self, cursor: Position, through: Epoch) -> Option<Range<Position>> {
+        let first = self.extents.partition_point(|extent| extent.end <= cursor);
+        let last = self.extents.partition_point(|extent| extent.complete < through);
+        let start = self.extents.get(first)?.start.max(cursor);
+        let wanted = self.extents.iter().take(last + 1).skip(first);
+        Some(start..wanted.take_while(|extent| extent.start.segment() == start.segment()).last()?.end)
+    }
+}

@@ -1,0 +1,49 @@
+//! Keeps a site's AUTO_INCREMENT counters above the ids that it receives. Explicit ids, and ids that predate replication, can be
+//! among those that this site generates.
+
+use twofold_proto::{
+    annotation::unannotated,
+    change::RowChange,
+    error::{Error, ErrorCode},
+    filter::Comparison,
+    replication::COUNTERS_TABLE,
+    schema::{Column, ColumnType, Table},
+    value::Value,
+};
+
+use super::merge::Pair;
+use crate::{Host, rows};
+
+/// The column that holds a counter.
+pub const NEXT: u16 = 1;
+
+/// The definition of [`COUNTERS_TABLE`].
+pub fn definition() -> Table {
+    let columns = vec![Column::new("table_id", ColumnType::U32), Column::new("next", ColumnType::U64)];
+    Table::new(COUNTERS_TABLE, columns, vec![0])
+}
+
+/// Moves a table's counter past the ids in these changes, if it has an AUTO_INCREMENT column.
+pub(super) async fn pass(host: &impl Host, pair: &Pair, changes: &[Vec<RowChange<'_>>]) -> Result<(), Error> {
+    let mut shared = pair.local.columns.iter().take(pair.source.columns.len());
+    let Some(column) = shared.position(|column| unannotated(&column.declared).ends_with(" auto_increment"))
+    else {
+        return Ok(());
+    };
+    let mut largest = 0;
+    for change in changes.iter().flatten() {
+        if let Some(row) = change.row(&pair.source)? {
+            largest = largest.max(row.get(column as u16)?.as_integer().unwrap_or(0));
+        }
+    }
+    if largest == 0 {
+        return Ok(());
+    }
+    let row = [Value::UInt(pair.local.id.0.into()), Value::UInt((largest as u64).saturating_add(1))];
+    let mut raise = rows::write(&rows::ensure_table(host, definition()).await?, &row)?;
+    raise.conditions.any(|any| any.absent().compare(NEXT, Comparison::Less, &row[1]));
+    match rows::transact(host, &[raise]).await {
+        Err(error) if error.code != ErrorCode::ConditionFalse => Err(error),
+        _ => Ok(()),
+    }
+}

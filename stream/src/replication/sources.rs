@@ -1,0 +1,67 @@
+//! The table of the links' connection settings. It holds secrets, so no frontend exposes it.
+
+use std::collections::BTreeMap;
+
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    operation::OperationKind,
+    schema::{Column, ColumnType, Index, Table},
+    value::Value,
+};
+
+use super::link::NAME_MAX;
+use crate::{Host, host, rows};
+
+/// Has a row for each link.
+pub const SOURCES_TABLE: &str = "mysql.replication_sources";
+/// The bytes of a link's settings, certificates included.
+pub const SETTINGS_MAX: usize = 512 << 10;
+
+fn definition() -> Table {
+    let columns = vec![
+        Column::new("name", ColumnType::Text { max_chars: NAME_MAX }),
+        Column::new("settings", ColumnType::Binary { max_bytes: SETTINGS_MAX as u32 }),
+    ];
+    Table { indexes: vec![Index::new("PRIMARY", vec![])], ..Table::new(SOURCES_TABLE, columns, vec![0]) }
+}
+
+/// The settings by link name. The transport defines their encoding.
+///
+/// # Errors
+/// If the cluster stays unavailable.
+pub async fn list(host: &impl Host) -> Result<BTreeMap<String, Vec<u8>>, Error> {
+    let entry = |row: Vec<Value>| match &row[..] {
+        [Value::Text(name), Value::Binary(settings), ..] => Some((name.to_string(), settings.to_vec())),
+        _ => None,
+    };
+    Ok(rows::read_all(host, SOURCES_TABLE).await?.into_iter().filter_map(entry).collect())
+}
+
+/// Sets a link's settings durably.
+///
+/// # Errors
+/// If they exceed [`SETTINGS_MAX`].
+pub async fn store(host: &impl Host, name: &str, settings: Vec<u8>) -> Result<(), Error> {
+    let schema = rows::ensure_table(host, definition()).await?;
+    let write = rows::write(&schema, &[name.into(), Value::Binary(settings.into())])?;
+    host::await_durable(host, rows::transact(host, &[write]).await?.0).await
+}
+
+/// Deletes the settings that belong to no link.
+///
+/// # Errors
+/// If the cluster stays unavailable.
+pub async fn remove_unused(host: &impl Host) -> Result<(), Error> {
+    // Settings are stored after their link, so they must be read first.
+    let (stored, links) = (list(host).await?, super::link::list(host).await?);
+    for name in stored.keys().filter(|name| links.iter().all(|link| link.name != **name)) {
+        let schema = rows::ensure_table(host, definition()).await?;
+        let mut delete = rows::write(&schema, &[name.as_str().into(), Value::Binary(Vec::new().into())])?;
+        (delete.kind, delete.row) = (OperationKind::Delete, None);
+        match rows::transact(host, &[delete]).await {
+            Err(error) if error.code != ErrorCode::NoSuchRow => return Err(error),
+            _ => {}
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,299 @@
+//! Loads a recorded stream into hidden tables, and publishes them in one catalog change. See `docs/backup.md`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use twofold_proto::{
+    catalog_delta::TableEntry,
+    change::row_changes,
+    constraint::split_name,
+    error::{Error, ErrorCode},
+    hidden::{hidden_owner, is_hidden},
+    ids::TableId,
+    message::Catalog,
+    replication::{is_cluster_local, read_only},
+    schema::{Index, Schema},
+    sql_view::SqlView,
+    stored_program::StoredProgram,
+    value::Value,
+};
+
+use crate::{
+    Event,
+    copy::has_rows,
+    host::{self, Host, patch},
+    load::Loader,
+    mirror::{self, Ids, Mirror},
+    rows,
+};
+
+/// Holds a row for each database. A restore adds to it instead of replacing it.
+const DATABASES_TABLE: &str = "mysql.databases";
+/// The most names that an error lists.
+const NAMES_LISTED: usize = 10;
+
+/// What to restore.
+#[derive(Clone, Debug, Default)]
+pub struct Choice {
+    /// Databases, with their tables, views and stored programs.
+    pub databases: BTreeSet<String>,
+    /// Tables with their triggers, and views, as `database.name`. If this and `databases` are empty, everything is restored.
+    pub tables: BTreeSet<String>,
+    /// Whether existing tables, views and stored programs of the same names are replaced.
+    pub overwrite: bool,
+}
+
+impl Choice {
+    fn has_database(&self, database: &str) -> bool {
+        self.databases.contains(database) || self.databases.is_empty() && self.tables.is_empty()
+    }
+
+    fn has_table(&self, name: &str) -> bool {
+        self.has_database(split_name(name).0)
+            || self.tables.iter().any(|chosen| split_name(chosen) == split_name(name))
+    }
+}
+
+/// The chosen definitions.
+struct Objects {
+    tables: Vec<TableEntry>,
+    views: Vec<SqlView>,
+    programs: Vec<StoredProgram>,
+}
+
+impl Objects {
+    fn choose(source: &Catalog, choice: &Choice) -> Result<Objects, Error> {
+        let is_chosen = |name: &str| {
+            choice.has_table(name) && !is_hidden(name) && !is_cluster_local(name) && name != DATABASES_TABLE
+        };
+        let has_program = |program: &&StoredProgram| match &program.activation {
+            Some(activation) => is_chosen(&activation.table),
+            None => choice.has_database(&program.database),
+        };
+        let tables = source.tables.iter().filter(|table| is_chosen(&table.name));
+        let mut objects = Objects {
+            tables: tables.map(|table| mirror::settled(source, table)).collect(),
+            views: source.views.iter().filter(|view| is_chosen(&view.name)).cloned().collect(),
+            programs: source.programs.iter().filter(has_program).cloned().collect(),
+        };
+        objects.tables.iter_mut().for_each(|entry| entry.table.retain_indexes(Index::is_public));
+        let found: BTreeSet<(&str, &str)> = objects.names().into_iter().map(split_name).collect();
+        let has_objects = |database: &&String| {
+            found.iter().any(|name| name.0 == *database)
+                || objects.programs.iter().any(|program| program.database == **database)
+        };
+        let text = if let Some(table) = choice.tables.iter().find(|name| !found.contains(&split_name(name))) {
+            format!("the backup has no table or view `{table}`")
+        } else if let Some(database) = choice.databases.iter().find(|database| !has_objects(database)) {
+            format!("the backup has nothing in database `{database}`")
+        } else {
+            return Ok(objects);
+        };
+        Err(Error::new(ErrorCode::NoSuchTable, text))
+    }
+
+    fn names(&self) -> BTreeSet<&str> {
+        self.tables
+            .iter()
+            .map(|entry| &*entry.table.name)
+            .chain(self.views.iter().map(|view| &*view.name))
+            .collect()
+    }
+
+    /// Removes from `catalog` what they replace. Returns the names of the objects that are lost, except for the `expendable` tables.
+    fn make_room(&self, catalog: &mut Catalog, expendable: &BTreeSet<TableId>) -> Vec<String> {
+        let (names, mut lost) = (self.names(), Vec::new());
+        for table in catalog.tables.extract_if(.., |table| names.contains(&*table.name)).collect::<Vec<_>>() {
+            catalog.remove(table.id);
+            lost.extend((!expendable.contains(&table.id)).then_some(table.name));
+        }
+        let views = catalog.views.extract_if(.., |view| names.contains(&*view.name));
+        lost.extend(views.filter(|view| !self.views.contains(view)).map(|view| view.name));
+        let keys: BTreeSet<_> = self.programs.iter().map(StoredProgram::key).collect();
+        let programs = catalog.programs.extract_if(.., |program| {
+            keys.contains(&program.key())
+                || program.activation.as_ref().is_some_and(|trigger| names.contains(&*trigger.table))
+        });
+        let programs = programs.filter(|program| !self.programs.contains(program));
+        lost.extend(programs.map(|program| format!("{}.{}", program.database, program.name)));
+        lost
+    }
+}
+
+/// A restore in progress.
+pub struct Restore<H: Host> {
+    host: H,
+    owner: u64,
+    choice: Choice,
+    objects: Objects,
+    mirror: Mirror,
+    loader: Loader<H>,
+    /// The source's table of databases, and its rows by key.
+    databases: Option<(Schema, BTreeMap<Vec<u8>, Vec<Value>>)>,
+}
+
+impl<H: Host> Restore<H> {
+    /// Creates empty hidden tables. `source` is the catalog at the stream's last applied epoch. The caller must hold the
+    /// [lease](twofold_proto::hidden) `owner` until the restore ends; if it dies, API nodes drop the tables.
+    ///
+    /// # Errors
+    /// `TableExists` if something would be overwritten without permission, and `NoSuchTable` if a chosen name is not in `source`.
+    pub async fn begin(host: H, source: &Catalog, choice: Choice, owner: u64) -> Result<Restore<H>, Error> {
+        let mut objects = Objects::choose(source, &choice)?;
+        let mut local = (*host::initialized_catalog(&host).await?).clone();
+        let expendable = empty_built_ins(&host, &objects, &choice).await?;
+        replace(&objects, &choice, &expendable, &mut local)?;
+
+        // Reserving the IDs first makes the patches that use them idempotent.
+        let (mut first, mut count) = (0, 0);
+        mirror::renumber(&mut objects.tables.clone(), &Ids::new(), &mut count);
+        patch(&host, |catalog| {
+            (first, catalog.next_table) = (catalog.next_table, catalog.next_table + count);
+            Ok(())
+        })
+        .await?;
+        let ids = mirror::renumber(&mut objects.tables, &Ids::new(), &mut first);
+        let local = patch(&host, |catalog| {
+            objects.tables.iter().for_each(|entry| catalog.insert(mirror::hidden(entry, owner)));
+            Ok(())
+        })
+        .await?;
+        let mirror = Mirror::new(&host, source, &local, &ids).await?;
+        let databases = source.table(DATABASES_TABLE).cloned().map(rows::schema).transpose()?;
+        let (loader, databases) =
+            (Loader::new(host.clone()), databases.map(|schema| (schema, BTreeMap::new())));
+        Ok(Restore { host, owner, choice, objects, mirror, loader, databases })
+    }
+
+    /// The names of the tables that are being restored.
+    pub fn tables(&self) -> impl Iterator<Item = &str> {
+        self.objects.tables.iter().map(|entry| &*entry.table.name)
+    }
+
+    /// Applies the next event of a stream that began with a copy of [everything](crate::feed::everything).
+    ///
+    /// # Errors
+    /// If the cluster is full or stays unavailable.
+    pub async fn apply(&mut self, event: &Event) -> Result<(), Error> {
+        if let (Some((schema, databases)), Event::Copy(rows) | Event::Changes { rows, .. }) =
+            (&mut self.databases, event)
+        {
+            for change in row_changes(rows).flatten().filter(|change| change.image.table == schema.id) {
+                match change.row(schema)? {
+                    Some(row) => databases.insert(row.key().to_vec(), row.values()?),
+                    None => databases.remove(change.image.key),
+                };
+            }
+        }
+        self.loader.add(event, &mut self.mirror).await
+    }
+
+    /// Makes the rows durable and publishes the tables. The applied events must end with a whole epoch, at or after the stream's
+    /// first checkpoint.
+    ///
+    /// # Errors
+    /// As [`Restore::begin`] and [`Restore::apply`].
+    pub async fn finish(&mut self) -> Result<(), Error> {
+        self.loader.flush(&mut self.mirror).await?;
+        self.create_databases().await?;
+        self.loader.finish(&mut self.mirror).await?;
+        let Restore { host, objects, choice, .. } = &*self;
+        let mut expendable = empty_built_ins(host, objects, choice).await?;
+        expendable.extend(objects.tables.iter().map(|entry| entry.table.id));
+        let before = host::catalog(host).await?;
+        let after = patch(host, |catalog| {
+            if objects.tables.iter().any(|entry| catalog.table_by_id(entry.table.id).is_none()) {
+                return Err(Error::new(
+                    ErrorCode::TableChanged,
+                    "the restore lost its lease, and its tables were dropped",
+                ));
+            }
+            replace(objects, choice, &expendable, catalog)?;
+            objects.tables.iter().for_each(|entry| catalog.insert(entry.clone()));
+            catalog.views.extend_from_slice(&objects.views);
+            catalog.programs.extend_from_slice(&objects.programs);
+            Ok(())
+        })
+        .await?;
+        mirror::discard_counters(&self.host, &before, &after).await;
+        Ok(())
+    }
+
+    /// Drops the tables that have not been published.
+    ///
+    /// # Errors
+    /// If the management nodes stay unavailable.
+    pub async fn abandon(self) -> Result<(), Error> {
+        let (before, owner) = (host::catalog(&self.host).await?, Some(self.owner));
+        let after = patch(&self.host, |catalog| {
+            mirror::remove_tables(catalog, |_, table| hidden_owner(&table.name) == owner);
+            Ok(())
+        })
+        .await?;
+        mirror::discard_counters(&self.host, &before, &after).await;
+        Ok(())
+    }
+
+    async fn create_databases(&mut self) -> Result<(), Error> {
+        let Some((source, databases)) = self.databases.take() else { return Ok(()) };
+        let schema = rows::ensure_table(&self.host, source.table().clone()).await?;
+        for row in databases.into_values() {
+            let Value::Text(name) = &row[0] else { continue };
+            let is_whole = self.choice.has_database(name);
+            if is_whole || self.choice.tables.iter().any(|table| split_name(table).0 == name) {
+                let mut write = rows::write(&schema, &row)?;
+                if !(is_whole && self.choice.overwrite) {
+                    write.keep_existing();
+                }
+                self.loader.committed(rows::transact(&self.host, &[write]).await?.0).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn empty_built_ins(
+    host: &impl Host,
+    objects: &Objects,
+    choice: &Choice,
+) -> Result<BTreeSet<TableId>, Error> {
+    let (catalog, names, mut empty) = (host::catalog(host).await?, objects.names(), BTreeSet::new());
+    for table in &catalog.tables {
+        let is_candidate =
+            !choice.overwrite && mirror::is_built_in(&table.name) && names.contains(&*table.name);
+        if is_candidate && !has_rows(host, [table.id].into()).await? {
+            empty.insert(table.id);
+        }
+    }
+    Ok(empty)
+}
+
+/// Removes from `catalog` what the restore replaces, or refuses.
+fn replace(
+    objects: &Objects,
+    choice: &Choice,
+    expendable: &BTreeSet<TableId>,
+    catalog: &mut Catalog,
+) -> Result<(), Error> {
+    if catalog.replication.standby.is_some() {
+        return Err(read_only("tables"));
+    }
+    let (names, active) = (objects.names(), &catalog.replication.active);
+    if let Some(table) =
+        catalog.tables.iter().find(|table| active.contains_key(&table.id) && names.contains(&*table.name))
+    {
+        return Err(Error::new(
+            ErrorCode::Replication,
+            format!("cannot replace the active-active table `{}`", table.name),
+        ));
+    }
+    let lost = objects.make_room(catalog, expendable);
+    if lost.is_empty() || choice.overwrite {
+        return Ok(());
+    }
+    let (listed, others) = lost.split_at(lost.len().min(NAMES_LISTED));
+    let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+    Err(Error::new(
+        ErrorCode::TableExists,
+        format!("the restore would overwrite `{}`{more}", listed.join("`, `")),
+    ))
+}
