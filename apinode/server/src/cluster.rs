@@ -29,6 +29,8 @@ pub async fn prepare(handle: &Handle) -> CatalogVersion {
                     handle.tables().wait_for(version).await;
                     continue;
                 }
+                // A standby has only the tables of its source.
+                Answer::Failed(failure) if failure.error.code == ErrorCode::ReadOnly => return known.version,
                 // Another API node was faster.
                 Answer::Failed(failure) if failure.error.code == ErrorCode::TableExists => {}
                 Answer::Failed(failure) => {

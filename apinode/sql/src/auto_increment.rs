@@ -6,6 +6,8 @@
 
 use std::{ops::Range, time::Duration};
 
+use twofold_proto::replication::SITES_MAX;
+
 use crate::error::{SqlError, codes};
 
 /// How long an API node relies on what it last saw of a counter. A statement that resets a counter waits this long.
@@ -96,6 +98,7 @@ pub struct StatementIds {
     reservations: u32,
     /// Rows that the last reservation was made for and that are still to come.
     expected: u64,
+    site: Option<u8>,
 }
 
 impl StatementIds {
@@ -104,13 +107,25 @@ impl StatementIds {
         StatementIds { rows, ..StatementIds::default() }
     }
 
-    /// The id for the next row; `None` if ids must be reserved first.
-    pub fn peek(&self) -> Option<u64> {
-        self.ids.clone().next()
+    /// At an active-active site, only the ids that equal its number modulo [`SITES_MAX`] are used.
+    #[must_use]
+    pub fn at_site(self, site: Option<u8>) -> StatementIds {
+        StatementIds { site, ..self }
     }
 
-    /// How many ids to reserve.
+    /// The id for the next row; `None` if ids must be reserved first.
+    pub fn peek(&self) -> Option<u64> {
+        self.ids
+            .clone()
+            .find(|id| self.site.is_none_or(|site| id % u64::from(SITES_MAX) == u64::from(site % SITES_MAX)))
+    }
+
+    /// How many consecutive ids to reserve, including those that belong to other sites.
     pub fn wanted(&self) -> u64 {
+        self.rows_wanted() * self.site.map_or(1, |_| SITES_MAX.into())
+    }
+
+    fn rows_wanted(&self) -> u64 {
         match (self.expected, self.rows) {
             (_, Some(rows)) if self.reservations == 0 => rows,
             (_, Some(rows)) => rows - self.rows_done,
@@ -121,8 +136,8 @@ impl StatementIds {
 
     /// Records that [`StatementIds::wanted`] ids were reserved, starting at `first`.
     pub fn reserved(&mut self, first: u64) {
-        self.expected = self.wanted();
-        self.ids = first..first.saturating_add(self.expected);
+        self.ids = first..first.saturating_add(self.wanted());
+        self.expected = self.rows_wanted();
         self.reservations += 1;
     }
 
@@ -160,6 +175,19 @@ mod tests {
         *counter += 1 + cache.prefetch(max, now);
         cache.refill(first..*counter, now);
         (cache.take(1, now).unwrap(), true)
+    }
+
+    #[test]
+    fn a_site_gets_its_own_ids_from_any_block() {
+        for (site, first, expected) in [(1, 1, [1, 9, 17]), (8, 1, [8, 16, 24]), (2, 11, [18, 26, 34])] {
+            let mut ids = StatementIds::new(Some(3)).at_site(Some(site));
+            ids.reserved(first);
+            for id in expected {
+                assert_eq!(ids.peek(), Some(id));
+                ids.advance(Some(id));
+            }
+            assert_eq!(ids.peek(), None);
+        }
     }
 
     #[test]

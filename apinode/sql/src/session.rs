@@ -141,6 +141,22 @@ pub struct ClusterSettings {
     pub snapshot_repeatable_read: bool,
 }
 
+/// The cluster's role in replication between clusters.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct ReplicationRole {
+    /// Whether it is a read-only standby.
+    pub is_standby: bool,
+    /// Its number among active-active sites.
+    pub site: Option<u8>,
+}
+
+impl ReplicationRole {
+    /// The role that a catalog describes.
+    pub fn of(state: &twofold_proto::replication::Replication) -> ReplicationRole {
+        ReplicationRole { is_standby: state.standby.is_some(), site: (state.site != 0).then_some(state.site) }
+    }
+}
+
 /// A connection's state.
 #[derive(Clone, Debug)]
 pub struct Session {
@@ -190,6 +206,8 @@ pub struct Session {
     pub node_variables: Arc<[(&'static str, Datum)]>,
     /// Set by [`Session::follow`]; `None` before cluster version 6.
     pub cluster: Option<ClusterSettings>,
+    /// The cluster's role when the last statement began.
+    pub replication: ReplicationRole,
     /// `innodb_lock_wait_timeout`, if it was set.
     pub lock_wait_timeout: Option<Duration>,
     /// The session's temporary tables.
@@ -231,6 +249,7 @@ impl Session {
             node_query_memory: STATEMENT_MAX,
             node_variables: Arc::default(),
             cluster: None,
+            replication: ReplicationRole::default(),
             lock_wait_timeout: None,
             temporary_tables: None,
             snapshot_repeatable_read: None,
@@ -246,6 +265,7 @@ impl Session {
             node_query_memory: self.node_query_memory,
             node_variables: self.node_variables.clone(),
             cluster: self.cluster,
+            replication: self.replication,
             cluster_version: self.cluster_version,
             ..Session::new(self.connection, self.identity.clone())
         }

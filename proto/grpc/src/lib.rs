@@ -1,6 +1,7 @@
 //! The gRPC interfaces, compiled from the `.proto` files beside this crate.
 
 pub mod codec;
+pub mod replication;
 pub mod show;
 pub mod transport;
 

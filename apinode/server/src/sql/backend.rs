@@ -55,6 +55,7 @@ impl Runner {
         output: &mut Output<'_>,
     ) -> Result<Outcome, Stop> {
         if uses_tables(statement) {
+            self.check_standby(statement)?;
             self.check_table_locks(statement)?;
             self.touch(!matches!(**statement, Statement::Select(_)))?;
         }
@@ -215,6 +216,10 @@ impl Backend for Runner {
         if retained.len() < RETAINED_PLANS_MAX {
             retained.push_back((now + exec::PLAN_LIFETIME, plan.clone()));
         }
+    }
+
+    fn site(&self) -> Option<u8> {
+        self.session.replication.site
     }
 
     fn reserve_ids<'a>(&'a mut self, table: &'a Schema, count: u64) -> Pending<'a, Result<u64, SqlError>> {

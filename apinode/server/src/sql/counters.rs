@@ -26,17 +26,16 @@ use twofold_proto::{
     index::EntryRange,
     operation::{Change, Columns, Operation, OperationKind, ResultCode, ResultRef},
     row::encode_row,
-    schema::{Column, ColumnType, Schema, Table},
+    schema::Schema,
     value::ValueRef,
     wire::Reader,
 };
+use twofold_stream::replication::counters::{NEXT, definition};
 
 use super::define;
 
 /// Holds, by table id, the lowest id that no API node has reserved. A missing row means 1.
-const TABLE: &str = "mysql.auto_increment";
-/// The column of [`TABLE`] that holds the counter.
-const NEXT: u16 = 1;
+const TABLE: &str = twofold_proto::replication::COUNTERS_TABLE;
 /// The counter of the hidden keys of all tables without a primary key. No table has this id.
 const ROW_IDS: TableId = TableId(0);
 /// Added to that counter. Smaller keys are left to the clients of other protocols, which choose their own.
@@ -188,11 +187,6 @@ impl Counters {
         }
         Ok(found)
     }
-}
-
-fn definition() -> Table {
-    let columns = vec![Column::new("table_id", ColumnType::U32), Column::new("next", ColumnType::U64)];
-    Table::new(TABLE, columns, vec![0])
 }
 
 /// The largest value of a table's AUTO_INCREMENT column; `None` if it has none.

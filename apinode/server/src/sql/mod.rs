@@ -25,6 +25,7 @@ mod settings;
 mod show;
 mod snapshot;
 mod spill;
+mod standby;
 mod statement;
 mod statistics;
 mod system;
@@ -58,7 +59,7 @@ use twofold_apinode::{
         error::{SqlError, codes},
         exec::Compiled,
         plan::query::Query,
-        session::{ClusterSettings, PlanScope},
+        session::{ClusterSettings, PlanScope, ReplicationRole},
         value::Datum,
         wire::{packet::Packets, result},
     },
@@ -226,7 +227,7 @@ pub(crate) struct Thread {
     /// Plans that were made with statistics, in the order in which they expire.
     retained_plans: RefCell<VecDeque<(Duration, Rc<Query>)>>,
     /// The cluster settings, and when they were read.
-    settings: Cell<Option<(Instant, ClusterSettings)>>,
+    settings: Cell<Option<(Instant, ClusterSettings, ReplicationRole)>>,
     programs: programs::ProgramCache,
     /// An address near the start of the thread's stack.
     stack_start: usize,

@@ -332,6 +332,7 @@ impl Runner {
             Statement::Load(load) => Box::pin(self.load(load, context, &mut *output.writer)).await,
             Statement::Define(define) => {
                 self.check_writable()?;
+                self.check_standby(statement)?;
                 self.check_table_locks(statement)?;
                 if define.commits() {
                     self.commit().await?;

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use twofold_apinode::{
     request::{Answer, Request},
-    sql::session::ClusterSettings,
+    sql::session::{ClusterSettings, ReplicationRole},
 };
 
 use super::run::Runner;
@@ -19,12 +19,13 @@ impl Runner {
         if !self.has_snapshots() {
             return;
         }
-        let is_fresh = self.thread.settings.get().is_some_and(|(read_at, _)| now < read_at + LIFETIME);
+        let is_fresh = self.thread.settings.get().is_some_and(|(read_at, ..)| now < read_at + LIFETIME);
         if !is_fresh || self.session.cluster.is_none() {
             Box::pin(self.read_settings(now)).await;
         }
-        if let Some((_, settings)) = self.thread.settings.get() {
+        if let Some((_, settings, replication)) = self.thread.settings.get() {
             self.session.follow(settings);
+            self.session.replication = replication;
         }
     }
 
@@ -36,7 +37,11 @@ impl Runner {
                 idle_transaction: Duration::from_millis(inspected.config.idle_transaction_ms.into()),
                 snapshot_repeatable_read: inspected.config.snapshot_repeatable_read,
             };
-            self.thread.settings.set(Some((now, settings)));
+            let replication = match self.handle().submit(Request::Schema).await {
+                Answer::Schema(catalog) => ReplicationRole::of(&catalog.replication),
+                _ => self.session.replication,
+            };
+            self.thread.settings.set(Some((now, settings, replication)));
         }
     }
 }

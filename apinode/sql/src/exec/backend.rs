@@ -95,6 +95,11 @@ pub trait Backend {
     /// Keeps a plan alive for [`super::PLAN_LIFETIME`], if there is room, so that its statement can use it again.
     fn retain_plan(&mut self, _plan: &Rc<crate::plan::query::Query>) {}
 
+    /// The cluster's number among active-active sites, as the session reports it.
+    fn site(&self) -> Option<u8> {
+        None
+    }
+
     /// Reserves `count` consecutive AUTO_INCREMENT values and returns the first.
     fn reserve_ids<'a>(&'a mut self, table: &'a Schema, count: u64) -> Pending<'a, Result<u64, SqlError>>;
 

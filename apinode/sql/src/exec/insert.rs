@@ -11,6 +11,7 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     limits::{REQUEST_OPERATIONS_MAX, TRANSACTION_BYTES_MAX},
     operation::{Operation, OperationKind, ResultCode},
+    replication::Role,
     stored_program::TriggerEvent,
     value::Value,
 };
@@ -150,6 +151,11 @@ impl<'i, 'c> Inserter<'i, 'c> {
             NewRows::Select(_) => None,
         };
         let id_column = insert.table.columns.iter().position(|column| column.auto_increment);
+        let site = match insert.table.schema.role() {
+            Role::Active { site, .. } => Some(site),
+            // Drivers compute the keys of every table from the same `auto_increment_increment`.
+            _ => env.backend.site(),
+        };
         Inserter {
             entered: (count != Some(1) || env.in_transaction() || skips_violations(insert))
                 .then(|| env.backend.enter()),
@@ -157,7 +163,7 @@ impl<'i, 'c> Inserter<'i, 'c> {
             insert,
             now,
             id_column: id_column.map(|column| (column, type_max(insert.table.sql_type(column)))),
-            ids: StatementIds::new(count),
+            ids: StatementIds::new(count).at_site(site),
             id_is_key: id_column
                 .is_some_and(|column| insert.table.schema.primary_key.contains(&(column as u16))),
             row_id_column: insert

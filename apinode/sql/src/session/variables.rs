@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use twofold_cluster_client::request::Durability;
+use twofold_proto::replication::SITES_MAX;
 
 use super::{
     Charsets, Isolation, QUERY_MEMORY, QUERY_MEMORY_MAX, Session,
@@ -67,6 +68,9 @@ impl Session {
             }
             "transaction_isolation" | "tx_isolation" => self.isolation.name().into(),
             "transaction_read_only" | "tx_read_only" => self.read_only.into(),
+            "read_only" | "super_read_only" => self.replication.is_standby.into(),
+            "auto_increment_increment" if self.replication.site.is_some() => Datum::Int(SITES_MAX.into()),
+            "auto_increment_offset" if let Some(site) = self.replication.site => Datum::Int(site.into()),
             "durability" => match self.durability {
                 Durability::Memory => "MEMORY".into(),
                 Durability::Disk => "DISK".into(),

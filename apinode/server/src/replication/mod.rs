@@ -1,0 +1,12 @@
+//! Replication between clusters. See `docs/replication.md`.
+//!
+//! `service` sends this cluster's stream to others. `supervisor` decides which incoming links this API node runs, and `receiver`
+//! runs one of them.
+
+mod describe;
+mod receiver;
+mod service;
+mod supervisor;
+
+pub(crate) use service::service;
+pub use supervisor::supervise;

@@ -1,0 +1,104 @@
+//! Runs one incoming link: connects to its source, applies the stream, and starts again after a failure.
+
+use std::{convert::Infallible, time::Duration};
+
+use tokio::{task::coop::consume_budget, time::sleep};
+use twofold_client::handle::Handle;
+use twofold_grpc::replication::{Connection, SourceSettings, v1::FollowRequest};
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    wire::Reader,
+};
+use twofold_stream::{
+    Event, Position, host,
+    replication::{Applier, Link, Mode, link},
+};
+
+use super::describe::describe;
+
+const FIRST_PAUSE: Duration = Duration::from_millis(100);
+const LONGEST_PAUSE: Duration = Duration::from_secs(3);
+
+pub(super) struct Receiver<'a> {
+    handle: &'a Handle,
+    name: &'a str,
+    settings: &'a [u8],
+    /// The pause before the next attempt.
+    pause: Duration,
+    /// The last failure that was logged since the link made progress.
+    logged: Option<Error>,
+}
+
+impl<'a> Receiver<'a> {
+    pub fn new(handle: &'a Handle, name: &'a str, settings: &'a [u8]) -> Receiver<'a> {
+        Receiver { handle, name, settings, pause: FIRST_PAUSE, logged: None }
+    }
+
+    /// Runs until it is dropped.
+    pub async fn run(mut self) {
+        loop {
+            let Err(error) = self.follow().await;
+            if let Err(error) = self.report(error).await {
+                tracing::debug!("cannot record the failure of replication link `{}`: {error}", self.name);
+            }
+            sleep(self.pause).await;
+            self.pause = (2 * self.pause).min(LONGEST_PAUSE);
+        }
+    }
+
+    async fn link(&self) -> Result<Link, Error> {
+        let found =
+            link::list(self.handle).await?.into_iter().find(|link| link.name == self.name && !link.is_paused);
+        found.ok_or_else(|| Error::new(ErrorCode::NoSuchRow, "the link was paused or removed"))
+    }
+
+    async fn follow(&mut self) -> Result<Infallible, Error> {
+        let (link, receiver) = (self.link().await?, host::catalog(self.handle).await?.identity);
+        let request = |after: Option<Position>| FollowRequest {
+            active: link.mode == Mode::Active,
+            after: after.map(|position| position.to_string()).unwrap_or_default(),
+            receiver,
+        };
+        // Starting an applier commits and can change the catalog, so the source must have accepted the link first.
+        let connection =
+            Connection::open(&SourceSettings::parse(self.settings)?, &request(link.position)).await?;
+        let mut applier = Applier::start(self.handle.clone(), self.name, describe).await?;
+        let mut unannounced = Some(connection.address.clone());
+        let mut events = connection.follow(request(applier.position())).await?;
+        loop {
+            let message = events.next().await?;
+            let mut reader = Reader::new(&message, "replication message");
+            while !reader.is_empty() {
+                let event = Event::parse(&mut reader)?;
+                let is_progress = matches!(event, Event::Checkpoint { has_more: false, .. });
+                applier.apply(event).await?;
+                if let Some(address) = unannounced.take_if(|_| is_progress) {
+                    tracing::info!("replication link `{}` is streaming from {address}", self.name);
+                    (self.pause, self.logged) = (FIRST_PAUSE, None);
+                }
+                // This thread also serves clients.
+                consume_budget().await;
+            }
+        }
+    }
+
+    async fn report(&mut self, error: Error) -> Result<(), Error> {
+        let (name, text) = (self.name, format!("{}: {}", error.code, error.text));
+        match error.code {
+            // An operator or another API node has interrupted the applier.
+            ErrorCode::ConditionFalse | ErrorCode::NoSuchRow => return Ok(()),
+            ErrorCode::StreamGap => {
+                tracing::warn!("replication link `{name}` must copy all rows again: {text}");
+                link::resync(self.handle, name).await?;
+            }
+            _ if self.logged.as_ref() == Some(&error) => {}
+            _ => tracing::warn!("replication link `{name}` failed and will retry: {text}"),
+        }
+        self.logged = Some(error);
+        if self.link().await?.error == text {
+            Ok(())
+        } else {
+            link::set_error(self.handle, name, &text).await
+        }
+    }
+}

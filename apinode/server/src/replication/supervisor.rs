@@ -1,0 +1,106 @@
+//! Keeps a task for each incoming link that is not paused. Every API node does so, and the holder of a link's lease runs it.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use tokio::{
+    task::{JoinHandle, spawn_local},
+    time::sleep,
+};
+use twofold_client::handle::Handle;
+use twofold_proto::{error::Error, ids::NodeId};
+use twofold_runtime::clock::random_seed;
+use twofold_stream::replication::{
+    Mode,
+    election::{self, Candidate},
+    link::{self, LINKS_TABLE},
+    purge_tombstones, sources,
+};
+
+use super::receiver::Receiver;
+
+/// How often the links are read, and leases are renewed or tried.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const PURGE_INTERVAL: Duration = Duration::from_secs(600);
+
+/// A link's name and encoded settings. A change of the settings restarts its task.
+type Assignment = (String, Vec<u8>);
+
+/// Aborts a task when it is dropped.
+struct Task(JoinHandle<()>);
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+/// Runs forever, on one thread of the API node with this ID.
+pub async fn supervise(handle: Handle, node: NodeId) {
+    let candidate = Candidate { node, process: random_seed() };
+    let _purger = Task(spawn_local(purge_regularly(handle.clone(), candidate)));
+    let mut tasks: BTreeMap<Assignment, Task> = BTreeMap::new();
+    loop {
+        match assignments(&handle).await {
+            Ok(wanted) => {
+                tasks.retain(|assignment, task| wanted.contains(assignment) && !task.0.is_finished());
+                for assignment in wanted {
+                    let start =
+                        |key: &Assignment| Task(spawn_local(compete(handle.clone(), key.clone(), candidate)));
+                    tasks.entry(assignment).or_insert_with_key(start);
+                }
+            }
+            Err(error) => tracing::debug!("cannot read the replication links: {error}"),
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Sends no request in a cluster that has never had a link.
+async fn links(handle: &Handle) -> Result<Vec<link::Link>, Error> {
+    let has_table = handle.tables().newest().table(LINKS_TABLE).is_ok();
+    if has_table { link::list(handle).await } else { Ok(Vec::new()) }
+}
+
+async fn assignments(handle: &Handle) -> Result<Vec<Assignment>, Error> {
+    let mut links = links(handle).await?;
+    links.retain(|link| !link.is_paused);
+    let mut settings = if links.is_empty() { BTreeMap::new() } else { sources::list(handle).await? };
+    Ok(links.iter().filter_map(|link| settings.remove_entry(&link.name)).collect())
+}
+
+/// Waits for a link's lease, and runs the link until another API node has taken the lease.
+async fn compete(handle: Handle, (name, settings): Assignment, candidate: Candidate) {
+    while election::take(&handle, &name, candidate).await != Ok(true) {
+        sleep(POLL_INTERVAL).await;
+    }
+    let renew = async {
+        while election::take(&handle, &name, candidate).await != Ok(false) {
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        () = renew => tracing::info!("another API node has taken over replication link `{name}`"),
+        () = Receiver::new(&handle, &name, &settings).run() => {}
+    }
+}
+
+async fn purge_regularly(handle: Handle, candidate: Candidate) {
+    loop {
+        sleep(PURGE_INTERVAL).await;
+        if let Err(error) = purge(&handle, candidate).await {
+            tracing::warn!("cannot remove obsolete replication tombstones: {error}");
+        }
+    }
+}
+
+/// One API node is enough, so this is left to the one that runs the first link.
+async fn purge(handle: &Handle, candidate: Candidate) -> Result<(), Error> {
+    let first = links(handle).await?.into_iter().find(|link| link.mode == Mode::Active && !link.is_paused);
+    if let Some(link) = first
+        && election::take(handle, &link.name, candidate).await?
+    {
+        let purged = purge_tombstones(handle).await?;
+        tracing::debug!("removed {purged} obsolete replication tombstones");
+    }
+    Ok(())
+}

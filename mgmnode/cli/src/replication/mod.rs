@@ -1,0 +1,141 @@
+//! `twofold replication`. The commands only change the cluster's state; its API nodes run the links.
+
+mod conflicts;
+mod promote;
+mod source;
+mod status;
+mod tables;
+
+use clap::{Args, Subcommand};
+use jiff::Timestamp;
+use twofold_client::{Cluster, handle::Handle};
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    replication::SITES_MAX,
+    time::ClusterTime,
+};
+use twofold_stream::replication::{Link, Mode, admin, link, sources};
+
+use crate::{Management, client::Failure, connect};
+
+/// Manages replication from other clusters: a read-only standby, or active-active sites.
+///
+/// A link belongs to the cluster that receives the changes, so --mgm names that cluster.
+#[derive(Args)]
+pub struct Replication {
+    #[command(flatten)]
+    at: Management,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// Adds a link, which copies the source's rows and then follows its changes
+    Add(source::Add),
+    /// Changes a link's addresses or credentials; omitted settings are kept
+    Change(source::Change),
+    /// Shows the cluster's role, and each link's state, lag and last error
+    Status {
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+    },
+    /// Stops applying a link's changes
+    Pause(Name),
+    /// Continues a paused link
+    Resume(Name),
+    /// Copies all rows again. A standby replaces its tables; an active-active site merges the copy
+    Resync(Name),
+    /// Removes a link and its credentials. A standby stays read-only until it is promoted
+    Remove(Name),
+    /// Makes a standby writable, after catching up if its source is reachable
+    Promote(promote::Promote),
+    /// Makes tables active-active. Run it at every site
+    Enable {
+        /// This cluster's site number, 1 to 8, which no other site may have
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=i64::from(SITES_MAX)))]
+        site: u8,
+        #[command(flatten)]
+        tables: tables::Selection,
+    },
+    /// Makes active-active tables ordinary again, keeping their rows
+    Disable(tables::Selection),
+    /// Lists the conflicts that this site has resolved in the last 7 days, newest first
+    Conflicts(conflicts::Conflicts),
+}
+
+#[derive(Args)]
+struct Name {
+    /// Link name
+    name: String,
+}
+
+impl Replication {
+    pub async fn run(self) -> Result<(), Failure> {
+        let mut builder = Cluster::builder(self.at.mgm.iter().map(ToString::to_string));
+        if let Some(directory) = connect::credentials().dir() {
+            builder = builder.tls(directory);
+        }
+        let cluster = builder.connect().await.map_err(|error| Failure(error.to_string()))?;
+        let result = self.command.run(&cluster).await;
+        cluster.close().await;
+        result.map_err(|error| Failure(error.text))
+    }
+}
+
+impl Command {
+    async fn run(self, cluster: &Cluster) -> Result<(), Error> {
+        let host = &cluster.stream_host();
+        match self {
+            Command::Add(add) => add.run(host).await?,
+            Command::Change(change) => change.run(host).await?,
+            Command::Status { json } => status::print(host, json).await?,
+            Command::Pause(Name { name }) => {
+                link::set_paused(host, &name, true).await?;
+                println!("paused link `{name}`");
+            }
+            Command::Resume(Name { name }) if !find(host, &name).await?.is_paused => {
+                println!("link `{name}` is not paused")
+            }
+            Command::Resume(Name { name }) => {
+                link::set_paused(host, &name, false).await?;
+                println!("resumed link `{name}`");
+            }
+            Command::Resync(Name { name }) => {
+                link::resync(host, &name).await?;
+                println!("link `{name}` will copy all rows again");
+            }
+            Command::Remove(Name { name }) => {
+                let mode = find(host, &name).await?.mode;
+                admin::remove_link(host, &name).await?;
+                sources::remove_unused(host).await?;
+                println!("removed link `{name}`");
+                if mode == Mode::Standby {
+                    println!("the cluster stays read-only until `twofold replication promote`");
+                }
+            }
+            Command::Promote(promote) => promote.run(host).await?,
+            Command::Enable { site, tables } => tables.enable(host, site).await?,
+            Command::Disable(tables) => tables.disable(host).await?,
+            Command::Conflicts(conflicts) => {
+                conflicts.print(cluster).await.map_err(|error| refusal(error.to_string()))?
+            }
+        }
+        Ok(())
+    }
+}
+
+fn refusal(text: impl Into<String>) -> Error {
+    Error::new(ErrorCode::Replication, text)
+}
+
+async fn find(host: &Handle, name: &str) -> Result<Link, Error> {
+    let found = link::list(host).await?.into_iter().find(|link| link.name == name);
+    found.ok_or_else(|| refusal(format!("there is no replication link `{name}`")))
+}
+
+/// A time in RFC 3339 format, with milliseconds.
+fn utc(time: ClusterTime) -> String {
+    format!("{:.3}", Timestamp::from_millisecond(time.0 as i64).unwrap_or(Timestamp::MAX))
+}

@@ -1,0 +1,184 @@
+//! Adds links and changes their connection settings. The source must accept the settings before they are stored.
+
+use std::{
+    fs::File,
+    io::{Read, read_to_string},
+    path::{Path, PathBuf},
+};
+
+use clap::{Args, ValueEnum};
+use twofold_client::handle::Handle;
+use twofold_grpc::replication::{
+    Connection, SourceSettings,
+    v1::{FollowRequest, ProbeResponse},
+};
+use twofold_proto::{
+    config::{Address, GRPC_PORT},
+    error::{Error, ErrorCode},
+};
+use twofold_stream::{
+    Position, host,
+    replication::{
+        Link, Mode, admin, link,
+        sources::{self, SETTINGS_MAX},
+    },
+};
+
+use super::{find, refusal};
+
+const PASSWORD_BYTES_MAX: usize = 1024;
+
+#[derive(Args)]
+#[group(required = true, multiple = true)]
+struct Options {
+    /// gRPC addresses of the source's API nodes, as comma-separated HOST or HOST:PORT
+    #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',')]
+    #[arg(value_parser = |text: &str| Address::parse(text, GRPC_PORT))]
+    source: Vec<Address>,
+    /// Directory with the source's ca.pem, and with cert.pem and key.pem unless --source-user is given.
+    /// The files are copied into the cluster
+    #[arg(long, value_name = "DIR")]
+    source_tls: Option<PathBuf>,
+    /// User at the source, with SELECT on *.*
+    #[arg(long, value_name = "NAME", requires = "source_password_file")]
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    source_user: Option<String>,
+    /// File whose first line is that user's password
+    #[arg(long, value_name = "FILE", requires = "source_user")]
+    source_password_file: Option<PathBuf>,
+    /// Connect without TLS, even to other hosts. Rows and the password travel unencrypted
+    #[arg(long, conflicts_with = "source_tls")]
+    insecure: bool,
+}
+
+impl Options {
+    fn apply(&self, mut settings: SourceSettings) -> Result<SourceSettings, Error> {
+        if !self.source.is_empty() {
+            settings.addresses = self.source.iter().map(ToString::to_string).collect();
+        }
+        if let Some(directory) = &self.source_tls {
+            settings.read_tls(directory)?;
+        }
+        if let (Some(user), Some(file)) = (&self.source_user, &self.source_password_file) {
+            settings.set_user(user, &read_password(file)?);
+        }
+        if self.insecure {
+            settings.set_insecure();
+        }
+        if settings.to_bytes().len() > SETTINGS_MAX {
+            return Err(refusal(format!("the settings and certificates exceed {SETTINGS_MAX} bytes")));
+        }
+        Ok(settings)
+    }
+}
+
+fn read_password(path: &Path) -> Result<String, Error> {
+    let invalid = |reason: String| refusal(format!("--source-password-file {}: {reason}", path.display()));
+    let text = File::open(path).and_then(|file| read_to_string(file.take(2 * PASSWORD_BYTES_MAX as u64)));
+    let text = text.map_err(|error| invalid(error.to_string()))?;
+    let password = text.lines().next().filter(|line| (1..=PASSWORD_BYTES_MAX).contains(&line.len()));
+    password
+        .map(String::from)
+        .ok_or_else(|| invalid(format!("the first line must have 1 to {PASSWORD_BYTES_MAX} bytes")))
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum ModeOption {
+    /// This cluster becomes a read-only copy of the source
+    Standby,
+    /// This cluster merges the source's writes into its active-active tables
+    Active,
+}
+
+#[derive(Args)]
+#[command(mut_arg("source", |source| source.required(true)))]
+pub struct Add {
+    /// Link name: up to 32 letters, digits, '-', '_' or '.'
+    name: String,
+    #[command(flatten)]
+    options: Options,
+    /// How the changes are applied
+    #[arg(long, value_enum, default_value = "standby")]
+    mode: ModeOption,
+    /// Allow a standby's copy to replace all tables, views, stored programs and users of this cluster
+    #[arg(long)]
+    overwrite: bool,
+}
+
+impl Add {
+    pub async fn run(self, host: &Handle) -> Result<(), Error> {
+        let Add { name, options, overwrite, .. } = self;
+        let mode = match self.mode {
+            ModeOption::Standby => Mode::Standby,
+            ModeOption::Active if overwrite => {
+                return Err(refusal("--overwrite applies only to --mode standby"));
+            }
+            ModeOption::Active => Mode::Active,
+        };
+        let settings = options.apply(SourceSettings::default())?;
+        let site = probe(host, &settings, mode).await?.site;
+        let is_duplicate = |other: &&Link| mode == Mode::Active && u32::from(other.site) == site;
+        if let Some(other) = link::list(host).await?.iter().find(is_duplicate) {
+            return Err(refusal(format!("link `{}` already replicates from site {site}", other.name)));
+        }
+        // The new link must not start with the settings that an interrupted `remove` left behind.
+        sources::remove_unused(host).await?;
+        admin::add_link(host, &name, mode, overwrite).await.map_err(|error| match error.code {
+            ErrorCode::TableExists => refusal(format!("{}; specify --overwrite to allow that", error.text)),
+            _ => error,
+        })?;
+        sources::store(host, &name, settings.to_bytes()).await?;
+        println!("added {} link `{name}`; `twofold replication status` shows its progress", mode.name());
+        Ok(())
+    }
+}
+
+#[derive(Args)]
+pub struct Change {
+    /// Link name
+    name: String,
+    #[command(flatten)]
+    options: Options,
+}
+
+impl Change {
+    pub async fn run(self, host: &Handle) -> Result<(), Error> {
+        let link = find(host, &self.name).await?;
+        let settings = self.options.apply(stored(host, &link).await?)?;
+        head(host, &settings, &link).await?;
+        sources::store(host, &link.name, settings.to_bytes()).await?;
+        println!("changed link `{}`", link.name);
+        Ok(())
+    }
+}
+
+/// A link's settings. They are empty after an interrupted `add`.
+pub async fn stored(host: &Handle, link: &Link) -> Result<SourceSettings, Error> {
+    SourceSettings::parse(&sources::list(host).await?.remove(&link.name).unwrap_or_default())
+}
+
+async fn probe(host: &Handle, settings: &SourceSettings, mode: Mode) -> Result<ProbeResponse, Error> {
+    let catalog = host::catalog(host).await?;
+    let request =
+        FollowRequest { active: mode == Mode::Active, after: String::new(), receiver: catalog.identity };
+    let source = Connection::open(settings, &request).await?.source;
+    if request.active && source.site == u32::from(catalog.replication.site) {
+        return Err(refusal(format!(
+            "this cluster and the source both have the site number {}",
+            source.site
+        )));
+    }
+    Ok(source)
+}
+
+/// A position that follows every commit that a link's source has acknowledged.
+pub async fn head(host: &Handle, settings: &SourceSettings, link: &Link) -> Result<Position, Error> {
+    let head: Position = probe(host, settings, link.mode).await?.head.parse()?;
+    if link.position.is_some_and(|position| position.cluster != head.cluster) {
+        return Err(refusal(format!(
+            "the source is not the cluster that link `{}` was copied from",
+            link.name
+        )));
+    }
+    Ok(head)
+}

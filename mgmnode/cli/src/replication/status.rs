@@ -1,0 +1,115 @@
+//! Reports a cluster's role and links.
+
+use serde_json::{Value, json};
+use twofold_client::handle::Handle;
+use twofold_grpc::{replication::SourceSettings, show::aligned};
+use twofold_proto::error::Error;
+use twofold_stream::{
+    host,
+    replication::{Link, election, link},
+};
+
+use super::{source, utc};
+
+struct LinkStatus {
+    link: Link,
+    settings: SourceSettings,
+    /// The API node that runs it.
+    node: Option<u64>,
+    lag_ms: Option<u64>,
+}
+
+impl LinkStatus {
+    fn error(&self) -> Option<&str> {
+        if self.settings.addresses.is_empty() {
+            return Some("the link has no source; run `twofold replication change`");
+        }
+        Some(&*self.link.error).filter(|error| !error.is_empty())
+    }
+
+    fn state(&self) -> &'static str {
+        match self.link.position {
+            _ if self.link.is_paused => "paused",
+            _ if self.error().is_some() => "failing",
+            _ if self.node.is_none() => "waiting",
+            None => "copying",
+            Some(_) => "streaming",
+        }
+    }
+
+    fn to_json(&self) -> Value {
+        let LinkStatus { link, settings, node, lag_ms } = self;
+        json!({
+            "name": link.name,
+            "mode": link.mode.name(),
+            "state": self.state(),
+            "source": settings.addresses,
+            "source_site": (link.site != 0).then_some(link.site),
+            "source_user": (!settings.user.is_empty()).then_some(&settings.user),
+            "tls": settings.has_tls(),
+            "api_node": node,
+            "position": link.position.map(|position| position.to_string()),
+            "source_time": lag_ms.map(|_| utc(link.source_time)),
+            "lag_ms": lag_ms,
+            "conflicts": link.conflicts,
+            "error": self.error(),
+        })
+    }
+
+    fn cells(&self) -> [String; 7] {
+        [
+            self.link.name.clone(),
+            self.link.mode.name().into(),
+            self.state().into(),
+            self.lag_ms.map_or("-".into(), |lag| format!("{:.1} s", lag as f64 / 1000.0)),
+            self.link.conflicts.to_string(),
+            self.node.map_or("-".into(), |node| node.to_string()),
+            self.settings.addresses.join(","),
+        ]
+    }
+}
+
+pub async fn print(host: &Handle, as_json: bool) -> Result<(), Error> {
+    let (catalog, holders) = (host::catalog(host).await?, election::holders(host).await?);
+    let (all, now, mut links) = (link::list(host).await?, host.cluster_time(), Vec::new());
+    for link in all {
+        let lag_ms = (link.source_time.0 != 0).then(|| now.0.saturating_sub(link.source_time.0));
+        let node = holders.get(&link.name).copied().filter(|_| !link.is_paused);
+        links.push(LinkStatus { settings: source::stored(host, &link).await?, link, node, lag_ms });
+    }
+    let replication = &catalog.replication;
+    let active = catalog
+        .tables
+        .iter()
+        .filter(|table| replication.active.get(&table.id).is_some_and(|active| active.is_ready));
+    let tables: Vec<&str> = active.map(|table| &*table.name).collect();
+    let site = (replication.site != 0).then_some(replication.site);
+    let (role, details) = match site {
+        _ if replication.standby.is_some() => ("standby", " (read-only)".into()),
+        Some(site) => ("active", format!(" (site {site})\nactive-active tables: {}", tables.join(", "))),
+        None => ("primary", String::new()),
+    };
+    if as_json {
+        let links: Vec<Value> = links.iter().map(LinkStatus::to_json).collect();
+        println!("{:#}", json!({ "role": role, "site": site, "active_tables": tables, "links": links }));
+    } else {
+        println!("role: {role}{details}");
+        print_links(&links);
+    }
+    Ok(())
+}
+
+fn print_links(links: &[LinkStatus]) {
+    if links.is_empty() {
+        return println!("no incoming links");
+    }
+    let mut rows =
+        vec![["LINK", "MODE", "STATE", "LAG", "CONFLICTS", "API NODE", "SOURCE"].map(String::from)];
+    rows.extend(links.iter().map(LinkStatus::cells));
+    print!("{}", aligned(&rows));
+    for status in links {
+        if let Some(error) = status.error() {
+            println!("{}: {error}", status.link.name);
+        }
+    }
+}

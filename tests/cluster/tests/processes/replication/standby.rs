@@ -1,0 +1,183 @@
+//! Read-only standbys and their promotion.
+
+use std::{
+    fs,
+    io::{Read, Write},
+    thread,
+};
+
+use twofold_cluster_tests::{eventually, run};
+
+use super::{ONE_DATA_NODE, Site, rows, succeeded};
+use crate::bad_input::{refused, text};
+
+fn memcached(site: &Site, command: &str) -> String {
+    let (mut connection, mut answer) = (site.cluster.connect("api1", "memcached_port"), String::new());
+    write!(connection, "{command}\r\nquit\r\n").unwrap();
+    connection.read_to_string(&mut answer).unwrap();
+    answer
+}
+
+/// Writes a password file, and returns its path.
+fn password_file(site: &Site, password: &str) -> String {
+    let path = site.cluster.file("password");
+    fs::write(&path, password).unwrap();
+    path.display().to_string()
+}
+
+#[test]
+fn a_standby_follows_schema_changes_and_is_promoted() {
+    let [primary, standby] = Site::start_pair([ONE_DATA_NODE, &[]]);
+    primary.sql(
+        "CREATE TABLE t (id INT AUTO_INCREMENT PRIMARY KEY, u INT); INSERT INTO t (u) VALUES (10), (20);
+         CREATE TABLE old (v LONGTEXT); INSERT INTO old VALUES (REPEAT('x', 1500000))",
+    );
+    assert_eq!(memcached(&primary, "set k 0 0 1\r\nv"), "STORED\r\n");
+    let add = format!("add main --source {}", primary.address());
+    primary.refuses(&add, &["cannot replicate from itself"]);
+    standby.manage(&add);
+    standby.await_same(&primary, "SELECT MD5(v) FROM old");
+
+    primary.sql(
+        "CREATE UNIQUE INDEX u ON t (u); INSERT INTO t (u) VALUES (30);
+         ALTER TABLE t ADD c INT DEFAULT 7; INSERT INTO t (u, c) VALUES (40, 8);
+         ALTER TABLE t MODIFY c VARCHAR(9); CREATE INDEX c ON t (c);
+         TRUNCATE old; CREATE DATABASE shop; RENAME TABLE old TO shop.log;
+         CREATE VIEW v AS SELECT id, c FROM t;
+         CREATE TRIGGER logs AFTER INSERT ON t FOR EACH ROW INSERT INTO shop.log VALUES (NEW.u);
+         CREATE USER ann IDENTIFIED BY 'secret'; GRANT SELECT ON shop.* TO ann;
+         INSERT INTO t (u) VALUES (50), (60); DELETE FROM t WHERE u = 60",
+    );
+    let contents =
+        "SHOW TABLES; SHOW CREATE TABLE t; SELECT * FROM v ORDER BY id; SELECT * FROM shop.log ORDER BY v;
+                    SELECT id FROM t WHERE u = 20; SELECT id FROM t WHERE c = '8'";
+    standby.await_same(&primary, contents);
+    check_read_only(&standby);
+
+    standby.manage("pause main");
+    primary.sql("UPDATE t SET c = 'late' WHERE id = 1");
+    standby.refuses("promote", &["paused", "--force"]);
+    standby.manage("resync main");
+    assert_eq!(standby.sql("SELECT c FROM t WHERE id = 1"), "7");
+    standby.manage("resume main");
+    assert!(standby.manage("promote").contains("caught up"));
+    assert_eq!(standby.sql(contents), primary.sql(contents));
+    assert_eq!(
+        standby.sql(
+            "INSERT INTO t (u) VALUES (70); SELECT LAST_INSERT_ID(), @@read_only, COUNT(*) FROM shop.log"
+        ),
+        "7\t0\t3"
+    );
+    refused(&standby.try_sql("INSERT INTO t (u) VALUES (20)"), 1, &["1062"]);
+
+    let fail_back = format!("add back --source {}", standby.address());
+    primary.refuses(&fail_back, &["would discard", "--overwrite"]);
+    primary.manage(&format!("{fail_back} --overwrite"));
+    primary.await_same(&standby, contents);
+}
+
+fn check_read_only(standby: &Site) {
+    for write in [
+        "INSERT INTO t (u) VALUES (1)",
+        "UPDATE t SET u = 0 WHERE u < 0",
+        "DELETE FROM v",
+        "TRUNCATE t",
+        "ALTER TABLE t AUTO_INCREMENT = 1",
+        "CREATE TABLE n (a INT)",
+        "CREATE TABLE n SELECT 1 AS a",
+        "DROP TABLE t",
+        "DROP VIEW v",
+        "DROP TRIGGER logs",
+        "CREATE DATABASE n",
+        "DROP DATABASE shop",
+        "DROP USER ann",
+    ] {
+        let output = text(&standby.try_sql(write));
+        assert!(output.contains("1290"), "{write}: {output}");
+    }
+    let allowed = "CREATE TEMPORARY TABLE t (a INT); INSERT INTO t VALUES (4); SET @locked = GET_LOCK('l', 0);
+                   SELECT a, @locked, @@read_only, @@global.super_read_only FROM t";
+    assert_eq!(standby.sql(allowed), "4\t1\t1\t1");
+    let login = ["sql", "shop", "--user", "ann", "--password-file", &password_file(standby, "secret")];
+    assert_eq!(
+        rows(&succeeded(&run(standby.twofold().args(login).args(["-e", "SELECT COUNT(*) FROM log"])))),
+        "2"
+    );
+    assert_eq!(memcached(standby, "get k"), "VALUE k 0 1\r\nv\r\nEND\r\n");
+    assert!(memcached(standby, "delete k").contains("read-only"));
+}
+
+#[test]
+fn a_standby_applies_whole_transactions_despite_kills() {
+    let [primary, standby] = Site::start_pair([&[], &["--api-nodes", "2"]]);
+    primary.sql(
+        "CREATE TABLE t (id INT PRIMARY KEY, v INT); INSERT INTO t VALUES (1, 0), (2, 0), (3, 0), (4, 0)",
+    );
+    standby.manage(&format!("add main --source {}", primary.address()));
+    standby.await_same(&primary, "SELECT * FROM t ORDER BY id");
+    let transfer =
+        "BEGIN; UPDATE t SET v = v + 3 WHERE id = 1; UPDATE t SET v = v - 1 WHERE id > 1; COMMIT;".repeat(5);
+    let applier = standby.status()["links"][0]["api_node"].clone();
+    let applier =
+        ["api1", "api2"].into_iter().find(|name| standby.cluster.node(name)["id"] == applier).unwrap();
+    thread::scope(|scope| {
+        let faults = scope.spawn(|| {
+            for (site, node) in [(&primary, "data1"), (&standby, "data2"), (&standby, applier)] {
+                site.cluster.done(&["kill", node]);
+                let reached = primary.sql("SELECT v FROM t WHERE id = 1");
+                standby.await_rows(&format!("SELECT v > {reached} FROM t WHERE id = 1"), "1");
+            }
+        });
+        eventually(|| {
+            // Either statement can fail during a failover.
+            primary.try_sql(&transfer);
+            let sum = standby.try_sql(
+                "START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY; SELECT SUM(v) FROM t; COMMIT",
+            );
+            assert!(!sum.status.success() || rows(&text(&sum)) == "0", "{}", text(&sum));
+            (!faults.is_finished()).then(|| "the standby has not recovered".into())
+        });
+    });
+    standby.cluster.done(&["restart", applier]);
+    standby.await_same(&primary, "SELECT * FROM t ORDER BY id");
+
+    drop(primary);
+    assert!(standby.manage("promote").contains("any later ones are missing"));
+    assert_eq!(standby.sql(&format!("{transfer} SELECT SUM(v) FROM t")), "0");
+}
+
+#[test]
+fn a_link_needs_the_authority_and_credentials_of_its_source() {
+    let options = [ONE_DATA_NODE, &["--with-tls"]].concat();
+    let [primary, standby] = Site::start_pair([&options, &options]);
+    primary.sql(
+        "CREATE USER repl IDENTIFIED BY 'hunter2'; GRANT ALL ON twofold.* TO repl; CREATE TABLE t (a INT)",
+    );
+    let tls = |site: &Site| format!("--source-tls {}", site.cluster.file("certs/client").display());
+    let add = |authority: &Site, password: &str| {
+        let login =
+            format!("--source-user repl --source-password-file {}", password_file(&standby, password));
+        format!("add main --source {} {} {login}", primary.address(), tls(authority))
+    };
+    standby.refuses(&add(&standby, "hunter2"), &["not signed by the authority"]);
+    standby.refuses(&add(&primary, "wrong"), &["authentication failed"]);
+    standby.refuses(&add(&primary, "hunter2"), &["needs SELECT on *.*"]);
+    assert_eq!(standby.manage("status"), "role: primary\nno incoming links\n");
+
+    primary.sql("GRANT SELECT ON *.* TO repl");
+    standby.manage(&add(&primary, "hunter2"));
+    standby.await_link("state", "streaming");
+    refused(&standby.try_sql("SELECT * FROM mysql.replication_sources"), 1, &["1146"]);
+    primary.sql("REVOKE SELECT ON *.* FROM repl; INSERT INTO t VALUES (1)");
+    standby.await_link("error", "needs SELECT on *.*");
+    standby.await_rows("SELECT COUNT(*) FROM t", "0");
+    standby.refuses("promote", &["needs SELECT on *.*", "--force"]);
+    let log = text(&standby.cluster.command(&["logs", "api1"]));
+    assert_eq!(log.matches("needs SELECT").count(), 1, "{log}");
+    assert!(!(log + &standby.status().to_string()).contains("hunter2"));
+
+    standby.manage(&format!("change main {}", tls(&primary)));
+    standby.await_rows("SELECT * FROM t", "1");
+    standby.manage("remove main");
+    assert_eq!(standby.manage("status"), "role: standby (read-only)\nno incoming links\n");
+}
