@@ -132,3 +132,53 @@ groups:
           summary: "{{ $labels.path }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           description: Once the certificate expires, new TLS connections to this node fail.
           action: "Renew it with `twofold certs init` where it was created, or from its issuer if it is the --tls-cert certificate. Replace the old file; the node reloads it automatically."
+
+      - alert: TwofoldBackupOld
+        expr: min by (cluster) (twofold_backup_age_seconds) > 26 * 3600
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The latest backup is {{ $value | humanizeDuration }} old"
+          description: A daily backup has failed or has not run. This alert needs a first backup.
+          action: "Check the job that runs `twofold backup create`, and its destination."
+
+      - alert: TwofoldArchiveBehind
+        expr: min by (cluster) (twofold_backup_archive_age_seconds) > 600
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The archive is {{ $value | humanizeDuration }} behind"
+          description: Later commits cannot be recovered. Once they exceed change_retention, the archive has a gap.
+          action: "Check that `twofold backup follow` is running and can write to its destination."
+
+      - alert: TwofoldReplicationLag
+        expr: min by (cluster, link) (twofold_replication_lag_ms) / 1000 > 60
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Link {{ $labels.link }} is {{ $value | humanizeDuration }} behind its source"
+          description: A failover would lose the later commits. Beyond the source's change_retention, even a paused link needs a new copy.
+          action: "Check `twofold replication status`, the network, and the load and clocks of both clusters."
+
+      - alert: TwofoldReplicationFailing
+        expr: max by (cluster, link) (twofold_replication_failing) == 1
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Link {{ $labels.link }} is failing"
+          description: The link cannot read or apply its source's changes.
+          action: "`twofold replication status` shows the error."
+
+      - alert: TwofoldReplicationConflicts
+        expr: max by (cluster, link) (rate(twofold_replication_conflicts_total[5m])) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Link {{ $labels.link }} keeps resolving conflicts"
+          description: Sites write the same rows concurrently, and each conflict discards one of the writes.
+          action: "Find the rows in mysql.replication_conflicts, and send the writes of each row to one site."

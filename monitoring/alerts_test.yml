@@ -110,3 +110,30 @@ tests:
         expr: 'ALERTS{alertstate="firing"}'
         exp_samples:
           - { labels: 'ALERTS{alertname="TwofoldNoLeader", alertstate="firing", severity="critical"}', value: 1 }
+
+  - name: backups and links, of which one API node has stale ages
+    interval: 15s
+    input_series:
+      - { series: 'twofold_register_leads{cluster="good"}', values: "1x80" }
+      - { series: 'twofold_backup_age_seconds{cluster="good", instance="api1"}', values: "86400+15x80" }
+      - { series: 'twofold_backup_age_seconds{cluster="good", instance="api2"}', values: "93600+15x80" }
+      - { series: 'twofold_backup_age_seconds{cluster="bad", instance="api1"}', values: "93600+15x80" }
+      - { series: 'twofold_backup_archive_age_seconds{cluster="good", instance="api1"}', values: "60x80" }
+      - { series: 'twofold_backup_archive_age_seconds{cluster="good", instance="api2"}', values: "0+15x80" }
+      - { series: 'twofold_backup_archive_age_seconds{cluster="bad", instance="api1"}', values: "0+15x80" }
+      - { series: 'twofold_replication_lag_ms{cluster="good", instance="api1", link="east"}', values: "300x80" }
+      - { series: 'twofold_replication_lag_ms{cluster="good", instance="api2", link="east"}', values: "0+15000x80" }
+      - { series: 'twofold_replication_lag_ms{cluster="bad", instance="api1", link="east"}', values: "0+15000x80" }
+      - { series: 'twofold_replication_failing{cluster="good", instance="api1", link="east"}', values: "0x76 1x3" }
+      - { series: 'twofold_replication_failing{cluster="bad", instance="api1", link="east"}', values: "1x80" }
+      - { series: 'twofold_replication_conflicts_total{cluster="good", instance="api1", link="east"}', values: "0x70 5x9" }
+      - { series: 'twofold_replication_conflicts_total{cluster="bad", instance="api1", link="east"}', values: "0+1x80" }
+    promql_expr_test:
+      - eval_time: 20m
+        expr: 'count by (alertname, cluster, link) (ALERTS{alertstate="firing"})'
+        exp_samples:
+          - { labels: '{alertname="TwofoldBackupOld", cluster="bad"}', value: 1 }
+          - { labels: '{alertname="TwofoldArchiveBehind", cluster="bad"}', value: 1 }
+          - { labels: '{alertname="TwofoldReplicationLag", cluster="bad", link="east"}', value: 1 }
+          - { labels: '{alertname="TwofoldReplicationFailing", cluster="bad", link="east"}', value: 1 }
+          - { labels: '{alertname="TwofoldReplicationConflicts", cluster="bad", link="east"}', value: 1 }

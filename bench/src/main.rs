@@ -9,10 +9,12 @@
 //! | `compare` | both, and the same at memcached and Redis by turns |
 //! | `dbt2` | TPC-C's transactions, by SQL or through the native client |
 //! | `queries` | TPC-H-derived and reporting queries, checked against a second server |
+//! | `changes` | the lag of the change stream |
 //! | `scale` | clusters of many machines, simulated |
 //! | `journal` | notes every acknowledged write while nodes fail, and looks for all of them afterwards |
 //! | `keys`, `measure`, `cpu`, `report`, `page` | which keys; the window that counts; CPU time; what is printed; pages with plots |
 
+mod changes;
 mod compare;
 mod cpu;
 mod dbt2;
@@ -69,6 +71,8 @@ enum Command {
     Dbt2(dbt2::Arguments),
     /// Runs TPC-H-derived and reporting queries on one SQL server or two side by side: load, run, show
     Queries(queries::Arguments),
+    /// Measures the lag of the change stream at half of the peak write rate, in the table `bench_changes`
+    Changes(changes::Arguments),
     /// Simulates clusters of many machines: throughput and latency by data nodes, workers, warehouses and clients
     Scale(scale::Arguments),
     /// Writes and reads during node failures, records every acknowledged write in a file, and reports how
@@ -130,6 +134,7 @@ fn main() -> ExitCode {
         Command::Compare(arguments) => compare::run(arguments),
         Command::Dbt2(arguments) => dbt2::run(arguments),
         Command::Queries(arguments) => queries::run(arguments),
+        Command::Changes(arguments) => changes::run(arguments),
         Command::Scale(arguments) => scale::run(arguments),
         Command::Journal(arguments) => journal::run(arguments),
         Command::Verify(arguments) => journal::verify(arguments),

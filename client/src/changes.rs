@@ -25,7 +25,8 @@ use std::{fmt, pin::Pin, sync::Arc};
 use twofold_proto::error;
 use twofold_stream::subscription;
 pub use twofold_stream::subscription::{
-    Action, Change, ChangedRow, Field, Filter, Object, Origin, ResumeToken, RowBatch, RowKind, SchemaChange, StreamTable,
+    Action, Change, ChangedRow, Field, Filter, Object, Origin, ResumeToken, RowBatch, RowKind, SchemaChange,
+    StreamTable,
 };
 
 use crate::{Cluster, Error, handle::Handle};

@@ -74,7 +74,8 @@ impl Filter {
 
     fn has_table(&self, name: &str) -> bool {
         let parts = split_name(name);
-        let is_chosen = self.has_database(parts.0) || self.tables.iter().any(|chosen| split_name(chosen) == parts);
+        let is_chosen =
+            self.has_database(parts.0) || self.tables.iter().any(|chosen| split_name(chosen) == parts);
         is_chosen && !is_hidden(name) && !is_cluster_local(name)
     }
 }
@@ -106,8 +107,12 @@ impl FromStr for ResumeToken {
 
     fn from_str(text: &str) -> Result<ResumeToken, Error> {
         let parse = || {
-            let (position, tables) = text.split('.').next()?.rsplit_once('-').filter(|(_, tables)| tables.len() == 16)?;
-            Some(ResumeToken { position: position.parse().ok()?, tables: u64::from_str_radix(tables, 16).ok()? })
+            let (position, tables) =
+                text.split('.').next()?.rsplit_once('-').filter(|(_, tables)| tables.len() == 16)?;
+            Some(ResumeToken {
+                position: position.parse().ok()?,
+                tables: u64::from_str_radix(tables, 16).ok()?,
+            })
         };
         parse().ok_or_else(|| Error::new(ErrorCode::Malformed, "invalid resume token"))
     }
@@ -164,7 +169,12 @@ impl<H: Host> Subscription<H> {
     /// # Errors
     /// `NoSuchTable` if a new subscription names a missing table, `StreamGap` if the token is for other tables, and those of
     /// [`Feed::open`].
-    pub async fn open(host: H, filter: Filter, origin: Origin, may_read: MayRead) -> Result<Subscription<H>, Error> {
+    pub async fn open(
+        host: H,
+        filter: Filter,
+        origin: Origin,
+        may_read: MayRead,
+    ) -> Result<Subscription<H>, Error> {
         filter.check()?;
         let filter = Arc::new(filter);
         let names = filter.clone();
@@ -178,7 +188,8 @@ impl<H: Host> Subscription<H> {
         let position = feed.position();
         let Event::Schema { epoch, time, delta } = feed.next().await? else { return Err(unexpected()) };
         let (catalog, tables, digest, ready, unresolved) = Default::default();
-        let mut subscription = Subscription { host, feed, filter, is_chosen, catalog, tables, digest, ready, unresolved };
+        let mut subscription =
+            Subscription { host, feed, filter, is_chosen, catalog, tables, digest, ready, unresolved };
         subscription.adopt(&delta, epoch, time)?;
         subscription.check_tables(origin)?;
         let token = ResumeToken { position, tables: subscription.digest };
@@ -189,9 +200,14 @@ impl<H: Host> Subscription<H> {
     fn check_tables(&self, origin: Origin) -> Result<(), Error> {
         if let Origin::After(token) = origin {
             let text = "the subscription no longer has the same tables, because its filter or the user's privileges have changed";
-            return if token.tables == self.digest { Ok(()) } else { Err(Error::new(ErrorCode::StreamGap, text)) };
+            return if token.tables == self.digest {
+                Ok(())
+            } else {
+                Err(Error::new(ErrorCode::StreamGap, text))
+            };
         }
-        let exists = |name: &str| self.tables.values().any(|table| split_name(table.name()) == split_name(name));
+        let exists =
+            |name: &str| self.tables.values().any(|table| split_name(table.name()) == split_name(name));
         let Some(name) = self.filter.tables.iter().find(|name| !exists(name)) else { return Ok(()) };
         let problem = match self.catalog.view(name) {
             Some(_) => "is a view; subscribe to its tables",
@@ -221,7 +237,10 @@ impl<H: Host> Subscription<H> {
                     self.unresolved = Some(RowBatch::new(&self.tables, Some((epoch, time)), rows));
                 }
                 Event::Checkpoint { position, time, .. } => {
-                    return Ok(Change::Checkpoint { token: ResumeToken { position, tables: self.digest }, time });
+                    return Ok(Change::Checkpoint {
+                        token: ResumeToken { position, tables: self.digest },
+                        time,
+                    });
                 }
                 Event::Applied { .. } => {}
             }
@@ -240,8 +259,12 @@ impl<H: Host> Subscription<H> {
         }
         let mut changes = schema::table_changes(&self.tables, &tables);
         changes.extend(schema::object_changes(before, schema::stored_objects(&self.catalog, &self.filter)));
-        // A drop can free a name for an object of another kind.
-        changes.sort_by_key(|(action, ..)| *action != Action::Dropped);
+        // A drop can free a name for an object of another kind. A trigger is dropped before its table, and created after it.
+        changes.sort_by_key(|(action, _, object)| match (action, object) {
+            (Action::Dropped, Object::Table(_)) => 1,
+            (Action::Dropped, _) => 0,
+            _ => 2,
+        });
         for (action, name, object) in changes {
             let action = if delta.from == 0 { Action::Existing } else { action };
             self.ready.push_back(Change::Schema(SchemaChange { epoch, time, action, name, object }));
@@ -253,5 +276,7 @@ impl<H: Host> Subscription<H> {
 }
 
 fn selection(is_chosen: MayRead) -> crate::feed::Selection {
-    Box::new(move |catalog| catalog.tables.iter().filter(|table| is_chosen(&table.name)).map(|table| table.id).collect())
+    Box::new(move |catalog| {
+        catalog.tables.iter().filter(|table| is_chosen(&table.name)).map(|table| table.id).collect()
+    })
 }

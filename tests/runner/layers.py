@@ -24,6 +24,8 @@ QUICK_PROCESS_TESTS = ("client::", "sql::", "upgrade::")
 SERIAL_PROCESS_TESTS = {"sql::a_table_is_copied_in_one_transaction"}
 # These test the simulator itself and are slow, so they run only with the whole fixed set of seeds, as under --soak.
 SOAK_SIM_TESTS = ("every_deliberate_fault_is_found", "a_seed_always_runs_the_same_way")
+# Prefixes of slow process tests, which run under the same condition.
+SOAK_PROCESS_TESTS = ("changes::a_stalled_subscriber", "changes::a_stream_resumes")
 # Their unit tests have no real timers, so they can run at idle priority.
 PURE_CRATES = {
     "proto",
@@ -169,6 +171,8 @@ def plan(layers: set[str], binaries: list[TestBinary], quick: bool, clusters: in
             stage.append(binary.job(f"{binary.crate} {binary.target}", *flags))
         elif binary.layer == "processes":
             tests = [test for test in binary.tests() if not quick or test.startswith(QUICK_PROCESS_TESTS)]
+            if "SIM_ALL_SEEDS" not in os.environ:
+                tests = [test for test in tests if not test.startswith(SOAK_PROCESS_TESTS)]
             for test in tests:
                 stage = serial if test in SERIAL_PROCESS_TESTS else processes
                 stage.append(binary.job(test, "--exact", test, *flags))

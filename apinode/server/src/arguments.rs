@@ -78,6 +78,11 @@ pub struct Arguments {
     #[arg(long, env = "TWOFOLD_MAX_CONNECTIONS", default_value_t = 10_000, value_name = "NUMBER")]
     pub max_connections: usize,
 
+    /// Maximum number of change stream subscriptions; each can hold about 40 MiB
+    #[arg(long, env = "TWOFOLD_MAX_SUBSCRIPTIONS", value_name = "NUMBER")]
+    #[arg(default_value_t = twofold_apinode_server::grpc::changes::SUBSCRIPTIONS_DEFAULT)]
+    pub max_subscriptions: usize,
+
     /// Memory that one SQL statement may use before it spills to disk; at least 256KiB. Sessions can lower it
     /// with SET query_memory
     #[arg(long, env = "TWOFOLD_QUERY_MEMORY", default_value = "64MiB", value_name = "SIZE")]

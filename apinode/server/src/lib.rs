@@ -8,6 +8,8 @@ pub mod cluster;
 pub mod durations;
 pub mod grpc;
 pub mod memcached;
+pub mod monitor;
+pub mod replication;
 pub mod seats;
 pub mod sql;
 

@@ -20,7 +20,9 @@ use twofold_apinode_server::{
     access::Access,
     auth::{self, Authenticator},
     certificate::Certificate,
-    cluster, durations, grpc, limits, memcached, sql,
+    cluster, durations, grpc, limits, memcached,
+    monitor::Monitor,
+    replication, sql,
 };
 use twofold_client::{
     admission::Admission,
@@ -124,6 +126,7 @@ struct Servers {
     auth: Arc<Authenticator>,
     memcached: Arc<memcached::Server>,
     sql: Arc<sql::Server>,
+    monitor: Monitor,
 }
 
 /// What a thread tells the process.
@@ -232,11 +235,15 @@ fn start(
         auth.clone(),
         arguments.resources()?,
     );
-    let servers = Servers { auth, memcached, sql };
+    let servers = Servers { auth, memcached, sql, monitor: Monitor::default() };
     let (items, statements) = (servers.memcached.clone(), servers.sql.clone());
     metrics.ask(move |tell| items.figures(tell));
     metrics.ask(move |tell| statements.figures(tell));
     metrics.ask(durations::figures);
+    let monitor = servers.monitor.clone();
+    metrics.ask(move |tell| monitor.figures(tell));
+    metrics.ask(grpc::changes::figures);
+    grpc::changes::limit_subscriptions(arguments.max_subscriptions);
     let (directory, tables, admission) =
         (Directory::with_credentials(credentials.clone()), SharedTables::new(), Admission::default());
     let door = admission.clone();
@@ -327,7 +334,7 @@ async fn serve(
     admission: Admission,
     report: &mpsc::UnboundedSender<Report>,
 ) -> Result<(), Box<dyn std::error::Error>> {
-    let place = own.own.worker.0.into();
+    let (node, place) = (own.own.node, own.own.worker.0.into());
     let (driver, handle) = connect_bounded(own, bounds, metrics);
     let handle = handle.with_admission(admission);
     let listen = async {
@@ -337,6 +344,8 @@ async fn serve(
         token_key.load(&handle).await;
         if place == 0 {
             spawn_local(token_key.follow(handle.clone()));
+            spawn_local(servers.monitor.follow(handle.clone()));
+            spawn_local(replication::supervise(handle.clone(), node));
         }
         let access = Access::new(servers.auth, handle.clone());
         let items = sockets.memcached.listen(BACKLOG)?;

@@ -50,9 +50,14 @@ pub enum System {
     Transactions,
     /// The members of the view, and of those before it.
     Views,
+    /// The latest backup and the latest archived point.
+    Backups,
+    /// The incoming replication links.
+    Replication,
 }
 
-const ALL: [(&str, System); 10] = [
+const ALL: [(&str, System); 12] = [
+    ("backups", System::Backups),
     ("connections", System::Connections),
     ("epochs", System::Epochs),
     ("fragments", System::Fragments),
@@ -60,6 +65,7 @@ const ALL: [(&str, System); 10] = [
     ("memory", System::Memory),
     ("nodes", System::Nodes),
     ("partitions", System::Partitions),
+    ("replication", System::Replication),
     ("tables", System::Tables),
     ("transactions", System::Transactions),
     ("views", System::Views),
@@ -83,6 +89,18 @@ impl System {
     pub fn columns(self) -> Vec<(String, SqlType)> {
         const AT: SqlType = SqlType::DateTime(3);
         let columns: &[(&str, SqlType)] = match self {
+            System::Backups => {
+                &[("kind", TEXT), ("location", LONG), ("data_time", AT), ("age_seconds", NUMBER)]
+            }
+            System::Replication => &[
+                ("link", TEXT),
+                ("mode", TEXT),
+                ("state", TEXT),
+                ("source_time", AT),
+                ("lag_ms", NUMBER),
+                ("conflicts", NUMBER),
+                ("error", LONG),
+            ],
             System::Connections => &[
                 ("node_id", NUMBER),
                 ("connection_id", NUMBER),
@@ -190,7 +208,7 @@ impl System {
     /// What workers are to be asked for.
     pub fn subject(self) -> Option<Subject> {
         match self {
-            System::Connections | System::Views => None,
+            System::Backups | System::Connections | System::Replication | System::Views => None,
             System::Epochs | System::Memory | System::Nodes => Some(Subject::Worker),
             System::Fragments | System::Partitions | System::Tables => {
                 Some(Subject::Fragments(PartitionId(0)))
@@ -200,8 +218,8 @@ impl System {
         }
     }
 
-    /// Its rows, at this time in microseconds since 1970. `tables` are those that may be told of. Connections are the server's, who
-    /// alone knows them.
+    /// Its rows, at this time in microseconds since 1970. `tables` are those that may be told of. The server supplies the rows
+    /// of connections, backups and replication links.
     ///
     /// # Errors
     /// Those of `take`.
@@ -215,7 +233,7 @@ impl System {
         let told =
             || inspected.reports.iter().filter_map(|(worker, report)| Some((worker, report.as_ref()?)));
         match self {
-            System::Connections => Ok(()),
+            System::Backups | System::Connections | System::Replication => Ok(()),
             System::Epochs => epochs(told(), take),
             System::Fragments => {
                 let map = PartitionMap::new(&inspected.config, &inspected.view);

@@ -1,12 +1,15 @@
 //! The command for people.
 
+mod backup;
 mod certs;
+mod changes;
 mod client;
 mod connect;
 mod data;
 mod doctor;
 mod local;
 mod log;
+mod replication;
 mod rolling;
 mod screen;
 mod sql;
@@ -147,6 +150,10 @@ enum Command {
     Sql(sql::Sql),
     Import(transfer::Import),
     Export(transfer::Export),
+    Backup(backup::Backup),
+    Restore(backup::Restore),
+    Changes(changes::Changes),
+    Replication(replication::Replication),
     /// Starts and manages a local cluster for evaluation, development and testing.
     Cluster(local::Cluster),
     /// Prints the version of this command.
@@ -365,6 +372,10 @@ fn run(arguments: Arguments) -> Result<ExitCode, Failure> {
         Command::Sql(command) => return finish(command.run()),
         Command::Import(command) => return finish(command.run()),
         Command::Export(command) => return finish(command.run()),
+        Command::Replication(command) => finish(command.run())?,
+        Command::Changes(command) => return finish(command.run()),
+        Command::Backup(command) => finish(command.run(arguments.tls.as_deref()))?,
+        Command::Restore(command) => finish(command.run(arguments.tls.as_deref()))?,
         Command::Cluster(command) => return finish(local::run(command)),
         Command::Stop(_) => misnamed("stop"),
         Command::Restart(_) => misnamed("restart"),

@@ -21,7 +21,10 @@ function bytes(value) {
 function duration(us) {
   if (us < 1000) return `${count(us)} µs`;
   if (us < 1e6) return `${round(us / 1000)} ms`;
-  return us < 6e7 ? `${round(us / 1e6)} s` : `${count(us / 6e7)} min`;
+  if (us < 6e7) return `${round(us / 1e6)} s`;
+  const hours = us / 3.6e9;
+  if (hours < 2) return `${count(us / 6e7)} min`;
+  return hours < 48 ? `${round(hours)} h` : `${round(hours / 24)} days`;
 }
 
 /** Changes a text only where it is another, so that selections last and screen readers speak of news alone. */
@@ -125,6 +128,33 @@ function showWorkers(nodes, threadsOf) {
     `${skew("operations")} times the average load; the fullest holds ${skew("used")} times the average data.`);
 }
 
+/** Every API node reports the same backups. One that has lost the cluster reports growing ages, so the lowest is right. */
+function showBackups(threads) {
+  const [backup, archive] = ["backup_age_seconds", "backup_archive_age_seconds"].map((name) => {
+    const ages = threads.flatMap((thread) => thread[name] ?? []);
+    return ages.length && duration(1e6 * Math.max(1, Math.min(...ages)));
+  });
+  const sentences = [
+    backup ? `The latest backup is ${backup} old.` : "No backup is recorded.",
+    archive ? `The archive is ${archive} behind.` : "Changes are not archived.",
+  ];
+  write($("backups"), threads.length ? sentences.join(" ") : "Unknown: no API node responds.");
+}
+
+/** Shows the report with the lowest lag for each link. */
+function showLinks(byNode) {
+  const lag = ([, link]) => link.lag_ms ?? Number.MAX_VALUE;
+  const freshest = new Map(Object.values(byNode).flatMap(Object.entries).sort((one, other) => lag(other) - lag(one)));
+  const links = [...freshest].sort(inOrder).map(([name, link]) => ({
+    name,
+    state: ["streaming", "copying", "paused", "failing"].find((state) => link[state]),
+    lag: link.lag_ms === undefined ? undefined : duration(1000 * link.lag_ms),
+    conflicts: count(link.conflicts_total),
+  }));
+  list("links", links, (link) => link);
+  $("replication").hidden = !links.length;
+}
+
 /** The name of the management node that this page came from, if it was lost and this one goes on. */
 const former = location.hash.match(/^#instead-of-(mgm\d+)$/)?.[1];
 history.replaceState(null, "", location.pathname);
@@ -169,6 +199,8 @@ function show() {
   });
   showWorkers(of(["data"]), threadsOf);
   list("others", of(["management", "api"]), (node) => otherNode(node, Object.values(threadsOf(node))));
+  showBackups(of(["api"]).flatMap((node) => Object.values(threadsOf(node))));
+  showLinks(latest.links);
   const names = new Map(cluster.nodes.map(({ id, name }) => [`node ${id}`, name]));
   list("log", log.toReversed(), ({ at, warning, text }, row) => {
     row.classList.toggle("warning", warning);

@@ -62,8 +62,18 @@ pub struct ChangedRow<'a> {
 }
 
 impl RowBatch {
-    pub(super) fn new(tables: &Arc<Tables>, committed: Option<(Epoch, ClusterTime)>, bytes: Vec<u8>) -> RowBatch {
-        RowBatch { committed, tables: tables.clone(), range: 0..bytes.len(), bytes: Arc::new(bytes), large: Vec::new() }
+    pub(super) fn new(
+        tables: &Arc<Tables>,
+        committed: Option<(Epoch, ClusterTime)>,
+        bytes: Vec<u8>,
+    ) -> RowBatch {
+        RowBatch {
+            committed,
+            tables: tables.clone(),
+            range: 0..bytes.len(),
+            bytes: Arc::new(bytes),
+            large: Vec::new(),
+        }
     }
 
     /// Its rows. An item is an error only if the stream is damaged.
@@ -104,7 +114,9 @@ impl RowBatch {
         let mut reader = Reader::new(&self.bytes[self.range.clone()], "row change");
         while !reader.is_empty() {
             let changed = self.decode(RowChange::parse(&mut reader)?)?;
-            if let Some((parts, row)) = changed.table.parts.zip(changed.row) && row.has_references() {
+            if let Some((parts, row)) = changed.table.parts.zip(changed.row)
+                && row.has_references()
+            {
                 let end = self.range.end - reader.rest().len();
                 return Ok(Some(LargeRow { end, parts, references: row.references().collect() }));
             }
@@ -145,19 +157,28 @@ impl<'a> ChangedRow<'a> {
     /// # Errors
     /// `BadColumn` if there is no such column, and `NoSuchRow` for a deletion.
     pub fn get(&self, name: &str) -> Result<Field<'a>, Error> {
-        let missing = || Error::new(ErrorCode::BadColumn, format!("table `{}` has no column `{name}`", self.table.name()));
+        let missing = || {
+            Error::new(ErrorCode::BadColumn, format!("table `{}` has no column `{name}`", self.table.name()))
+        };
         self.field(self.table.schema.column_index(name).ok_or_else(missing)?)
     }
 
     fn field(&self, column: u16) -> Result<Field<'a>, Error> {
-        let row = self.row.as_ref().ok_or_else(|| Error::new(ErrorCode::NoSuchRow, "a deleted row has only a key"))?;
+        let row = self
+            .row
+            .as_ref()
+            .ok_or_else(|| Error::new(ErrorCode::NoSuchRow, "a deleted row has only a key"))?;
         match row.get(column) {
             Err(error) if error == IN_PARTS && self.table.parts.is_some() => {}
             value => return Ok(Field::Value(value?)),
         }
-        let Some((_, bytes)) = self.large.iter().find(|(at, _)| *at == column) else { return Ok(Field::Unavailable) };
+        let Some((_, bytes)) = self.large.iter().find(|(at, _)| *at == column) else {
+            return Ok(Field::Unavailable);
+        };
         Ok(Field::Value(match self.table.schema.columns[usize::from(column)].column_type {
-            ColumnType::Text { .. } => str::from_utf8(bytes).map_err(|_| Malformed("large value: text is not UTF-8"))?.into(),
+            ColumnType::Text { .. } => {
+                str::from_utf8(bytes).map_err(|_| Malformed("large value: text is not UTF-8"))?.into()
+            }
             _ => ValueRef::Binary(bytes.into()),
         }))
     }

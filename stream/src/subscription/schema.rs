@@ -40,7 +40,9 @@ impl StreamTable {
         let mut entry = settled(catalog, table);
         entry.table.retain_indexes(Index::is_public);
         entry.constraints.implicit_indexes.clear();
-        let is_delivered = |at: &u16| table.primary_key.contains(at) || table.columns[usize::from(*at)].annotation("hidden").is_none();
+        let is_delivered = |at: &u16| {
+            table.primary_key.contains(at) || table.columns[usize::from(*at)].annotation("hidden").is_none()
+        };
         Ok(StreamTable {
             schema: rows::schema(entry.table)?,
             constraints: entry.constraints,
@@ -67,7 +69,8 @@ impl StreamTable {
 
     /// The definition without its name, IDs and version.
     fn appearance(&self) -> (Table, &Constraints) {
-        let mut table = Table { id: TableId(0), name: String::new(), version: 0, ..self.schema.table().clone() };
+        let mut table =
+            Table { id: TableId(0), name: String::new(), version: 0, ..self.schema.table().clone() };
         table.copies = table.copies.and(Some(TableId(0)));
         for index in &mut table.indexes {
             (index.id, index.entries) = (IndexId(0), index.entries.and(Some(TableId(0))));
@@ -124,17 +127,22 @@ pub struct SchemaChange {
 
 /// The steps from `old` to `new`, in an order in which no two tables have the same name.
 pub(super) fn table_changes(old: &Tables, new: &Tables) -> Difference {
-    let step = |action, table: &Arc<StreamTable>| (action, table.name().to_owned(), Object::Table(table.clone()));
+    let step =
+        |action, table: &Arc<StreamTable>| (action, table.name().to_owned(), Object::Table(table.clone()));
     let gone = old.iter().filter(|(id, _)| !new.contains_key(id));
     let mut gone: BTreeMap<_, _> = gone.map(|(_, table)| (table.name(), table)).collect();
     let (mut renamed, mut others) = (BTreeMap::new(), Vec::new());
     for (id, table) in new {
         let looks_like = |before| Arc::ptr_eq(before, table) || before.appearance() == table.appearance();
         match old.get(id) {
-            Some(before) if before.name() != table.name() => _ = renamed.insert(before.name().to_owned(), table),
+            Some(before) if before.name() != table.name() => {
+                _ = renamed.insert(before.name().to_owned(), table)
+            }
             Some(before) => others.extend((!looks_like(before)).then(|| step(Action::Altered, table))),
             None => others.push(match gone.remove(table.name()) {
-                Some(before) if before.first_id == table.first_id && looks_like(before) => step(Action::Truncated, table),
+                Some(before) if before.first_id == table.first_id && looks_like(before) => {
+                    step(Action::Truncated, table)
+                }
                 Some(_) => step(Action::Replaced, table),
                 None => step(Action::Created, table),
             }),
@@ -171,7 +179,10 @@ pub(super) fn stored_objects(catalog: &Catalog, filter: &Filter) -> StoredObject
         let name = name.strip_prefix("twofold.").unwrap_or(&name).to_owned();
         ((Some(program.kind), name), Object::Program(Box::new(program.clone())))
     });
-    views.map(|view| ((None, view.name.clone()), Object::View(Box::new(view.clone())))).chain(programs).collect()
+    views
+        .map(|view| ((None, view.name.clone()), Object::View(Box::new(view.clone()))))
+        .chain(programs)
+        .collect()
 }
 
 pub(super) fn object_changes(old: StoredObjects, new: StoredObjects) -> Difference {

@@ -56,6 +56,7 @@ def test_the_cluster_is_shown():
         expect(row(page, name).locator(".state")).to_have_text(state)
     expect(page.locator("#others .state").filter(has_text="leader")).to_have_count(1)
     expect(page.locator("#skew")).to_contain_text("3,840 partitions are served")
+    expect(page.locator("#backups")).to_contain_text("No backup is recorded")
     rows = page.locator("#workers [data-of=rows]")
     expect(rows.first).not_to_have_text("0")
     expect(page.locator("#throughput path")).to_have_attribute("d", re.compile("L"))

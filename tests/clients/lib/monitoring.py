@@ -17,6 +17,8 @@ import suite
 from prometheus_client.openmetrics.parser import text_string_to_metric_families
 
 PATIENCE = 60
+# These metrics need a backup or a link. The process test `monitor` checks their names.
+OPTIONAL = re.compile(r"twofold_(backup|replication)_")
 
 
 def free_port():
@@ -61,7 +63,7 @@ def work():
 def test_all_metrics_of_the_rules_are_there():
     work()
     rules = ask("rules")["groups"][0]["rules"]
-    used = {name for rule in rules for name in re.findall(r"twofold_\w+", rule["query"])}
+    used = {name for rule in rules for name in re.findall(r"twofold_\w+", rule["query"]) if not OPTIONAL.match(name)}
     assert len(rules) > 10 and len(used) > 10
     eventually(lambda: used - set(ask("label/__name__/values")))
 
@@ -89,6 +91,7 @@ def test_each_panel_has_something_to_show():
     with open("monitoring/dashboard.json") as file:
         panels = json.load(file)["panels"]
     queries = {target["expr"]: panel["title"] for panel in panels for target in panel["targets"]}
+    queries = {query: title for query, title in queries.items() if not OPTIONAL.search(query)}
     assert len(queries) > 20
 
     def empty():

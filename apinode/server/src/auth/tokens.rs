@@ -1,4 +1,4 @@
-//! Signs the transaction tokens of gRPC clients.
+//! Signs the transaction tokens and resume tokens of gRPC clients.
 //!
 //! Asking for the outcome of an open transaction aborts it, and transaction IDs are sequential. A token therefore ends with an
 //! HMAC of its contents and its user.
@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
 use prost::bytes::Bytes;
 use ring::{
     hmac,
@@ -28,9 +29,12 @@ use twofold_proto::{
     schema::{Column, ColumnType, Table},
     value::Value,
 };
+use twofold_stream::subscription::ResumeToken;
 
 /// The trailing metadata that carries a token.
 pub(crate) const METADATA: &str = "twofold-token-bin";
+/// Separates the signatures of resume tokens from those of transaction tokens.
+const RESUME_CONTEXT: &str = "change stream resume token ";
 const KEY_BYTES: usize = 32;
 const RETRY_WAIT: Duration = Duration::from_millis(50);
 
@@ -135,6 +139,26 @@ impl Signer {
             status.metadata_mut().insert_bin(METADATA, MetadataValue::from_bytes(&token));
         }
         status
+    }
+
+    /// The signed text of a resume token. A forged token could pair an old catalog with a new epoch, and so reveal a table under
+    /// its former name. The signature names no account, so that a consumer can move to another one.
+    pub fn sign_resume_token(&self, token: ResumeToken) -> String {
+        let key = self.key.0.read().unwrap_or_else(PoisonError::into_inner);
+        let signature = hmac::sign(&key, format!("{RESUME_CONTEXT}{token}").as_bytes());
+        format!("{token}.{}", BASE64_URL_SAFE_NO_PAD.encode(signature))
+    }
+
+    /// Decodes a resume token that an API node of this cluster has issued.
+    pub fn verify_resume_token(&self, text: &str) -> Result<ResumeToken, Error> {
+        let token: ResumeToken = text.parse()?;
+        let key = self.key.0.read().unwrap_or_else(PoisonError::into_inner);
+        let is_valid = text.split_once('.').map_or(self.accepts_unsigned, |(_, signature)| {
+            let signature = BASE64_URL_SAFE_NO_PAD.decode(signature).unwrap_or_default();
+            hmac::verify(&key, format!("{RESUME_CONTEXT}{token}").as_bytes(), &signature).is_ok()
+        });
+        let text = "invalid resume token: it is damaged, or was not issued by an API node of this cluster";
+        is_valid.then_some(token).ok_or_else(|| Error::new(ErrorCode::Malformed, text))
     }
 
     /// Decodes a token that was issued to this account.

@@ -1,6 +1,8 @@
 //! The gRPC interface.
 
 mod access;
+mod change_messages;
+pub mod changes;
 pub mod convert;
 mod health;
 mod query;
@@ -94,6 +96,8 @@ pub async fn services(
     };
     let mut routes = RoutesBuilder::default();
     routes
+        .add_service(Guarded { service: crate::replication::service(handle.clone()), access: access.clone() })
+        .add_service(Guarded { service: changes::service(handle.clone()), access: access.clone() })
         .add_service(Counted { service: Guarded { service, access }, handle, calls })
         .add_service(health_service)
         .add_service(reflection().build_v1()?)

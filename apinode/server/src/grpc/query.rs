@@ -18,6 +18,7 @@ use twofold_apinode::sql::{
     expression::{Level, Warnings},
     parse::{quoting::Quoting, text},
     session::idle_timeout,
+    types::SqlType,
     value::Datum,
     wire::result::{Done, Kind, ResultColumn},
 };
@@ -273,7 +274,8 @@ impl Writer for ResponseWriter<'_> {
 
     fn row(&mut self, columns: &[ResultColumn], row: &[Datum]) -> bool {
         self.bytes += row.iter().map(Datum::bytes).sum::<usize>();
-        let values = columns.iter().zip(row).map(|(column, datum)| value(column, datum)).collect();
+        let values =
+            columns.iter().zip(row).map(|(column, datum)| sql_value(column.sql_type, datum)).collect();
         self.next.rows.push(pb::SqlRow { values });
         self.bytes >= RESPONSE_BYTES
     }
@@ -306,9 +308,8 @@ impl Writer for ResponseWriter<'_> {
     }
 }
 
-/// A value of this column.
-fn value(column: &ResultColumn, datum: &Datum) -> pb::Value {
-    let sql_type = column.sql_type;
+/// A value of this type.
+pub(super) fn sql_value(sql_type: SqlType, datum: &Datum) -> pb::Value {
     let kind = match (datum, sql_type.kind()) {
         (Datum::Null, _) => ValueKind::NullValue(true),
         (_, Kind::Float | Kind::Double) => ValueKind::FloatValue(datum.to_f64()),

@@ -14,6 +14,7 @@ use twofold_apinode::{
 use twofold_proto::error::{Error, ErrorCode};
 
 use super::run::Runner;
+use crate::monitor;
 
 impl Runner {
     /// The rows of a system table, but for those for which `own` does not hold: there may be far more than a statement keeps.
@@ -26,7 +27,8 @@ impl Runner {
         // What is shown goes by them, and nothing is refused by which they would be learned.
         self.learn_grants().await?;
         // Who knows a transaction's name can ask what became of it, which ends one that is open.
-        if matches!(system, System::Transactions | System::Locks) {
+        // Backup locations and link errors name other hosts.
+        if matches!(system, System::Transactions | System::Locks | System::Backups | System::Replication) {
             self.session.require(Privilege::Process)?;
         }
         let inspected = match self.handle().submit(Request::Inspect(system.subject())).await {
@@ -57,6 +59,13 @@ impl Runner {
                 take(row)?;
             }
         }
+        let handle = self.handle().clone();
+        let monitored = match system {
+            System::Backups => self.patiently(Box::pin(monitor::backup_rows(&handle))).await??,
+            System::Replication => self.patiently(Box::pin(monitor::link_rows(&handle))).await??,
+            _ => Vec::new(),
+        };
+        monitored.into_iter().try_for_each(&mut take)?;
         let tables = self.permitted_tables();
         system.rows(&inspected, &tables, Runner::now(), &mut take)?;
         Ok(rows)

@@ -138,16 +138,7 @@ impl Binder<'_> {
             // An invalid view is shown as it is stored.
             query = qualified.map_or(query, |(_, qualified)| qualified);
         }
-        if view.lists_columns {
-            let columns: Vec<String> = view.columns.iter().map(|column| quoted(column)).collect();
-            shown += &format!(" ({})", columns.join(","));
-        }
-        let (algorithm, user, host) =
-            (&view.algorithm, quoted(&view.definer_user), quoted(&view.definer_host));
-        let security = if view.invoker { "INVOKER" } else { "DEFINER" };
-        format!(
-            "CREATE ALGORITHM={algorithm} DEFINER={user}@{host} SQL SECURITY {security} VIEW {shown} AS {query}"
-        )
+        crate::information::views::create_statement(view, shown, &query)
     }
 }
 

@@ -60,6 +60,11 @@ pub fn result_type(column: &Column) -> String {
     text
 }
 
+/// A program's CREATE statement, if the user may see it.
+pub fn visible_definition(identity: &Identity, stored: &StoredProgram) -> Option<String> {
+    (is_visible(identity, stored) && shows_body(identity, stored)).then(|| create_statement(stored))
+}
+
 fn create_statement(stored: &StoredProgram) -> String {
     let (user, host, name) =
         (quoted(&stored.definer_user), quoted(&stored.definer_host), quoted(&stored.name));

@@ -3,10 +3,23 @@
 use twofold_proto::sql_view::SqlView;
 
 use super::own_table_row;
-use crate::{bind::TableName, value::Datum};
+use crate::{bind::TableName, parse::text::quoted, value::Datum};
 
 /// The client character set that is reported for every view. Definitions are stored in UTF-8, whatever their client sent.
 pub const CLIENT_CHARSET: &str = "utf8mb4";
+
+/// The view's CREATE statement, with this quoted name and this form of its query.
+pub fn create_statement(view: &SqlView, mut shown: String, query: &str) -> String {
+    if view.lists_columns {
+        let columns: Vec<String> = view.columns.iter().map(|column| quoted(column)).collect();
+        shown += &format!(" ({})", columns.join(","));
+    }
+    let (algorithm, user, host) = (&view.algorithm, quoted(&view.definer_user), quoted(&view.definer_host));
+    let security = if view.invoker { "INVOKER" } else { "DEFINER" };
+    format!(
+        "CREATE ALGORITHM={algorithm} DEFINER={user}@{host} SQL SECURITY {security} VIEW {shown} AS {query}"
+    )
+}
 
 /// The view's row in `TABLES`.
 pub fn table_row(name: &TableName) -> Vec<Datum> {

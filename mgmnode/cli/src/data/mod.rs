@@ -19,7 +19,7 @@ use crate::{
 pub type Client = TwofoldClient<Channel>;
 
 /// Rows may be large, and a scan's answer holds many.
-const ANSWER_BYTES_MAX: usize = 512 << 20;
+pub const ANSWER_BYTES_MAX: usize = 512 << 20;
 /// An API node answers sooner than that, if need be that it could not do it in time.
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -182,6 +182,11 @@ impl Api {
     pub async fn connect(&self) -> Result<Client, Failure> {
         connect(&self.api, &self.login).await
     }
+
+    /// Like [`Api::connect`], for any service.
+    pub async fn channel(&self) -> Result<Channel, Failure> {
+        channel(&self.api, &self.login).await
+    }
 }
 
 /// Connects to that of these API nodes which answers first.
@@ -189,6 +194,10 @@ impl Api {
 /// # Errors
 /// If none does, or the password cannot be read.
 pub async fn connect(api_nodes: &[Address], login: &Login) -> Result<Client, Failure> {
+    Ok(Client::new(channel(api_nodes, login).await?).max_decoding_message_size(ANSWER_BYTES_MAX))
+}
+
+async fn channel(api_nodes: &[Address], login: &Login) -> Result<Channel, Failure> {
     let mut channel = Channel::open(Peer::Api, api_nodes, PATIENCE).await?;
     if let Some(user) = &login.user {
         if !channel.keeps_secrets() {
@@ -203,7 +212,7 @@ pub async fn connect(api_nodes: &[Address], login: &Login) -> Result<Client, Fai
         let text = login.password_file.as_ref().map(read).transpose()?.unwrap_or_default();
         channel = channel.with_login(user, text.lines().next().unwrap_or_default());
     }
-    Ok(Client::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX))
+    Ok(channel)
 }
 
 async fn describe(client: &mut Client, name: &str) -> Result<TableDefinition, Failure> {

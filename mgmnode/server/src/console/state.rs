@@ -42,7 +42,9 @@ const OPERATIONS: [&str; 4] = ["worker_reads", "worker_writes", "worker_statemen
 /// Of API nodes: how many calls to data nodes took up to so many seconds.
 const CALLS: &str = "client_call_duration_seconds_bucket ";
 /// Figures that the page is told beside [`OPERATIONS`].
-const SHOWN: [&str; 18] = [
+const SHOWN: [&str; 20] = [
+    "backup_age_seconds",
+    "backup_archive_age_seconds",
     "client_answered",
     "client_transactions",
     "disk_free_bytes",
@@ -66,15 +68,41 @@ const SHOWN: [&str; 18] = [
 /// What each node does, by its name; nothing of one that does not answer.
 type Figures = BTreeMap<String, Threads>;
 
+/// The replication metrics of one node, by link and name.
+type Links = BTreeMap<String, BTreeMap<String, f64>>;
+
+/// The latest metrics of all nodes.
+#[derive(Default)]
+struct Scraped {
+    figures: Figures,
+    /// By node. All API nodes report the same links.
+    links: BTreeMap<String, Links>,
+}
+
+fn links(metrics: &str) -> Links {
+    let mut links = Links::new();
+    for figure in scrape::figures(metrics) {
+        if let Some((link, name)) = figure.of.zip(figure.name.strip_prefix("twofold_replication_")) {
+            links.entry(link.into()).or_default().insert(name.into(), figure.value);
+        }
+    }
+    links
+}
+
 /// Follows one node.
-async fn follow(name: String, address: Address, credentials: Credentials, all: Arc<Mutex<Figures>>) {
+async fn follow(name: String, address: Address, credentials: Credentials, all: Arc<Mutex<Scraped>>) {
     let mut follower = Follower::default();
     loop {
         let answer = scrape::read(&address, &credentials).await;
+        let links = answer.as_ref().map(|answer| links(&answer.text)).unwrap_or_default();
         let mut threads = answer.map(|answer| follower.hear(Clock.now(), &answer.text)).unwrap_or_default();
         let is_used = |name: &str| is_shown(name) || name.starts_with(CALLS);
         threads.values_mut().for_each(|figures| figures.retain(|name, _| is_used(name)));
-        all.lock().unwrap_or_else(PoisonError::into_inner).insert(name.clone(), threads);
+        {
+            let mut all = all.lock().unwrap_or_else(PoisonError::into_inner);
+            all.figures.insert(name.clone(), threads);
+            all.links.insert(name.clone(), links);
+        }
         time::sleep(EVERY).await;
     }
 }
@@ -137,9 +165,9 @@ pub async fn publish(
     page: watch::Sender<Bytes>,
 ) {
     let mut logged = service.logged();
-    let figures = Arc::new(Mutex::new(Figures::new()));
+    let scraped = Arc::new(Mutex::new(Scraped::default()));
     let nodes = web_addresses(&config)
-        .map(|(_, name, address)| follow(name, address, credentials.clone(), figures.clone()));
+        .map(|(_, name, address)| follow(name, address, credentials.clone(), scraped.clone()));
     let _followed: JoinSet<()> = nodes.collect();
     let consoles = web_addresses(&config).filter(|(kind, ..)| *kind == NodeKind::Management);
     let consoles: BTreeMap<String, String> =
@@ -157,22 +185,23 @@ pub async fn publish(
         let shown = shown.into_inner();
         let log = service.entries(0, LOG_MAX).await.unwrap_or_default();
         let entry = |Entry { at_ms, event }: Entry| json!({ "at": at_ms, "warning": event.warning, "text": event.text });
-        let figures = figures.lock().unwrap_or_else(PoisonError::into_inner);
+        let scraped = scraped.lock().unwrap_or_else(PoisonError::into_inner);
         if is_tick {
             if history.len() == HISTORY_MAX {
                 history.pop_front();
             }
-            history.push_back(point(wall_clock_ms(), &figures));
+            history.push_back(point(wall_clock_ms(), &scraped.figures));
         }
         let state = json!({
             "node": shown.nodes.iter().find(|node| node.id == shown.node).map(|node| &node.name),
             "consoles": consoles,
             "cluster": show::json(&shown),
-            "figures": for_page(&figures),
+            "figures": for_page(&scraped.figures),
+            "links": scraped.links,
             "history": history,
             "log": log.into_iter().map(entry).collect::<Value>(),
         });
-        drop(figures);
+        drop(scraped);
         // Whoever loses the connection comes back after so many milliseconds.
         page.send_replace(format!("retry: 500\ndata: {state}\n\n").into());
     }

@@ -1,0 +1,148 @@
+//! Reports the age of backups and the state of replication links, as metrics and as system tables.
+
+use std::{
+    sync::{Arc, Mutex},
+    time::{Duration, Instant},
+};
+
+use twofold_apinode::sql::value::Datum;
+use twofold_client::handle::Handle;
+use twofold_proto::{
+    error::Error,
+    figure::{Figure, FigureKind},
+    format::ClusterVersion,
+    time::ClusterTime,
+};
+use twofold_stream::{
+    backups::{self, BACKUPS_TABLE, Kind, Record},
+    replication::link::{self, LINKS_TABLE, Link},
+};
+
+use crate::auth::lock;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+fn has_table(handle: &Handle, name: &str) -> bool {
+    handle.cluster_version() >= ClusterVersion::V10 && handle.tables().newest().table(name).is_ok()
+}
+
+async fn read_backups(handle: &Handle) -> Result<Vec<Record>, Error> {
+    if has_table(handle, BACKUPS_TABLE) { backups::list(handle).await } else { Ok(Vec::new()) }
+}
+
+async fn read_links(handle: &Handle) -> Result<Vec<Link>, Error> {
+    if has_table(handle, LINKS_TABLE) { link::list(handle).await } else { Ok(Vec::new()) }
+}
+
+fn age_seconds(record: &Record, now: ClusterTime) -> u64 {
+    now.0.saturating_sub(record.time.0) / 1000
+}
+
+/// `None` until the link's first copy is complete.
+fn lag_ms(link: &Link, now: ClusterTime) -> Option<u64> {
+    (link.source_time.0 > 0).then(|| now.0.saturating_sub(link.source_time.0))
+}
+
+fn state(link: &Link) -> &'static str {
+    match link.position {
+        _ if link.is_paused => "paused",
+        _ if !link.error.is_empty() => "failing",
+        None => "copying",
+        Some(_) => "streaming",
+    }
+}
+
+fn datetime(time: ClusterTime) -> Datum {
+    let microseconds = i64::try_from(time.0.saturating_mul(1000)).ok();
+    microseconds.filter(|&at| at > 0).map_or(Datum::Null, Datum::DateTime)
+}
+
+/// The rows of `twofold.backups`.
+pub(crate) async fn backup_rows(handle: &Handle) -> Result<Vec<Vec<Datum>>, Error> {
+    let (records, now) = (read_backups(handle).await?, handle.cluster_time());
+    let row = |record: &Record| {
+        let age = Datum::UInt(age_seconds(record, now));
+        vec![record.kind.name().into(), record.location.as_str().into(), datetime(record.time), age]
+    };
+    Ok(records.iter().map(row).collect())
+}
+
+/// The rows of `twofold.replication`.
+pub(crate) async fn link_rows(handle: &Handle) -> Result<Vec<Vec<Datum>>, Error> {
+    let (links, now) = (read_links(handle).await?, handle.cluster_time());
+    let row = |link: &Link| {
+        vec![
+            link.name.as_str().into(),
+            link.mode.name().into(),
+            state(link).into(),
+            datetime(link.source_time),
+            lag_ms(link, now).map_or(Datum::Null, Datum::UInt),
+            Datum::UInt(link.conflicts),
+            if link.error.is_empty() { Datum::Null } else { link.error.as_str().into() },
+        ]
+    };
+    Ok(links.iter().map(row).collect())
+}
+
+#[derive(Debug)]
+struct Sample {
+    backups: Vec<Record>,
+    links: Vec<Link>,
+    time: ClusterTime,
+    taken: Instant,
+}
+
+/// The latest state, so that a scrape never waits for the cluster.
+#[derive(Clone, Debug, Default)]
+pub struct Monitor(Arc<Mutex<Option<Sample>>>);
+
+impl Monitor {
+    /// Polls forever. Sends no request to a cluster that has never had a backup or a link.
+    pub async fn follow(self, handle: Handle) {
+        loop {
+            match (read_backups(&handle).await, read_links(&handle).await) {
+                (Ok(backups), Ok(links)) => {
+                    *lock(&self.0) =
+                        Some(Sample { backups, links, time: handle.cluster_time(), taken: Instant::now() });
+                }
+                (Err(error), _) | (_, Err(error)) => {
+                    tracing::debug!("cannot read the state of backups and links: {error}")
+                }
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Reports the metrics.
+    pub fn figures(&self, report: &mut dyn FnMut(Figure)) {
+        let Some(sample) = &*lock(&self.0) else { return };
+        // Ages keep growing while polls fail, so that alerts still fire.
+        let overdue = sample.taken.elapsed().saturating_sub(POLL_INTERVAL);
+        let now = ClusterTime(sample.time.0 + overdue.as_millis() as u64);
+        for record in &sample.backups {
+            let (name, help) = match record.kind {
+                Kind::Backup => ("age_seconds", "Age of the data in the latest backup"),
+                Kind::Archive => {
+                    ("archive_age_seconds", "Age of the latest archived point of the change stream")
+                }
+            };
+            report(Figure::gauge("backup", name, help, age_seconds(record, now)));
+        }
+        for link in &sample.links {
+            let gauge = |name, help, value| Figure {
+                label: Some(("link", link.name.as_str().into())),
+                ..Figure::gauge("replication", name, help, value)
+            };
+            if let Some(lag) = lag_ms(link, now) {
+                report(gauge("lag_ms", "Age of the source's latest applied state", lag));
+            }
+            for name in ["streaming", "copying", "paused", "failing"] {
+                report(gauge(name, "1 if the link is in this state", (state(link) == name).into()));
+            }
+            report(Figure {
+                kind: FigureKind::Counter,
+                ..gauge("conflicts", "Conflicts resolved by the link", link.conflicts)
+            });
+        }
+    }
+}
