@@ -86,6 +86,7 @@ struct Follower<'a, H> {
 impl<H: Host> Follower<'_, H> {
     async fn run(&mut self) -> Result<ClusterTime, Error> {
         loop {
+            let is_last_attempt = *self.stop.0.borrow();
             let error = match self.attempt().await {
                 Ok(time) => return Ok(time),
                 Err(error) => error,
@@ -107,9 +108,10 @@ impl<H: Host> Follower<'_, H> {
                 }
                 _ => return Err(error),
             }
-            if timeout(RETRY_PAUSE, self.stop.requested()).await.is_ok() {
+            if is_last_attempt {
                 return Err(error);
             }
+            _ = timeout(RETRY_PAUSE, self.stop.requested()).await;
         }
     }
 

@@ -46,7 +46,8 @@ impl Bucket {
         check_credentials(&builder)?;
         check_endpoint(&builder)?;
         // This fails only if a provider is installed already.
-        _ = rustls::crypto::ring::default_provider().install_default();
+        #[expect(deprecated, reason = "ring is the provider of all TLS here; see docs/decisions/rustls.md")]
+        let _ = rustls::crypto::ring::default_provider().install_default();
         let store =
             builder.build().map_err(|error| format!("invalid S3 configuration: {}", describe(&error)))?;
         Ok(Bucket { store, prefix })

@@ -45,7 +45,7 @@ fn delimiter(text: &str) -> Result<u8, String> {
 }
 
 /// A progress bar on standard error, which is drawn only on a terminal.
-fn progress(total: Option<u64>, amount: &str) -> ProgressBar {
+pub fn progress(total: Option<u64>, amount: &str) -> ProgressBar {
     let (bar, template) = match total {
         Some(total) => {
             (ProgressBar::new(total), format!("{{wide_bar}} {{percent}}%, {amount}, {{eta}} left"))

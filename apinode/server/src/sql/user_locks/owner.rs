@@ -7,6 +7,7 @@ use tokio::time::{Instant, sleep};
 use twofold_apinode::sql::error::SqlError;
 use twofold_client::handle::Handle;
 use twofold_runtime::clock::random_seed;
+use twofold_stream::lease::lock_name;
 
 use super::{
     leases::Leases,
@@ -23,10 +24,6 @@ pub(in crate::sql) struct OwnerLease {
     /// Random for hidden tables. For constraints, it is the ID of their table.
     pub id: u64,
     leases: Rc<Leases>,
-}
-
-fn lock_name(id: u64) -> String {
-    format!("#sql-{id:016x}")
 }
 
 impl OwnerLease {

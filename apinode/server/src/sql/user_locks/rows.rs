@@ -4,49 +4,32 @@ use std::{sync::Arc, time::Duration};
 
 use twofold_apinode::{
     request::{Operations, Options},
-    sql::{error::SqlError, expression::user_lock::NAME_MAX},
+    sql::error::SqlError,
 };
 use twofold_client::handle::Handle;
 use twofold_proto::{
-    collation::Collation,
     error::{Error, ErrorCode},
     filter::Comparison,
     key::encode_key,
     operation::{Change, Columns, Operation, OperationKind, ResultCode, ResultRef},
     row::encode_row,
-    schema::{Column, ColumnType, Schema, Table},
+    schema::Schema,
     time::ClusterTime,
     value::ValueRef,
     wire::Reader,
 };
+use twofold_stream::lease::{LOCKS_TABLE, locks_table};
 
 use crate::sql::define;
 
 /// How long a row lasts after its last write, in cluster time.
 pub(super) const LEASE: Duration = Duration::from_secs(5);
 
-const TABLE: &str = "mysql.user_locks";
 const TOKEN: u16 = 1;
 const PROCESS: u16 = 2;
 const CONNECTION: u16 = 3;
 const WAITS_FOR: u16 = 4;
 const WAIT_ID: u16 = 5;
-
-fn definition() -> Table {
-    let name = |column| Column {
-        collation: Collation::Binary,
-        ..Column::new(column, ColumnType::Text { max_chars: NAME_MAX as _ })
-    };
-    let columns = vec![
-        name("name"),
-        Column::new("token", ColumnType::U64),
-        Column::new("process", ColumnType::U64),
-        Column::new("connection_id", ColumnType::U32),
-        name("waits_for").nullable(),
-        Column::new("wait_id", ColumnType::U64).nullable(),
-    ];
-    Table::new(TABLE, columns, vec![0])
-}
 
 /// A session, anywhere in the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -84,7 +67,7 @@ pub(super) struct LockRows {
 impl LockRows {
     /// Creates the table if it is missing.
     pub async fn open(handle: &Handle) -> Result<LockRows, SqlError> {
-        Ok(LockRows { handle: handle.clone(), schema: define::ensure(handle, definition).await? })
+        Ok(LockRows { handle: handle.clone(), schema: define::ensure(handle, locks_table).await? })
     }
 
     /// Takes a lock if it is free or already has this token. Returns whether it did.
@@ -137,7 +120,10 @@ impl LockRows {
         let Some(row) = result.and_then(|result| result.before) else { return Ok(None) };
         let values = row.values().collect::<Result<Vec<_>, _>>()?;
         let [ValueRef::UInt(process), ValueRef::UInt(connection), waits_for, wait_id] = &values[..] else {
-            return Err(Error::new(ErrorCode::Internal, format!("table `{TABLE}` has unexpected columns")));
+            return Err(Error::new(
+                ErrorCode::Internal,
+                format!("table `{LOCKS_TABLE}` has unexpected columns"),
+            ));
         };
         let wait = match (waits_for, wait_id) {
             (ValueRef::Text(name), ValueRef::UInt(id)) => Some(Wait { name: name.to_string(), id: *id }),
@@ -190,6 +176,6 @@ fn applied(result: &[u8]) -> Result<Option<ResultRef<'_>>, Error> {
     match result.head.code {
         ResultCode::Ok => Ok(Some(result)),
         ResultCode::ConditionFalse | ResultCode::NotFound => Ok(None),
-        code => Err(Error::new(ErrorCode::Internal, format!("table `{TABLE}`: {code}"))),
+        code => Err(Error::new(ErrorCode::Internal, format!("table `{LOCKS_TABLE}`: {code}"))),
     }
 }

@@ -1,0 +1,90 @@
+//! `twofold restore`.
+
+use std::path::Path;
+
+use clap::Args;
+use twofold_backup::{Error, Plan, Target, time};
+use twofold_proto::{
+    error::{ErrorCode, counted},
+    ids::Epoch,
+};
+use twofold_stream::restore::Choice;
+
+use super::{Progress, Source, connect, stop_on_signal};
+use crate::{Management, client::Failure};
+
+/// Restores a backup, optionally to a point in time, into a running cluster of any size.
+///
+/// Verifies all needed files first. The tables appear when all their rows are loaded.
+#[derive(Args)]
+pub struct Restore {
+    #[command(flatten)]
+    source: Source,
+    /// The backup to start from [default: the newest before the requested point].
+    #[arg(long, value_name = "ID")]
+    backup: Option<String>,
+    /// Restore only this database, with its views and stored programs; can be repeated.
+    #[arg(long, value_name = "DATABASE")]
+    database: Vec<String>,
+    /// Restore only this table with its triggers, or this view; can be repeated.
+    #[arg(long, value_name = "DATABASE.TABLE")]
+    table: Vec<String>,
+    /// Replace existing tables, views and stored programs that have the same names.
+    #[arg(long)]
+    overwrite: bool,
+    /// Apply the archived log up to this time, such as 2026-03-01T14:30:00Z, or all of it with `latest`.
+    #[arg(long, value_name = "TIME", value_parser = until)]
+    until: Option<Target>,
+    /// Apply the archived log up to, but not including, this epoch of `twofold changes`.
+    #[arg(long, value_name = "EPOCH", conflicts_with = "until")]
+    #[arg(value_parser = |text: &str| epoch(text).ok_or("use an epoch as `twofold changes` or `twofold backup list` prints it"))]
+    before_epoch: Option<Epoch>,
+    #[command(flatten)]
+    at: Management,
+}
+
+fn until(text: &str) -> Result<Target, &'static str> {
+    let target = if text == "latest" { Some(Target::Latest) } else { time::parse(text).map(Target::Time) };
+    target.ok_or("use `latest`, or a time with its UTC offset, such as 2026-03-01T14:30:00Z or '2026-03-01 15:30:00+01:00'")
+}
+
+/// Reads `RESTART.COUNTER`, or the single number that gRPC uses.
+fn epoch(text: &str) -> Option<Epoch> {
+    let Some((restart, counter)) = text.split_once('.') else { return text.parse().ok().map(Epoch) };
+    let counter = counter.parse().ok().filter(|&counter| Epoch(counter).restart() == 0)?;
+    Some(Epoch::new(restart.parse().ok()?, counter))
+}
+
+impl Restore {
+    pub async fn run(self, tls: Option<&Path>) -> Result<(), Failure> {
+        let target = self.until.or(self.before_epoch.map(Target::BeforeEpoch)).unwrap_or(Target::Backup);
+        let progress = Progress::default();
+        let plan = Plan::new(&self.source.inventory().await?, self.backup.as_deref(), target, &progress)?;
+        let choice = Choice {
+            databases: self.database.into_iter().collect(),
+            tables: self.table.into_iter().collect(),
+            overwrite: self.overwrite,
+        };
+        let cluster = connect(&self.at, tls).await?;
+        let restored =
+            twofold_backup::restore(&cluster.stream_host(), &plan, choice, &progress, &stop_on_signal()?)
+                .await
+                .map_err(explain)?;
+        drop(progress);
+        let (tables, time) = (counted(restored.tables, "table"), time::format(restored.time));
+        println!("restored {tables} from backup {} as of {time} (epoch {})", plan.backup.id, restored.epoch);
+        Ok(())
+    }
+}
+
+/// Replaces general advice that does not apply to a restore.
+fn explain(error: Error) -> Failure {
+    Failure(match error {
+        Error::Cluster(error) if error.code == ErrorCode::TableExists => {
+            format!("{}; use --overwrite to allow that", error.text)
+        }
+        Error::Cluster(error) if error.code == ErrorCode::NoSuchTable => error.text,
+        Error::Interrupted => "interrupted; nothing was restored".into(),
+        error => error.to_string(),
+    })
+}
