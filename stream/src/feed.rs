@@ -73,6 +73,8 @@ pub struct Feed<H> {
     /// Copying pauses until redo is read up to this epoch, so that the reader stays within the retention.
     backlog: Option<Epoch>,
     has_caught_up: bool,
+    /// The epoch of the latest schema change, which gets a checkpoint even without rows.
+    schema_epoch: Option<Epoch>,
 }
 
 impl<H: Host> Feed<H> {
@@ -112,6 +114,7 @@ impl<H: Host> Feed<H> {
             consistent_from: Epoch::default(),
             backlog: None,
             has_caught_up: false,
+            schema_epoch: None,
         })
     }
 
@@ -188,8 +191,10 @@ impl<H: Host> Feed<H> {
         self.check_history().await?;
         self.has_caught_up = window.last() >= window.durable;
         self.backlog.get_or_insert(window.durable);
-        if window.last() > self.position.epoch {
-            window.epochs.entry(window.last()).or_default();
+        for epoch in [window.last()].into_iter().chain(self.schema_epoch) {
+            if self.position.epoch < epoch && epoch <= window.last() {
+                window.epochs.entry(epoch).or_default();
+            }
         }
         for (epoch, commits) in std::mem::take(&mut window.epochs) {
             self.time = self.time.max(window.time(epoch)?);
@@ -237,6 +242,7 @@ impl<H: Host> Feed<H> {
 
     /// Makes a catalog take effect after the current position.
     fn adopt(&mut self, catalog: Arc<Catalog>) {
+        self.schema_epoch = Some(self.position.epoch.next());
         let tables = (self.selection)(&catalog);
         let existing = self.catalog.stored().map(|table| table.id);
         let joining = existing.filter(|id| tables.contains(id) && !self.tables.contains(id)).collect();

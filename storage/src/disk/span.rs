@@ -150,3 +150,55 @@ impl Span {
         Some(start..wanted.take_while(|extent| extent.start.segment() == start.segment()).last()?.end)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use proptest::{collection::vec, prelude::*};
+    use twofold_proto::ids::WorkerId;
+
+    use super::*;
+    use crate::disk::{
+        frame::FileMark,
+        redo::{put_catalog, put_complete},
+    };
+
+    /// Two workers log records ahead of their complete epochs. Returns the span, and the place and epoch of each record.
+    fn logged(frames: &[(u16, u64, bool)]) -> (Span, Vec<(Position, Epoch)>) {
+        let (mut span, mut all) = (Span::new(Incarnation(1)), Vec::new());
+        let (mut complete, mut flushed) = ([0; 2], Position(0));
+        for (at, &(worker, ahead, starts_flush)) in frames.iter().enumerate() {
+            let start = Position::new(at as u64 / 20, at % 20 * 512);
+            let (own, mut payload) = (&mut complete[usize::from(worker)], Vec::new());
+            *own += 1;
+            put_catalog(Epoch(*own + ahead), 1, &mut payload);
+            put_complete(Epoch(*own), &mut payload);
+            flushed = if starts_flush { start } else { flushed };
+            let (file, worker) = (FileMark::new(0, 0), WorkerId(worker));
+            let header = FrameHeader { file, life: span.life, flushed, previous: start, worker, workers: 2 };
+            span.add(&header, &payload, start..Position(start.0 + 512));
+            all.push((start, Epoch(*own + ahead)));
+        }
+        (span, all)
+    }
+
+    proptest! {
+        #[test]
+        fn a_range_includes_all_records_of_its_epochs(frames in vec((0..2u16, 0..4u64, any::<bool>()), 1..200), first in 0..3u64) {
+            let (mut span, records) = logged(&frames);
+            span.trim(first);
+            for span in [span.summary(u64::MAX), span] {
+                for after in (span.after.0..span.last_epoch().0).map(Epoch) {
+                    let ((mut cursor, through), mut read) = (span.seek(after, 2000).unwrap(), Vec::new());
+                    prop_assert!(through > after && cursor.segment() >= first);
+                    while let Some(frames) = span.next_frames(cursor, through) {
+                        cursor = frames.end;
+                        read.push(frames);
+                    }
+                    for (place, _) in records.iter().filter(|(_, epoch)| after < *epoch && *epoch <= through) {
+                        prop_assert!(read.iter().any(|frames| frames.contains(place)));
+                    }
+                }
+            }
+        }
+    }
+}

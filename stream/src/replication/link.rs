@@ -68,6 +68,8 @@ pub struct Link {
     sequence: u64,
     /// The source's last applied checkpoint; `None` until a copy is complete.
     pub position: Option<Position>,
+    /// The last position before a gap, until the copy that closes the gap is complete.
+    before_gap: Option<Position>,
     /// The source's cluster time at the last applied checkpoint; 0 before the first.
     pub source_time: ClusterTime,
     /// The source's site number, if it is an active-active site.
@@ -92,23 +94,33 @@ fn definition() -> Table {
     Table { indexes: vec![Index::new("PRIMARY", vec![])], ..Table::new(LINKS_TABLE, columns, vec![0]) }
 }
 
+/// A position without a catalog asks for a copy, from a source whose history still includes that position.
+pub(super) fn asks_for_copy(position: &Position) -> bool {
+    position.catalog == 0
+}
+
 impl Link {
+    /// The position for [`Source::open`](super::Source::open).
+    pub fn start(&self) -> Option<Position> {
+        self.position.or(self.before_gap)
+    }
+
     fn from_row(row: &[Value]) -> Result<Link, Error> {
         let number = |at: u16| row.get(usize::from(at)).and_then(Value::as_integer).unwrap_or(0) as u64;
         let text = |at: u16| match row.get(usize::from(at)) {
             Some(Value::Text(text)) => text.to_string(),
             _ => String::new(),
         };
+        let token = Some(text(POSITION)).filter(|token| !token.is_empty());
+        let stored: Option<Position> = token.map(|token| token.parse()).transpose()?;
         Ok(Link {
             name: text(0),
             mode: if text(1) == Mode::Active.name() { Mode::Active } else { Mode::Standby },
             is_paused: number(PAUSED) != 0,
             generation: number(GENERATION),
             sequence: number(SEQUENCE),
-            position: Some(text(POSITION))
-                .filter(|token| !token.is_empty())
-                .map(|token| token.parse())
-                .transpose()?,
+            position: stored.filter(|at| !asks_for_copy(at)),
+            before_gap: stored.filter(asks_for_copy),
             source_time: ClusterTime(number(SOURCE_TIME)),
             site: number(SITE) as u8,
             peer_sites: number(PEER_SITES) as u16,
@@ -183,6 +195,15 @@ pub async fn resync(host: &impl Host, name: &str) -> Result<(), Error> {
     interrupt(host, name, POSITION, "".into()).await
 }
 
+/// Like [`resync`], after a gap. The copy is refused if the source loses its data meanwhile.
+///
+/// # Errors
+/// If the link does not exist.
+pub async fn close_gap(host: &impl Host, name: &str) -> Result<(), Error> {
+    let marked = find(host, name).await?.start().map(|at| Position { catalog: 0, ..at }.to_string());
+    interrupt(host, name, POSITION, marked.unwrap_or_default().into()).await
+}
+
 /// Sets [`Link::error`].
 ///
 /// # Errors
@@ -247,7 +268,7 @@ impl Progress {
             update.assign(column, Change::Set(Value::UInt(number)));
         }
         update
-            .assign(POSITION, Change::Set(link.position.map(|at| at.to_string()).unwrap_or_default().into()));
+            .assign(POSITION, Change::Set(link.start().map(|at| at.to_string()).unwrap_or_default().into()));
         update.assign(CONFLICTS, Change::Add(Value::UInt(conflicts))).assign(ERROR, Change::Set("".into()));
         Ok(update)
     }

@@ -64,6 +64,7 @@ impl<H: Host> Source<H> {
             return Err(refusal("a cluster cannot replicate from itself"));
         }
         check_continuity(&host, mode, after).await?;
+        let after = after.filter(|position| !link::asks_for_copy(position));
         let selection = match mode {
             Mode::Standby => feed::everything,
             Mode::Active if catalog.replication.site == 0 => {
@@ -142,7 +143,7 @@ impl<H: Host> Applier<H> {
         if progress.link.mode == Mode::Standby {
             standby::take_over(&host, &mut progress.link).await?;
         }
-        let position = progress.link.position;
+        let position = progress.link.start();
         let kind = match progress.link.mode {
             Mode::Standby => Kind::Standby(Box::new(StandbyApplier::new(host, progress))),
             Mode::Active => Kind::Active(Box::new(ActiveApplier::new(host, progress, describe).await?)),
@@ -150,7 +151,7 @@ impl<H: Host> Applier<H> {
         Ok(Applier { position, kind })
     }
 
-    /// The position after which its source must start; `None` if it needs a copy.
+    /// The position for [`Source::open`].
     pub fn position(&self) -> Option<Position> {
         self.position
     }

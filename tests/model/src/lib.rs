@@ -3,7 +3,9 @@
 //! One transaction with two participants, its client, its TC, all replicas, the register of views, and every
 //! interleaving of them: see docs/model.md for what is abstracted and what was found.
 
+pub mod active_active;
 pub mod batch;
+pub mod change_stream;
 pub mod check;
 pub mod config;
 mod coordinator;

@@ -214,6 +214,31 @@ fn a_large_value_is_read_whole_and_needs_every_rule() {
 }
 
 #[test]
+fn a_stream_reproduces_its_checkpoints_and_needs_every_rule() {
+    use stateright::{Checker, Model};
+    use twofold_model::change_stream::{ChangeStream, Rule::*};
+
+    let check = |rule| ChangeStream(rule).checker().spawn_bfs().join();
+    check(None).assert_properties();
+    for rule in [OnlyDurable, OnlyLogged, HonourCuts, AwaitCopyEpoch, FailUndoneCopy] {
+        assert!(check(Some(rule)).discovery("a checkpoint has the rows of its epoch").is_some(), "{rule:?}");
+    }
+}
+
+#[test]
+fn active_sites_converge_and_need_every_rule() {
+    use stateright::{Checker, Model};
+    use twofold_model::active_active::{ActiveActive, Rule::*};
+
+    let check = |rule| ActiveActive(rule).checker().spawn_bfs().join();
+    check(None).assert_properties();
+    for rule in [ExceedPrevious, CompareStamps, AwaitLinks, AwaitOwnClock] {
+        let found = check(Some(rule)).discovery("sites that have all writes agree on the greatest");
+        assert!(found.is_some(), "{rule:?}");
+    }
+}
+
+#[test]
 fn a_rebuild_loses_no_write_and_needs_every_rule() {
     use stateright::{Checker, Model};
     use twofold_model::rebuild::{Rebuild, Rule::*};

@@ -8,6 +8,7 @@
 //! | [`scenario`] | a cluster, workloads and faults, made from a seed |
 //! | [`fault`] | what goes wrong |
 //! | [`inquiry`] | who asks what became of commits, and hears it one way |
+//! | [`streams`] | change streams, and the clusters that consume them |
 //! | [`run`] | one seed from start to verdict |
 //! | [`many`] | many seeds, on all cores |
 //! | [`history`], [`checkers`] | what clients saw, and the judges of it |
@@ -19,6 +20,7 @@ pub mod inquiry;
 pub mod many;
 pub mod run;
 pub mod scenario;
+pub mod streams;
 pub mod workload;
 pub mod world;
 

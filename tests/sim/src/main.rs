@@ -13,7 +13,7 @@ use clap::Parser;
 use twofold_datanode::mutation::Mutation;
 use twofold_sim::{
     many::{find, run_many, spread, try_run},
-    scenario::{Profile, Scenario},
+    scenario::{Profile, Scenario, has_streams},
 };
 
 /// Simulates whole clusters.
@@ -41,6 +41,9 @@ struct Arguments {
     /// Use this fault profile regardless of the seed.
     #[arg(long, value_enum, ignore_case = true, conflicts_with = "mutation")]
     profile: Option<Profile>,
+    /// Skip the seeds without change streams.
+    #[arg(long, conflicts_with = "mutation")]
+    streams: bool,
     /// Number of threads.
     #[arg(long, default_value_t = 2)]
     threads: usize,
@@ -117,10 +120,12 @@ fn main() -> ExitCode {
         return if all { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     }
     let started = Instant::now();
-    let seeds = (first..).zip(0u64..).take_while(|&(_, done)| match arguments.soak {
-        Some(minutes) => started.elapsed().as_secs() < minutes * 60,
-        None => done < count,
-    });
+    let seeds = (first..).filter(|&seed| !arguments.streams || has_streams(seed)).zip(0u64..).take_while(
+        |&(_, done)| match arguments.soak {
+            Some(minutes) => started.elapsed().as_secs() < minutes * 60,
+            None => done < count,
+        },
+    );
     let (mut run, mut failed) = (0u64, Vec::new());
     run_many(arguments.threads, seeds.flat_map(|(seed, _)| scenarios(seed)), |scenario, result| {
         run += 1;

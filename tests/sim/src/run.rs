@@ -25,6 +25,7 @@ use crate::{
     history::SystemRestart,
     inquiry::{self, Inquiry},
     scenario::{CLOCKS_AHEAD, FAULTS_MIN, Profile, Scenario, TRANSACTIONS_MIN},
+    streams::{self, Streams},
     workload::{Context, Step, WINDOW, Workload, expiry},
     world::{
         Output, World,
@@ -110,6 +111,7 @@ struct Run<'a> {
     transactions: u64,
     inquiry: Inquiry,
     client_marks: BTreeMap<String, u64>,
+    streams: Option<Streams>,
 }
 
 /// Names of wakes that are no user's.
@@ -154,10 +156,13 @@ pub fn run(scenario: &Scenario, sink: Option<Sink>) -> Result<Report, Violation>
         next_look: Time(0),
         transactions: 0,
         client_marks: BTreeMap::new(),
+        streams: None,
     };
     run.start();
+    run.start_streams();
     let mix = scenario.mix.clone();
     run.round(&mix)?;
+    run.finish_streams()?;
     run.finish()?;
     Ok(run.report())
 }
@@ -189,6 +194,33 @@ impl Run<'_> {
                 assert!(matches!(answer, Answer::Catalog(_)), "table {name} is not made: {answer:?}");
             }
         }
+    }
+
+    fn start_streams(&mut self) {
+        self.streams = self.scenario.consumer.map(|consumer| Streams::new(self.scenario, consumer));
+        self.until("the other clusters start", PATIENCE, |run| run.streams.iter().all(Streams::is_prepared));
+        self.streams.iter_mut().for_each(Streams::begin);
+    }
+
+    /// Ends the work and the faults, and waits until the consumers match the cluster.
+    fn finish_streams(&mut self) -> Result<(), Violation> {
+        let Some(streams) = &mut self.streams else { return Ok(()) };
+        streams.heal();
+        self.world.heal();
+        self.ending = true;
+        let deadline = self.world.now() + 2 * PATIENCE;
+        while let Some(explanation) =
+            self.streams.as_ref().and_then(|streams| streams.difference(&self.world))
+        {
+            if self.world.now() > deadline {
+                return Err(Violation { anomaly: "a consumer differs from its source", explanation });
+            }
+            let next = self.world.now() + Duration::from_millis(250);
+            self.until("time passes", PATIENCE, |run| run.world.now() >= next);
+        }
+        let marks = self.streams.take().expect("they run").judge(&mut self.world, &self.faults);
+        self.world.marks.extend(marks);
+        Ok(())
     }
 
     fn client_is_ready(&self, place: usize, tables: &[String]) -> bool {
@@ -239,6 +271,9 @@ impl Run<'_> {
         }
         if !outputs.is_empty() {
             self.on_outputs(outputs);
+        }
+        if let Some(streams) = &mut self.streams {
+            streams.step(&mut self.world);
         }
         if self.world.now() >= self.next_look {
             self.next_look = self.world.now() + LOOK_EVERY;
@@ -311,6 +346,12 @@ impl Run<'_> {
             Output::Answer { process, token, answer } => {
                 if token & OWN == OWN {
                     self.answer = Some((token, answer));
+                    return;
+                }
+                if token & OWN == streams::TOKENS {
+                    if let Some(streams) = &self.streams {
+                        streams.answered(token, answer);
+                    }
                     return;
                 }
                 if token & OWN == inquiry::REQUESTS {
@@ -556,6 +597,7 @@ impl Run<'_> {
         }
         if self.world.now().since(self.begun) < FAULTS_MAX {
             self.faults.strike(&mut self.world);
+            self.streams.iter_mut().for_each(Streams::strike);
         } else {
             self.faults.tried += 1;
         }

@@ -11,6 +11,7 @@ use twofold_proto::{
 
 use crate::{
     history::Isolation,
+    streams::Consumer,
     workload::{
         Workload,
         bank::Banking,
@@ -67,6 +68,11 @@ pub fn has_rebuilds(seed: u64) -> bool {
 /// Whether the scenario of a seed has foreign keys.
 pub fn has_foreign_keys(seed: u64) -> bool {
     seed > STABLE_SEEDS && seed % 10 == 8
+}
+
+/// Whether the scenario of a seed has change streams and other clusters.
+pub fn has_streams(seed: u64) -> bool {
+    seed > STABLE_SEEDS && seed % 10 == 5 && seed % 8 != 5
 }
 
 /// Which faults there are.
@@ -172,6 +178,8 @@ pub struct Scenario {
     pub silence: bool,
     /// How much workers do at a time, and how long it takes.
     pub speed: Speed,
+    /// What other clusters do with the change stream, if it is read.
+    pub consumer: Option<Consumer>,
 }
 
 impl Scenario {
@@ -227,12 +235,18 @@ impl Scenario {
             self.speed.pace =
                 Pace { slice: if slice.is_multiple_of(3) { slice } else { 100 + slice / 20 }, least };
         }
+        self.shorten_retention();
         // These settings need the new cluster version.
         if !self.is_upgrade() && random.one_in(3) {
             self.config.transaction_memory = random.between(96, 256) << 10;
             self.config.snapshot_memory = random.between(2, 40) << 10;
         }
-        if has_large_values(self.seed) {
+        if has_streams(self.seed) {
+            self.add_streams(
+                *random.pick(&[Consumer::Restore, Consumer::Standby, Consumer::Active]),
+                &mut random,
+            );
+        } else if has_large_values(self.seed) {
             self.add_large_values(random.one_in(3));
         } else if is_bulk {
             self.mix.push((Mix::Snapshots, 4));
@@ -251,6 +265,44 @@ impl Scenario {
         let ClusterConfig { transaction_memory, snapshot_memory, .. } = ClusterConfig::default();
         self.config = ClusterConfig { transaction_memory, snapshot_memory, ..self.config.clone() };
         (self.config.data_memory, self.config.redo_bytes) = (256 << 20, 32 << 20);
+    }
+
+    /// Lets segments be reused within a run. An older release lacks the setting.
+    fn shorten_retention(&mut self) {
+        if !self.starts_with_old_release() {
+            self.config.change_retention = 256 << 10;
+        }
+    }
+
+    fn add_streams(&mut self, consumer: Consumer, random: &mut Random) {
+        self.consumer = Some(consumer);
+        let ClusterConfig { transaction_memory, change_retention, .. } = ClusterConfig::default();
+        self.config.transaction_memory = transaction_memory;
+        if !random.one_in(5) {
+            self.config.change_retention = change_retention;
+        }
+        match random.below(7) {
+            _ if consumer == Consumer::Active => {}
+            0 => self.add_large_values(random.one_in(2)),
+            other => {
+                self.mix.push([(Mix::Rebuilds, 4), (Mix::Families, 6), (Mix::Remade, 3)][other as usize % 3])
+            }
+        }
+    }
+
+    /// Gives the cluster the memory and retention to take another cluster's stream.
+    pub fn make_room_for_streams(&mut self) {
+        let ClusterConfig { data_memory, transaction_memory, change_retention, .. } =
+            ClusterConfig::default();
+        let redo_bytes = 32 << 20;
+        self.config = ClusterConfig {
+            data_memory,
+            transaction_memory,
+            change_retention,
+            redo_bytes,
+            idle_transaction_ms: 5000,
+            ..self.config.clone()
+        };
     }
 
     fn add_locks(&mut self) {
@@ -468,6 +520,14 @@ impl Scenario {
         scenario.copied = mutation == Mutation::SkipCopiesAtUpdate;
         scenario.mutation = Some(mutation);
         scenario.aim_at_isolation(mutation);
+        scenario.shorten_retention();
+        match mutation {
+            Mutation::StreamCopiedEpochs | Mutation::KeepCatalogMarks | Mutation::EndCopyEarly => {
+                scenario.add_streams(Consumer::Standby, &mut random)
+            }
+            Mutation::StampByClock => scenario.add_streams(Consumer::Active, &mut random),
+            _ => {}
+        }
         if profile != Profile::Calm {
             scenario.faults += 6;
         }
@@ -550,6 +610,7 @@ impl Scenario {
             strand: false,
             silence: false,
             speed: Speed::default(),
+            consumer: None,
         };
         if profile == Profile::Loss && random.one_in(4) {
             scenario.lag();

@@ -20,7 +20,7 @@ use twofold_sim::{
     many::{find, run_many, spread, try_run},
     scenario::{
         FAULTS_MIN, Profile, STABLE_SEEDS, Scenario, TRANSACTIONS_MIN, has_foreign_keys,
-        has_isolation_checks, has_large_values, has_queries, has_rebuilds,
+        has_isolation_checks, has_large_values, has_queries, has_rebuilds, has_streams,
     },
 };
 
@@ -38,6 +38,8 @@ const LARGE_VALUE_SEEDS: u64 = SEEDS + 40;
 const REBUILD_SEEDS: u64 = SEEDS + 60;
 /// The seeds with foreign keys run up to this one.
 const FOREIGN_KEY_SEEDS: u64 = SEEDS + 60;
+/// The seeds with change streams run up to this one.
+const STREAM_SEEDS: u64 = SEEDS + 800;
 /// The sets of single features always run up to this seed.
 const FIRST_FEATURE_SEEDS: u64 = SEEDS + 30;
 /// Fresh ones, besides.
@@ -293,6 +295,20 @@ fn the_fixed_set_of_seeds_with_foreign_keys() {
         "a cascade reached rows of its own transaction",
     ];
     check_feature(has_foreign_keys, FOREIGN_KEY_SEEDS, &rare);
+}
+
+#[test]
+fn the_fixed_set_of_seeds_with_streams() {
+    let rare = [
+        "a token was resumed across a system restart",
+        "a stream had a gap",
+        "a restore was checked",
+        "a stopped standby was checked",
+        "a link was copied again",
+        "a conflict was counted",
+        "a tombstone was purged",
+    ];
+    check_feature(has_streams, STREAM_SEEDS, &rare);
 }
 
 /// `SIM_SEEDS` says how many, else there are some.

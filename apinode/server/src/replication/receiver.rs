@@ -61,7 +61,7 @@ impl<'a> Receiver<'a> {
         };
         // Starting an applier commits and can change the catalog, so the source must have accepted the link first.
         let connection =
-            Connection::open(&SourceSettings::parse(self.settings)?, &request(link.position)).await?;
+            Connection::open(&SourceSettings::parse(self.settings)?, &request(link.start())).await?;
         let mut applier = Applier::start(self.handle.clone(), self.name, describe).await?;
         let mut unannounced = Some(connection.address.clone());
         let mut events = connection.follow(request(applier.position())).await?;
@@ -89,7 +89,7 @@ impl<'a> Receiver<'a> {
             ErrorCode::ConditionFalse | ErrorCode::NoSuchRow => return Ok(()),
             ErrorCode::StreamGap => {
                 tracing::warn!("replication link `{name}` must copy all rows again: {text}");
-                link::resync(self.handle, name).await?;
+                link::close_gap(self.handle, name).await?;
             }
             _ if self.logged.as_ref() == Some(&error) => {}
             _ => tracing::warn!("replication link `{name}` failed and will retry: {text}"),

@@ -84,7 +84,8 @@ fn a_cluster_that_is_killed_loses_no_more_than_it_may() {
 #[test]
 fn what_was_cut_off_redo_comes_back_from_checkpoints() {
     let cluster = Cluster::start(&[]);
-    cluster.reconfigure(|config| config.replacen("[cluster]", "[cluster]\nredo_bytes = \"256MiB\"", 1));
+    let settings = "[cluster]\nredo_bytes = \"256MiB\"\nchange_retention = \"64MiB\"";
+    cluster.reconfigure(|config| config.replacen("[cluster]", settings, 1));
     let journaled =
         Journal::with_load(&cluster, "early", Load { seconds: 2, ..Load::default() }).finish(&cluster);
     let nodes = ["data1", "data2"];

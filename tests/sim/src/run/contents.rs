@@ -13,6 +13,7 @@ use twofold_proto::{
     message::Subject,
     operation::{LockMode, ResultCode, ResultRef, ReturnedRow},
     placement::{Groups, PartitionMap},
+    replication::is_cluster_local,
     row::{RowRef, encode_row},
     schema::{Index, Schema, Table},
     time::Duration,
@@ -44,7 +45,7 @@ impl Run<'_> {
         let mut all = Rows::new();
         for table in self.definitions(client) {
             let schema = Schema::new(table.clone()).expect("the register checks tables");
-            if table.primary_key.len() > 1 {
+            if table.primary_key.len() > 1 || is_cluster_local(&table.name) {
                 // `Rows` cannot name such rows. `check_stores` has compared their indexes.
                 continue;
             }

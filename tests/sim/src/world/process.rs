@@ -251,7 +251,8 @@ impl World {
                     flush: config.flush(),
                 };
                 let links = Links::new(Endpoint::node(node), incarnation, &config.name);
-                actors.push(Actor::Disk(Box::new(Disk::new(settings)), Box::new(links)));
+                let disk = Disk::new(settings).with_retention(config.change_retention);
+                actors.push(Actor::Disk(Box::new(disk), Box::new(links)));
                 actors
             }
             Kind::Client => {

@@ -340,7 +340,11 @@ impl Fake {
             }
             Request::Inspect(_) => Answer::Inspected(Box::new(self.inspected())),
             Request::Change(other) => panic!("the fake cluster does not do {other:?}"),
-            Request::OpenSnapshot { .. } | Request::AwaitDurable(_) | Request::Within(..) => {
+            Request::OpenSnapshot { .. }
+            | Request::AwaitDurable(_)
+            | Request::Within(..)
+            | Request::Stream(_)
+            | Request::Schema => {
                 panic!("the fake cluster has neither snapshots nor lock options")
             }
         }

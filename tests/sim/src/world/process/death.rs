@@ -70,7 +70,7 @@ impl Trigger {
     /// Whether the moment is while a disk does this.
     pub(super) fn is_in(self, request: &Request) -> bool {
         match request {
-            Request::List | Request::Read(_) | Request::Write(..) => false,
+            Request::List | Request::Read(_) | Request::ReadAt(..) | Request::Write(..) => false,
             Request::Sync(_) => self == Trigger::Flush,
             Request::Create(..) | Request::Replace(..) | Request::Rename(..) | Request::Remove(_) => {
                 self == Trigger::File

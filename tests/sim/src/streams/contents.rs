@@ -1,0 +1,109 @@
+//! What a cluster holds, from a replayed stream or straight from its workers, in a form that does not depend on IDs.
+
+use std::collections::BTreeMap;
+
+use twofold_proto::{
+    change::row_changes,
+    hidden::is_hidden,
+    ids::{PartitionId, TableId},
+    message::{Catalog, Image},
+    replication::is_cluster_local,
+    row::check_row,
+    schema::Schema,
+};
+use twofold_stream::{Event, rows};
+
+use crate::world::{World, process::Process, trace::Digest};
+
+/// The number of rows and the sum of their digests, by the name of a table, of a unique index or of a table's large values.
+pub type Summary = BTreeMap<String, (usize, u64)>;
+
+/// A catalog and its rows. Rows that expire are left out, because each cluster purges them in its own time.
+#[derive(Clone, Default)]
+pub struct Contents {
+    pub catalog: Catalog,
+    schemas: BTreeMap<TableId, Schema>,
+    pub rows: BTreeMap<TableId, BTreeMap<Vec<u8>, u64>>,
+}
+
+/// `None` for a deletion or a row that expires.
+pub fn digest(image: &Image<'_>) -> Option<u64> {
+    let (_, body) = image.row.filter(|(expiry, _)| expiry.0 == 0)?;
+    let mut digest = Digest::default();
+    digest.add_bytes(image.key);
+    digest.add_bytes(body);
+    Some(digest.value())
+}
+
+impl Contents {
+    /// The rows at the primaries.
+    pub fn stored(world: &World) -> Contents {
+        let client = world.processes().iter().find_map(Process::client_machine);
+        let catalog = client.map(|client| (**client.catalog()).clone()).unwrap_or_default();
+        let mut contents = Contents { catalog, ..Contents::default() };
+        for worker in world.processes().iter().flat_map(Process::worker_machines) {
+            for partition in (0..world.config().partitions).map(PartitionId).filter(|&at| worker.serves(at)) {
+                worker.store().export(
+                    partition,
+                    Default::default(),
+                    |_| true,
+                    usize::MAX,
+                    |image, _| contents.put(&image),
+                );
+            }
+        }
+        contents
+    }
+
+    fn put(&mut self, image: &Image<'_>) {
+        let rows = self.rows.entry(image.table).or_default();
+        match digest(image) {
+            Some(digest) => rows.insert(image.key.to_vec(), digest),
+            None => rows.remove(image.key),
+        };
+    }
+
+    pub fn apply(&mut self, event: &Event) {
+        match event {
+            Event::Schema { delta, .. } => {
+                delta.apply(&mut self.catalog).expect("schema changes follow each other");
+                let schemas =
+                    self.catalog.stored().map(|table| rows::schema(table.into_owned()).expect("it is valid"));
+                self.schemas = schemas.map(|schema| (schema.id, schema)).collect();
+            }
+            Event::Copy(rows) | Event::Changes { rows, .. } => {
+                for change in row_changes(rows).map(|change| change.expect("it is well formed")) {
+                    let (image, schema) = (change.image, &self.schemas[&change.image.table]);
+                    if let Some((_, body)) = image.row {
+                        check_row(schema, image.schema_version.into(), image.key, body)
+                            .expect("a row fits the stream's catalog");
+                    }
+                    change.key_values(schema).expect("every change has its key");
+                    self.put(&image);
+                }
+            }
+            Event::Checkpoint { .. } | Event::Applied { .. } => {}
+        }
+    }
+
+    pub fn summary(&self) -> Summary {
+        let mut summary = Summary::new();
+        for table in self
+            .catalog
+            .tables
+            .iter()
+            .filter(|table| !is_hidden(&table.name) && !is_cluster_local(&table.name))
+        {
+            let public = table.indexes.iter().filter(|index| index.is_public());
+            let entries = public.filter_map(|index| Some((index.entries?, &*index.name)));
+            let parts = self.catalog.parts.get(&table.id).map(|&parts| (parts, "parts"));
+            for (id, name) in entries.chain(parts).chain([(table.id, "rows")]) {
+                let digests = self.rows.get(&id).into_iter().flat_map(|rows| rows.values());
+                let sum =
+                    digests.fold((0, 0u64), |(count, sum), digest| (count + 1, sum.wrapping_add(*digest)));
+                summary.insert(format!("{} version {} {name}", table.name, table.newest_version()), sum);
+            }
+        }
+        summary
+    }
+}
