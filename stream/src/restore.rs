@@ -1,6 +1,9 @@
 //! Loads a recorded stream into hidden tables, and publishes them in one catalog change. See `docs/backup.md`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use twofold_proto::{
     catalog_delta::TableEntry,
@@ -30,6 +33,8 @@ use crate::{
 const DATABASES_TABLE: &str = "mysql.databases";
 /// The most names that an error lists.
 const NAMES_LISTED: usize = 10;
+/// Exceeds the time for which an API node uses the hidden keys that it has reserved.
+const KEY_RESERVATION: Duration = Duration::from_millis(60);
 
 /// What to restore.
 #[derive(Clone, Debug, Default)]
@@ -195,6 +200,8 @@ impl<H: Host> Restore<H> {
     pub async fn finish(&mut self) -> Result<(), Error> {
         self.loader.flush(&mut self.mirror).await?;
         self.create_databases().await?;
+        // Keys that were reserved before the flush raised their counter could collide with restored rows.
+        self.host.sleep(KEY_RESERVATION).await;
         self.loader.finish(&mut self.mirror).await?;
         let Restore { host, objects, choice, .. } = &*self;
         let mut expendable = empty_built_ins(host, objects, choice).await?;
