@@ -58,7 +58,7 @@ fn dbt2_is_consistent_in_four_nodes_after_one_of_two_died_during_the_backup() {
 }
 
 #[test]
-fn soak_a_follower_outlasts_outages_and_takes_a_backup_after_a_gap() {
+fn a_follower_outlasts_outages_and_takes_a_backup_after_a_gap() {
     let cluster = Cluster::start(ONE_NODE);
     let backups = Backups::new(&cluster, &cluster.file("archive"));
     sql(
@@ -103,7 +103,7 @@ fn soak_a_follower_outlasts_outages_and_takes_a_backup_after_a_gap() {
 }
 
 #[test]
-fn soak_an_interrupted_restore_drops_its_tables() {
+fn an_interrupted_restore_drops_its_tables() {
     let cluster = Cluster::start(ONE_NODE);
     let backups = Backups::new(&cluster, &cluster.file("archive"));
     dbt2(&cluster, "load --warehouses 1 --scale 2").exits(0);
