@@ -25,7 +25,13 @@ SERIAL_PROCESS_TESTS = {"sql::a_table_is_copied_in_one_transaction"}
 # These test the simulator itself and are slow, so they run only with the whole fixed set of seeds, as under --soak.
 SOAK_SIM_TESTS = ("every_deliberate_fault_is_found", "a_seed_always_runs_the_same_way")
 # Prefixes of slow process tests, which run under the same condition.
-SOAK_PROCESS_TESTS = ("backup_failures::", "changes::a_stalled_subscriber", "changes::a_stream_resumes")
+SOAK_PROCESS_TESTS = (
+    "backup_failures::",
+    "changes::a_stalled_subscriber",
+    "changes::a_stream_resumes",
+    "replication::standby::a_link_needs",
+    "replication::standby::a_standby_applies",
+)
 # Their unit tests have no real timers, so they can run at idle priority.
 PURE_CRATES = {
     "proto",

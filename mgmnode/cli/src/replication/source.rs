@@ -116,7 +116,14 @@ impl Add {
             ModeOption::Active => Mode::Active,
         };
         let settings = options.apply(SourceSettings::default())?;
-        let site = probe(host, &settings, mode).await?.site;
+        let hint = |error: Error| match error.code {
+            ErrorCode::NotServing => refusal(format!(
+                "{}\n--source must name the gRPC port of an API node ({GRPC_PORT} by default)",
+                error.text
+            )),
+            _ => error,
+        };
+        let site = probe(host, &settings, mode).await.map_err(hint)?.site;
         let is_duplicate = |other: &&Link| mode == Mode::Active && u32::from(other.site) == site;
         if let Some(other) = link::list(host).await?.iter().find(is_duplicate) {
             return Err(refusal(format!("link `{}` already replicates from site {site}", other.name)));
