@@ -384,6 +384,19 @@ impl Scenario {
         (self.rest, self.fault_every) = (Duration::from_millis(20), Duration::from_millis(150));
     }
 
+    /// Fits the scenario to a deliberate fault in change streams: one pair of nodes, with frequent schema changes.
+    fn aim_at_streams(&mut self, mutation: Mutation) {
+        self.consumer = match mutation {
+            Mutation::StreamCopiedEpochs | Mutation::KeepCatalogMarks | Mutation::EndCopyEarly => {
+                Some(Consumer::Standby)
+            }
+            Mutation::StampByClock => Some(Consumer::Active),
+            _ => return,
+        };
+        (self.config, self.workers) = (config(2, 2, 1, 1, 8), vec![1; 2]);
+        self.mix = vec![(Mix::Ids, 2), (Mix::Remade, 3)];
+    }
+
     /// The scenario of this seed in which a deliberate fault is most likely to show.
     pub fn for_mutation(seed: u64, mutation: Mutation) -> Scenario {
         let mut random = Random::new(seed);
@@ -420,7 +433,9 @@ impl Scenario {
             Mutation::SkipParentLock | Mutation::ForgetOwnChildren => Profile::Calm,
             Mutation::SwapWithoutLock | Mutation::SearchPastWriters => Profile::Deaths,
             Mutation::SwapBeforeDurable => Profile::Loss,
-            Mutation::CopyUnapplied => Profile::Deaths,
+            Mutation::CopyUnapplied | Mutation::StreamCopiedEpochs | Mutation::KeepCatalogMarks => {
+                Profile::Deaths
+            }
             Mutation::DurableBeforeFlush
             | Mutation::RestorePastCut
             | Mutation::CheckpointTooNew
@@ -521,13 +536,7 @@ impl Scenario {
         scenario.mutation = Some(mutation);
         scenario.aim_at_isolation(mutation);
         scenario.shorten_retention();
-        match mutation {
-            Mutation::StreamCopiedEpochs | Mutation::KeepCatalogMarks | Mutation::EndCopyEarly => {
-                scenario.add_streams(Consumer::Standby, &mut random)
-            }
-            Mutation::StampByClock => scenario.add_streams(Consumer::Active, &mut random),
-            _ => {}
-        }
+        scenario.aim_at_streams(mutation);
         if profile != Profile::Calm {
             scenario.faults += 6;
         }

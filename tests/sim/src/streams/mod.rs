@@ -62,6 +62,8 @@ pub enum Consumer {
 #[derive(Default)]
 struct Evidence {
     is_ending: bool,
+    /// Whether links copy again without a gap. Most runs do not, because a copy would repair a divergence.
+    repeats_copies: bool,
     histories: Vec<History>,
     /// The history of the reader that keeps up.
     steady: usize,
@@ -192,6 +194,7 @@ impl Streams {
     }
 
     pub fn begin(&mut self) {
+        self.shared.borrow_mut().repeats_copies = self.random.one_in(3);
         let ports = self.ports();
         let port = |at: usize| ports[at].clone();
         for is_restless in [false, true] {
@@ -245,6 +248,7 @@ impl Streams {
 
     pub fn heal(&mut self) {
         self.shared.borrow_mut().is_ending = true;
+        self.shared.borrow_mut().repeats_copies = false;
         self.peers.iter_mut().for_each(|peer| peer.world.heal());
     }
 

@@ -93,7 +93,7 @@ pub async fn replicate(
         }
         .await;
         let has_gap = result.is_err_and(|error| shared.borrow_mut().failed(&error));
-        if (has_gap || random.one_in(10) && !shared.borrow().is_ending)
+        if (has_gap || random.one_in(5) && shared.borrow().repeats_copies)
             && link::close_gap(&target, &name).await.is_ok()
         {
             shared.borrow_mut().mark("a link was copied again");
