@@ -171,6 +171,12 @@ pub async fn enable(host: &impl Host, site: u8, names: &[String], grace: Duratio
         rows::transact(host, &[Operation::lock_range(&schema, KeyHash::of(name.as_bytes()), &all)]).await?;
         drained.push(schema.id);
     }
+    if drained.iter().any(|id| stamped.replication.active.get(id).is_some_and(|active| !active.is_ready)) {
+        // The links may have delivered a table's rows before it was dropped or disabled here.
+        for link in link::list(host).await? {
+            link::close_gap(host, &link.name).await?;
+        }
+    }
     // Their epochs must precede the one in which the tables are copied.
     crate::feed::head(host).await?;
     patch(host, |catalog| {

@@ -87,7 +87,8 @@ impl<'a> Receiver<'a> {
         match error.code {
             // An operator or another API node has interrupted the applier.
             ErrorCode::ConditionFalse | ErrorCode::NoSuchRow => return Ok(()),
-            ErrorCode::StreamGap => {
+            // A copy also gets past an epoch that does not fit in one transaction here.
+            ErrorCode::StreamGap | ErrorCode::TooLarge => {
                 tracing::warn!("replication link `{name}` must copy all rows again: {text}");
                 link::close_gap(self.handle, name).await?;
             }

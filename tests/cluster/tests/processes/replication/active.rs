@@ -71,6 +71,11 @@ fn sites_converge_after_conflicts_across_a_cut_link() {
     b.await_link("error", "column `n` of table `shop.item`");
     b.sql("ALTER TABLE shop.item ADD n INT");
     b.await_same(a, "SELECT * FROM shop.item ORDER BY id");
+
+    // A table that is created again gets the rows that its link had delivered before.
+    b.sql("USE shop; CREATE TABLE fresh LIKE item; DROP TABLE item; RENAME TABLE fresh TO item");
+    b.manage("enable --site 2 shop.item");
+    b.await_same(a, "SELECT * FROM shop.item ORDER BY id");
 }
 
 fn check_unsuitable_tables(site: &Site) {

@@ -95,7 +95,8 @@ fn check_read_only(standby: &Site) {
         let output = text(&standby.try_sql(write));
         assert!(output.contains("1290"), "{write}: {output}");
     }
-    let allowed = "CREATE TEMPORARY TABLE t (a INT); INSERT INTO t VALUES (4); SET @locked = GET_LOCK('l', 0);
+    let allowed =
+        "CREATE TEMPORARY TABLE t (a INT); INSERT INTO t VALUES (4); SET @locked = GET_LOCK('l', 0);
                    SELECT a, @locked, @@read_only, @@global.super_read_only FROM t";
     assert_eq!(standby.sql(allowed), "4\t1\t1\t1");
     let login = ["sql", "shop", "--user", "ann", "--password-file", &password_file(standby, "secret")];
