@@ -174,6 +174,11 @@ impl<H: Host> Feed<H> {
             self.ready.extend((!rows.is_empty()).then_some(Event::Copy(rows)));
         }
         self.copies.retain(|copy| !copy.is_done());
+        if self.copies.is_empty() {
+            // Asking for the epoch makes the nodes flush at once.
+            await_durable(&self.host, self.consistent_from).await?;
+            self.has_caught_up = false;
+        }
         Ok(())
     }
 
