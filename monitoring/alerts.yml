@@ -90,7 +90,7 @@ groups:
           severity: critical
         annotations:
           summary: "The disk of {{ $labels.instance }} has {{ $value | humanizePercentage }} left"
-          description: A node that cannot write leaves the cluster. It needs disk space for twice its data size, plus redo_bytes.
+          description: A node that cannot write leaves the cluster. It needs disk space for twice its data size, plus redo_bytes and change_retention.
           action: Remove unrelated files, or enlarge the file system. Never remove files from the node's directory.
 
       - alert: TwofoldLongTransaction
