@@ -87,6 +87,7 @@ impl Proposal {
 
 /// A change of the register.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize, Encode, Decode)]
+#[expect(clippy::large_enum_variant, reason = "commands are rare, and the variants are public")]
 pub enum Command {
     /// What a management node's file says is the config from now on, but for what was set; void if it cannot follow the one before.
     #[n(0)]

@@ -124,6 +124,8 @@ impl Objects {
     }
 }
 
+type RowsByKey = BTreeMap<Vec<u8>, Vec<Value>>;
+
 /// A restore in progress.
 pub struct Restore<H: Host> {
     host: H,
@@ -133,7 +135,7 @@ pub struct Restore<H: Host> {
     mirror: Mirror,
     loader: Loader<H>,
     /// The source's table of databases, and its rows by key.
-    databases: Option<(Schema, BTreeMap<Vec<u8>, Vec<Value>>)>,
+    databases: Option<(Schema, RowsByKey)>,
 }
 
 impl<H: Host> Restore<H> {

@@ -43,6 +43,7 @@ use super::{
     memory::may_grow,
     pacing::{BYTES_PER_UNIT, ROW_WORK},
     partition::Part,
+    stamps::is_noop_update,
 };
 
 /// Bytes before each result of a statement: u16 index, u32 length.
@@ -391,10 +392,13 @@ impl Worker {
                 row.map(|row| CurrentRow::stored(&schema, row))
             }
         };
-        let action = match is_verbatim {
+        let mut action = match is_verbatim {
             true => evaluate_verbatim(&schema, operation, current.is_some(), &mut new_body, &mut results),
             false => evaluate(&schema, operation, current.as_ref(), self.time, &mut new_body, &mut results),
         };
+        if role != Role::Ordinary && action.is_ok() && is_noop_update(operation, &results[start..]) {
+            action = Ok(Action::Nothing);
+        }
         let deleted_key = self.deleted_key(current.as_ref().filter(|_| action == Ok(Action::Delete)));
         let is_new = current.is_none();
         let replaced = current.as_ref().map(|current| (current.row.body().len(), current.expiry));

@@ -65,6 +65,8 @@ pub(super) struct Snapshots {
     pub newest: Epoch,
     /// By the ID of a table or index, the first catalog version whose snapshots can read it.
     readable_since: BTreeMap<u32, u64>,
+    /// The tables that had hidden names in the last catalog.
+    hidden: Vec<TableId>,
     /// By table, the table of its large values. A snapshot of the first includes the second.
     pub parts: BTreeMap<TableId, TableId>,
     /// The newest epoch that the node is known to have seen.
@@ -164,6 +166,16 @@ impl Worker {
 
     /// Notes which tables and indexes a new catalog has made readable.
     pub(super) fn note_readable(&mut self) {
+        // A table is loaded under a hidden name, so a snapshot from before its publication can lack some of its rows.
+        let hidden = self.schemas.values().filter(|schema| is_hidden(&schema.name)).map(|schema| schema.id);
+        for table in std::mem::replace(&mut self.snapshots.hidden, hidden.collect()) {
+            if let Some(published) = self.schemas.get(&table).filter(|schema| !is_hidden(&schema.name)) {
+                let entries = published.indexes.iter().filter_map(|index| index.entries);
+                for id in entries.chain(published.copies).chain([table]) {
+                    self.snapshots.readable_since.remove(&id.0);
+                }
+            }
+        }
         let indexes = || self.schemas.values().flat_map(|schema| &schema.indexes);
         let ids = self.schemas.keys().map(|table| table.0).chain(indexes().map(|index| index.id.0));
         let known = &self.snapshots.readable_since;

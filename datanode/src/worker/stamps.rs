@@ -7,9 +7,12 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     evaluate::CurrentRow,
     ids::TransactionId,
+    operation::OperationRef,
     replication::{Role, Stamp},
+    result::ResultRef,
     schema::Schema,
     time::ClusterTime,
+    wire::Reader,
 };
 use twofold_storage::lock::{LockId, LockKey, Mode};
 
@@ -21,6 +24,15 @@ pub(super) struct LockedStamp {
     stamps: Arc<Schema>,
     /// The new stamp and the previous one.
     pub notes: Notes<'static>,
+}
+
+/// Whether an operation's assignments left its row unchanged, as those of an ignored INSERT do.
+///
+/// Such a row must keep its stamp, or its old values would win over a concurrent write at another site.
+#[cold]
+pub(super) fn is_noop_update(operation: &OperationRef<'_>, result: &[u8]) -> bool {
+    operation.parse_body().is_ok_and(|body| body.assignments.is_some())
+        && ResultRef::parse(&mut Reader::new(result, "result")).is_ok_and(|result| !result.head.changed)
 }
 
 impl Worker {

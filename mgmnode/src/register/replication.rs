@@ -117,7 +117,13 @@ fn check_active(before: &Catalog, after: &Catalog) -> Result<(), Error> {
             old.name == new.name
                 && old.columns.iter().zip(&new.columns).all(|(old, new)| old.name == new.name)
         };
+        // Each site would fill the existing rows from its own clock. `expr::declared` defines the text.
+        let adds_time = |new: &Table| {
+            let mut added = new.columns.iter().skip(old.columns.len());
+            added.any(|column| column.declared.contains(" default now"))
+        };
         let obstacle = match after.table_by_id(*id).filter(|_| !after.closed.contains_key(id)) {
+            Some(new) if adds_time(new) => Some("a column with DEFAULT CURRENT_TIMESTAMP is added"),
             Some(new) if keeps_names(new) => after.obstacle_to_convergence(new),
             Some(_) => Some("it or one of its columns is renamed"),
             None => Some("it is truncated, rebuilt or replaced"),

@@ -63,6 +63,11 @@ impl<H: Host> Source<H> {
         if catalog.identity == receiver {
             return Err(refusal("a cluster cannot replicate from itself"));
         }
+        if catalog.replication.standby.is_some()
+            && link::list(&host).await?.iter().filter_map(link::Link::start).any(|at| at.cluster == receiver)
+        {
+            return Err(refusal("the source is a standby of this cluster; promote it first"));
+        }
         check_continuity(&host, mode, after).await?;
         let after = after.filter(|position| !link::asks_for_copy(position));
         let selection = match mode {

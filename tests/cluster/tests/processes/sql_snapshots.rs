@@ -221,3 +221,19 @@ fn large_rows_are_split_over_requests() {
         assert_eq!(a.done("SELECT COUNT(*) FROM b WHERE LENGTH(v) = 600001").await, "64");
     });
 }
+
+#[test]
+fn a_snapshot_cannot_read_a_table_that_was_still_being_loaded() {
+    test(async |cluster, mut writer, mut altering| {
+        fill(&mut writer, 2).await;
+        writer.done("BEGIN").await;
+        writer.done("UPDATE t SET n = 11 WHERE id = 0").await;
+        altering.send("ALTER TABLE t MODIFY n VARCHAR(9)").await;
+        assert_waits(&mut altering).await;
+        let mut reader = Session::open(cluster, "api2").await;
+        reader.done("START TRANSACTION WITH CONSISTENT SNAPSHOT").await;
+        writer.done("COMMIT").await;
+        altering.result().await.unwrap();
+        assert_eq!(reader.query("SELECT SUM(n) FROM t").await, Err(1412));
+    });
+}

@@ -39,6 +39,8 @@ fn sites_converge_after_conflicts_across_a_cut_link() {
         "USE shop; UPDATE item SET name = 'b' WHERE id IN (1, 3); DELETE FROM item WHERE id = 2;
          INSERT INTO item (id, name) VALUES (4, 'b')",
     );
+    // These statements are the latest, but change nothing, so they must not undo the other site's writes.
+    a.sql("USE shop; INSERT IGNORE INTO item (id) VALUES (1); UPDATE item SET name = 'a' WHERE id = 4");
     // Site 2 has received the id 2, and no key would reveal a second row with it.
     for (site, expected) in [(a, "9\t8"), (b, "10\t8")] {
         let insert =
@@ -65,6 +67,9 @@ fn sites_converge_after_conflicts_across_a_cut_link() {
     assert_eq!(a.manage("conflicts --table shop.log"), "no conflicts\n");
     let newest: Value = serde_json::from_str(&b.manage("conflicts --json --limit 1")).unwrap();
     assert_eq!(newest["remote_site"], 1);
+
+    let refused = a.try_sql("ALTER TABLE shop.item ADD added DATETIME DEFAULT NOW()");
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("cannot converge"), "{refused:?}");
 
     // A link waits until its site has the columns of the source.
     a.sql("ALTER TABLE shop.item ADD n INT; UPDATE shop.item SET n = id");

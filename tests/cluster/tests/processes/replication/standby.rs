@@ -53,6 +53,7 @@ fn a_standby_follows_schema_changes_and_is_promoted() {
                     SELECT id FROM t WHERE u = 20; SELECT id FROM t WHERE c = '8'";
     standby.await_same(&primary, contents);
     check_read_only(&standby);
+    primary.refuses(&format!("add back --source {}", standby.address()), &["a standby of this cluster"]);
 
     standby.manage("pause main");
     primary.sql("UPDATE t SET c = 'late' WHERE id = 1");
