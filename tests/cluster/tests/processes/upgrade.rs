@@ -13,7 +13,7 @@ use twofold_cluster_tests::{Cluster, binary, eventually, run};
 use twofold_proto::format::ClusterVersion;
 use twofold_storage::disk::manifest::Manifest;
 
-use crate::bad_input::text;
+use crate::{bad_input::text, follower::Follower};
 
 fn fixture(release: &str, file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(release).join(file)
@@ -178,6 +178,30 @@ fn programs_and_grants_of_cluster_version_9_are_kept() {
     let read = |path| fs::read_to_string(path).unwrap();
     let rows = sql(&cluster, &read(fixture("sql", "check-programs.sql")));
     assert_eq!(rows, read(fixture("version-9", "expected-programs.txt")));
+}
+
+#[test]
+fn a_stream_of_cluster_version_10_resumes() {
+    let cluster = open("version-10");
+    assert_eq!(versions(&cluster), [10, NEWEST]);
+    check(&cluster, "version-10");
+    let token = fs::read_to_string(fixture("version-10", "token.txt")).unwrap();
+    let mut follower =
+        Follower::start(&cluster, &["api1"], &["--database", "sites", "--after", token.trim()]);
+    let lines = follower.until(|line| line["key"]["name"] == "last");
+    let changes =
+        lines.iter().map(|line| format!("{} {} {}", line["type"], line["key"]["name"], line["row"]["count"]));
+    let expected = [
+        r#""write" "Émile" 1"#,
+        r#""write" "Émile" 2"#,
+        r#""schema" null null"#,
+        r#""delete" "Émile" null"#,
+        r#""schema" null null"#,
+        r#""write" "last" 3"#,
+    ];
+    assert_eq!(changes.collect::<Vec<_>>(), expected);
+    let refusal = sql(&cluster, "TRUNCATE sites.visits");
+    assert!(refusal.contains("active-active"), "{refusal}");
 }
 
 fn contents(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
