@@ -222,6 +222,7 @@ impl Tested {
                 self.tell(ToDisk::Loaded(worker));
             }
             FromDisk::LoadEnd(_) => {}
+            FromDisk::Log(..) => unreachable!("these tests read no stream"),
             FromDisk::Flushed(bytes) => {
                 let state = &mut self.workers[usize::from(worker.0)];
                 state.flushed = bytes;
@@ -246,6 +247,7 @@ impl Tested {
     fn load(&mut self, block: &[u8], horizon: &Horizon) {
         for record in records(block) {
             match record.unwrap() {
+                Record::Catalog(..) => unreachable!("these tests log no catalog"),
                 Record::Images(images) if horizon.keeps(images.version.epoch) => {
                     for image in images.images().map(Result::unwrap) {
                         let value =

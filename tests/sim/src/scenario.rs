@@ -395,6 +395,9 @@ impl Scenario {
         };
         (self.config, self.workers) = (config(2, 2, 1, 1, 8), vec![1; 2]);
         self.mix = vec![(Mix::Ids, 2), (Mix::Remade, 3)];
+        if matches!(mutation, Mutation::StreamCopiedEpochs | Mutation::StampByClock) {
+            (self.mix, self.rest) = (vec![(Mix::Ids, 1)], Duration::from_millis(50));
+        }
     }
 
     /// The scenario of this seed in which a deliberate fault is most likely to show.
@@ -430,7 +433,7 @@ impl Scenario {
                 Profile::Calm
             }
             Mutation::KeepBatchesAtView => Profile::Deaths,
-            Mutation::SkipParentLock | Mutation::ForgetOwnChildren => Profile::Calm,
+            Mutation::SkipParentLock | Mutation::ForgetOwnChildren | Mutation::StampByClock => Profile::Calm,
             Mutation::SwapWithoutLock | Mutation::SearchPastWriters => Profile::Deaths,
             Mutation::SwapBeforeDurable => Profile::Loss,
             Mutation::CopyUnapplied | Mutation::StreamCopiedEpochs | Mutation::KeepCatalogMarks => {

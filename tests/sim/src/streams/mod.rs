@@ -112,8 +112,11 @@ struct Peer {
 impl Peer {
     fn start(source: &Scenario, random: &mut Random) -> Peer {
         let profiles = [Profile::Calm, Profile::Deaths, Profile::Everything, Profile::Loss];
-        let is_small =
-            |scenario: &Scenario| scenario.workers.iter().sum::<u16>() <= 6 && !scenario.is_upgrade();
+        // The search for a mutation can take many seeds.
+        let workers_max = if source.mutation.is_some() { 2 } else { 6 };
+        let is_small = |scenario: &Scenario| {
+            scenario.workers.iter().sum::<u16>() <= workers_max && !scenario.is_upgrade()
+        };
         let mut scenarios =
             std::iter::repeat_with(|| Scenario::of(random.next_u64(), *random.pick(&profiles)));
         let mut scenario = scenarios.find(is_small).expect("the sequence is endless");

@@ -89,6 +89,7 @@ pub enum Input<'a> {
 
 /// What a machine wants.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "the large variant is rare")]
 pub enum Effect {
     /// Of its links.
     Link(LinkEffect),
