@@ -138,7 +138,7 @@ pub(crate) async fn await_durable(host: &impl Host, epoch: Epoch) -> Result<(), 
 
 /// Changes the catalog, and returns the result once all data nodes know it.
 ///
-/// `edit` must be idempotent: it runs again after a concurrent change or a lost reply. A change of more than [`PATCH_BYTES`] takes
+/// `edit` must be idempotent: it runs again after a concurrent change or a lost reply. A change of more than `PATCH_BYTES` takes
 /// several catalog versions.
 pub(crate) async fn patch(
     host: &impl Host,

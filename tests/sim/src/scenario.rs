@@ -387,9 +387,7 @@ impl Scenario {
     /// Fits the scenario to a deliberate fault in change streams: one pair of nodes, with frequent schema changes.
     fn aim_at_streams(&mut self, mutation: Mutation) {
         self.consumer = match mutation {
-            Mutation::StreamCopiedEpochs | Mutation::KeepCatalogMarks | Mutation::EndCopyEarly => {
-                Some(Consumer::Standby)
-            }
+            Mutation::StreamCopiedEpochs | Mutation::KeepCatalogMarks => Some(Consumer::Standby),
             Mutation::StampByClock => Some(Consumer::Active),
             _ => return,
         };
@@ -540,6 +538,9 @@ impl Scenario {
         scenario.aim_at_isolation(mutation);
         scenario.shorten_retention();
         scenario.aim_at_streams(mutation);
+        if mutation == Mutation::EndCopyEarly {
+            scenario.add_streams(Consumer::Standby, &mut random);
+        }
         if profile != Profile::Calm {
             scenario.faults += 6;
         }

@@ -50,6 +50,8 @@ const MUTATION_SEEDS: u64 = 100;
 const RARELY_FOUND: &[(Mutation, u64)] = &[
     (Mutation::CommitAtFirstReplica, 19),
     (Mutation::SkipFence, 32),
+    (Mutation::StreamCopiedEpochs, 2),
+    (Mutation::KeepCatalogMarks, 4),
     (Mutation::ConfirmBySlotAlone, 10),
     (Mutation::LoseRangeLocks, 6),
     (Mutation::ReadThroughPrepared, 13),
