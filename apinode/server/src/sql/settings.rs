@@ -6,6 +6,7 @@ use twofold_apinode::{
     request::{Answer, Request},
     sql::session::{ClusterSettings, ReplicationRole},
 };
+use twofold_proto::format::ClusterVersion;
 
 use super::run::Runner;
 
@@ -37,10 +38,12 @@ impl Runner {
                 idle_transaction: Duration::from_millis(inspected.config.idle_transaction_ms.into()),
                 snapshot_repeatable_read: inspected.config.snapshot_repeatable_read,
             };
-            let replication = match self.handle().submit(Request::Schema).await {
-                Answer::Schema(catalog) => ReplicationRole::of(&catalog.replication),
-                _ => self.session.replication,
-            };
+            let mut replication = self.session.replication;
+            if self.handle().cluster_version() >= ClusterVersion::V10
+                && let Answer::Schema(catalog) = self.handle().submit(Request::Schema).await
+            {
+                replication = ReplicationRole::of(&catalog.replication);
+            }
             self.thread.settings.set(Some((now, settings, replication)));
         }
     }
