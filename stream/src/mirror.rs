@@ -8,8 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use twofold_proto::{
     catalog_delta::TableEntry,
     constraint::{CheckState, Constraints, split_name},
-    error::{Error, ErrorCode},
-    filter::Comparison,
+    error::Error,
     hidden::hidden_name,
     ids::{Epoch, TableId},
     key::{decode_key, encode_key},
@@ -22,6 +21,7 @@ use twofold_proto::{
 
 use crate::{
     host::{Host, ask},
+    replication::counters,
     rows::{self, Batch},
 };
 
@@ -140,12 +140,7 @@ impl Mirror {
         let Some((row, counters)) = self.hidden_keys.take().zip(self.counters) else {
             return Ok(Epoch::default());
         };
-        let mut raise = rows::write(&self.tables[&counters], &row)?;
-        raise.conditions.any(|any| any.absent().compare(1, Comparison::Less, &row[1]));
-        match rows::transact(host, &[raise]).await {
-            Err(error) if error.code == ErrorCode::ConditionFalse => Ok(Epoch::default()),
-            result => Ok(result?.0),
-        }
+        counters::raise(host, &self.tables[&counters], &row).await
     }
 }
 

@@ -30,17 +30,13 @@ async fn read_backups(handle: &Handle) -> Result<Vec<Record>, Error> {
     if has_table(handle, BACKUPS_TABLE) { backups::list(handle).await } else { Ok(Vec::new()) }
 }
 
-async fn read_links(handle: &Handle) -> Result<Vec<Link>, Error> {
+/// Sends no request in a cluster that has never had a link.
+pub(crate) async fn read_links(handle: &Handle) -> Result<Vec<Link>, Error> {
     if has_table(handle, LINKS_TABLE) { link::list(handle).await } else { Ok(Vec::new()) }
 }
 
 fn age_seconds(record: &Record, now: ClusterTime) -> u64 {
     now.0.saturating_sub(record.time.0) / 1000
-}
-
-/// `None` until the link's first copy is complete.
-fn lag_ms(link: &Link, now: ClusterTime) -> Option<u64> {
-    (link.source_time.0 > 0).then(|| now.0.saturating_sub(link.source_time.0))
 }
 
 fn state(link: &Link) -> &'static str {
@@ -76,7 +72,7 @@ pub(crate) async fn link_rows(handle: &Handle) -> Result<Vec<Vec<Datum>>, Error>
             link.mode.name().into(),
             state(link).into(),
             datetime(link.source_time),
-            lag_ms(link, now).map_or(Datum::Null, Datum::UInt),
+            link.lag_ms(now).map_or(Datum::Null, Datum::UInt),
             Datum::UInt(link.conflicts),
             if link.error.is_empty() { Datum::Null } else { link.error.as_str().into() },
         ]
@@ -133,7 +129,7 @@ impl Monitor {
                 label: Some(("link", link.name.as_str().into())),
                 ..Figure::gauge("replication", name, help, value)
             };
-            if let Some(lag) = lag_ms(link, now) {
+            if let Some(lag) = link.lag_ms(now) {
                 report(gauge("lag_ms", "Age of the source's latest applied state", lag));
             }
             for name in ["streaming", "copying", "paused", "failing"] {

@@ -6,8 +6,9 @@ use twofold_proto::{
     change::RowChange,
     error::{Error, ErrorCode},
     filter::Comparison,
+    ids::Epoch,
     replication::COUNTERS_TABLE,
-    schema::{Column, ColumnType, Table},
+    schema::{Column, ColumnType, Schema, Table},
     value::Value,
 };
 
@@ -40,10 +41,15 @@ pub(super) async fn pass(host: &impl Host, pair: &Pair, changes: &[Vec<RowChange
         return Ok(());
     }
     let row = [Value::UInt(pair.local.id.0.into()), Value::UInt((largest as u64).saturating_add(1))];
-    let mut raise = rows::write(&rows::ensure_table(host, definition()).await?, &row)?;
-    raise.conditions.any(|any| any.absent().compare(NEXT, Comparison::Less, &row[1]));
-    match rows::transact(host, &[raise]).await {
-        Err(error) if error.code != ErrorCode::ConditionFalse => Err(error),
-        _ => Ok(()),
+    raise(host, &rows::ensure_table(host, definition()).await?, &row).await.map(drop)
+}
+
+/// Writes a counter's row unless the counter is already that high. Returns the epoch of the write, or 0.
+pub(crate) async fn raise(host: &impl Host, counters: &Schema, row: &[Value]) -> Result<Epoch, Error> {
+    let mut write = rows::write(counters, row)?;
+    write.conditions.any(|any| any.absent().compare(NEXT, Comparison::Less, &row[1]));
+    match rows::transact(host, &[write]).await {
+        Err(error) if error.code == ErrorCode::ConditionFalse => Ok(Epoch::default()),
+        result => Ok(result?.0),
     }
 }

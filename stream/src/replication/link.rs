@@ -105,6 +105,11 @@ impl Link {
         self.position.or(self.before_gap)
     }
 
+    /// The age of the source's latest applied state; `None` until the first copy is complete.
+    pub fn lag_ms(&self, now: ClusterTime) -> Option<u64> {
+        (self.source_time.0 > 0).then(|| now.0.saturating_sub(self.source_time.0))
+    }
+
     fn from_row(row: &[Value]) -> Result<Link, Error> {
         let number = |at: u16| row.get(usize::from(at)).and_then(Value::as_integer).unwrap_or(0) as u64;
         let text = |at: u16| match row.get(usize::from(at)) {
@@ -139,7 +144,11 @@ pub async fn list(host: &impl Host) -> Result<Vec<Link>, Error> {
     rows::read_all(host, LINKS_TABLE).await?.iter().map(|row| Link::from_row(row)).collect()
 }
 
-pub(super) async fn find(host: &impl Host, name: &str) -> Result<Link, Error> {
+/// The link with this name.
+///
+/// # Errors
+/// If it does not exist.
+pub async fn find(host: &impl Host, name: &str) -> Result<Link, Error> {
     let found = list(host).await?.into_iter().find(|link| link.name == name);
     found.ok_or_else(|| refusal(format!("there is no replication link `{name}`")))
 }
@@ -150,7 +159,7 @@ fn operation(schema: &Schema, kind: OperationKind, name: &str) -> Result<Operati
     Ok(Operation::new(kind, schema, key)?)
 }
 
-async fn commit_durably(host: &impl Host, operation: Operation) -> Result<(), Error> {
+pub(super) async fn commit_durably(host: &impl Host, operation: Operation) -> Result<(), Error> {
     host::await_durable(host, rows::transact(host, &[operation]).await?.0).await
 }
 

@@ -9,8 +9,8 @@ use twofold_proto::{
     value::Value,
 };
 
-use super::link::NAME_MAX;
-use crate::{Host, host, rows};
+use super::link::{NAME_MAX, commit_durably};
+use crate::{Host, rows};
 
 /// Has a row for each link.
 pub const SOURCES_TABLE: &str = "mysql.replication_sources";
@@ -44,7 +44,7 @@ pub async fn list(host: &impl Host) -> Result<BTreeMap<String, Vec<u8>>, Error> 
 pub async fn store(host: &impl Host, name: &str, settings: Vec<u8>) -> Result<(), Error> {
     let schema = rows::ensure_table(host, definition()).await?;
     let write = rows::write(&schema, &[name.into(), Value::Binary(settings.into())])?;
-    host::await_durable(host, rows::transact(host, &[write]).await?.0).await
+    commit_durably(host, write).await
 }
 
 /// Deletes the settings that belong to no link.

@@ -12,11 +12,11 @@ use twofold_runtime::clock::random_seed;
 use twofold_stream::replication::{
     Mode,
     election::{self, Candidate},
-    link::{self, LINKS_TABLE},
     purge_tombstones, sources,
 };
 
 use super::receiver::Receiver;
+use crate::monitor::read_links;
 
 /// How often the links are read, and leases are renewed or tried.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -55,14 +55,8 @@ pub async fn supervise(handle: Handle, node: NodeId) {
     }
 }
 
-/// Sends no request in a cluster that has never had a link.
-async fn links(handle: &Handle) -> Result<Vec<link::Link>, Error> {
-    let has_table = handle.tables().newest().table(LINKS_TABLE).is_ok();
-    if has_table { link::list(handle).await } else { Ok(Vec::new()) }
-}
-
 async fn assignments(handle: &Handle) -> Result<Vec<Assignment>, Error> {
-    let mut links = links(handle).await?;
+    let mut links = read_links(handle).await?;
     links.retain(|link| !link.is_paused);
     let mut settings = if links.is_empty() { BTreeMap::new() } else { sources::list(handle).await? };
     Ok(links.iter().filter_map(|link| settings.remove_entry(&link.name)).collect())
@@ -95,7 +89,8 @@ async fn purge_regularly(handle: Handle, candidate: Candidate) {
 
 /// One API node is enough, so this is left to the one that runs the first link.
 async fn purge(handle: &Handle, candidate: Candidate) -> Result<(), Error> {
-    let first = links(handle).await?.into_iter().find(|link| link.mode == Mode::Active && !link.is_paused);
+    let first =
+        read_links(handle).await?.into_iter().find(|link| link.mode == Mode::Active && !link.is_paused);
     if let Some(link) = first
         && election::take(handle, &link.name, candidate).await?
     {

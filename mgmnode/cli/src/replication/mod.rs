@@ -7,14 +7,17 @@ mod status;
 mod tables;
 
 use clap::{Args, Subcommand};
-use jiff::Timestamp;
-use twofold_client::{Cluster, handle::Handle};
+use twofold_backup::time::format as utc;
+use twofold_client::Cluster;
 use twofold_proto::{
     error::{Error, ErrorCode},
     replication::SITES_MAX,
-    time::ClusterTime,
 };
-use twofold_stream::replication::{Link, Mode, admin, link, sources};
+use twofold_stream::replication::{
+    Mode, admin,
+    link::{self, find},
+    sources,
+};
 
 use crate::{Management, client::Failure, connect};
 
@@ -128,14 +131,4 @@ impl Command {
 
 fn refusal(text: impl Into<String>) -> Error {
     Error::new(ErrorCode::Replication, text)
-}
-
-async fn find(host: &Handle, name: &str) -> Result<Link, Error> {
-    let found = link::list(host).await?.into_iter().find(|link| link.name == name);
-    found.ok_or_else(|| refusal(format!("there is no replication link `{name}`")))
-}
-
-/// A time in RFC 3339 format, with milliseconds.
-fn utc(time: ClusterTime) -> String {
-    format!("{:.3}", Timestamp::from_millisecond(time.0 as i64).unwrap_or(Timestamp::MAX))
 }

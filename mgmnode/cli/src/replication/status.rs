@@ -73,7 +73,7 @@ pub async fn print(host: &Handle, as_json: bool) -> Result<(), Error> {
     let (catalog, holders) = (host::catalog(host).await?, election::holders(host).await?);
     let (all, now, mut links) = (link::list(host).await?, host.cluster_time(), Vec::new());
     for link in all {
-        let lag_ms = (link.source_time.0 != 0).then(|| now.0.saturating_sub(link.source_time.0));
+        let lag_ms = link.lag_ms(now);
         let node = holders.get(&link.name).copied().filter(|_| !link.is_paused);
         links.push(LinkStatus { settings: source::stored(host, &link).await?, link, node, lag_ms });
     }
