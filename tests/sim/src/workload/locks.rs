@@ -44,6 +44,8 @@ const ROWS: u64 = 5;
 const HOT_ROW: u64 = ROWS;
 /// Without faults, a request that does not wait for locks is answered within this time.
 const PROMPTLY: Duration = Duration::from_millis(100);
+/// A workload can begin before every node has its first lease. The client retries the refused requests within this time.
+const FIRST_LEASES: Duration = Duration::from_millis(300);
 
 /// A statement that takes locks.
 #[derive(Debug, Default)]
@@ -88,6 +90,8 @@ pub struct Locks {
     is_fair: bool,
     /// Whether the run has no faults.
     is_calm: bool,
+    /// When the first transaction began.
+    started: Option<Time>,
 }
 
 fn read_part(schema: &Schema, reads: &[u64], mut mode: impl FnMut() -> LockMode) -> Part {
@@ -140,7 +144,7 @@ fn some_rows(random: &mut Random) -> Vec<u64> {
 impl Locks {
     /// `is_fair` is whether the cluster starts at version 6 or later, and `is_calm` whether the run has no faults.
     pub fn new(is_fair: bool, is_calm: bool) -> Locks {
-        Locks { is_fair, is_calm }
+        Locks { is_fair, is_calm, started: None }
     }
 
     fn ordered(schema: &Schema, random: &mut Random) -> Vec<Part> {
@@ -216,7 +220,8 @@ impl Locks {
             }
             _ => {
                 user.record.mark("a request failed instead of waiting");
-                self.is_calm && waited > PROMPTLY
+                let served = user.now.since(self.started.unwrap_or(user.now)).saturating_sub(FIRST_LEASES);
+                self.is_calm && waited.min(served) > PROMPTLY
             }
         };
         if is_wrong {
@@ -303,6 +308,7 @@ impl Work for Locks {
     }
 
     fn next(&mut self, user: &mut User<'_, Waits>) -> Step {
+        self.started.get_or_insert(user.now);
         let has_options = user.version >= ClusterVersion::V6;
         let (table, parts) = match user.random.below(16) {
             0 if has_options => return Locks::lock_table(user),
