@@ -245,6 +245,8 @@ kinds! {
     StreamConf = 111;
     /// Worker to worker: a bincode epoch, and a catalog version that a primary uses in that epoch.
     CatalogMarkOrd = 112;
+    /// Client to the workers that have its pins: the u64 version of a catalog that it has just adopted.
+    ClientCatalogOrd = 113;
 }
 
 /// Appends the bincode of a control message.

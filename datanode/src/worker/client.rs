@@ -108,6 +108,9 @@ impl Worker {
             Kind::SealReq => self.on_seal(client, message::control(body)?),
             Kind::UnpinOrd => Reader::new(body, "UnpinOrd").u64().map(|pin| self.unpin(client, pin)),
             Kind::SnapshotReq => self.on_snapshot_req(client, body),
+            Kind::ClientCatalogOrd => Reader::new(body, "ClientCatalogOrd")
+                .u64()
+                .map(|version| self.on_client_catalog(client, version)),
             Kind::StreamReq => self.on_stream_req(client, body),
             Kind::ScanReq => self.on_scan(client, body),
             Kind::RangeReq => self.on_range(client, body),

@@ -53,6 +53,8 @@ struct Snapshot {
     tables: TableSet,
     /// The version of the catalog when it was pinned.
     catalog: u64,
+    /// The version of the catalog by which the client now chooses tables.
+    client_catalog: u64,
     /// Set by the seal.
     moment: Option<Moment>,
 }
@@ -86,7 +88,13 @@ impl Worker {
             let owned = self.snapshots.parts.iter().filter(|(table, _)| request.tables.may_contain(**table));
             let tables = request.tables.union(owned.map(|(_, parts)| *parts).collect());
             let pin = self.store.versions_mut().pin(tables, newest);
-            let snapshot = Snapshot { pin, tables, catalog: self.catalog_version, moment: None };
+            let snapshot = Snapshot {
+                pin,
+                tables,
+                catalog: self.catalog_version,
+                client_catalog: request.catalog,
+                moment: None,
+            };
             self.unpin(client, request.pin);
             self.snapshots.open.insert((client, request.pin), snapshot);
             self.counters.pins += 1;
@@ -137,6 +145,12 @@ impl Worker {
             link.send(Kind::SealConf as u8, 0, |out| out.put_u64(pin));
         }
         Ok(())
+    }
+
+    pub(super) fn on_client_catalog(&mut self, client: LinkId, version: u64) {
+        for (_, snapshot) in self.snapshots.open.range_mut((client, 0)..=(client, u64::MAX)) {
+            snapshot.client_catalog = version;
+        }
     }
 
     pub(super) fn unpin(&mut self, client: LinkId, pin: u64) {
@@ -226,6 +240,11 @@ impl Worker {
                 ErrorCode::Malformed,
                 format!("the snapshot does not include table `{}`", name()),
             ));
+        }
+        // A table that is still hidden here may have been published in the client's catalog.
+        if self.catalog_version < snapshot.client_catalog && !self.snapshots.hidden.is_empty() {
+            let text = format!("node {} has not received the latest schema change", self.own.node);
+            return Err(Error::new(ErrorCode::NotServing, text));
         }
         #[cfg(feature = "mutations")]
         let index = index.filter(|_| !self.mutated(crate::mutation::Mutation::ReadNewIndex));

@@ -39,6 +39,7 @@ mod memory;
 mod outcomes;
 mod query_scans;
 mod ranges;
+mod snapshots;
 mod unique;
 
 const SESSION: Incarnation = Incarnation(77);

@@ -302,6 +302,7 @@ impl Client {
         }
         self.has_catalog = true;
         self.catalog = Arc::new(catalog);
+        self.announce_catalog();
         self.tell_catalog();
         self.changes_known();
     }

@@ -472,7 +472,10 @@ impl Client {
         if known.is_err() || self.cluster_version >= version {
             return known;
         }
-        let text = format!("{feature} require cluster version {version}, not {}", self.cluster_version);
+        let text = format!(
+            "{feature} require cluster version {version}, not {}; run `twofold upgrade finalize`",
+            self.cluster_version
+        );
         Err(Error::new(ErrorCode::NotSupported, text))
     }
 

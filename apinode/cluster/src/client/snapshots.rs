@@ -174,6 +174,20 @@ impl Client {
         }
     }
 
+    /// Keeps a worker with an older catalog from letting an open snapshot read a table that was published after the pin.
+    pub(super) fn announce_catalog(&mut self) {
+        if self.cluster_version < ClusterVersion::V10 {
+            return;
+        }
+        let pinned: BTreeSet<_> =
+            self.snapshots.by_number.values().flat_map(|snapshot| &snapshot.links).collect();
+        for &link in pinned {
+            if let Some(link) = self.links.get_mut(link) {
+                link.send(Kind::ClientCatalogOrd as u8, 0, |out| out.put_u64(self.catalog.version));
+            }
+        }
+    }
+
     fn unpin(&mut self, number: u64) {
         let Some(snapshot) = self.snapshots.by_number.get_mut(&number) else { return };
         for link in std::mem::take(&mut snapshot.links) {

@@ -277,3 +277,17 @@ fn a_change_that_nobody_takes_fails_in_the_end() {
     answer_change(&mut net, FIRST, 1, Ok(9));
     assert!(net.effects.is_empty() && net.client.is_idle());
 }
+
+#[test]
+fn a_new_catalog_is_announced_to_the_workers_that_have_pins() {
+    let mut net = Net::ready(1);
+    net.client.cluster_version = ClusterVersion::NEWEST;
+    net.submit(
+        1,
+        Request::OpenSnapshot { handle: 1, tables: twofold_proto::ids::TableSet::ALL, is_exact: true },
+    );
+    net.one(11, Kind::PinReq);
+    let catalog = Catalog { version: 7, ..Catalog::default() };
+    net.tell(Endpoint::node(NodeId(1)), Kind::CatalogOrd, |out| put_control(out, &catalog));
+    assert_eq!(net.one(11, Kind::ClientCatalogOrd), 7u64.to_le_bytes());
+}
