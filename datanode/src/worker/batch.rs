@@ -9,6 +9,7 @@
 use hashbrown::HashTable;
 use smallvec::SmallVec;
 use twofold_proto::{
+    change::{Notes, RowChange},
     ids::{Epoch, Incarnation, TableSet, TransactionId},
     limits::LINK_BYTES_MAX,
     links::LinkId,
@@ -228,8 +229,6 @@ impl Worker {
                 return false;
             }
             Ok(Change::Put { expiry }) => Some((expiry, &self.scratch[..])),
-            // The change stream needs the values of its key.
-            Ok(Change::Delete) if schema.has_collated_key() => return false,
             Ok(Change::Delete) => None,
             Ok(Change::Nothing) | Err(_) => {
                 let result = std::mem::take(result);
@@ -239,9 +238,11 @@ impl Worker {
                 return true;
             }
         };
+        let deleted_key = self.deleted_key(current.as_ref().filter(|_| row.is_none()));
+        let notes = Notes { key_values: &deleted_key, ..Notes::default() };
         let replaced = current.map(|old| (old.row.body().len(), old.expiry));
         let reserves = row.is_some_and(|(expiry, body)| may_grow((body.len(), expiry), replaced));
-        let bytes = Image::HEADER_BYTES + operation.key.len() + self.scratch.len();
+        let bytes = Image::HEADER_BYTES + operation.key.len() + self.scratch.len() + notes.bytes();
         if !self.has_ample_memory(bytes, reserves)
             || current.is_none() && self.store.is_crowded(table, partition, tag)
         {
@@ -253,7 +254,8 @@ impl Worker {
         let batch = all.get_mut(slot).expect("it is open");
         let start = batch.bytes.len();
         let schema_version = schema.version as u16;
-        Image { table, schema_version, tag, key: operation.key, row }.encode(&mut batch.bytes);
+        let image = Image { table, schema_version, tag, key: operation.key, row };
+        RowChange { image, notes }.encode(&mut batch.bytes);
         let image_length = batch.bytes.len() - start;
         batch.bytes.put(result);
         let state = &mut self.partitions[usize::from(partition.0)];

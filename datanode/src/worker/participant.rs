@@ -35,10 +35,12 @@ fn listed_by(partition: PartitionId, all: &[Participant]) -> Cow<'_, [Participan
 impl Worker {
     /// A TC wants the partitions named prepared (`PrepareReq`). The first of them keeps `reply`.
     pub(super) fn on_prepare(&mut self, coordinator: Coordinator, mut request: PrepareReq, reply: &[u8]) {
-        if self.local_ids.get(&request.transaction).copied().is_some_and(|slot| !self.continue_undo(slot)) {
-            return self.postpone(Job::Prepare(coordinator, request, reply.to_vec()));
+        if let Some(&slot) = self.local_ids.get(&request.transaction) {
+            if !self.continue_undo(slot) {
+                return self.postpone(Job::Prepare(coordinator, request, reply.to_vec()));
+            }
+            self.refuse_old_stamps(slot);
         }
-        self.refuse_old_stamps(request.transaction);
         let start = self.pacing.start();
         for place in 0..request.partitions.len() {
             if self.pacing.is_over(start) {

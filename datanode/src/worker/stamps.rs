@@ -6,7 +6,6 @@ use twofold_proto::{
     change::{Notes, RowChange},
     error::{Error, ErrorCode},
     evaluate::CurrentRow,
-    ids::TransactionId,
     operation::OperationRef,
     replication::{Role, Stamp},
     result::ResultRef,
@@ -81,8 +80,8 @@ impl Worker {
     }
 
     /// Refuses a transaction whose stamps are so old that another site could purge a later tombstone before they arrive.
-    pub(super) fn refuse_old_stamps(&mut self, id: TransactionId) {
-        if let Some(local) = self.local_ids.get(&id).and_then(|&slot| self.locals.get(slot))
+    pub(super) fn refuse_old_stamps(&mut self, slot: u32) {
+        if let Some(local) = self.locals.get(slot)
             && local
                 .extra
                 .as_ref()
@@ -91,7 +90,7 @@ impl Worker {
             && let Origin::Coordinated(coordinator) = local.origin
         {
             let text = "the transaction stayed open too long after it wrote to an active-active table";
-            self.refused.insert(id, (coordinator, Error::new(ErrorCode::TransactionFailed, text)));
+            self.refused.insert(local.id, (coordinator, Error::new(ErrorCode::TransactionFailed, text)));
         }
     }
 }
