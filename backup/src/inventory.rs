@@ -93,7 +93,10 @@ impl Inventory {
     /// If it has no backup in any state.
     pub fn require_backups(&self) -> Result<(), Error> {
         if self.backups.is_empty() && self.unfinished.is_empty() && self.damaged.is_empty() {
-            return Err(Error::Invalid(format!("{} has no backups", self.location)));
+            return Err(Error::Invalid(format!(
+                "{} has no backups; specify the location that was given to `--to`",
+                self.location
+            )));
         }
         Ok(())
     }

@@ -82,18 +82,18 @@ impl Objects {
         };
         objects.tables.iter_mut().for_each(|entry| entry.table.retain_indexes(Index::is_public));
         let found: BTreeSet<(&str, &str)> = objects.names().into_iter().map(split_name).collect();
-        let has_objects = |database: &&String| {
-            found.iter().any(|name| name.0 == *database)
-                || objects.programs.iter().any(|program| program.database == **database)
-        };
-        let text = if let Some(table) = choice.tables.iter().find(|name| !found.contains(&split_name(name))) {
-            format!("the backup has no table or view `{table}`")
-        } else if let Some(database) = choice.databases.iter().find(|database| !has_objects(database)) {
-            format!("the backup has nothing in database `{database}`")
-        } else {
-            return Ok(objects);
-        };
-        Err(Error::new(ErrorCode::NoSuchTable, text))
+        if let Some(table) = choice.tables.iter().find(|name| !found.contains(&split_name(name))) {
+            return Err(Error::new(
+                ErrorCode::NoSuchTable,
+                format!("the backup has no table or view `{table}`"),
+            ));
+        }
+        Ok(objects)
+    }
+
+    fn has_database(&self, database: &str) -> bool {
+        self.names().iter().any(|name| split_name(name).0 == database)
+            || self.programs.iter().any(|program| program.database == database)
     }
 
     fn names(&self) -> BTreeSet<&str> {
@@ -143,7 +143,7 @@ impl<H: Host> Restore<H> {
     /// [lease](twofold_proto::hidden) `owner` until the restore ends; if it dies, API nodes drop the tables.
     ///
     /// # Errors
-    /// `TableExists` if something would be overwritten without permission, and `NoSuchTable` if a chosen name is not in `source`.
+    /// `TableExists` if something would be overwritten without permission, and `NoSuchTable` if a chosen table is not in `source`.
     pub async fn begin(host: H, source: &Catalog, choice: Choice, owner: u64) -> Result<Restore<H>, Error> {
         let mut objects = Objects::choose(source, &choice)?;
         let mut local = (*host::initialized_catalog(&host).await?).clone();
@@ -198,8 +198,9 @@ impl<H: Host> Restore<H> {
     /// first checkpoint.
     ///
     /// # Errors
-    /// As [`Restore::begin`] and [`Restore::apply`].
+    /// As [`Restore::begin`] and [`Restore::apply`], and `NoSuchTable` if the stream lacked a chosen database.
     pub async fn finish(&mut self) -> Result<(), Error> {
+        self.check_databases()?;
         self.loader.flush(&mut self.mirror).await?;
         self.create_databases().await?;
         // Keys that were reserved before the flush raised their counter could collide with restored rows.
@@ -239,6 +240,19 @@ impl<H: Host> Restore<H> {
         })
         .await?;
         mirror::discard_counters(&self.host, &before, &after).await;
+        Ok(())
+    }
+
+    /// An empty database exists only as a row, so a wrong name cannot be recognized from the catalog.
+    fn check_databases(&self) -> Result<(), Error> {
+        let rows = || self.databases.iter().flat_map(|(_, rows)| rows.values());
+        for database in &self.choice.databases {
+            let is_listed = rows().any(|row| matches!(&row[0], Value::Text(name) if name == database));
+            if !is_listed && !self.objects.has_database(database) {
+                let text = format!("the backup has nothing in database `{database}`");
+                return Err(Error::new(ErrorCode::NoSuchTable, text));
+            }
+        }
         Ok(())
     }
 

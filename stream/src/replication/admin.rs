@@ -76,7 +76,10 @@ async fn check_empty(host: &impl Host, catalog: &Catalog) -> Result<(), Error> {
     let lost = |name: &str| {
         Err(Error::new(ErrorCode::TableExists, format!("becoming a standby would discard `{name}`")))
     };
-    for table in &catalog.tables {
+    // The name of a user's table explains more than that of a system table.
+    let (system, own): (Vec<_>, Vec<_>) =
+        catalog.tables.iter().partition(|table| mirror::is_built_in(&table.name));
+    for table in own.into_iter().chain(system) {
         let is_kept = is_cluster_local(&table.name) || is_hidden(&table.name);
         if !is_kept && (!mirror::is_built_in(&table.name) || has_rows(host, [table.id].into()).await?) {
             return lost(&table.name);

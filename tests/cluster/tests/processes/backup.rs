@@ -81,7 +81,7 @@ fn chosen_objects_are_recovered_to_just_before_a_delete_and_a_drop() {
         &cluster,
         "CREATE DATABASE a; CREATE TABLE a.t (id INT PRIMARY KEY); CREATE TABLE a.u LIKE a.t; CREATE TABLE other LIKE a.t",
     );
-    sql(&cluster, "INSERT INTO a.t VALUES (1)");
+    sql(&cluster, "INSERT INTO a.t VALUES (1); CREATE DATABASE bare");
     let killed = backups.follow();
     backups.wait_for_next_segment();
     drop(killed);
@@ -95,7 +95,7 @@ fn chosen_objects_are_recovered_to_just_before_a_delete_and_a_drop() {
         "SET durability = 'disk'; DELETE FROM a.t WHERE id > 1; INSERT INTO a.u VALUES (7); DO SLEEP(0.3)",
     );
     let before_drop = now();
-    sql(&cluster, "DO SLEEP(0.3); DROP DATABASE a; INSERT INTO other VALUES (9)");
+    sql(&cluster, "DO SLEEP(0.3); DROP DATABASE a; DROP DATABASE bare; INSERT INTO other VALUES (9)");
     backups.run("create");
     backups.follow().stop();
     assert_eq!((backups.list("backups").len(), backups.list("ranges").len()), (2, 1));
@@ -107,7 +107,8 @@ fn chosen_objects_are_recovered_to_just_before_a_delete_and_a_drop() {
         )
     };
     backups.refuses("restore --database a --until latest", "nothing in database `a`");
-    backups.run(&format!("restore --database a --until {before_drop}"));
+    backups.run(&format!("restore --database a --database bare --until {before_drop}"));
+    assert_eq!(rows(&cluster, "SHOW DATABASES LIKE 'bare'"), "bare");
     assert_eq!(all(), "1,7,9");
     backups.run(&format!("restore --table a.t --overwrite --until {before_delete}"));
     assert_eq!(all(), "1,2,3,7,9");

@@ -13,7 +13,11 @@ use twofold_cluster_tests::{Cluster, binary, eventually, run};
 use twofold_proto::format::ClusterVersion;
 use twofold_storage::disk::manifest::Manifest;
 
-use crate::{bad_input::text, follower::Follower};
+use crate::{
+    backup_commands::{Backups, ONE_NODE},
+    bad_input::text,
+    follower::Follower,
+};
 
 fn fixture(release: &str, file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(release).join(file)
@@ -109,6 +113,21 @@ fn data_of_release_0_1_0_survives_finalizing_and_a_kill() {
         "id\n2\n"
     );
     assert_eq!(sql(&cluster, "SELECT MAX(id) AS id FROM d.counted"), "id\n513\n");
+}
+
+#[test]
+fn data_of_release_0_1_0_can_be_backed_up_after_finalizing() {
+    let source = open("0.1.0");
+    let archive = source.file("archive");
+    Backups::new(&source, &archive).refuses("create", "twofold upgrade finalize");
+    assert!(source.twofold(&["upgrade", "finalize"]).status.success());
+    Backups::new(&source, &archive).run("create");
+
+    let target = Cluster::start(ONE_NODE);
+    Backups::new(&target, &archive).run("restore");
+    target.done(&["stop"]);
+    target.done(&["start"]);
+    check(&target, "0.1.0");
 }
 
 #[test]
