@@ -22,15 +22,17 @@ use twofold_proto::{
 use crate::arena::{Arena, NewRow, RowId, StoredRow};
 
 mod reader;
+mod separator;
 
 pub use reader::IndexReader;
+use separator::Separator;
 
 /// Entries of a leaf, past which it is split. Few in tests, so that small tables have many leaves.
 const LEAF_MAX: usize = if cfg!(test) { 8 } else { 256 };
 /// Entries of a leaf, below which it is joined with a neighbour that has room for them.
 const LEAF_MIN: usize = LEAF_MAX / 4;
 /// What a leaf takes in the tree above beyond the bytes of its bound, about: a half full node's share.
-const LEAF_OVERHEAD: usize = 96;
+const LEAF_OVERHEAD: usize = 128;
 
 /// A row's place in an index.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -48,6 +50,16 @@ fn prefix(key: &[u8]) -> u64 {
     let length = key.len().min(8);
     bytes[..length].copy_from_slice(&key[..length]);
     u64::from_be_bytes(bytes)
+}
+
+/// The number of entries whose prefix is below `wanted`.
+///
+/// A leaf is seldom cached. A binary search would wait for each cache miss in turn, while the loads of each pass here overlap.
+#[inline]
+fn count_prefixes_below(leaf: &[Entry], wanted: u64) -> usize {
+    const STRIDE: usize = LEAF_MAX.isqrt();
+    let start = STRIDE * leaf.chunks_exact(STRIDE).filter(|run| run[STRIDE - 1].prefix < wanted).count();
+    start + leaf[start..].iter().take(STRIDE).filter(|entry| entry.prefix < wanted).count()
 }
 
 /// What makes keys of rows.
@@ -84,8 +96,12 @@ impl Keys {
     /// Where the key is, or would be.
     fn search(&self, leaf: &[Entry], key: &[u8], arena: &Arena) -> Result<usize, usize> {
         let (wanted, mut scratch) = (prefix(key), Vec::new());
-        let start = leaf.partition_point(|entry| entry.prefix < wanted);
-        let equal = &leaf[start..];
+        let start = count_prefixes_below(leaf, wanted);
+        // A prefix is usually unique, which spares the rest of the leaf.
+        let equal = match &leaf[start..] {
+            [first, second, ..] if second.prefix != wanted => std::slice::from_ref(first),
+            rest => rest,
+        };
         let equal = &equal[..equal.partition_point(|entry| entry.prefix == wanted)];
         // Each comparison among equal prefixes reads a row. Keys often ascend, so the last entry is tried first.
         let Some((last, others)) = equal.split_last() else { return Err(start) };
@@ -105,7 +121,7 @@ impl Keys {
 pub(crate) struct OrderedIndex {
     keys: Keys,
     /// By lower bound: a leaf's keys are not less than it, and less than the next one's. The first one's is empty.
-    leaves: BTreeMap<Box<[u8]>, Vec<Entry>>,
+    leaves: BTreeMap<Separator, Vec<Entry>>,
     /// How the arena has it.
     bytes: usize,
     /// Rows that were looked at by it.
@@ -152,7 +168,7 @@ impl OrderedIndex {
         self.keys.encode_stored(&arena.row(entry.row), out);
     }
 
-    fn count(bound: &[u8], leaf: &Vec<Entry>) -> usize {
+    fn count(bound: &Separator, leaf: &Vec<Entry>) -> usize {
         LEAF_OVERHEAD + bound.len() + leaf.capacity() * size_of::<Entry>()
     }
 
@@ -173,7 +189,7 @@ impl OrderedIndex {
     /// Enters a row, or enters it anew in the place of the one with this key.
     fn put(&mut self, key: &[u8], row: RowId, partition: PartitionId, arena: &mut Arena) {
         if self.leaves.is_empty() {
-            self.leaves.insert(Box::default(), Vec::new());
+            self.leaves.insert(Separator::default(), Vec::new());
             self.account(0, LEAF_OVERHEAD, arena);
         }
         let (bound, leaf) = leaf_of(&mut self.leaves, key);
@@ -196,7 +212,7 @@ impl OrderedIndex {
             self.keys.encode_stored(&arena.row(leaf[leaf.len() - 1].row), &mut below);
             self.keys.encode_stored(&arena.row(upper[0].row), &mut above);
             let common = below.iter().zip(&above).take_while(|(a, b)| a == b).count();
-            let bound: Box<[u8]> = above[..=common].into();
+            let bound = Separator::new(&above[..=common]);
             given += Self::count(&bound, &upper);
             self.leaves.insert(bound, upper);
         }
@@ -212,20 +228,19 @@ impl OrderedIndex {
         let Ok(at) = self.keys.search(leaf, key, arena) else { return false };
         leaf.remove(at);
         if leaf.len() < LEAF_MIN {
-            let bound = bound.into();
+            let bound = bound.clone();
             self.join(bound, arena);
         }
         true
     }
 
     /// A leaf has few entries: joins it with the one before or behind it, where they fit in one.
-    fn join(&mut self, bound: Box<[u8]>, arena: &mut Arena) {
+    fn join(&mut self, bound: Separator, arena: &mut Arena) {
         let length = |leaf: &Vec<Entry>| leaf.len();
         let own = self.leaves[&bound].len();
-        let before = (Bound::Unbounded, Bound::Excluded(&*bound));
-        let behind = (Bound::Excluded(&*bound), Bound::Unbounded);
-        let before = self.leaves.range::<[u8], _>(before).next_back().map(|(key, leaf)| (key, length(leaf)));
-        let behind = self.leaves.range::<[u8], _>(behind).next().map(|(key, leaf)| (key, length(leaf)));
+        let behind = (Bound::Excluded(&bound), Bound::Unbounded);
+        let before = self.leaves.range(..&bound).next_back().map(|(key, leaf)| (key, length(leaf)));
+        let behind = self.leaves.range(behind).next().map(|(key, leaf)| (key, length(leaf)));
         let (left, right) = match (before, behind) {
             (Some((left, length)), _) if own + length <= LEAF_MAX => (left.clone(), bound),
             (_, Some((right, length))) if own + length <= LEAF_MAX => {
@@ -256,16 +271,16 @@ impl OrderedIndex {
     ) -> impl DoubleEndedIterator<Item = &'a Entry> {
         let from = &range.from[..];
         let to = range.to.as_deref();
-        let end = to.map_or(Bound::Unbounded, Bound::Excluded);
-        let first = self.leaves.range::<[u8], _>((Bound::Unbounded, Bound::Included(from))).next_back();
-        let first = first.map(|(bound, _)| &**bound).filter(|_| !range.is_empty());
-        let leaves = first.map(|first| self.leaves.range::<[u8], _>((Bound::Included(first), end)));
-        let last =
-            self.leaves.range::<[u8], _>((Bound::Unbounded, end)).next_back().map(|(bound, _)| &**bound);
+        let end = to.map(Separator::new);
+        let end = end.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
+        let first = self.leaves.range(..=Separator::new(from)).next_back();
+        let first = first.map(|(bound, _)| bound).filter(|_| !range.is_empty());
+        let leaves = first.map(|first| self.leaves.range((Bound::Included(first), end)));
+        let last = leaves.clone().and_then(|mut leaves| leaves.next_back()).map(|(bound, _)| bound);
         let place = |leaf: &[Entry], key: &[u8]| self.keys.search(leaf, key, arena).unwrap_or_else(|at| at);
         leaves.into_iter().flatten().flat_map(move |(bound, leaf)| {
-            let start = if Some(&**bound) == first { place(leaf, from) } else { 0 };
-            let stop = to.filter(|_| Some(&**bound) == last).map_or(leaf.len(), |to| place(leaf, to));
+            let start = if Some(bound) == first { place(leaf, from) } else { 0 };
+            let stop = to.filter(|_| Some(bound) == last).map_or(leaf.len(), |to| place(leaf, to));
             leaf[start..stop].iter()
         })
     }
@@ -278,16 +293,16 @@ impl OrderedIndex {
         for (bound, leaf) in &self.leaves {
             let next = bounds.next();
             bytes += Self::count(bound, leaf);
-            assert!(previous.is_some() || bound.is_empty(), "the first leaf begins with {bound:?}");
+            assert!(previous.is_some() || bound.len() == 0, "the first leaf begins with {bound:?}");
             assert!(leaf.len() <= LEAF_MAX, "a leaf of {} entries", leaf.len());
             for entry in leaf {
                 let mut key = Vec::new();
                 self.key(entry, arena, &mut key);
                 assert_eq!(entry.prefix, prefix(&key), "the prefix of {key:?}");
                 assert!(previous.as_ref().is_none_or(|previous| *previous < key), "{key:?} is out of place");
-                assert!(key[..] >= **bound, "{key:?} is below its leaf's bound {bound:?}");
+                assert!(Separator::new(&key) >= *bound, "{key:?} is below its leaf's bound {bound:?}");
                 assert!(
-                    next.is_none_or(|next| key[..] < **next),
+                    next.is_none_or(|next| Separator::new(&key) < *next),
                     "{key:?} belongs to the leaf from {next:?}"
                 );
                 previous = Some(key);
@@ -298,12 +313,10 @@ impl OrderedIndex {
 }
 
 fn leaf_of<'l>(
-    leaves: &'l mut BTreeMap<Box<[u8]>, Vec<Entry>>,
+    leaves: &'l mut BTreeMap<Separator, Vec<Entry>>,
     key: &[u8],
-) -> (&'l [u8], &'l mut Vec<Entry>) {
-    let below = leaves.range_mut::<[u8], _>((Bound::Unbounded, Bound::Included(key)));
-    let (bound, leaf) = { below }.next_back().expect("the first leaf's bound is less than any key");
-    (&**bound, leaf)
+) -> (&'l Separator, &'l mut Vec<Entry>) {
+    leaves.range_mut(..=Separator::new(key)).next_back().expect("the first leaf's bound is less than any key")
 }
 
 /// What a write makes of a row's entry in one index.

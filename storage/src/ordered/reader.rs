@@ -4,7 +4,7 @@ use std::{cell::Cell, ops::Bound};
 
 use twofold_proto::{ids::PartitionId, prefetch};
 
-use super::{Entry, OrderedIndex, prefix};
+use super::{Entry, OrderedIndex, Separator, prefix};
 use crate::arena::{Arena, RowId, StoredRow};
 
 /// Rows that [`IndexReader::visit`] prefetches ahead.
@@ -16,7 +16,7 @@ pub struct IndexReader<'a> {
     index: &'a OrderedIndex,
     arena: &'a Arena,
     /// The lower bound of the current leaf.
-    bound: &'a [u8],
+    bound: Option<&'a Separator>,
     leaf: &'a [Entry],
     /// The next entry in the leaf.
     at: usize,
@@ -25,7 +25,7 @@ pub struct IndexReader<'a> {
 
 impl<'a> IndexReader<'a> {
     pub(crate) fn new(index: &'a OrderedIndex, arena: &'a Arena) -> IndexReader<'a> {
-        IndexReader { index, arena, bound: &[], leaf: &[], at: 0, scratch: Vec::new() }
+        IndexReader { index, arena, bound: None, leaf: &[], at: 0, scratch: Vec::new() }
     }
 
     /// The index's count of examined rows.
@@ -73,9 +73,9 @@ impl<'a> IndexReader<'a> {
             self.at += self.count_below(&leaf[self.at..], &key);
             return false;
         }
-        let mut below = self.index.leaves.range::<[u8], _>((Bound::Unbounded, Bound::Included(key.bytes)));
+        let mut below = self.index.leaves.range(..=Separator::new(key.bytes));
         if let Some((bound, leaf)) = below.next_back() {
-            (self.bound, self.leaf) = (bound, leaf);
+            (self.bound, self.leaf) = (Some(bound), leaf);
             self.at = leaf.partition_point(|entry| self.is_below(entry, &key));
         }
         true
@@ -84,10 +84,12 @@ impl<'a> IndexReader<'a> {
     /// Moves past the next entries of one leaf that are below `to`, and returns them. None are left if it is empty.
     pub(crate) fn next_run(&mut self, to: Option<&[u8]>) -> &'a [Entry] {
         while self.at == self.leaf.len() {
-            let mut above =
-                self.index.leaves.range::<[u8], _>((Bound::Excluded(self.bound), Bound::Unbounded));
+            let mut above = self
+                .index
+                .leaves
+                .range((self.bound.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
             let Some((bound, leaf)) = above.next() else { return &[] };
-            (self.bound, self.leaf, self.at) = (bound, leaf, 0);
+            (self.bound, self.leaf, self.at) = (Some(bound), leaf, 0);
         }
         let rest = &self.leaf[self.at..];
         let length = to.map_or(rest.len(), |to| self.count_below(rest, &Sought::new(to)));
