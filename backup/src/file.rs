@@ -13,6 +13,11 @@
 
 use std::io::{self, Cursor};
 
+use zstd::{
+    bulk::Compressor,
+    zstd_safe::{CParameter, ParamSwitch},
+};
+
 /// The version of files and manifests. Raise it when an older release could misread them, or their events, rows or catalogs.
 pub const FORMAT: u32 = 1;
 /// The uncompressed size after which events continue in another file.
@@ -24,6 +29,8 @@ const MAGIC: [u8; 8] = [0x5f, 0x2a, 0x4d, 0x18, 16, 0, 0, 0];
 const CHECKED_FROM: usize = 12;
 const HEADER_BYTES: usize = 24;
 const LEVEL: i32 = 1;
+/// Makes zstd look for matches at fewer positions. That search is the largest cost of a backup.
+const MATCH_STEP: u32 = 5;
 
 fn checksum(name: &str, file: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
@@ -43,7 +50,11 @@ pub fn encode(name: &str, events: &[u8]) -> io::Result<(Vec<u8>, u32)> {
     file.resize(HEADER_BYTES, 0);
     let mut frame = Cursor::new(&mut file);
     frame.set_position(HEADER_BYTES as u64);
-    zstd::bulk::Compressor::new(LEVEL)?.compress_to_buffer(events, &mut frame)?;
+    let mut compressor = Compressor::new(LEVEL)?;
+    compressor.set_parameter(CParameter::TargetLength(MATCH_STEP))?;
+    // The larger step would otherwise turn off entropy coding, which saves the most on keys and numbers.
+    compressor.set_parameter(CParameter::LiteralCompressionMode(ParamSwitch::Enable))?;
+    compressor.compress_to_buffer(events, &mut frame)?;
     let fields = [FORMAT, file.len() as u32, events.len() as u32].map(u32::to_le_bytes);
     file[CHECKED_FROM..HEADER_BYTES].copy_from_slice(fields.as_flattened());
     let checksum = checksum(name, &file);

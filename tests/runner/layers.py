@@ -121,7 +121,7 @@ def cargo_jobs(layers: set[str], quick: bool) -> list[Job]:
     if "lint" in layers:
         jobs += [
             command_job("lint format", "cargo fmt --all --check"),
-            clippy("workspace", "--workspace", "--all-targets"),
+            clippy("workspace", "--workspace", "--all-targets", "--features=twofold-fuzz/targets"),
             clippy("process tests", "--workspace", "--test=processes"),
         ]
     if "lint" in layers and not quick:
@@ -130,7 +130,6 @@ def cargo_jobs(layers: set[str], quick: bool) -> list[Job]:
             clippy("default features"),
             command_job("lint format purity fixture", "cargo fmt --manifest-path=tests/lint/Cargo.toml --check"),
             command_job("lint purity", "scripts/lib/purity"),
-            command_job("lint fuzz targets", "scripts/fuzz --check"),
         ]
     if "docs" in layers:
         # A server binary has the name of its node's library, so their pages would collide in one invocation.
