@@ -3,7 +3,7 @@
 use std::{io, time::Duration};
 
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
+    io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
     time::timeout,
 };
 use tonic::{Code, transport::Channel};
@@ -20,6 +20,7 @@ use crate::connect::credentials;
 
 /// A node that does not answer within this is paused, overloaded or gone.
 const PATIENCE: Duration = Duration::from_secs(2);
+const MAX_ANSWER_BYTES: u64 = 64;
 
 /// A channel to a node's gRPC port.
 async fn channel(host: &str, port: u16) -> Option<Channel> {
@@ -65,9 +66,14 @@ pub async fn serves(node: &ApiNodeConfig) -> bool {
 async fn get(node: &ApiNodeConfig) -> io::Result<bool> {
     let mut stream = tcp::connect(&format!("{}:{}", node.host, node.memcached_port), PATIENCE).await?;
     stream.write_all(b"get twofold:is-it-there\r\n").await?;
-    let mut answer = [0; 5];
-    stream.read_exact(&mut answer).await?;
-    Ok(&answer == b"END\r\n" || &answer == b"CLIEN")
+    let mut answer = String::new();
+    BufReader::new(stream.take(MAX_ANSWER_BYTES)).read_line(&mut answer).await?;
+    Ok(is_serving(&answer))
+}
+
+/// A node also serves if it asks for credentials, or if it lacks the table of items, which a standby cannot create.
+fn is_serving(answer: &str) -> bool {
+    ["END\r\n", "CLIENT_ERROR", "SERVER_ERROR TF-1002"].iter().any(|start| answer.starts_with(start))
 }
 
 #[cfg(test)]
@@ -75,6 +81,13 @@ mod tests {
     use twofold_grpc::management::{Node, NodeState};
 
     use super::*;
+
+    #[test]
+    fn a_standby_serves_without_the_table_of_items() {
+        assert!(is_serving("SERVER_ERROR TF-1002: table `memcached` does not exist"));
+        assert!(!is_serving("SERVER_ERROR TF-2001: "));
+        assert!(!is_serving(""));
+    }
 
     #[test]
     fn one_with_an_empty_directory_is_believed_last() {
