@@ -78,7 +78,7 @@ struct Follower<'a, H> {
     position: Option<Position>,
     /// The last position that the stream could not continue.
     lost: Option<Position>,
-    /// The time of the last segment that this follower has stored.
+    /// The time of the last backup or segment that this follower has stored. From then on, storage errors are retried.
     time: Option<ClusterTime>,
     record_due: Instant,
 }
@@ -130,7 +130,7 @@ impl<H: Host> Follower<'_, H> {
         result
     }
 
-    async fn find_start(&self) -> Result<Position, Error> {
+    async fn find_start(&mut self) -> Result<Position, Error> {
         let cluster = feed::head(self.host).await?.cluster;
         if let Some(position) = resume_position(&Inventory::read(self.location).await?, cluster, self.lost) {
             return Ok(position);
@@ -138,6 +138,7 @@ impl<H: Host> Follower<'_, H> {
         self.observer.note(&format!("{} has no backup that the log can continue; taking one", self.location));
         let backup = create(self.host, self.location, self.max_rate, self.observer, self.stop).await?;
         self.observer.note(&format!("created backup {}", backup.id));
+        self.time = Some(backup.manifest.time);
         Ok(backup.manifest.position)
     }
 
