@@ -198,6 +198,25 @@ fn sql_reads_and_writes_large_values() {
 }
 
 #[test]
+fn a_new_key_of_a_large_row_cascades() {
+    test(async |_, mut a, _| {
+        a.done("CREATE TABLE p (id INT PRIMARY KEY, body LONGBLOB)").await;
+        a.done("CREATE TABLE c (p INT PRIMARY KEY, FOREIGN KEY (p) REFERENCES p (id) ON UPDATE CASCADE)")
+            .await;
+        for (id, bytes) in (1..).zip([1_100_000, 1].into_iter().chain([1_000_000; 6])) {
+            a.done(&format!("INSERT INTO p VALUES ({id}, REPEAT('x', {bytes}))")).await;
+        }
+        a.done("INSERT INTO c SELECT id FROM p").await;
+        a.done("BEGIN").await;
+        assert_eq!(a.query("UPDATE p SET id = 2 WHERE id = 1").await, Err(1062));
+        a.done("UPDATE p SET id = id + 10").await;
+        assert_eq!(a.done("SELECT p FROM c ORDER BY p").await, "11,12,13,14,15,16,17,18");
+        a.done("COMMIT").await;
+        assert_eq!(a.done("SELECT SUM(LENGTH(body)) FROM p JOIN c ON p = id").await, "7100001");
+    });
+}
+
+#[test]
 fn a_check_on_a_large_value_allows_updates_of_other_columns() {
     test(async |_, mut a, _| {
         a.done("CREATE TABLE t (id INT PRIMARY KEY, n INT CHECK (n < 5), body LONGTEXT)").await;

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use twofold_proto::{
+    constraint::CascadedRow,
     error::{Error, ErrorCode},
     ids::{Epoch, TableId},
     limits::{ROW_BYTES_MAX, TRANSACTION_BYTES_MAX},
@@ -65,6 +66,9 @@ pub(super) struct Job {
     pub schemas: BTreeMap<TableId, Option<Arc<Schema>>>,
     /// Bytes of the results so far.
     pub returned: usize,
+    /// Whether the current operation [starts a move](starts_move), and so leaves its write in `unsent`.
+    defers_write: bool,
+    unsent: Operations,
 }
 
 pub(super) fn unexpected(answer: &Answer) -> Failure {
@@ -95,7 +99,16 @@ fn is_ordinary(schema: Option<&Schema>, operation: &OperationRef<'_>) -> bool {
         && operation.key.len() + operation.body.len() <= ROW_BYTES_MAX
 }
 
-pub(super) fn encode_borrowed(operations: &[OperationRef<'_>]) -> Operations {
+/// Whether the first two operations change a row's primary key. They must share a request, because cascades run at its end and need
+/// the new row.
+fn starts_move(operations: &[OperationRef<'_>]) -> bool {
+    let [delete, insert, ..] = operations else { return false };
+    (delete.kind, insert.kind) == (OperationKind::Delete, OperationKind::Insert)
+        && delete.key != insert.key
+        && delete.parse_body().is_ok_and(|body| body.assignments.is_some())
+}
+
+fn encode_borrowed(operations: &[OperationRef<'_>]) -> Operations {
     let mut bytes = Vec::new();
     operations.iter().for_each(|operation| operation.encode(&mut bytes));
     Operations { bytes, count: operations.len() as u16 }
@@ -104,8 +117,18 @@ pub(super) fn encode_borrowed(operations: &[OperationRef<'_>]) -> Operations {
 impl Job {
     pub fn new(port: Port, terms: Terms, durability: Durability) -> Job {
         let (within, deadline) = (terms.within, (!terms.is_extensible).then_some(terms.deadline));
-        let (transaction, schemas) = (Transaction::default(), BTreeMap::new());
-        Job { port, within, deadline, durability, transaction, schemas, returned: 0 }
+        let (transaction, schemas, unsent) = Default::default();
+        Job {
+            port,
+            within,
+            deadline,
+            durability,
+            transaction,
+            schemas,
+            returned: 0,
+            defers_write: false,
+            unsent,
+        }
     }
 
     pub async fn run_independent(mut self, deferred: Vec<(u16, Vec<u8>)>, mut results: Results) -> Answer {
@@ -188,6 +211,11 @@ impl Job {
         for operation in operations {
             ordinary.push(is_ordinary(self.schema(operation.table).await.as_deref(), operation));
         }
+        for at in (0..operations.len()).filter(|&at| starts_move(&operations[at..])) {
+            let both = ordinary[at] && ordinary[at + 1];
+            ordinary[at..at + 2].fill(both);
+        }
+        self.unsent = Operations::default();
         let (mut results, mut start) = (Results::new(operations.len()), 0);
         while start < operations.len() {
             let at = |offset: u16| Some(start as u16 + offset);
@@ -199,7 +227,9 @@ impl Job {
                     bytes += operation.key.len() + operation.body.len();
                     **is_ordinary && bytes <= RUN_BYTES
                 };
-                let run = &operations[start..][..rest.take_while(fits).count()];
+                let end = start + rest.take_while(fits).count();
+                let splits_move = end > start && starts_move(&operations[end - 1..]);
+                let run = &operations[start..end + usize::from(splits_move)];
                 let done = self.send(encode_borrowed(run), End::Stay, self.within).await.map_err(place)?;
                 for (offset, result) in done.iter().enumerate() {
                     results.set(start + offset, result.map_err(Failure::clone)?);
@@ -212,6 +242,7 @@ impl Job {
                 .take(READS_AT_ONCE)
                 .take_while(|(operation, is_ordinary)| !**is_ordinary && !operation.writes());
             let run = &operations[start..][..reads.count().max(1)];
+            self.defers_write = starts_move(&operations[start..]);
             let rows = self.read_stored(run, Via::Transaction).await.map_err(place)?;
             for (offset, (operation, stored)) in run.iter().zip(rows).enumerate() {
                 let blame = |failure: Failure| Failure { operation: at(offset as u16), ..failure };
@@ -305,6 +336,20 @@ impl Job {
                 Err(failure)
             }
         }
+    }
+
+    /// Writes or deletes a row in the transaction. Returns the encoded [`CascadedRow`]s; for a move, its second half has them all.
+    pub async fn write_row(&mut self, write: &OperationRef<'_>) -> Result<Vec<u8>, Failure> {
+        write.encode(&mut self.unsent.bytes);
+        self.unsent.count += 1;
+        let mut cascaded = Vec::new();
+        if !self.defers_write {
+            let writes = std::mem::take(&mut self.unsent);
+            for result in self.send(writes, End::Stay, self.within).await?.iter() {
+                cascaded.extend(CascadedRow::list(result.map_err(Failure::clone)?));
+            }
+        }
+        Ok(cascaded)
     }
 
     /// Runs reads. `locking` applies in the transaction.

@@ -4,7 +4,6 @@
 use std::{cmp::Reverse, sync::Arc};
 
 use twofold_proto::{
-    constraint::CascadedRow,
     error::{Error, ErrorCode},
     evaluate::{Action, CurrentRow, evaluate},
     ids::{TableId, TableSet, Version},
@@ -20,7 +19,7 @@ use twofold_proto::{
     wire::{Malformed, Reader},
 };
 
-use super::job::{Job, Via, encode_borrowed, unexpected};
+use super::job::{Job, Via, unexpected};
 use crate::{
     client::calls::Within,
     request::{Answer, End, Failure, Operations, Request},
@@ -307,9 +306,9 @@ impl Job {
         let mut body = Vec::new();
         write.encode(&mut body);
         let write = OperationRef { kind, schema_version: schema.version, body: &body, ..*operation };
-        match self.send(encode_borrowed(&[write]), End::Stay, self.within).await {
-            Ok(written) => {
-                result.extend(CascadedRow::list(written.get(0).map_err(Failure::clone)?));
+        match self.write_row(&write).await {
+            Ok(cascaded) => {
+                result.extend(cascaded);
                 Ok(Some((result, None)))
             }
             // A data node cannot add columns to a row with references.
