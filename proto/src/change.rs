@@ -23,7 +23,7 @@ pub struct Notes<'a> {
     pub stamp: Stamp,
     /// The stamp of the version that the write replaced.
     pub previous: Stamp,
-    /// The encoded key values of a deleted row, if its key [holds sort keys](Schema::has_collated_key).
+    /// For a key that [holds sort keys](Schema::has_collated_key): its former values, if the change deletes or respells it.
     pub key_values: &'a [u8],
 }
 

@@ -238,8 +238,8 @@ impl Worker {
                 return true;
             }
         };
-        let deleted_key = self.deleted_key(current.as_ref().filter(|_| row.is_none()));
-        let notes = Notes { key_values: &deleted_key, ..Notes::default() };
+        let former_key = self.former_key(current.as_ref(), row.map(|(_, body)| (schema.version, body)));
+        let notes = Notes { key_values: &former_key, ..Notes::default() };
         let replaced = current.map(|old| (old.row.body().len(), old.expiry));
         let reserves = row.is_some_and(|(expiry, body)| may_grow((body.len(), expiry), replaced));
         let bytes = Image::HEADER_BYTES + operation.key.len() + self.scratch.len() + notes.bytes();

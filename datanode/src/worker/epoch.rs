@@ -282,7 +282,7 @@ impl Worker {
         };
         self.locals.get_mut(slot).expect("just begun").hold(slot, lock, &mut self.locks);
         let row = self.store.row(expired.table, partition, expired.tag, &expired.key);
-        let key_values = &self.deleted_key(row.map(|row| CurrentRow::stored(&schema, row)).as_ref());
+        let key_values = &self.former_key(row.map(|row| CurrentRow::stored(&schema, row)).as_ref(), None);
         let pended = self.pend(
             slot,
             lock,

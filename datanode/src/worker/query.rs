@@ -399,7 +399,21 @@ impl Worker {
         if role != Role::Ordinary && action.is_ok() && is_noop_update(operation, &results[start..]) {
             action = Ok(Action::Nothing);
         }
-        let deleted_key = self.deleted_key(current.as_ref().filter(|_| action == Ok(Action::Delete)));
+        // Only a transaction's last write of a key is logged, so the stream knows the key as it was committed.
+        let committed = || match pending {
+            Some(_) => self
+                .store
+                .row(key.table, partition, key.tag, key.key)
+                .map(|row| CurrentRow::stored(&schema, row)),
+            None => current,
+        };
+        let former_key = match action {
+            Ok(Action::Put { .. }) if schema.has_collated_key() => {
+                self.former_key(committed().as_ref(), Some((version, &new_body)))
+            }
+            Ok(Action::Delete) => self.former_key(committed().or(current).as_ref(), None),
+            _ => Vec::new(),
+        };
         let is_new = current.is_none();
         let replaced = current.as_ref().map(|current| (current.row.body().len(), current.expiry));
         self.pacing.charge((replaced.map_or(0, |(bytes, _)| bytes) / BYTES_PER_UNIT) as u64);
@@ -549,7 +563,7 @@ impl Worker {
                     if let Action::Put { expiry } = action { Some((expiry, &new_body[..])) } else { None };
                 let grows = row.is_some_and(|(expiry, body)| may_grow((body.len(), expiry), replaced));
                 let notes = Notes {
-                    key_values: &deleted_key,
+                    key_values: &former_key,
                     ..stamp.as_ref().map(|stamp| stamp.notes).unwrap_or_default()
                 };
                 let image = Image {

@@ -12,6 +12,7 @@ use twofold_proto::{
     links::LinkId,
     message::{Export, Image, Kind, StreamReply, StreamRequest, StreamResult, control},
     replication::{Role, Stamp},
+    row::RowRef,
     wire::Malformed,
 };
 
@@ -30,6 +31,17 @@ pub(super) struct CatalogMarks {
     highest: u64,
     /// The logged marks of epochs that are not complete, as the highest version by epoch.
     recent: BTreeMap<Epoch, u64>,
+}
+
+/// The encoded key values of `old`, unless the `new` body has the same ones.
+#[inline(never)]
+fn lost_spelling(old: &RowRef<'_>, new: Option<(u32, &[u8])>) -> Vec<u8> {
+    let new = new.and_then(|(version, body)| RowRef::new(old.schema(), version, old.key(), body).ok());
+    let mut columns = old.schema().primary_key.iter();
+    if new.is_some_and(|new| columns.all(|&column| old.get(column) == new.get(column))) {
+        return Vec::new();
+    }
+    key_note(old).expect("stored rows are valid")
 }
 
 impl Worker {
@@ -76,10 +88,15 @@ impl Worker {
         }
     }
 
-    /// The [`Notes::key_values`] for deleting a row.
-    pub(super) fn deleted_key(&self, row: Option<&CurrentRow<'_>>) -> Vec<u8> {
-        let row = row.filter(|_| self.version >= ClusterVersion::V10);
-        row.map_or_else(Vec::new, |current| key_note(&current.row).expect("stored rows are valid"))
+    /// The [`Notes::key_values`] for deleting a row, or for replacing it by a `new` body of some schema version.
+    #[inline]
+    pub(super) fn former_key(&self, old: Option<&CurrentRow<'_>>, new: Option<(u32, &[u8])>) -> Vec<u8> {
+        match old {
+            Some(old) if old.row.schema().has_collated_key() && self.version >= ClusterVersion::V10 => {
+                lost_spelling(&old.row, new)
+            }
+            _ => Vec::new(),
+        }
     }
 
     pub(super) fn on_stream_req(&mut self, client: LinkId, body: &[u8]) -> Result<(), Malformed> {

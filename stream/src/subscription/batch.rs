@@ -7,6 +7,7 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{Epoch, TableId},
     large::{IN_PARTS, Reference},
+    message::Image,
     row::RowRef,
     schema::ColumnType,
     time::ClusterTime,
@@ -78,7 +79,10 @@ impl RowBatch {
 
     /// Its rows. An item is an error only if the stream is damaged.
     pub fn rows(&self) -> impl Iterator<Item = Result<ChangedRow<'_>, Error>> + Send {
-        let rows = row_changes(&self.bytes[self.range.clone()]).map(|change| self.decode(change?));
+        let changes = row_changes(&self.bytes[self.range.clone()]).flat_map(|change| {
+            change.as_ref().ok().and_then(respelled_key).map(Ok).into_iter().chain([change])
+        });
+        let rows = changes.map(|change| self.decode(change?));
         // Deletions in a copy are the tombstones of active-active tables.
         rows.filter(|row| self.committed.is_some() || !matches!(row, Ok(ChangedRow { row: None, .. })))
     }
@@ -123,6 +127,12 @@ impl RowBatch {
         }
         Ok(None)
     }
+}
+
+/// The deletion of a key's former spelling, if this write replaces it by one that is equal under the collation.
+fn respelled_key<'a>(change: &RowChange<'a>) -> Option<RowChange<'a>> {
+    let is_respelled = change.image.row.is_some() && !change.notes.key_values.is_empty();
+    is_respelled.then_some(RowChange { image: Image { row: None, ..change.image }, ..*change })
 }
 
 struct LargeRow {

@@ -44,6 +44,7 @@ fn assert_refused(cluster: &Cluster, arguments: &[&str], code: i32, message: &st
 fn rows_and_schema_changes_are_delivered() {
     let cluster = Cluster::start(&[]);
     every_type_is_exact(&cluster);
+    a_respelled_key_is_deleted_and_written(&cluster);
     schema_changes_hide_internal_steps(&cluster);
     large_values_are_whole_or_reported(&cluster);
     privileges_apply(&cluster);
@@ -96,6 +97,27 @@ fn every_type_is_exact(cluster: &Cluster) {
         assert_eq!(line.get("row"), (line["type"] != "delete").then_some(&row));
         assert_eq!(line["time"].is_string(), line["type"] != "copy");
     }
+}
+
+fn a_respelled_key_is_deleted_and_written(cluster: &Cluster) {
+    sql(cluster, "CREATE TABLE k (k VARCHAR(9) PRIMARY KEY, n INT)");
+    let mut follower = Follower::start(cluster, &["api1"], &["--table", "k"]);
+    let steps = [
+        ("INSERT INTO k VALUES ('ab', 0); UPDATE k SET n = 1", "write ab, write ab"),
+        ("UPDATE k SET k = 'Ab'", "delete ab, write Ab"),
+        ("REPLACE INTO k VALUES ('aB', 2)", "delete Ab, write aB"),
+        (
+            "BEGIN; DELETE FROM k; INSERT INTO k VALUES ('AB', 3); UPDATE k SET n = 4; COMMIT",
+            "delete aB, write AB",
+        ),
+        ("BEGIN; UPDATE k SET k = 'ab'; DELETE FROM k; COMMIT", "delete AB"),
+        ("INSERT INTO k VALUES ('ab', 9)", "write ab"),
+    ];
+    sql(cluster, &steps.map(|step| step.0).join("; "));
+    follower.until(|line| line["row"]["n"] == 9);
+    let rows = follower.log.iter().filter(|line| line["table"] == "k");
+    let seen: Vec<String> = rows.map(|line| format!("{} {}", line["type"], line["key"]["k"])).collect();
+    assert_eq!(seen.join(", ").replace('"', ""), steps.map(|step| step.1).join(", "));
 }
 
 fn schema_changes_hide_internal_steps(cluster: &Cluster) {
