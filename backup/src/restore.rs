@@ -60,7 +60,7 @@ async fn load(
         let progress = |done, total| observer.progress("restoring", done, total);
         stop.cancels(plan.replay(progress, async |event| Ok(restore.apply(event).await?))).await?;
         // Interrupting this would leave it unknown whether the tables were replaced.
-        restore.finish().await?;
+        restore.finish().await?.iter().for_each(|warning| observer.warn(warning));
         Ok(restore.tables().count())
     }
     .await;

@@ -13,6 +13,7 @@ use twofold_proto::{
     ids::{Epoch, TableId},
     key::{decode_key, encode_key},
     message::{Catalog, Image},
+    operation::{Columns, Operation, OperationKind},
     replication::{COUNTERS_TABLE, is_cluster_local},
     row::RowRef,
     schema::{Schema, Table},
@@ -149,6 +150,23 @@ fn counter_key(counters: &Schema, table: TableId) -> Result<Vec<u8>, Error> {
     encode_key(counters, &[Value::UInt(table.0.into())], &mut key)
         .map_err(|refusal| refusal.error(counters, None))?;
     Ok(key)
+}
+
+/// Moves the AUTO_INCREMENT counter of `new` up to that of `old`. Returns the epoch of that write, or 0.
+pub(crate) async fn inherit_counter(
+    host: &impl Host,
+    counters: &Schema,
+    old: TableId,
+    new: TableId,
+) -> Result<Epoch, Error> {
+    let key = counter_key(counters, old)?;
+    let mut read = Operation::new(OperationKind::Read, counters, key.clone())?;
+    read.before = Columns::All;
+    let (_, found) = rows::transact(host, &[read]).await?;
+    let Some(row) = rows::whole_row(counters, &key, &rows::result(&found, 0)?)? else {
+        return Ok(Epoch::default());
+    };
+    counters::raise(host, counters, &[Value::UInt(new.0.into()), row.get(counters::NEXT)?.into_owned()]).await
 }
 
 /// Deletes the AUTO_INCREMENT counters of the tables that a catalog change has removed. A failure only leaves unused rows behind.

@@ -13,7 +13,7 @@ use twofold_proto::{
     hidden::{hidden_owner, is_hidden},
     ids::TableId,
     message::Catalog,
-    replication::{is_cluster_local, read_only},
+    replication::{COUNTERS_TABLE, is_cluster_local, read_only},
     schema::{Index, Schema},
     sql_view::SqlView,
     stored_program::StoredProgram,
@@ -48,8 +48,12 @@ pub struct Choice {
 }
 
 impl Choice {
+    fn is_everything(&self) -> bool {
+        self.databases.is_empty() && self.tables.is_empty()
+    }
+
     fn has_database(&self, database: &str) -> bool {
-        self.databases.contains(database) || self.databases.is_empty() && self.tables.is_empty()
+        self.databases.contains(database) || self.is_everything()
     }
 
     fn has_table(&self, name: &str) -> bool {
@@ -121,6 +125,33 @@ impl Objects {
         let programs = programs.filter(|program| !self.programs.contains(program));
         lost.extend(programs.map(|program| format!("{}.{}", program.database, program.name)));
         lost
+    }
+
+    /// Describes how their publication, which has turned `before` into `after`, concerns other tables.
+    fn side_effects(&self, before: &Catalog, after: &Catalog) -> Vec<String> {
+        let (names, mut warnings) = (self.names(), Vec::new());
+        for child in &after.tables {
+            for key in after.constraints.get(&child.id).iter().flat_map(|all| &all.foreign_keys) {
+                if names.contains(&*child.name) != names.contains(&*key.parent) {
+                    warnings.push(format!(
+                        "foreign key `{}` from `{}` to `{}` may be violated, because only one of the tables was restored",
+                        key.name, child.name, key.parent
+                    ));
+                }
+            }
+        }
+        let keys: BTreeSet<_> = self.programs.iter().map(StoredProgram::key).collect();
+        for program in before.programs.iter().filter(|program| keys.contains(&program.key())) {
+            if let Some(trigger) =
+                program.activation.as_ref().filter(|trigger| !names.contains(&*trigger.table))
+            {
+                warnings.push(format!(
+                    "trigger `{}` of table `{}` was dropped, because a restored trigger has its name",
+                    program.name, trigger.table
+                ));
+            }
+        }
+        warnings
     }
 }
 
@@ -195,14 +226,15 @@ impl<H: Host> Restore<H> {
     }
 
     /// Makes the rows durable and publishes the tables. The applied events must end with a whole epoch, at or after the stream's
-    /// first checkpoint.
+    /// first checkpoint. Returns warnings about other tables.
     ///
     /// # Errors
     /// As [`Restore::begin`] and [`Restore::apply`], and `NoSuchTable` if the stream lacked a chosen database.
-    pub async fn finish(&mut self) -> Result<(), Error> {
+    pub async fn finish(&mut self) -> Result<Vec<String>, Error> {
         self.check_databases()?;
         self.loader.flush(&mut self.mirror).await?;
         self.create_databases().await?;
+        self.inherit_counters().await?;
         // Keys that were reserved before the flush raised their counter could collide with restored rows.
         self.host.sleep(KEY_RESERVATION).await;
         self.loader.finish(&mut self.mirror).await?;
@@ -225,6 +257,22 @@ impl<H: Host> Restore<H> {
         })
         .await?;
         mirror::discard_counters(&self.host, &before, &after).await;
+        Ok(objects.side_effects(&before, &after))
+    }
+
+    /// After a partial restore, other tables can hold the ids that a replaced table has generated, so these must not be reused.
+    async fn inherit_counters(&mut self) -> Result<(), Error> {
+        let local = host::catalog(&self.host).await?;
+        let Some(counters) = local.table(COUNTERS_TABLE).filter(|_| !self.choice.is_everything()) else {
+            return Ok(());
+        };
+        let counters = rows::schema(counters.clone())?;
+        for TableEntry { table, .. } in &self.objects.tables {
+            if let Some(old) = local.table(&table.name) {
+                let epoch = mirror::inherit_counter(&self.host, &counters, old.id, table.id).await?;
+                self.loader.committed(epoch).await?;
+            }
+        }
         Ok(())
     }
 

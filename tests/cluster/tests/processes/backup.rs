@@ -74,6 +74,30 @@ fn a_backup_and_log_of_format_1_keep_their_meaning() {
 }
 
 #[test]
+fn a_partial_restore_keeps_later_ids_unused_and_warns_about_other_tables() {
+    let cluster = Cluster::start(ONE_NODE);
+    let backups = Backups::new(&cluster, &cluster.file("archive"));
+    sql(
+        &cluster,
+        "CREATE TABLE p (id INT PRIMARY KEY AUTO_INCREMENT); INSERT INTO p VALUES (NULL);
+         CREATE TABLE c (p INT, CONSTRAINT f FOREIGN KEY (p) REFERENCES p (id));
+         CREATE TRIGGER g BEFORE INSERT ON p FOR EACH ROW DO 1",
+    );
+    backups.run("create");
+    sql(
+        &cluster,
+        "INSERT INTO p VALUES (90000); DROP TRIGGER g; CREATE TRIGGER g BEFORE INSERT ON c FOR EACH ROW DO 1",
+    );
+    let output = backups.run("restore --table p --overwrite");
+    assert!(
+        output.contains("foreign key `f` from `c` to `p`") && output.contains("trigger `g` of table `c`"),
+        "{output}"
+    );
+    sql(&cluster, "INSERT INTO p VALUES (NULL)");
+    assert_eq!(rows(&cluster, "SELECT id > 90000 FROM p ORDER BY id"), "0,1");
+}
+
+#[test]
 fn chosen_objects_are_recovered_to_just_before_a_delete_and_a_drop() {
     let cluster = Cluster::start(ONE_NODE);
     let backups = Backups::new(&cluster, &cluster.file("archive"));
