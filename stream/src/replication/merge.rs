@@ -54,7 +54,8 @@ impl Pair {
             .filter(|active| active.is_ready);
         let Some((local, active)) = local.zip(active) else {
             return Err(refusal(format!(
-                "table `{name}` is active-active at the source, but not at this site"
+                "table `{name}` has changes at the source, but is not active-active at this site; enable it here, or \
+                 run `twofold replication resync` if the source has since dropped or disabled it"
             )));
         };
         let present = |at: usize| local.columns.get(at).filter(|column| column.since <= local.version);
@@ -64,6 +65,15 @@ impl Pair {
         {
             return Err(refusal(format!(
                 "column `{}` of table `{name}` is missing or different at this site",
+                column.name
+            )));
+        }
+        if let Some((column, _)) = local.columns.iter().zip(&source.columns).find(|(own, other)| {
+            own.since > 1 && other.since > 1 && own.initial_value() != other.initial_value()
+        }) {
+            return Err(refusal(format!(
+                "column `{}` of table `{name}` was added with another default at the source, so older rows differ; \
+                 disable the table at every site, and add the column again with one default",
                 column.name
             )));
         }
@@ -103,11 +113,8 @@ fn accepts(local: &Column, source: &Column) -> bool {
         }
         (own, other) => own == other,
     };
-    let has_same_initial =
-        local.since == 1 || source.since == 1 || local.initial_value() == source.initial_value();
     accepts_sql_type(unannotated(&local.declared), unannotated(&source.declared))
         && is_wide_enough
-        && has_same_initial
         && (&local.name, local.collation, local.nullable) == (&source.name, source.collation, source.nullable)
 }
 
