@@ -208,4 +208,5 @@ def soak_jobs() -> list[Job]:
         *program_jobs("soak clients", "tests/clients/soak"),
         command_job("soak fuzz", "scripts/fuzz --minutes 3"),
         command_job("soak install", "tests/install/run"),
+        command_job("soak helm", "tests/helm/run", **PREBUILT),
     ]

@@ -1,0 +1,225 @@
+{{- range include "twofold.sets" . | fromYamlArray }}
+{{- $values := index $.Values .role }}
+{{- $labels := merge (dict "app.kubernetes.io/component" .role "twofold/set" .name) (include "twofold.labels" $ | fromYaml) }}
+{{- $id := printf "$((%d + POD_INDEX))" (int .firstId) }}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ $.Release.Name }}-{{ .name }}
+  namespace: {{ $.Release.Namespace | quote }}
+  labels: {{ toJson $labels }}
+spec:
+  # One node at a time, and never the only one.
+  minAvailable: {{ max 1 (sub .count 1) }}
+  selector:
+    matchLabels: {{ toJson $labels }}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $.Release.Name }}-{{ .name }}
+  namespace: {{ $.Release.Namespace | quote }}
+  labels: {{ toJson $labels }}
+spec:
+  serviceName: {{ $.Release.Name }}-{{ .role }}
+  replicas: {{ .count }}
+  # A cluster start needs all nodes at once. Updates still replace one pod at a time.
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels: {{ toJson $labels }}
+  template:
+    metadata:
+      labels: {{ toJson $labels }}
+      {{- $annotations := deepCopy $.Values.podAnnotations }}
+      {{- /* Only management nodes read the file. The others receive settings without a restart. */}}
+      {{- if eq .role "mgm" }}
+      {{- $_ := set $annotations "checksum/config" (include "twofold.config" $ | sha256sum) }}
+      {{- end }}
+      annotations: {{ toJson $annotations }}
+    spec:
+      automountServiceAccountToken: false
+      # A Service named twofold-sql, for example, would set TWOFOLD_SQL_PORT.
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: {{ eq .role "data" | ternary 300 60 }}
+      {{- with $.Values.priorityClassName }}
+      priorityClassName: {{ quote . }}
+      {{- end }}
+      {{- with $.Values.imagePullSecrets }}
+      imagePullSecrets:
+        {{- range . }}
+        - name: {{ quote . }}
+        {{- end }}
+      {{- end }}
+      nodeSelector: {{ toJson $values.nodeSelector }}
+      tolerations: {{ toJson $values.tolerations }}
+      affinity:
+        podAntiAffinity:
+          {{- $term := dict "topologyKey" $.Values.topologyKey "labelSelector" (dict "matchLabels" $labels) }}
+          {{- if eq .role "api" }}
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm: {{ toJson $term }}
+          {{- else }}
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - {{ toJson $term }}
+        # Anti-affinity has no effect on hosts that lack the label.
+        nodeAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            nodeSelectorTerms:
+              - matchExpressions: [{key: {{ quote $.Values.topologyKey }}, operator: Exists}]
+          {{- end }}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 999
+        runAsGroup: 999
+        fsGroup: 999
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      {{- if ne .role "api" }}
+      # A node that joins while its peers still resolve its previous address stalls writes.
+      initContainers:
+        - name: wait-for-dns
+          image: {{ quote $.Values.image }}
+          imagePullPolicy: {{ $.Values.imagePullPolicy }}
+          command: [sleep, {{ quote $.Values.dnsDelaySeconds }}]
+          resources:
+            requests: {cpu: {{ quote $values.cpu }}}
+            limits: {memory: {{ $values.memory }}}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+      {{- end }}
+      containers:
+        - name: twofold
+          image: {{ required "image is required: build packaging/Dockerfile and push it to your registry" $.Values.image | quote }}
+          imagePullPolicy: {{ $.Values.imagePullPolicy }}
+          command: [sh, -c, 'exec twofold-{{ .role }}node --id {{ $id }} "$@"', sh]
+          args:
+            - --log={{ $.Values.logLevel }}
+            - --log-format={{ $.Values.logFormat }}
+            {{- if eq .role "mgm" }}
+            - --dir=/var/lib/twofold/node
+            - --config=/etc/twofold/config/twofold.toml
+            {{- else if eq .role "data" }}
+            - --dir=/var/lib/twofold/node
+            - --workers={{ $values.workers }}
+            {{- else }}
+            - --threads={{ $values.threads }}
+            - --query-memory={{ include "twofold.mib" $values.queryMemory }}MiB
+            - --spill-dir=/var/tmp
+            - --spill-limit={{ include "twofold.mib" $values.spillLimit }}MiB
+            - --sql-password-file=/etc/twofold/root/password
+            {{- if $values.requireTls }}
+            - --require-tls
+            {{- end }}
+            {{- end }}
+          env:
+            - name: POD_INDEX
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
+            - {name: TWOFOLD_MGM, value: {{ include "twofold.mgmHosts" $ | quote }}}
+            - {name: TWOFOLD_API, value: {{ $.Release.Name }}.{{ include "twofold.domain" $ }}}
+            - {name: TWOFOLD_TLS, value: /etc/twofold/tls}
+          ports:
+            {{- range $name, $port := get (include "twofold.ports" $ | fromYaml) .role }}
+            - {name: {{ $name }}, containerPort: {{ $port }}}
+            {{- end }}
+          # The metrics port opens before recovery, so these two probes do not limit its duration.
+          startupProbe:
+            tcpSocket: {port: metrics}
+            periodSeconds: 2
+            failureThreshold: 900
+          livenessProbe:
+            tcpSocket: {port: metrics}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 12
+          readinessProbe:
+            {{- if eq .role "api" }}
+            tcpSocket: {port: sql}
+            {{- else }}
+            exec:
+              command:
+                - sh
+                - -c
+                {{- if eq .role "data" }}
+                - twofold show | grep -E "^[^ ]+ +{{ $id }} +data +[0-9]+ +up "
+                {{- else }}
+                - >-
+                  nodes=$(twofold show --mgm "{{ $.Release.Name }}-mgm-$POD_INDEX.{{ $.Release.Name }}-mgm.{{ include "twofold.domain" $ }}") &&
+                  echo "$nodes" | grep -E " management +- +leader " &&
+                  echo "$nodes" | grep -E "^[^ ]+ +{{ $id }} +management +- +(leader|follower) "
+                {{- end }}
+            {{- end }}
+            periodSeconds: 5
+            timeoutSeconds: 15
+            failureThreshold: {{ eq .role "api" | ternary 2 1 }}
+          {{- if eq .role "api" }}
+          # Keep accepting connections until the Service has stopped sending them.
+          lifecycle:
+            preStop:
+              sleep: {seconds: 5}
+          {{- end }}
+          # No CPU limit: a throttled node misses heartbeats.
+          resources:
+            requests:
+              cpu: {{ quote $values.cpu }}
+              memory: {{ $values.memory }}
+              {{- if eq .role "api" }}
+              ephemeral-storage: {{ $values.spillLimit }}
+              {{- end }}
+            limits:
+              memory: {{ $values.memory }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          terminationMessagePolicy: FallbackToLogsOnError
+          volumeMounts:
+            - {name: tls, mountPath: /etc/twofold/tls, readOnly: true}
+            {{- if eq .role "mgm" }}
+            - {name: config, mountPath: /etc/twofold/config, readOnly: true}
+            {{- end }}
+            {{- if eq .role "api" }}
+            - {name: root, mountPath: /etc/twofold/root, readOnly: true}
+            - {name: spill, mountPath: /var/tmp}
+            {{- else }}
+            - {name: state, mountPath: /var/lib/twofold}
+            {{- end }}
+      volumes:
+        - name: tls
+          secret:
+            secretName: {{ required "tlsSecret is required: name a Secret with ca.crt, tls.crt and tls.key" $.Values.tlsSecret | quote }}
+            defaultMode: 0440
+            items:
+              - {key: ca.crt, path: ca.pem}
+              - {key: tls.crt, path: cert.pem}
+              - {key: tls.key, path: key.pem}
+        {{- if eq .role "mgm" }}
+        - name: config
+          configMap: {name: {{ $.Release.Name }}-config}
+        {{- else if eq .role "api" }}
+        - name: root
+          secret:
+            secretName: {{ required "rootPasswordSecret is required: name a Secret with the key password" $.Values.rootPasswordSecret | quote }}
+            defaultMode: 0440
+            items: [{key: password, path: password}]
+        - name: spill
+          emptyDir: {}
+        {{- end }}
+  {{- if ne .role "api" }}
+  volumeClaimTemplates:
+    - metadata:
+        name: state
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with $values.storageClass }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests: {storage: {{ $values.storage }}}
+  {{- end }}
+{{- end }}

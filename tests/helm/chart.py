@@ -1,0 +1,205 @@
+"""The scenarios of tests/helm/run, which provides the tools and a private network."""
+
+import os
+import signal
+import tempfile
+import textwrap
+import urllib.error
+from pathlib import Path
+
+import yaml  # type: ignore[import-untyped]
+from kube import DOMAIN, NAMESPACE, Kubelet, Result, add_host, api, run, start_control_plane
+
+ROOT = Path(__file__).resolve().parents[2]
+CHART = str(ROOT / "packaging/helm/twofold")
+REQUIRED = "--set=image=twofold:test,tlsSecret=db-tls,rootPasswordSecret=db-root"
+# The smallest memory that the chart accepts, and timeouts for a busy machine.
+LIVE = (
+    "--set=data.groups=2,data.workers=1,data.memory=2920Mi,api.threads=1,dnsDelaySeconds=10,"
+    "settings.heartbeat_ms=200,settings.lease_ms=2000,settings.failure_ms=2000,settings.epoch_ms=100"
+)
+GOOD_VALUES = [
+    "logLevel=info",
+    "mgm.count=1,data.replicas=1,api.count=1,api.requireTls=false",
+    "mgm.count=5,data.groups=24,data.replicas=4,api.count=55,data.dataMemory=1Ti,data.memory=2Ti,data.storage=4Ti",
+    (
+        "service.type=LoadBalancer,service.annotations.a=b,imagePullSecrets={pull},priorityClassName=high,"
+        "data.storageClass=fast,data.nodeSelector.disk=ssd,data.tolerations[0].operator=Exists,topologyKey=rack"
+    ),
+]
+BAD_VALUES = {
+    "image=": "image is required",
+    "tlsSecret=": "tlsSecret is required",
+    "rootPasswordSecret=": "rootPasswordSecret is required",
+    "mgm.count=2": "must be one of 1, 3, 5",
+    "data.replicas=5": "/data/replicas",
+    "data.group=2": "'group' not allowed",
+    "data.dataMemory=1GB": "/data/dataMemory",
+    "data.workers=1,data.memory=2919Mi": "need 2920Mi",
+    "data.storage=1Gi": "data.storage is 1Gi",
+    "data.redoBytes=1Mi": "at least 256Mi",
+    "api.queryMemory=1Gi": "a quarter of api.memory",
+    "settings.lease_ms=501": "at most failure_ms",
+}
+
+
+def helm(*arguments: str, check: bool = True) -> Result:
+    return run("helm", "--kubeconfig=kubeconfig", "--namespace=twofold", *arguments, check=check)
+
+
+def kubectl(*arguments: str) -> str:
+    return run("kubectl", "--kubeconfig=kubeconfig", "--namespace=twofold", *arguments).stdout
+
+
+def deploy(*arguments: str, check: bool = True) -> Result:
+    return helm("upgrade", "--install", "db", CHART, REQUIRED, LIVE, *arguments, check=check)
+
+
+def refused(result: Result, message: str) -> None:
+    assert result.returncode != 0 and message in result.stderr, f"expected {message!r}: {result}"
+
+
+def follow_manual(section: str) -> None:
+    """Runs the indented commands of a section of the manual."""
+    text = (ROOT / "docs/kubernetes.md").read_text().split(f"## {section}\n")[1].split("\n#")[0]
+    run("bash", "-euc", textwrap.dedent("\n".join(line for line in text.splitlines() if line.startswith("    "))))
+
+
+def check_values() -> None:
+    for values in GOOD_VALUES:
+        helm("lint", "--strict", CHART, REQUIRED, f"--set={values}")
+        rendered = helm("template", "db", CHART, REQUIRED, f"--set={values}").stdout
+        Path("rendered.yaml").write_text(rendered)
+        kubectl("create", "--dry-run=server", "--warnings-as-errors", "-f", "rendered.yaml")
+        config = next(item for item in yaml.safe_load_all(rendered) if item["metadata"]["name"] == "db-config")
+        Path("rendered.toml").write_text(config["data"]["twofold.toml"])
+        run("twofold", "config", "check", "rendered.toml")
+    for values, message in BAD_VALUES.items():
+        refused(helm("template", "db", CHART, REQUIRED, f"--set={values}", check=False), message)
+    refused(helm("template", "my.db", CHART, REQUIRED, check=False), "the release name must")
+    print(f"{len(GOOD_VALUES)} value sets accepted, {len(BAD_VALUES)} refused")
+
+
+def evict(name: str, dry_run: bool = False) -> bool:
+    eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}}
+    try:
+        api(f"{NAMESPACE}/pods/{name}/eviction{'?dryRun=All' if dry_run else ''}", "POST", eviction)
+    except urllib.error.HTTPError as error:
+        if error.code != 429:
+            raise
+        return False
+    return True
+
+
+class Scenarios(Kubelet):
+    def all_ready(self) -> bool:
+        return sum(pod.ready for pod in self.pods.values()) == 9
+
+    def sql(self, statement: str, *options: str, check: bool = True) -> Result:
+        return next(iter(self.pods.values())).exec(
+            "mariadb", f"--host=db.{DOMAIN}", "--user=root", f"--password={Path('password').read_text().strip()}",
+            "--ssl-ca=/etc/twofold/tls/ca.pem", "--ssl-verify-server-cert", *options, "-Ne", statement, check=check,
+        )
+
+    def check_rows(self) -> None:
+        assert self.rows <= set(map(int, self.sql("SELECT id FROM twofold.t").stdout.split())), "rows were lost"
+
+    def install(self) -> None:
+        add_host("host1")
+        deploy()
+        self.until("pods start on one host", lambda: len(self.pods) >= 5)
+        self.until("anti-affinity holds back four pods", lambda: str(api(f"{NAMESPACE}/pods")).count("anti-aff") == 4)
+        (lone,) = (pod for pod in self.pods.values() if "mgm" in pod.name)
+        self.until("a lone management node is live", lambda: lone.probe("liveness"))
+        assert not any(pod.probe("readiness") for pod in self.pods.values())
+        add_host("host2")
+        add_host("host3")
+        self.until("all pods ready", self.all_ready)
+        assert all(pod.probe("liveness") for pod in self.pods.values())
+        for line in lone.exec("twofold", "show").stdout.splitlines():
+            if line.startswith("data"):
+                assert f" db-data-g{line.split()[3]}-" in line, f"wrong node group: {line}"
+        lone.exec("twofold", "sql", "-e", "CREATE TABLE twofold.t (id INT PRIMARY KEY)")
+        self.rows = set(range(1000))
+        self.sql("INSERT INTO twofold.t VALUES " + ",".join(f"({row})" for row in self.rows))
+        refused(self.sql("SELECT 1", "--password=wrong", check=False), "1045")
+        refused(self.sql("SELECT 1", "--skip-ssl-verify-server-cert", "--skip-ssl", check=False), "3159")
+
+    def metrics(self) -> None:
+        for pod in self.pods.values():
+            ports = api(f"{NAMESPACE}/services/{pod.host.split('.')[1]}")["spec"]["ports"]
+            (port,) = (port["port"] for port in ports if port["name"] == "metrics")
+            assert "twofold_build_info" in run(
+                "curl", "-sS", "--cacert", "certs/db/ca.pem", "--cert", "certs/db/cert.pem", "--key", "certs/db/key.pem",
+                "--resolve", f"{pod.host}:{port}:{pod.address}", f"https://{pod.host}:{port}/metrics",
+            ).stdout
+
+    def disruptions(self) -> None:
+        sets = ("db-mgm", "db-data-g0", "db-data-g1", "db-api")
+        self.until("budgets allow evictions", lambda: all(evict(f"{name}-0", dry_run=True) for name in sets))
+        for name in sets:
+            assert evict(f"{name}-0") and not evict(f"{name}-1"), name
+        self.until("evicted pods return", self.all_ready)
+        self.pods["db-data-g0-1"].stop(signal.SIGKILL)
+        api(f"{NAMESPACE}/pods/db-data-g0-1", "DELETE")
+        self.until("a killed pod returns", self.all_ready)
+        self.check_rows()
+
+    def upgrade(self) -> None:
+        for change in ("data.groups=3", "data.replicas=3", "mgm.count=5", "api.count=3", "data.storage=20Gi"):
+            refused(deploy(f"--set={change}", check=False), f"{change.split('=')[0]} cannot be changed from")
+        old = {pod.uid for pod in self.pods.values()}
+        deploy("--set=image=twofold:next,settings.lock_wait_timeout_ms=4321")
+        writes: list[Result] = []
+
+        def write_until_replaced() -> bool:
+            row = 1000 + len(writes)
+            writes.append(self.sql(f"INSERT INTO twofold.t VALUES ({row})", check=False))
+            if writes[-1].returncode == 0:
+                self.rows.add(row)
+            return self.all_ready() and old.isdisjoint(pod.uid for pod in self.pods.values())
+
+        self.until("rolling upgrade", write_until_replaced)
+        errors = [write.stderr for write in writes if write.returncode != 0]
+        print(f"{len(errors)} of {len(writes)} writes failed", *errors)
+        # A write in flight may fail each time that a data node stops.
+        assert len(errors) <= 4 < len(writes)
+        self.check_rows()
+        assert "4321" in self.pods["db-mgm-0"].exec("twofold", "config", "show").stdout
+
+    def reinstall(self) -> None:
+        kubectl("scale", "statefulset", "-l", "app.kubernetes.io/component in (api,data)", "--replicas=0")
+        self.until("data and API nodes stop", lambda: len(self.pods) == 3)
+        helm("uninstall", "db")
+        self.until("uninstall", lambda: not self.pods)
+        refused(deploy("--set=data.groups=1", check=False), "data.groups cannot be changed")
+        deploy()
+        self.until("restart from the volumes", self.all_ready)
+        self.check_rows()
+
+
+def main() -> None:
+    # PID 1 ignores signals that have no handler.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as directory:
+        os.chdir(directory)
+        path = os.environ["PATH"]
+        os.environ.clear()
+        os.environ.update(PATH=path, HOME=directory, KUBECONFIG=f"{directory}/kubeconfig")
+        try:
+            start_control_plane()
+            follow_manual("Create the Secrets")
+            kubectl("label", "namespace", "twofold", "pod-security.kubernetes.io/enforce=restricted")
+            check_values()
+            cluster = Scenarios()
+            for scenario in (cluster.install, cluster.metrics, cluster.disruptions, cluster.upgrade, cluster.reinstall):
+                scenario()
+                print(f"test {scenario.__name__} ... ok")
+        except BaseException:
+            for log in sorted(Path().glob("*.log")):
+                print(f"--- {log}", *log.read_text().splitlines()[-12:], sep="\n")
+            raise
+
+
+if __name__ == "__main__":
+    main()
