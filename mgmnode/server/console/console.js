@@ -178,7 +178,7 @@ function show() {
   $("notes").hidden = !$("notes").textContent;
 
   draw($("throughput"), history.map(([at, done]) => [at, done]), {
-    format: count,
+    format: (value) => `${value.toLocaleString("en", { notation: "compact" })}/s`,
     say: ([, done]) => `${count(done)}/s at the data nodes`,
     caption: $("throughput-said"),
   });

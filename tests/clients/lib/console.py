@@ -62,6 +62,9 @@ def test_the_cluster_is_shown():
     expect(page.locator("#throughput path")).to_have_attribute("d", re.compile("L"))
     for line in ["first", "second"]:
         expect(page.locator(f"#latency path.{line}")).to_have_attribute("d", re.compile("M"))
+    expect(page.locator("#throughput .value").first).to_have_text("0/s")
+    for chart in ["throughput", "latency"]:
+        expect(page.locator(f"#{chart} .time").nth(1)).to_have_text(re.compile(r"^\d\d:\d\d"))
     picture(page, "wide")
 
 
