@@ -284,17 +284,18 @@ fn a_client_that_reads_late_is_told_to() {
 #[test]
 fn a_client_has_a_share_of_what_may_be_open() {
     let mut cluster = Cluster::with_memory(1, 1 << 20);
-    let mut refused = None;
-    for number in 1..200_000 {
-        cluster.transaction(0, request(number, BEGIN), &[]);
-        let heard = cluster.hear(0);
-        if heard[0].0 == Kind::TransactionRef {
-            refused = Some((number, control::<TransactionRef>(&heard[0].1).unwrap()));
-            break;
+    // The invariant check after each frame visits all open transactions, so each frame begins a hundred.
+    for last in (100..=50_000).step_by(100) {
+        for number in last - 99..last {
+            let begin = TransactionReq { operations: 0, ..request(number, BEGIN) };
+            cluster.client[0].send(Kind::TransactionReq as u8, 0, |out| begin.encode(out));
         }
+        cluster.transaction(0, request(last, BEGIN), &[]);
+        assert_eq!(kinds(&cluster.hear(0)), [Kind::TransactionConf; 100]);
     }
-    let (number, refusal) = refused.expect("a client may not have all");
-    assert_eq!((number, refusal.error.code), (50_001, ErrorCode::Overloaded));
+    let number = 50_001;
+    cluster.transaction(0, request(number, BEGIN), &[]);
+    assert_eq!(cluster.refusal(0).error.code, ErrorCode::Overloaded);
     cluster.transaction(0, statement(7, 2, twofold_proto::message::ROLLBACK), &[]);
     cluster.hear(0);
     cluster.transaction(0, request(number, BEGIN), &[]);
