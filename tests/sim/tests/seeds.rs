@@ -64,7 +64,7 @@ const RARELY_FOUND: &[(Mutation, u64)] = &[
     (Mutation::GuessReplies, 40),
     (Mutation::ReadNewIndex, 2),
     (Mutation::CopyUnapplied, 2),
-    (Mutation::SwapBeforeDurable, 4),
+    (Mutation::SwapBeforeDurable, 76),
     (Mutation::KeepBatchesAtView, 12),
 ];
 
