@@ -1,5 +1,7 @@
 //! Reading `twofold.toml`: one file for the whole cluster, complete with defaults, every fault with its line.
 
+mod roster;
+
 use std::{collections::BTreeMap, fmt, ops::RangeInclusive};
 
 use toml::{
@@ -15,6 +17,10 @@ use twofold_proto::{
     schema::NAME_BYTES_MAX,
 };
 
+pub(crate) use self::roster::check_nodes;
+
+/// The most management nodes that a cluster can have.
+pub const MANAGEMENT_NODES_MAX: usize = 5;
 /// The largest id of a listed node.
 pub const NODE_ID_MAX: u16 = 255;
 /// The least that a data node can work with, in bytes.
@@ -30,7 +36,7 @@ const LOOPBACK: &str = "127.0.0.1";
 /// What `twofold.toml` can say: one key of one section.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Setting {
-    /// The section: `cluster`, `mgm`, `data`, `api` or `memcached`.
+    /// The section: `cluster`, `mgm`, `data`, `api`, `memcached` or `nodes`.
     pub section: &'static str,
     /// The key.
     pub key: &'static str,
@@ -84,6 +90,10 @@ settings! {
     "memcached": "key" = "", "the table's single primary key column; holds the part of the key after the prefix";
     "memcached": "value" = "", "value column, or several columns separated by |; their values are then separated by | too";
     "memcached": "flags" = "\"\"", "flags column; if omitted, flags must be 0";
+    "nodes": "revision" = "", "number of online node changes; `twofold config show` generates this section";
+    "nodes": "names" = "", "names of present and removed nodes, by ID";
+    "nodes": "joining" = "", "ID of a management node that does not vote yet, if any";
+    "nodes": "leaving" = "", "ID of a management node that is being removed, if any";
 }
 
 /// A line of text for each setting, grouped by section.
@@ -95,7 +105,7 @@ pub fn explain() -> String {
             let gap = if section.is_empty() { "" } else { "\n" };
             section = setting.section;
             text += &match section {
-                "cluster" => format!("{gap}[cluster]\n"),
+                "cluster" | "nodes" => format!("{gap}[{section}]\n"),
                 _ => format!("{gap}[[{section}]]\n"),
             };
         }
@@ -375,7 +385,7 @@ pub fn write(config: &ClusterConfig, source: impl Fn(&str) -> String) -> String 
         settings.extend(mapping.flags.as_deref().map(|flags| ("flags", quoted(flags))));
         section("[[memcached]]", &settings);
     }
-    text
+    text + &roster::write(&config.roster)
 }
 
 /// A size in the largest unit that tells it exactly; [`read`] takes whole KiB only.
@@ -396,7 +406,10 @@ struct Section<'a> {
 
 impl fmt::Display for Section<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.kind == "cluster" { f.write_str("[cluster]") } else { write!(f, "[[{}]]", self.kind) }
+        match self.kind {
+            "cluster" | "nodes" => write!(f, "[{}]", self.kind),
+            kind => write!(f, "[[{kind}]]"),
+        }
     }
 }
 
@@ -424,7 +437,7 @@ impl<'a> Reader<'a> {
     }
 
     fn config(&mut self, root: &'a DeTable<'a>) -> Option<ClusterConfig> {
-        const KINDS: [&str; 5] = ["cluster", "mgm", "data", "api", "memcached"];
+        const KINDS: [&str; 6] = ["cluster", "mgm", "data", "api", "memcached", "nodes"];
         for (name, _) in root {
             if !KINDS.contains(&&**name.get_ref()) {
                 let line = self.line_at(name.span().start);
@@ -436,7 +449,7 @@ impl<'a> Reader<'a> {
                 self.fault(line, format!("unknown section `{}`; {wanted}", name.get_ref()));
             }
         }
-        let cluster = self.cluster_section(root);
+        let cluster = self.single_section(root, "cluster");
         let (mgm, data, api) =
             (self.sections(root, "mgm"), self.sections(root, "data"), self.sections(root, "api"));
         let prefixes = self.sections(root, "memcached");
@@ -460,11 +473,12 @@ impl<'a> Reader<'a> {
         let memcached = self.prefixes(&prefixes);
         let defaults =
             ClusterConfig { management_nodes, data_nodes, api_nodes, memcached, ..ClusterConfig::default() };
-        let config = ClusterConfig {
+        let mut config = ClusterConfig {
             name: self.cluster_name(&cluster),
             replicas: self.integer(&cluster, "replicas", 1..=REPLICAS_MAX.into(), Some(2)) as u8,
             ..self.settings(&cluster, &defaults)
         };
+        self.roster(root, &mut config);
         if self.problems.is_empty() {
             self.relations(&config, &lines);
             self.addresses(&config, &lines);
@@ -514,13 +528,13 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn cluster_section(&mut self, root: &'a DeTable<'a>) -> Section<'a> {
-        let mut section = Section { kind: "cluster", line: 1, table: None };
-        if let Some(value) = root.get("cluster") {
+    fn single_section(&mut self, root: &'a DeTable<'a>, kind: &'static str) -> Section<'a> {
+        let mut section = Section { kind, line: 1, table: None };
+        if let Some(value) = root.get(kind) {
             section.line = self.line_at(value.span().start);
             match value.get_ref() {
                 DeValue::Table(table) => section.table = Some(table),
-                _ => self.fault(section.line, "`cluster` must be a single section; write [cluster]".into()),
+                _ => self.fault(section.line, format!("`{kind}` must be a single section; write [{kind}]")),
             }
         }
         self.unknown_keys(&section);
@@ -635,9 +649,7 @@ impl<'a> Reader<'a> {
 
     fn host(&mut self, section: &Section<'a>, default: Option<&str>) -> String {
         let Some((host, line)) = self.string(section, "host", default) else { return String::new() };
-        let address = host.parse::<std::net::IpAddr>().is_ok();
-        let fits = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-        if !address && (host.is_empty() || host.len() > 253 || !host.chars().all(fits)) {
+        if !is_host(&host) {
             self.fault(
                 line,
                 format!("`host` is \"{host}\"; it must be a name or an IP address, without port"),
@@ -810,7 +822,8 @@ impl<'a> Reader<'a> {
             );
         }
         let count = config.management_nodes.len();
-        if ![1, 3, 5].contains(&count) {
+        // Online changes pass through even numbers.
+        if count > MANAGEMENT_NODES_MAX || (count.is_multiple_of(2) && config.roster.is_initial()) {
             self.fault(
                 lines.mgm,
                 format!("there are {count} management nodes; use 1, 3 or 5, so that one side of a network split has a majority"),
@@ -862,6 +875,11 @@ impl<'a> Reader<'a> {
             listen(node.id, &node.host, "metrics_port", node.metrics_port);
         }
     }
+}
+
+fn is_host(host: &str) -> bool {
+    let fits = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    host.parse::<std::net::IpAddr>().is_ok() || ((1..=253).contains(&host.len()) && host.chars().all(fits))
 }
 
 /// A size such as `1GiB`, in bytes.

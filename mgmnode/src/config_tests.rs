@@ -39,6 +39,7 @@ fn the_example_is_complete_with_defaults() {
         transaction_memory: 512 << 20,
         snapshot_memory: 256 << 20,
         change_retention: 1 << 30,
+        roster: Default::default(),
         snapshot_repeatable_read: false,
         version: 0,
         management_nodes: vec![ManagementNodeConfig {
@@ -338,7 +339,7 @@ fn what_is_no_toml_is_refused_with_its_line() {
 #[test]
 fn each_setting_has_a_line_of_explanation() {
     let text = explain();
-    assert_eq!(text.lines().count(), SETTINGS.len() + 5 + 4 + 2);
+    assert_eq!(text.lines().count(), SETTINGS.len() + 6 + 5 + 2);
     for section in ["[cluster]", "[[mgm]]", "[[data]]", "[[api]]", "[[memcached]]"] {
         assert!(text.lines().any(|line| line == section), "{section}");
     }

@@ -8,6 +8,7 @@ mod format;
 pub mod log;
 pub mod membership;
 pub mod node;
+pub mod nodes;
 pub mod notice;
 pub mod register;
 pub mod replica;

@@ -384,6 +384,7 @@ impl ManagementNode {
                 }
                 Ok(())
             }
+            Kind::NodesRep => Ok(()),
             Kind::VersionRep => self.receive_version(link, message.body),
             Kind::VoterReq => self.voter_request(link, peer.node, incarnation, message.body, effects),
             Kind::VoterConf => self.voter_answer(peer.node, incarnation, message.body, effects),

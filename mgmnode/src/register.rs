@@ -402,6 +402,8 @@ impl Register {
     /// # Errors
     /// Why it cannot follow the present one.
     pub fn config_of(&self, file: &ClusterConfig) -> Result<ClusterConfig, String> {
+        // An outdated file must not undo online changes of the node lists.
+        let file = &file.with_newer_nodes_of(self.config.as_ref().unwrap_or(file));
         if let Some(objection) = self.objection(file) {
             return Err(objection);
         }

@@ -1,6 +1,6 @@
 //! The config of the whole cluster, as the management nodes publish it. Reading it from `twofold.toml` is theirs.
 
-use std::fmt;
+use std::{collections::BTreeMap, fmt};
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -197,7 +197,7 @@ pub struct ClusterConfig {
     /// 1970, if that is greater than the one before: so it is later, too, where a register has begun anew.
     #[n(12)]
     pub version: u64,
-    /// The management nodes, by ascending id: 1, 3 or 5.
+    /// The management nodes, by ascending id: 1, 3 or 5, or any number up to 5 after online changes.
     #[n(13)]
     pub management_nodes: Vec<ManagementNodeConfig>,
     /// The data nodes, by ascending id. Groups are taken in this order.
@@ -226,6 +226,39 @@ pub struct ClusterConfig {
     #[cbor(n(20), decode_with = "Decode::decode", nil = "present::<DEFAULT_CHANGE_RETENTION>")]
     #[serde(skip, default = "constant::<DEFAULT_CHANGE_RETENTION>")]
     pub change_retention: u64,
+    /// The record of online changes to the node lists. Requires cluster version 11.
+    #[cbor(n(21), default, encode_with = "Encode::encode", is_nil = "Roster::is_initial")]
+    #[serde(skip)]
+    pub roster: Roster,
+}
+
+/// The record of online changes to a cluster's node lists.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
+pub struct Roster {
+    /// Counts the changes. Unlike [`ClusterConfig::version`], it does not grow when a store is lost or a file is reread.
+    #[n(0)]
+    pub revision: u64,
+    /// The names of present and removed nodes. Empty at revision 0, where nodes are numbered in ID order.
+    #[n(1)]
+    pub names: BTreeMap<NodeId, String>,
+    /// A management node that does not vote yet.
+    #[n(2)]
+    pub joining: Option<NodeId>,
+    /// A management node that no longer votes, and is about to be removed.
+    #[n(3)]
+    pub leaving: Option<NodeId>,
+}
+
+impl Roster {
+    /// Whether the node lists have never been changed online.
+    pub fn is_initial(&self) -> bool {
+        self.revision == 0
+    }
+
+    /// The management nodes that receive the Raft log without counting towards a majority.
+    pub fn learners(&self) -> impl Iterator<Item = NodeId> + use<> {
+        self.joining.into_iter().chain(self.leaving)
+    }
 }
 
 /// Supplies serde with the value of a field that its frozen layout lacks.
@@ -264,6 +297,7 @@ impl Default for ClusterConfig {
             snapshot_memory: DEFAULT_SNAPSHOT_MEMORY,
             snapshot_repeatable_read: false,
             change_retention: DEFAULT_CHANGE_RETENTION,
+            roster: Roster::default(),
         }
     }
 }
@@ -279,7 +313,41 @@ pub enum NodeKind {
     Api,
 }
 
+impl NodeKind {
+    /// The start of such nodes' names, and the name of their section in `twofold.toml`.
+    pub fn prefix(self) -> &'static str {
+        match self {
+            NodeKind::Management => "mgm",
+            NodeKind::Data => "data",
+            NodeKind::Api => "api",
+        }
+    }
+
+    /// The number in `name`, if that is the name of such a node.
+    pub fn number_in(self, name: &str) -> Option<u32> {
+        name.strip_prefix(self.prefix()).filter(|digits| !digits.starts_with('+'))?.parse().ok()
+    }
+}
+
 impl ClusterConfig {
+    /// This configuration with the node lists of `other`.
+    #[must_use]
+    pub fn with_nodes_of(&self, other: &ClusterConfig) -> ClusterConfig {
+        ClusterConfig {
+            management_nodes: other.management_nodes.clone(),
+            data_nodes: other.data_nodes.clone(),
+            api_nodes: other.api_nodes.clone(),
+            roster: other.roster.clone(),
+            ..self.clone()
+        }
+    }
+
+    /// This configuration with the node lists of `other`, if those have a higher revision.
+    #[must_use]
+    pub fn with_newer_nodes_of(&self, other: &ClusterConfig) -> ClusterConfig {
+        if other.roster.revision > self.roster.revision { self.with_nodes_of(other) } else { self.clone() }
+    }
+
     /// This one with those settings of another that take effect in processes that run.
     #[must_use]
     pub fn with_settings_of(&self, other: &ClusterConfig) -> ClusterConfig {
@@ -302,15 +370,41 @@ impl ClusterConfig {
         }
     }
 
-    /// All nodes with their kinds and names: `mgm1`, `data1`, `api1` and so on, numbered in the order of ids.
+    /// All nodes with their kinds and names: `mgm1`, `data1`, `api1` and so on. Online changes never rename a node.
     pub fn nodes(&self) -> impl Iterator<Item = (NodeId, NodeKind, String)> + '_ {
-        let management = self.management_nodes.iter().zip(1..);
-        let data = self.data_nodes.iter().zip(1..);
-        let api = self.api_nodes.iter().zip(1..);
-        management
-            .map(|(node, place)| (node.id, NodeKind::Management, format!("mgm{place}")))
-            .chain(data.map(|(node, place)| (node.id, NodeKind::Data, format!("data{place}"))))
-            .chain(api.map(|(node, place)| (node.id, NodeKind::Api, format!("api{place}"))))
+        let management = self.management_nodes.iter().map(|node| (node.id, NodeKind::Management)).zip(1..);
+        let data = self.data_nodes.iter().map(|node| (node.id, NodeKind::Data)).zip(1..);
+        let api = self.api_nodes.iter().map(|node| (node.id, NodeKind::Api)).zip(1..);
+        management.chain(data).chain(api).map(|((id, kind), place)| {
+            let recorded = self.roster.names.get(&id).cloned();
+            (id, kind, recorded.unwrap_or_else(|| format!("{}{place}", kind.prefix())))
+        })
+    }
+
+    /// Whether a node of any kind has this ID.
+    pub fn has_node(&self, id: NodeId) -> bool {
+        self.data_node(id).is_some() || self.api_node(id).is_some() || self.management_node(id).is_some()
+    }
+
+    /// Whether the node with this ID was removed online.
+    pub fn was_removed(&self, id: NodeId) -> bool {
+        self.roster.names.contains_key(&id) && !self.has_node(id)
+    }
+
+    /// The management node with this ID.
+    pub fn management_node(&self, id: NodeId) -> Option<&ManagementNodeConfig> {
+        self.management_nodes.iter().find(|node| node.id == id)
+    }
+
+    /// The API node with this ID.
+    pub fn api_node(&self, id: NodeId) -> Option<&ApiNodeConfig> {
+        self.api_nodes.iter().find(|node| node.id == id)
+    }
+
+    /// The management nodes that count towards a majority, by ascending ID.
+    pub fn voters(&self) -> impl Iterator<Item = NodeId> + '_ {
+        let ids = self.management_nodes.iter().map(|node| node.id);
+        ids.filter(|&id| self.roster.learners().all(|learner| learner != id))
     }
 
     /// [`ClusterConfig::heartbeat_ms`] as a duration.

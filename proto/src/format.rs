@@ -50,6 +50,8 @@ impl ClusterVersion {
     pub const V9: ClusterVersion = ClusterVersion(9);
     /// Adds the change stream, on which backups and replication between clusters are built.
     pub const V10: ClusterVersion = ClusterVersion(10);
+    /// Adds online changes of nodes and node groups.
+    pub const V11: ClusterVersion = ClusterVersion(11);
     /// The oldest version that this build supports.
     pub const OLDEST: ClusterVersion = ClusterVersion::V3;
     /// The newest version that this build supports. It announces this number in its handshakes.

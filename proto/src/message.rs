@@ -247,6 +247,10 @@ kinds! {
     CatalogMarkOrd = 112;
     /// Client to the workers that have its pins: the u64 version of a catalog that it has just adopted.
     ClientCatalogOrd = 113;
+
+    /// From cluster version 11. Data or management node to management node: the sender's versioned configuration, once its
+    /// node lists have been changed online.
+    NodesRep = 114;
 }
 
 /// Appends the bincode of a control message.

@@ -205,7 +205,14 @@ fn start(
     let data_memory = config.data_memory;
     thread::spawn("node", move || {
         let machine = Node::new(Clock.now(), settings);
-        let owner = NodeOwner { workers: mailboxes, disk, exit, data_memory, lowered: None };
+        let owner = NodeOwner {
+            addresses: directory.clone(),
+            workers: mailboxes,
+            disk,
+            exit,
+            data_memory,
+            lowered: None,
+        };
         Driver::new(machine, owner, mailbox, directory, metrics).run()
     })?;
     spawn_local(listener.serve(port));
@@ -213,6 +220,7 @@ fn start(
 }
 
 struct NodeOwner {
+    addresses: Directory,
     workers: Vec<Mailbox<ToWorker>>,
     disk: DiskMailbox,
     exit: mpsc::UnboundedSender<Exit>,
@@ -258,6 +266,7 @@ impl Owner<Node> for NodeOwner {
                 if let ToWorker::Config { config, data_memory } = &mut message {
                     // All workers get the same config, in order.
                     if worker == WorkerId(0) {
+                        self.addresses.publish(config);
                         self.adopt_data_memory(config.data_memory);
                         let workers = self.workers.len() as u16;
                         self.lowered = memory::lower_budgets(config, self.data_memory, workers).map(Arc::new);

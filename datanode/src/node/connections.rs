@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use twofold_proto::{
     config::ClusterConfig,
-    format,
+    error::{Error, ErrorCode},
+    format::{self, ClusterVersion},
     ids::{Endpoint, ViewNumber, WorkerId},
     link::{FrameHeader, Hello, HelloReply, Link, Message, Messages, Received},
     links::{LinkEffect, LinkId, LinkInput},
@@ -130,6 +131,7 @@ impl Node {
     fn greet(&mut self, now: Time, id: LinkId) {
         let Some(link) = self.links.get(id) else { return };
         if self.management.contains_key(&link.peer().node) {
+            self.report_nodes(id);
             self.report_to(now, id);
         } else {
             // Not only with the next tick: when the peer soon counts, no lease has to wait for its acknowledgement.
@@ -297,24 +299,62 @@ impl Node {
         Ok(())
     }
 
-    /// Goes by the settings of a newer config from now on. What else it says is for the next life.
+    /// Adopts newer settings, and node lists of a higher revision. Other differences take effect after a restart.
     pub(super) fn learn_config(&mut self, now: Time, told: &ClusterConfig, effects: &mut Vec<Effect>) {
-        if told.version < self.config.version {
+        let is_revised = told.roster.revision > self.config.roster.revision;
+        if is_revised && told.data_node(self.life.node).is_none() {
+            let text = format!("node {} was removed from the cluster", self.life.node);
+            let error = Error::new(ErrorCode::NotServing, text);
+            return self.on_stop_ord(now, StopOrd { life: self.life, restart: false, error }, effects);
+        }
+        let mut config = self.config.with_newer_nodes_of(told);
+        if told.version >= config.version && told.roster.revision == config.roster.revision {
+            config = config.with_settings_of(told);
+            // Workers refuse unlisted nodes, and an API node can also be added by editing twofold.toml.
+            let added: Vec<_> =
+                told.api_nodes.iter().filter(|api| !config.has_node(api.id)).cloned().collect();
+            config.api_nodes.extend(added);
+            config.api_nodes.sort_by_key(|api| api.id);
+            if config != *told {
+                effects.push(Effect::Event(Event::ConfigDiffers));
+            }
+        }
+        if config == *self.config {
             return;
         }
-        let config = Arc::new(self.config.with_settings_of(told));
-        if *config != *told {
-            effects.push(Effect::Event(Event::ConfigDiffers));
-        }
-        if config == self.config {
-            return;
-        }
-        self.config = config.clone();
+        let config = Arc::new(config);
+        let former = std::mem::replace(&mut self.config, config.clone());
         effects.push(Effect::Disk(ToDisk::Config(config.clone())));
         let data_memory = config.data_memory / u64::from(self.workers.count());
         self.tell(&ToWorker::Config { config, data_memory }, effects);
         // Others may count on heartbeats that come more often.
         self.next_tick = now;
+        if is_revised {
+            self.relink_management(&former, effects);
+        }
+    }
+
+    /// Follows a change of the management nodes or their addresses.
+    fn relink_management(&mut self, former: &ClusterConfig, effects: &mut Vec<Effect>) {
+        for (node, link) in self.management.clone() {
+            if self.config.management_node(node) == former.management_node(node) {
+                self.report_nodes(link);
+            } else {
+                self.management.remove(&node);
+                self.drop_link(link, effects);
+            }
+        }
+        self.connect_management(effects);
+    }
+
+    /// Confirms the adopted node lists. A management node that lost its directory learns them this way.
+    fn report_nodes(&mut self, id: LinkId) {
+        if !self.config.roster.is_initial()
+            && let Some(link) = self.links.get_mut(id).filter(|link| link.is_connected())
+        {
+            let version = self.storage.version().max(ClusterVersion::V11);
+            link.send_versioned(Kind::NodesRep, version, &*self.config);
+        }
     }
 
     /// Takes over what a management node has told of the catalog, if that is newer, once it knows the view that is

@@ -657,6 +657,7 @@ impl Worker {
             ToWorker::Catalog(catalog) => self.adopt_catalog(&catalog),
             ToWorker::Config { config, data_memory } => {
                 self.config = config;
+                self.drop_removed_clients();
                 self.store.set_data_memory(data_memory);
                 self.divide_memory();
             }

@@ -88,6 +88,9 @@ impl Worker {
         let is_data = self.config.data_node(hello.from.node).is_some();
         let (link, reply) = if let Some(reply) = self.links.objection(hello) {
             (None, reply)
+        } else if hello.from.node.0 != 0 && !self.config.has_node(hello.from.node) {
+            // It may be a new data node, which must not be taken for a client.
+            refused(true, &format!("node {} is not in this node's configuration", hello.from.node))
         } else if let Some(link) = self.abandoned_link(hello) {
             // The client gets a new link with its next attempt. This one could be a delayed duplicate.
             self.drop_client(link);
@@ -141,6 +144,17 @@ impl Worker {
                 client.time_due = self.now + ANNOUNCE_TIME_EVERY;
                 link.send(Kind::TimeOrd as u8, 0, |out| out.put_u64(self.time.0));
             }
+        }
+    }
+
+    /// Disconnects API nodes that were removed from the cluster.
+    pub(super) fn drop_removed_clients(&mut self) {
+        let is_removed = |id: &LinkId| {
+            matches!(self.peers.get(id), Some(Peer::Client(_)))
+                && self.links.get(*id).is_some_and(|link| self.config.was_removed(link.peer().node))
+        };
+        for link in self.links.ids().filter(is_removed).collect::<Vec<_>>() {
+            self.drop_client(link);
         }
     }
 

@@ -65,6 +65,7 @@ fn config() -> ClusterConfig {
         transaction_memory: 512 << 20,
         snapshot_memory: 256 << 20,
         change_retention: 1 << 30,
+        roster: Default::default(),
         snapshot_repeatable_read: false,
     }
 }

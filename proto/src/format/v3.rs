@@ -116,7 +116,7 @@ v3_structs! {
         memcached
     } later {
         transaction_memory = DEFAULT_TRANSACTION_MEMORY, snapshot_memory = DEFAULT_SNAPSHOT_MEMORY,
-        snapshot_repeatable_read, change_retention = DEFAULT_CHANGE_RETENTION
+        snapshot_repeatable_read, change_retention = DEFAULT_CHANGE_RETENTION, roster
     };
 
     Member { node, incarnation, state, workers, restored };

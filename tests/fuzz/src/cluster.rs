@@ -22,7 +22,7 @@ use twofold_proto::{
 use crate::fixture::{self, CATALOG, EPOCH, NODES, SCHEMAS, incarnation};
 
 pub const SESSION: Incarnation = Incarnation(77);
-const CLIENT: Endpoint = Endpoint::new(NodeId(50), WorkerId(0));
+const CLIENT: Endpoint = Endpoint::new(NodeId(0), WorkerId(0));
 const TICK_MS: u64 = 200;
 
 pub fn endpoint(node: usize) -> Endpoint {

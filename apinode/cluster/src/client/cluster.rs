@@ -75,7 +75,9 @@ impl Routes {
 impl Client {
     pub(super) fn connect_management(&mut self) {
         for endpoint in self.setup.management.clone() {
-            self.add_link(endpoint, Incarnation(0), Peer::Management);
+            if self.links.to_any(endpoint).next().is_none() {
+                self.add_link(endpoint, Incarnation(0), Peer::Management);
+            }
         }
     }
 
@@ -289,11 +291,33 @@ impl Client {
         if self.config.as_deref() == Some(&config) {
             return;
         }
+        if self.config.as_ref().is_some_and(|known| known.roster.revision > config.roster.revision) {
+            self.outdated_config = Some(Box::new(config));
+            return;
+        }
         let config = Arc::new(config);
         self.effects.push(Effect::Config(config.clone()));
+        if !config.roster.is_initial() {
+            self.relink_management(&config);
+        }
         self.config = Some(config);
         self.connect_workers(false);
         self.tell_catalog();
+    }
+
+    /// Connects to added and moved management nodes, and disconnects from removed ones.
+    fn relink_management(&mut self, config: &ClusterConfig) {
+        let former = self.config.as_deref().unwrap_or(config);
+        let is_obsolete = |node| {
+            let present = config.management_node(node);
+            present.is_none() || present != former.management_node(node)
+        };
+        let obsolete = self.setup.management.iter().filter(|to| is_obsolete(to.node));
+        let obsolete: Vec<LinkId> = obsolete.flat_map(|&to| self.links.to_any(to)).collect();
+        obsolete.iter().for_each(|&link| self.remove_link(link));
+        self.setup.management = config.management_nodes.iter().map(|node| Endpoint::node(node.id)).collect();
+        self.connect_management();
+        obsolete.iter().for_each(|&link| self.changes_lost(link));
     }
 
     fn adopt_catalog(&mut self, catalog: Catalog) {
@@ -354,6 +378,12 @@ impl Client {
         self.catalog = Arc::default();
         self.epoch = Epoch::default();
         self.lose_held();
+        // Revisions of the node lists start again too.
+        if let Some(config) = self.outdated_config.take().map(Arc::<ClusterConfig>::from) {
+            self.effects.push(Effect::Config(config.clone()));
+            self.relink_management(&config);
+            self.config = Some(config);
+        }
     }
 
     /// Config or view is new: makes the links that are missing, and sends again what has lost its link or waited

@@ -268,6 +268,8 @@ pub struct Client {
     links: Links,
     peers: BTreeMap<LinkId, Peer>,
     config: Option<Arc<ClusterConfig>>,
+    /// The last configuration that was ignored for its older node lists. It applies if the cluster was recreated.
+    outdated_config: Option<Box<ClusterConfig>>,
     catalog: Arc<Catalog>,
     has_catalog: bool,
     /// The highest version in which a catalog has arrived.
@@ -335,6 +337,7 @@ impl Client {
             links: Links::new(setup.own, setup.incarnation, &setup.cluster),
             peers: BTreeMap::new(),
             config: None,
+            outdated_config: None,
             catalog: Arc::default(),
             has_catalog: false,
             cluster_version: ClusterVersion::default(),
