@@ -1,12 +1,13 @@
 //! A small server of HTTP/1.1: the metrics of every process, and the pages of one that has some.
 
-use std::{convert::Infallible, io, sync::Arc, time::Duration};
+use std::{convert::Infallible, io, net::IpAddr, sync::Arc, time::Duration};
 
 use http_body_util::{BodyExt, Full, combinators::UnsyncBoxBody};
 use hyper::{
-    Request, Response, StatusCode,
+    HeaderMap, Request, Response, StatusCode,
     body::{Bytes, Incoming},
-    header::{CONTENT_TYPE, HeaderValue},
+    header::{CONTENT_TYPE, HOST, HeaderValue},
+    http::uri::Authority,
     server::conn::http1,
     service::service_fn,
 };
@@ -30,6 +31,11 @@ pub const CLIENT_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// This protocol by ALPN.
 pub const HTTP: &[u8] = b"http/1.1";
+
+/// The media type of plain text.
+pub const TEXT: &str = "text/plain; charset=utf-8";
+/// The media type of JSON.
+pub const JSON: &str = "application/json";
 
 /// What an answer says: all at once, or as it comes.
 pub type Body = UnsyncBoxBody<Bytes, Infallible>;
@@ -77,6 +83,24 @@ pub fn answer(status: StatusCode, media_type: &'static str, text: impl Into<Byte
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
     response
+}
+
+/// The response to `GET /health`: 200, or 503 with the reason.
+pub fn health(state: Result<(), String>) -> Response<Body> {
+    match state {
+        Ok(()) => answer(StatusCode::OK, TEXT, "ok\n"),
+        Err(reason) => answer(StatusCode::SERVICE_UNAVAILABLE, TEXT, reason + "\n"),
+    }
+}
+
+/// Whether the `Host` header is an IP address, `localhost` or one of the server's own names. The owner of any other name
+/// can point it at this server, and so read the response through a visitor's browser (DNS rebinding).
+pub fn is_addressed_to(headers: &HeaderMap, is_own: impl Fn(&str) -> bool) -> bool {
+    let authority = headers.get(HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
+    authority.is_some_and(|authority| {
+        let host = authority.host().trim_matches(['[', ']']);
+        host == "localhost" || is_own(host) || host.parse::<IpAddr>().is_ok()
+    })
 }
 
 /// Answers requests until it is dropped.

@@ -1,4 +1,4 @@
-//! Reads what processes serve at `/metrics`.
+//! Reads what processes serve at `/metrics` and other paths of that port.
 
 use std::{
     collections::BTreeMap,
@@ -56,21 +56,52 @@ pub struct Figure<'a> {
 /// # Errors
 /// If it does not answer, or not as our nodes do.
 pub async fn read(address: &Address, credentials: &Credentials) -> io::Result<Answer> {
+    parse(&request(address, credentials, "/metrics", PATIENCE).await?)
+        .ok_or_else(|| io::Error::new(ErrorKind::InvalidData, "the response contains no metrics"))
+}
+
+/// The body that a node serves at `path`.
+///
+/// # Errors
+/// If it does not respond with status 200 in time. The error has the node's reason, if it gave one.
+pub async fn get(
+    address: &Address,
+    credentials: &Credentials,
+    path: &str,
+    patience: Duration,
+) -> io::Result<String> {
+    let response = request(address, credentials, path, patience).await?;
+    let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
+    let reason = match head.strip_prefix("HTTP/").and_then(|head| head.split(' ').nth(1)) {
+        Some("200") => return Ok(body.into()),
+        Some("404") => format!("the node does not serve {path}"),
+        Some(status) => format!("{:.200} (HTTP {status:.3})", body.trim()),
+        None => "the response is not HTTP; check the port and the TLS settings".into(),
+    };
+    Err(io::Error::other(reason))
+}
+
+/// The whole response, with its headers.
+async fn request(
+    address: &Address,
+    credentials: &Credentials,
+    path: &str,
+    patience: Duration,
+) -> io::Result<String> {
     let target = address.to_string();
     // A slow lookup is not the node's fault, so it happens before the timeout starts.
     resolver::resolve(&target).await?;
     let asked = async {
-        let stream = tcp::connect(&target, PATIENCE).await?;
+        let stream = tcp::connect(&target, patience).await?;
         let mut stream = credentials.connect(stream, &address.host, HTTP).await?;
-        let request = format!("GET /metrics HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
+        let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await?;
         let mut answer = String::new();
         stream.take(ANSWER_BYTES_MAX).read_to_string(&mut answer).await?;
-        parse(&answer)
-            .ok_or_else(|| io::Error::new(ErrorKind::InvalidData, "the response contains no metrics"))
+        Ok(answer)
     };
-    timeout(PATIENCE, asked).await.unwrap_or_else(|_| {
-        let text = format!("no response within {} s", PATIENCE.as_secs());
+    timeout(patience, asked).await.unwrap_or_else(|_| {
+        let text = format!("no response within {} s", patience.as_secs());
         Err(io::Error::new(ErrorKind::TimedOut, text))
     })
 }

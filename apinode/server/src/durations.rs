@@ -77,7 +77,12 @@ impl Durations {
     /// Something has ended that had begun then. What it was is asked only if it is logged.
     #[inline]
     pub fn ended(&self, began: Instant, what: impl FnOnce() -> Slow) {
-        let ns = began.elapsed().as_nanos() as u64;
+        self.record(began.elapsed().as_nanos() as u64, what);
+    }
+
+    /// Like [`Durations::ended`], for a caller that has already read the clock.
+    #[inline]
+    pub(crate) fn record(&self, ns: u64, what: impl FnOnce() -> Slow) {
         self.counts[Times::bucket(ns)].fetch_add(1, Ordering::Relaxed);
         self.total_ns.fetch_add(ns, Ordering::Relaxed);
         if ns > SLOW_NS.load(Ordering::Relaxed) && has_room() {

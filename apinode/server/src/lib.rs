@@ -12,5 +12,6 @@ pub mod monitor;
 pub mod replication;
 pub mod seats;
 pub mod sql;
+pub mod web;
 
 pub use auth::{access, certificate, limits, tokens};

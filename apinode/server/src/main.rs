@@ -23,6 +23,7 @@ use twofold_apinode_server::{
     cluster, durations, grpc, limits, memcached,
     monitor::Monitor,
     replication, sql,
+    web::Web,
 };
 use twofold_client::{
     admission::Admission,
@@ -34,7 +35,8 @@ use twofold_proto::{
     ids::{Endpoint, NodeId, WorkerId},
 };
 use twofold_runtime::{
-    Credentials, Directory, EXIT_DO_NOT_RESTART, Mailbox, Metrics, bootstrap, descriptors, listener, logging,
+    Credentials, Directory, EXIT_DO_NOT_RESTART, Mailbox, Metrics, bootstrap, descriptors, http, listener,
+    logging,
     memory::{
         self,
         sizing::{API_NODE_MIN, ApiBudgets},
@@ -127,6 +129,7 @@ struct Servers {
     memcached: Arc<memcached::Server>,
     sql: Arc<sql::Server>,
     monitor: Monitor,
+    web: Arc<Web>,
 }
 
 /// What a thread tells the process.
@@ -145,11 +148,15 @@ async fn live(
     let port = listener::bind_when_available(&section.host, section.metrics_port).await.map_err(setting)?;
     credentials.allow(port.local_addr()?, arguments.insecure).map_err(Failure::Setting)?;
     spawn_local(credentials.clone().follow());
-    spawn_local(metrics.clone().serve((port, credentials.clone())));
+    // `section.host` may have been replaced by --bind.
+    let configured = config.api_nodes.iter().find(|node| node.id == section.id).unwrap_or(section);
+    let web = Web::new(metrics.clone(), credentials, configured.host.clone());
+    let pages = web.clone();
+    spawn_local(http::serve((port, credentials.clone()), move |request| pages.clone().answer(request)));
     let sockets = bind_frontends(section).await?;
     // Only now, so that a signal ends the wait for a port.
     let mut stops = StopRequests::catch()?;
-    let (mailboxes, mut reports) = start(arguments, credentials, config, section, sockets, &metrics)?;
+    let (mailboxes, mut reports) = start(arguments, credentials, config, section, sockets, &metrics, web)?;
     let threads = mailboxes.len();
     let (mut serving, mut running) = (0, threads);
     let mut deadline = None;
@@ -203,6 +210,7 @@ fn start(
     section: &ApiNodeConfig,
     sockets: Vec<Sockets>,
     metrics: &Metrics,
+    web: Arc<Web>,
 ) -> Result<Started, Failure> {
     let threads = sockets.len() as u16;
     let bounds = apply_memory_limit(threads)?;
@@ -235,7 +243,8 @@ fn start(
         auth.clone(),
         arguments.resources()?,
     );
-    let servers = Servers { auth, memcached, sql, monitor: Monitor::default() };
+    web.start(sql.clone(), threads.into());
+    let servers = Servers { auth, memcached, sql, monitor: Monitor::default(), web };
     let (items, statements) = (servers.memcached.clone(), servers.sql.clone());
     metrics.ask(move |tell| items.figures(tell));
     metrics.ask(move |tell| statements.figures(tell));
@@ -354,6 +363,7 @@ async fn serve(
         spawn_local(servers.sql.clone().serve(place, statements, handle.clone()));
         let calls: TcpListener = sockets.grpc.listen(BACKLOG)?;
         let services = grpc::services(handle.clone(), servers.sql, access.clone()).await?;
+        servers.web.add_thread(handle.clone());
         // The process that does not listen any more is about to end.
         let _ = report.send(Report::Serves);
         // A client whose host is gone must not keep its transactions open.

@@ -155,8 +155,8 @@ impl View {
 
     /// Names and types of its columns.
     pub fn columns(self) -> Vec<(String, SqlType)> {
-        if matches!(self, View::Performance(_)) {
-            return Performance::columns();
+        if let View::Performance(table) = self {
+            return table.columns();
         }
         let entries = ALL
             .iter()

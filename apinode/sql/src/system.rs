@@ -427,12 +427,43 @@ fn primaries<'r>(
     fragments.filter(|(worker, fragment)| map.primary(fragment.partition) == Some(**worker))
 }
 
+/// The size and activity of a table.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct TableUsage {
+    /// Rows, counted on their primaries.
+    pub rows: u64,
+    /// Memory of rows, their hash index and large values, on all replicas.
+    pub row_bytes: u64,
+    /// Memory of ordered and unique indexes, on all replicas.
+    pub index_bytes: u64,
+    /// Rows read, as in [`System::Tables`].
+    pub reads: u64,
+    /// Rows written, as in [`System::Tables`].
+    pub writes: u64,
+}
+
+/// The usage of each of `tables`, from the reports for [`System::Tables`].
+pub fn table_usage(inspected: &Inspected, tables: &[(TableName, Arc<Schema>)]) -> Vec<TableUsage> {
+    let map = PartitionMap::new(&inspected.config, &inspected.view);
+    let reports = inspected.reports.iter().filter_map(|(worker, report)| Some((worker, report.as_ref()?)));
+    let usage = |sum: Sum| TableUsage {
+        rows: sum.all.rows,
+        row_bytes: sum.memory - sum.index_memory,
+        index_bytes: sum.index_memory,
+        reads: sum.all.reads,
+        writes: sum.all.writes,
+    };
+    sums(&map, reports, &owners(tables), tables.len()).into_iter().map(usage).collect()
+}
+
 /// What a table has in all.
 #[derive(Clone, Debug, Default)]
 struct Sum {
     all: FragmentReport,
     /// Bytes at all nodes, with those of indexes.
     memory: u64,
+    /// The part of `memory` in ordered and unique indexes.
+    index_memory: u64,
     /// Partitions that have rows.
     partitions: u64,
     /// Rows that each worker serves.
@@ -451,6 +482,9 @@ fn sums<'r>(
             let Some((table, part)) = owners.get(&fragment.table) else { continue };
             let sum = &mut sums[*table];
             sum.memory += fragment.bytes;
+            if matches!(part, Part::Entries(_)) {
+                sum.index_memory += fragment.bytes;
+            }
             if matches!(part, Part::Rows) && map.primary(fragment.partition) == Some(*worker) {
                 add(&mut sum.all, fragment);
                 sum.partitions += u64::from(fragment.rows > 0);
@@ -460,6 +494,7 @@ fn sums<'r>(
         for index in &report.indexes {
             let Some((table, _)) = owners.get(&index.table) else { continue };
             sums[*table].memory += index.bytes;
+            sums[*table].index_memory += index.bytes;
             sums[*table].all.reads += index.reads;
         }
     }

@@ -9,6 +9,7 @@ mod data;
 mod doctor;
 mod local;
 mod log;
+mod probe;
 mod replication;
 mod rolling;
 mod screen;
@@ -108,6 +109,7 @@ enum Command {
     ///
     /// Exits with 0 if all checks pass, 1 on warnings, 2 if a problem prevents the cluster from working.
     Doctor(doctor::Doctor),
+    Probe(probe::Probe),
     /// Stops and restarts nodes.
     Node {
         #[command(flatten)]
@@ -316,6 +318,7 @@ fn run(arguments: Arguments) -> Result<ExitCode, Failure> {
             println!("{}", call(&at, async |client| client.set(request).await)?.text);
         }
         Command::Upgrade { at, command } => finish(command.run(&at.mgm))?,
+        Command::Probe(command) => finish(command.run())?,
         Command::Log(command) => finish(command.run())?,
         Command::Show { at, json } => {
             let shown = finish(client::show(&at.mgm))?;

@@ -7,9 +7,11 @@ import shutil
 import socket
 import subprocess
 import sys
+import time
 import urllib.error
 import urllib.request
 
+import pymysql
 from playwright.sync_api import expect, sync_playwright
 
 import suite
@@ -22,6 +24,9 @@ def cluster(*arguments):
 
 
 NODES = {node["name"]: node for node in json.loads(cluster("status", "--json"))["nodes"]}
+
+
+MARKUP = "<img src=x onerror=fail()>"
 
 
 def url(name):
@@ -43,6 +48,26 @@ def row(page, name):
 
 def picture(page, name):
     page.screenshot(path=f"{os.environ['PICTURES']}/{name}.png", full_page=True)
+
+
+def port(name):
+    ports = NODES[name]["ports"]
+    return ports.get("web_port") or ports["metrics_port"]
+
+
+def sql(name):
+    return pymysql.connect(host="127.0.0.1", port=NODES[name]["ports"]["sql_port"], user="root", autocommit=True).cursor()
+
+
+def wait_for_probe(name, code, text):
+    command = [os.environ["CLUSTER"].split()[0], "probe", f"127.0.0.1:{port(name)}"]
+    deadline = time.monotonic() + 60
+    while True:
+        result = subprocess.run(command, check=False, capture_output=True, text=True)
+        if result.returncode == code and text in result.stdout + result.stderr:
+            return
+        assert time.monotonic() < deadline, result
+        time.sleep(0.2)
 
 
 def test_the_cluster_is_shown():
@@ -68,11 +93,87 @@ def test_the_cluster_is_shown():
     picture(page, "wide")
 
 
+def test_all_tables_are_listed():
+    db = sql("api1")
+    db.execute("CREATE DATABASE shop")
+    for number in range(205):
+        db.execute(f"CREATE TABLE shop.t{number} (id INT, PRIMARY KEY (id) USING HASH)")
+    db.execute("CREATE TABLE shop.orders (id INT PRIMARY KEY, note VARCHAR(40), KEY (note))")
+    db.executemany("INSERT INTO shop.orders VALUES (%s, %s)", [(number, "secret") for number in range(1200)])
+    page = open_page()
+    page.get_by_role("link", name="Tables").click()
+    names = page.locator("#tables-list th")
+    orders = page.locator("#tables-list tr").filter(has_text="shop.orders")
+    expect(orders.locator("[data-of=rows]")).to_have_text("1,200")
+    expect(orders.locator("[data-of=index_bytes]")).to_contain_text("iB")
+    deadline = time.monotonic() + 60
+    while not re.match("[1-9<]", orders.locator("[data-of=writes]").inner_text()):
+        assert time.monotonic() < deadline, "no write rate"
+        db.execute("UPDATE shop.orders SET note = UUID() WHERE id < 10")
+    page.screenshot(path=f"{os.environ['PICTURES']}/tables.png")
+    expect(names).to_have_count(200)
+    page.get_by_role("button", name="Show more").click()
+    expect(names.filter(has_text="shop.")).to_have_count(206)
+    page.get_by_label("Filter tables").fill("SHOP.t20")
+    ascending = [f"shop.t{number}" for number in [20, *range(200, 205)]]
+    for expected in [ascending, ascending[::-1]]:
+        page.get_by_role("button", name="Table", exact=True).click()
+        expect(names).to_have_text(expected)
+
+
+def test_statements_of_all_api_nodes_are_added_up():
+    for name in ["api1", "api2"]:
+        db = sql(name)
+        db.execute("USE shop")
+        for number in range(7):
+            db.execute(f"SELECT note AS `{MARKUP}` FROM orders WHERE id = {number}")
+        db.execute("SELECT SLEEP(0.5)")
+        db.execute(f"CREATE USER {name} IDENTIFIED BY 'secret'")
+        suite.raises(pymysql.Error, lambda db=db: db.execute("ALTER USER api1 IDENTIFIED BY secret"))
+    page = open_page()
+    page.get_by_role("link", name="Statements").click()
+    page.get_by_role("button", name="Show more").click()
+    rows = page.locator("#statements-list tr")
+    lookup = rows.filter(has_text=f"SELECT note AS `{MARKUP}` FROM orders WHERE id = ?")
+    for column in ["count", "rows_sent"]:
+        expect(lookup.locator(f"[data-of={column}]")).to_have_text("14")
+    expect(rows.filter(has_text="(other)").locator("[data-of=errors]")).to_have_text("2")
+    assert "secret" not in page.content() and rows.locator("img").count() == 0
+    page.screenshot(path=f"{os.environ['PICTURES']}/statements.png")
+    page.get_by_role("button", name="Rows sent").click()
+    expect(rows.first).to_contain_text(MARKUP)
+
+    cluster("kill", "api1")
+    expect(page.locator("#statements-problems")).to_contain_text("api1")
+    expect(lookup.locator("[data-of=count]")).to_have_text("7")
+    picture(page, "statements-incomplete")
+    page.get_by_role("link", name="Tables").click()
+    expect(page.locator("#tables-list")).to_contain_text("shop.orders")
+    cluster("restart", "api1")
+    db.execute("DROP TABLE " + ", ".join(f"t{number}" for number in range(205)))
+
+
+def test_reports_are_refused_under_a_foreign_name():
+    for name in ["mgm1", "api1"]:
+        for path in ["tables", "statements"]:
+            request = urllib.request.Request(f"http://127.0.0.1:{port(name)}/{path}", headers={"Host": "elsewhere"})
+            assert suite.raises(urllib.error.HTTPError, lambda request=request: urllib.request.urlopen(request)).code == 403
+
+
+def test_a_new_page_has_history():
+    assert open_page().locator("#throughput path").get_attribute("d").count("L") >= 5
+
+
 def test_a_narrow_screen_is_wide_enough():
     page = open_page(viewport={"width": 360, "height": 740}, color_scheme="dark")
     expect(page.locator("#workers tr").first).to_be_visible()
     assert page.evaluate("document.documentElement.scrollWidth") <= 360
     picture(page, "narrow-dark")
+    for tab in ["tables", "statements"]:
+        page.get_by_role("link", name=tab).click()
+        expect(page.locator(f"#{tab}-list tr").first).to_be_visible()
+        assert page.locator(f"[data-tab={tab}]").evaluate("tab => tab.scrollWidth <= tab.clientWidth")
+        page.screenshot(path=f"{os.environ['PICTURES']}/narrow-{tab}.png")
 
 
 def test_a_node_that_dies_is_shown_at_once():
@@ -135,6 +236,21 @@ def test_another_management_node_goes_on():
         cluster("restart", name)
     expect(page.locator("#lost")).to_be_hidden()
     expect(page.locator("#health")).to_have_text("Cluster is healthy: 2 of 2 data nodes are up")
+
+
+def test_health_follows_the_cluster():
+    for name in ["mgm1", "mgm2", "mgm3", "api1"]:
+        wait_for_probe(name, 0, "is ready")
+    for name in ["mgm2", "mgm3"]:
+        cluster("kill", name)
+    wait_for_probe("mgm1", 1, "no leader")
+    wait_for_probe("api1", 0, "is ready")
+    for name in ["data1", "data2"]:
+        cluster("kill", name, "--host")
+    wait_for_probe("api1", 1, "HTTP 503")
+    page = open_page()
+    page.get_by_role("link", name="Tables").click()
+    expect(page.locator("#tables-problems")).to_contain_text("unavailable")
 
 
 def test_no_script_has_failed():

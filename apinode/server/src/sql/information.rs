@@ -22,7 +22,7 @@ impl Runner {
         let identity = &self.session.identity;
         match view {
             _ if view.is_empty() => return Ok(Vec::new()),
-            View::Performance(table) => return Ok(self.performance_rows(table)),
+            View::Performance(table) => return self.performance_rows(table),
             View::Routines | View::Parameters | View::Triggers => {
                 return self.rows_about_programs(view).await;
             }

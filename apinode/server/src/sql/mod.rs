@@ -9,6 +9,7 @@ mod counters;
 mod cursor;
 mod define;
 mod delivery;
+mod digests;
 mod grants;
 mod hidden;
 mod host;
@@ -44,7 +45,7 @@ use std::{
     io,
     rc::Rc,
     sync::{
-        Arc,
+        Arc, Mutex,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::{Duration, Instant},
@@ -79,6 +80,7 @@ use crate::{
 };
 use connections::Connections;
 use counters::Counters;
+use digests::{Digest, DigestTable, Digests};
 pub(crate) use output::{Output, Writer};
 pub(crate) use run::{Outcome, Runner};
 pub use spill::{Spill, SpillFile};
@@ -110,6 +112,7 @@ pub struct Server {
     auth: Arc<Authenticator>,
     pub(crate) connections: Connections,
     counters: Counters,
+    pub(crate) digests: Digests,
     /// Distinguishes this process from other API nodes in the rows of user locks.
     process: u64,
     /// Whether a thread has taken on the sweep of hidden tables.
@@ -152,6 +155,7 @@ impl Server {
             auth,
             connections: Connections::default(),
             counters: Counters::new(),
+            digests: Digests::new(),
             process: twofold_runtime::clock::random_seed(),
             is_sweeping: AtomicBool::new(false),
             statistics: statistics::Statistics::default(),
@@ -175,6 +179,7 @@ impl Server {
     pub(crate) fn thread(self: Arc<Server>, handle: Handle) -> Rc<Thread> {
         tokio::task::spawn_local(self.auth.clone().poll_accounts(handle.clone()));
         let thread = Rc::new(Thread {
+            digests: self.digests.add_table(),
             server: self,
             handle,
             plans: RefCell::default(),
@@ -216,6 +221,7 @@ struct Plan {
     placeholders: usize,
     types: Rc<PlaceholderTypes>,
     statement: Rc<Compiled>,
+    digest: Rc<Digest>,
 }
 
 /// What the connections of one thread share.
@@ -229,6 +235,7 @@ pub(crate) struct Thread {
     /// The cluster settings, and when they were read.
     settings: Cell<Option<(Instant, ClusterSettings, ReplicationRole)>>,
     programs: programs::ProgramCache,
+    digests: Arc<Mutex<DigestTable>>,
     /// An address near the start of the thread's stack.
     stack_start: usize,
 }

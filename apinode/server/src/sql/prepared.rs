@@ -14,7 +14,7 @@ use twofold_apinode::{
     },
 };
 
-use super::cursor::Cursor;
+use super::{cursor::Cursor, digests::Digest};
 
 /// Prepared statements of a connection, and bytes of their texts and of values that were sent ahead.
 const STATEMENTS_MAX: usize = 16_382;
@@ -28,6 +28,7 @@ pub(crate) struct Prepared {
     /// What it was bound for last, and the catalog's version then; the result, unless it holds once only.
     pub bound: Option<(PlanScope, CatalogVersion, PlaceholderTypes, Rc<Compiled>)>,
     pub text: String,
+    pub digest: Rc<Digest>,
     /// The default database when it was prepared. A later USE does not redirect it.
     pub database: Option<String>,
     pub cursor: Option<Cursor>,
@@ -86,6 +87,7 @@ impl PreparedStatements {
             }
         }
         let prepared = Prepared {
+            digest: Digest::new(session.database.clone(), &statement, &parsed),
             parsed,
             parameters,
             bound: None,

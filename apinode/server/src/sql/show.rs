@@ -9,6 +9,7 @@ use twofold_apinode::sql::{
     expression::{Context, Level, evaluate::like},
     information::{self, View, performance::Performance, privileges::restrict_columns},
     parse::{quoting::Quoting, text::quoted},
+    privilege::Privilege,
     session::Session,
     types::SqlType,
     value::Datum,
@@ -234,13 +235,18 @@ impl Runner {
     }
 
     /// The rows of a table of `performance_schema`.
-    pub(super) fn performance_rows(&self, table: Performance) -> Rows {
+    pub(super) fn performance_rows(&self, table: Performance) -> Result<Rows, SqlError> {
         let values = match table {
+            Performance::Digests => {
+                // The texts are those of all users, as in the process list.
+                self.session.require(Privilege::Process)?;
+                return Ok(self.thread.server.digests.rows());
+            }
             Performance::Status => self.status_variables(),
             Performance::SessionVariables => self.session.shown_variables(),
             Performance::GlobalVariables => self.session.with_defaults().shown_variables(),
         };
-        named_values(values, &None)
+        Ok(named_values(values, &None))
     }
 
     /// The rows of SHOW STATUS. The counters are those of this API node.

@@ -17,15 +17,16 @@ use twofold_apinode::{
 use twofold_proto::error::counted;
 
 use super::{
-    Plan, Stop,
+    Plan, Stop, Thread,
     alter::was_overtaken,
     connections::Presence,
+    digests::{Digest, Totals},
     output::Output,
     prepared::Prepared,
     run::{Outcome, Runner, error_warnings},
 };
 use crate::{
-    auth::logins::revoked,
+    auth::{lock, logins::revoked},
     durations::{self, Slow},
 };
 
@@ -68,11 +69,27 @@ struct Running {
     presence: Arc<Presence>,
     /// Its rows, or why it failed.
     end: Option<Result<u64, SqlError>>,
+    /// Whether those rows were sent rather than changed.
+    sent_rows: bool,
+    /// Where it is counted; `None` for EXECUTE in a procedure, which is a part of its CALL.
+    thread: Option<Rc<Thread>>,
+    /// `None` until it has been parsed.
+    digest: Option<Rc<Digest>>,
 }
 
 impl Drop for Running {
     fn drop(&mut self) {
-        durations::SQL.ended(self.began, || {
+        let ns = self.began.elapsed().as_nanos() as u64;
+        if let Some(thread) = &self.thread {
+            let mut execution = Totals::one(self.began, ns);
+            match self.end {
+                Some(Ok(rows)) if self.sent_rows => execution.rows_sent = rows,
+                Some(Ok(rows)) => execution.rows_affected = rows,
+                _ => execution.errors = 1,
+            }
+            lock(&thread.digests).record(self.digest.as_deref(), execution);
+        }
+        durations::SQL.record(ns, || {
             let error = match &self.end {
                 Some(end) => end.as_ref().err().map(ToString::to_string),
                 None => Some("cancelled: the client disconnected or the statement was killed".into()),
@@ -97,7 +114,14 @@ impl Runner {
         {
             return Box::pin(self.run_named(text, output)).await;
         }
-        let mut running = Running { began: Instant::now(), presence: self.presence.clone(), end: None };
+        let mut running = Running {
+            began: Instant::now(),
+            presence: self.presence.clone(),
+            end: None,
+            sent_rows: false,
+            thread: (self.programs.depth() == 0).then(|| self.thread.clone()),
+            digest: None,
+        };
         match self.open {
             None => self.share.take(1).await.map_err(SqlError::from)?,
             Some(_) => self.share.spend(1),
@@ -116,16 +140,18 @@ impl Runner {
             _ => None,
         };
         loop {
+            let digest = &mut running.digest;
             let (planned, values) = match &template {
                 Some((text, values)) => {
-                    let planned = self.planned(&mut Source::Text(text), values, attempt.version).await;
+                    let planned =
+                        self.planned(&mut Source::Text(text), values, attempt.version, digest).await;
                     // What is wrong is told of the statement as it was written.
                     match planned {
                         Ok(statement) => (Ok(statement), &values[..]),
-                        Err(_) => (self.planned(&mut source, &[], attempt.version).await, parameters),
+                        Err(_) => (self.planned(&mut source, &[], attempt.version, digest).await, parameters),
                     }
                 }
-                None => (self.planned(&mut source, parameters, attempt.version).await, parameters),
+                None => (self.planned(&mut source, parameters, attempt.version, digest).await, parameters),
             };
             let statement = planned.inspect_err(|error| {
                 self.session.warnings = error_warnings(error);
@@ -163,6 +189,7 @@ impl Runner {
                     }
                     other => other,
                 };
+                running.sent_rows = matches!(result, Ok(Outcome::Rows));
                 running.end = match &result {
                     Ok(Outcome::Rows) => Some(Ok(output.rows)),
                     Ok(Outcome::Done(done)) => Some(Ok(done.affected)),
@@ -179,18 +206,24 @@ impl Runner {
         if !self.take_revocation()? || self.open.take().is_none() {
             return Ok(());
         }
-        match self.planned(source, &[], self.version()).await.as_ref().map(|statement| &***statement) {
+        match self
+            .planned(source, &[], self.version(), &mut None)
+            .await
+            .as_ref()
+            .map(|statement| &***statement)
+        {
             Ok(Statement::Transaction(Transaction::Rollback { .. })) => Ok(()),
             _ => Err(revoked().into()),
         }
     }
 
-    /// The statement under this version of the catalog, for these values.
+    /// The statement under this version of the catalog, for these values. Sets `digest` even if binding fails.
     async fn planned(
         &mut self,
         source: &mut Source<'_>,
         values: &[Datum],
         version: CatalogVersion,
+        digest: &mut Option<Rc<Digest>>,
     ) -> Result<Rc<Compiled>, SqlError> {
         let scope = self.session.plan_scope();
         // Plans are shared between character sets, but a latin1 string outside ASCII has bytes of its own.
@@ -206,21 +239,29 @@ impl Runner {
                     && plan.types.hold_for(values)
                     && is_shared(text)
                 {
+                    *digest = Some(plan.digest);
                     check_values(plan.placeholders, values.len())?;
                     return Ok(plan.statement);
                 }
                 let parsed = parse_in(text, self.session.sql_mode)?;
+                let digest = digest.insert(Digest::new(self.session.database.clone(), text, &parsed)).clone();
                 let placeholders = parsed.placeholders();
                 check_values(placeholders, values.len())?;
                 let (statement, keep) = self.bind(&parsed, values).await?;
                 if let Some(types) = keep.filter(|_| is_shared(text)) {
-                    let plan =
-                        Plan { version, placeholders, types: types.into(), statement: statement.clone() };
+                    let plan = Plan {
+                        version,
+                        placeholders,
+                        types: types.into(),
+                        statement: statement.clone(),
+                        digest,
+                    };
                     self.thread.keep_plan(self.session.plan_scope(), text, plan);
                 }
                 Ok(statement)
             }
             Source::Prepared(prepared) => {
+                *digest = Some(prepared.digest.clone());
                 let known = prepared
                     .bound
                     .as_ref()
@@ -291,7 +332,7 @@ impl Runner {
         values: &[Datum],
         error: SqlError,
     ) -> SqlError {
-        if self.planned(source, values, self.version()).await.is_err() {
+        if self.planned(source, values, self.version(), &mut None).await.is_err() {
             return error;
         }
         let error =

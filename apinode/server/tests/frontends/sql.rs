@@ -1,5 +1,6 @@
 //! SQL over the MySQL protocol, with a cluster in memory.
 
+mod digests;
 mod dump;
 mod privileges;
 mod protocol;

@@ -1,11 +1,27 @@
-//! The tables of `performance_schema` that have the rows of SHOW STATUS and SHOW VARIABLES.
+//! The tables of `performance_schema`.
 
-use crate::{bind::TableName, types::SqlType};
+use crate::{bind::TableName, parse::digest::TEXT_MAX, types::SqlType};
 
 /// The database's name.
 pub const DATABASE: &str = "performance_schema";
 
-/// One of the tables. Every user can read them.
+const DIGEST_COLUMNS: [(&str, SqlType); 13] = [
+    ("SCHEMA_NAME", SqlType::Varchar(64)),
+    ("DIGEST", SqlType::Varchar(64)),
+    ("DIGEST_TEXT", SqlType::Varchar(TEXT_MAX as _)),
+    ("COUNT_STAR", SqlType::UNSIGNED),
+    ("SUM_TIMER_WAIT", SqlType::UNSIGNED),
+    ("MIN_TIMER_WAIT", SqlType::UNSIGNED),
+    ("AVG_TIMER_WAIT", SqlType::UNSIGNED),
+    ("MAX_TIMER_WAIT", SqlType::UNSIGNED),
+    ("SUM_ERRORS", SqlType::UNSIGNED),
+    ("SUM_ROWS_AFFECTED", SqlType::UNSIGNED),
+    ("SUM_ROWS_SENT", SqlType::UNSIGNED),
+    ("FIRST_SEEN", SqlType::DateTime(6)),
+    ("LAST_SEEN", SqlType::DateTime(6)),
+];
+
+/// One of the tables.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Performance {
     /// `session_status` and `global_status`.
@@ -14,6 +30,8 @@ pub enum Performance {
     SessionVariables,
     /// `global_variables`.
     GlobalVariables,
+    /// `events_statements_summary_by_digest`, the only one that needs a privilege: PROCESS.
+    Digests,
 }
 
 impl Performance {
@@ -23,11 +41,15 @@ impl Performance {
             (DATABASE, "session_status" | "global_status") => Some(Performance::Status),
             (DATABASE, "session_variables") => Some(Performance::SessionVariables),
             (DATABASE, "global_variables") => Some(Performance::GlobalVariables),
+            (DATABASE, "events_statements_summary_by_digest") => Some(Performance::Digests),
             _ => None,
         }
     }
 
-    pub(super) fn columns() -> Vec<(String, SqlType)> {
+    pub(super) fn columns(self) -> Vec<(String, SqlType)> {
+        if self == Performance::Digests {
+            return DIGEST_COLUMNS.map(|(name, sql_type)| (name.into(), sql_type)).into();
+        }
         vec![
             ("VARIABLE_NAME".into(), SqlType::Varchar(64)),
             ("VARIABLE_VALUE".into(), SqlType::Varchar(1024)),

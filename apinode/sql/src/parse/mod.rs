@@ -5,6 +5,7 @@ pub mod alter;
 pub(crate) mod column;
 pub mod create_as;
 mod dialect;
+pub mod digest;
 mod escapes;
 pub mod flush;
 mod grammar;

@@ -1,11 +1,12 @@
 //! The web console: a page that shows the cluster as it changes, and can have a data node start anew.
 //!
-//! The page is in `../console`. All that it shows comes as one JSON object (`state::State`), again and again, by server-sent events;
+//! The page is in `../console`. Its overview comes as one JSON object (`state::State`), again and again, by server-sent events;
 //! the page keeps nothing, so any management node can go on where another was lost.
 
+mod reports;
 mod state;
 
-use std::{collections::BTreeSet, convert::Infallible, net::IpAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration};
 
 use http_body_util::{BodyExt, StreamBody};
 use hyper::{
@@ -19,23 +20,46 @@ use hyper::{
 use tokio::sync::watch;
 use tokio_stream::{StreamExt, wrappers::WatchStream};
 use twofold_grpc::{
-    management::{RestartNodeRequest, management_client::ManagementClient, management_server::Management},
+    management::{
+        RestartNodeRequest, ShowRequest, management_client::ManagementClient, management_server::Management,
+    },
+    show,
     transport::connect,
 };
+use twofold_mgmnode::status::{NodeKind, web_addresses};
 use twofold_proto::config::{Address, ClusterConfig, MANAGEMENT_PORT};
 use twofold_runtime::{
     Credentials,
-    http::{Body, CLIENT_TIME_MAX, answer},
+    http::{Body, CLIENT_TIME_MAX, JSON, TEXT, answer, health, is_addressed_to},
 };
 
+use self::reports::{ApiNodes, Reports};
 use crate::service::Service;
 
+macro_rules! script {
+    ($path:literal) => {
+        ($path, "text/javascript", include_str!(concat!("../../console", $path)))
+    };
+}
+
 /// The files of the page, by path.
-const FILES: [(&str, &str, &str); 5] = [
+const FILES: &[(&str, &str, &str)] = &[
     ("/", "text/html; charset=utf-8", include_str!("../../console/index.html")),
     ("/console.css", "text/css", include_str!("../../console/console.css")),
-    ("/console.js", "text/javascript", include_str!("../../console/console.js")),
-    ("/chart.js", "text/javascript", include_str!("../../console/chart.js")),
+    script!("/chart.js"),
+    script!("/console.js"),
+    script!("/dom.js"),
+    script!("/format.js"),
+    script!("/metrics.js"),
+    script!("/report.js"),
+    script!("/views/backups.js"),
+    script!("/views/charts.js"),
+    script!("/views/log.js"),
+    script!("/views/nodes.js"),
+    script!("/views/partitions.js"),
+    script!("/views/restart.js"),
+    script!("/views/statements.js"),
+    script!("/views/tables.js"),
     ("/icon.svg", "image/svg+xml", include_str!("../../console/icon.svg")),
 ];
 /// Nothing from elsewhere, but the icons by which the page finds other consoles; and no frames, in which others could have people
@@ -44,7 +68,6 @@ const POLICY: &str = "default-src 'self'; img-src http: https:; base-uri 'none';
 /// After so many events the browser has to ask anew, which it does by itself.
 const EVENTS_MAX: usize = 10;
 const _: () = assert!(state::EVERY.as_secs() * (EVENTS_MAX as u64) < CLIENT_TIME_MAX.as_secs());
-const TEXT: &str = "text/plain; charset=utf-8";
 /// How long the leader may take to answer.
 const PATIENCE: Duration = Duration::from_secs(5);
 
@@ -56,6 +79,8 @@ pub struct Console {
     /// Names of hosts by which it is known.
     hosts: Arc<BTreeSet<String>>,
     events: watch::Receiver<Bytes>,
+    api_nodes: ApiNodes,
+    reports: Arc<Reports>,
 }
 
 impl Console {
@@ -67,11 +92,14 @@ impl Console {
     ) -> (Console, impl Future<Output = ()> + use<>) {
         let hosts = config.management_nodes.iter().map(|node| node.address.host.clone());
         let (publish, events) = watch::channel(Bytes::new());
+        let api_nodes = web_addresses(config).filter(|(kind, ..)| *kind == NodeKind::Api);
         let console = Console {
             service: service.clone(),
             credentials: credentials.clone(),
             hosts: Arc::new(hosts.collect()),
             events,
+            api_nodes: api_nodes.map(|(_, name, address)| (name, address)).collect(),
+            reports: Arc::default(),
         };
         (console, state::publish(config.clone(), credentials.clone(), service, publish))
     }
@@ -82,6 +110,19 @@ impl Console {
         let mut response = match (request.method(), path) {
             (&Method::POST, "/restart") => self.restart(&request).await,
             (&Method::GET, "/events") => self.events(),
+            (&Method::GET | &Method::HEAD, "/health") => health(self.check_health().await),
+            (_, "/tables" | "/statements") if !self.may_read_reports(request.headers()) => {
+                let text = "Open the console by IP address or by a host name in twofold.toml.";
+                answer(StatusCode::FORBIDDEN, TEXT, text)
+            }
+            (&Method::GET, "/tables") => {
+                answer(StatusCode::OK, JSON, self.reports.tables(&self.api_nodes, &self.credentials).await)
+            }
+            (&Method::GET, "/statements") => answer(
+                StatusCode::OK,
+                JSON,
+                self.reports.statements(&self.api_nodes, &self.credentials).await,
+            ),
             (&Method::GET | &Method::HEAD, _) => match FILES.iter().find(|(name, ..)| *name == path) {
                 Some((_, media_type, text)) => answer(StatusCode::OK, media_type, *text),
                 None => answer(StatusCode::NOT_FOUND, TEXT, "page not found; the console is at /\n"),
@@ -98,6 +139,23 @@ impl Console {
         // The next version of the program has another page.
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
         response
+    }
+
+    /// With TLS, the client has a cluster certificate and has verified the host name.
+    fn may_read_reports(&self, headers: &HeaderMap) -> bool {
+        self.credentials.are_given() || is_addressed_to(headers, |host| self.hosts.contains(host))
+    }
+
+    /// Succeeds if this node is the leader or follows one.
+    async fn check_health(&self) -> Result<(), String> {
+        let shown = self.service.show(tonic::Request::new(ShowRequest {})).await;
+        let shown = shown.map_err(|status| status.message().to_owned())?.into_inner();
+        match shown.nodes.iter().find(|node| node.id == shown.node) {
+            _ if shown.leader == 0 => Err("the node knows no leader".into()),
+            Some(node) if show::is_good(node) => Ok(()),
+            Some(node) => Err(format!("the node is {}", show::state_name(node))),
+            None => Err("the node is not a member of the cluster".into()),
+        }
     }
 
     fn events(self) -> Response<Body> {
@@ -145,9 +203,8 @@ impl Console {
 fn is_own_page(headers: &HeaderMap, hosts: &BTreeSet<String>) -> bool {
     let origin = headers.get(ORIGIN).and_then(|origin| origin.to_str().ok()?.parse::<Uri>().ok());
     let Some(page) = origin.as_ref().and_then(Uri::authority) else { return false };
-    let host = page.host().trim_matches(['[', ']']);
-    let is_ours = host == "localhost" || hosts.contains(host) || host.parse::<IpAddr>().is_ok();
-    is_ours && headers.get(HOST).is_some_and(|host| host == page.as_str())
+    is_addressed_to(headers, |host| hosts.contains(host))
+        && headers.get(HOST).is_some_and(|host| host == page.as_str())
 }
 
 #[cfg(test)]

@@ -1,0 +1,238 @@
+//! Statement statistics, grouped by default database and normalized text.
+//!
+//! Each thread counts in its own table, whose lock is contended only while a reader copies it. Cached plans and prepared
+//! statements hold a [`Digest`], which remembers its position in that table.
+
+use std::{
+    cell::Cell,
+    cmp::Reverse,
+    collections::{BTreeMap, HashMap},
+    rc::Rc,
+    sync::{Arc, Mutex},
+    time::Instant,
+};
+
+use ring::digest::{SHA256, digest};
+use serde_json::{Value, json};
+use twofold_apinode::sql::{
+    parse::{Parsed, digest::digest_text},
+    value::Datum,
+};
+
+use super::Runner;
+use crate::auth::lock;
+
+/// The digests in one thread's table, and in a summary.
+const DIGESTS_MAX: usize = 1000;
+/// A full table keeps this many, so that new statements can still accumulate time.
+const DIGESTS_KEPT: usize = DIGESTS_MAX * 3 / 4;
+
+#[derive(PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+struct Key {
+    database: Option<String>,
+    text: String,
+}
+
+/// Identifies a statement in the table of one thread.
+#[derive(Debug)]
+pub(crate) struct Digest {
+    key: Arc<Key>,
+    /// A generation of the table, and the position in it.
+    slot: Cell<Option<(u64, usize)>>,
+}
+
+impl Digest {
+    pub fn new(database: Option<String>, text: &str, parsed: &Parsed) -> Rc<Digest> {
+        Rc::new(Digest {
+            key: Arc::new(Key { database, text: digest_text(text, parsed) }),
+            slot: Cell::new(None),
+        })
+    }
+}
+
+/// The statistics of one or more executions.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Totals {
+    count: u64,
+    total_ns: u64,
+    min_ns: u64,
+    max_ns: u64,
+    pub errors: u64,
+    pub rows_affected: u64,
+    pub rows_sent: u64,
+    first: Instant,
+    last: Instant,
+}
+
+impl Totals {
+    /// One successful execution without rows.
+    pub fn one(began: Instant, ns: u64) -> Totals {
+        Totals {
+            count: 1,
+            total_ns: ns,
+            min_ns: ns,
+            max_ns: ns,
+            errors: 0,
+            rows_affected: 0,
+            rows_sent: 0,
+            first: began,
+            last: began,
+        }
+    }
+
+    fn plus(self, other: Totals) -> Totals {
+        Totals {
+            count: self.count + other.count,
+            total_ns: self.total_ns.saturating_add(other.total_ns),
+            min_ns: self.min_ns.min(other.min_ns),
+            max_ns: self.max_ns.max(other.max_ns),
+            errors: self.errors + other.errors,
+            rows_affected: self.rows_affected + other.rows_affected,
+            rows_sent: self.rows_sent + other.rows_sent,
+            first: self.first.min(other.first),
+            last: self.last.max(other.last),
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+struct Summary {
+    entries: Vec<(Arc<Key>, Totals)>,
+    /// Statements that were evicted, or that ended before they were parsed.
+    other: Option<Totals>,
+}
+
+impl Summary {
+    /// Keeps the entries with the most total time.
+    fn shrink_to(&mut self, kept: usize) {
+        self.entries.sort_by_key(|(_, totals)| Reverse(totals.total_ns));
+        let evicted = self.entries.drain(kept.min(self.entries.len())..);
+        self.other = evicted.map(|(_, totals)| totals).chain(self.other).reduce(Totals::plus);
+    }
+
+    fn add_other(&mut self, totals: Totals) {
+        self.other = Some(self.other.map_or(totals, |other| other.plus(totals)));
+    }
+
+    fn iter(&self) -> impl Iterator<Item = (Option<&Key>, Totals)> {
+        let entries = self.entries.iter().map(|(key, totals)| (Some(&**key), *totals));
+        entries.chain(self.other.map(|other| (None, other)))
+    }
+}
+
+/// The statistics of one thread.
+#[derive(Debug, Default)]
+pub(super) struct DigestTable {
+    summary: Summary,
+    positions: HashMap<Arc<Key>, usize>,
+    /// Incremented when positions change.
+    generation: u64,
+}
+
+impl DigestTable {
+    pub fn record(&mut self, digest: Option<&Digest>, execution: Totals) {
+        let Some(digest) = digest else { return self.summary.add_other(execution) };
+        let position = match digest.slot.get() {
+            Some((generation, position)) if generation == self.generation => position,
+            _ => match self.positions.get(&digest.key) {
+                Some(&position) => position,
+                None => return self.insert(&digest.key, execution),
+            },
+        };
+        digest.slot.set(Some((self.generation, position)));
+        let (_, totals) = &mut self.summary.entries[position];
+        *totals = totals.plus(execution);
+    }
+
+    fn insert(&mut self, key: &Arc<Key>, execution: Totals) {
+        if self.summary.entries.len() == DIGESTS_MAX {
+            self.summary.shrink_to(DIGESTS_KEPT);
+            self.positions = self.summary.entries.iter().map(|(key, _)| key.clone()).zip(0..).collect();
+            self.generation += 1;
+        }
+        self.positions.insert(key.clone(), self.summary.entries.len());
+        self.summary.entries.push((key.clone(), execution));
+    }
+}
+
+/// The tables of all threads.
+#[derive(Debug)]
+pub(crate) struct Digests {
+    tables: Mutex<Vec<Arc<Mutex<DigestTable>>>>,
+    started: Instant,
+    /// The same moment in microseconds since 1970.
+    started_us: i64,
+}
+
+impl Digests {
+    pub(super) fn new() -> Digests {
+        Digests { tables: Mutex::default(), started: Instant::now(), started_us: Runner::now() }
+    }
+
+    pub(super) fn add_table(&self) -> Arc<Mutex<DigestTable>> {
+        let table = Arc::<Mutex<DigestTable>>::default();
+        lock(&self.tables).push(table.clone());
+        table
+    }
+
+    fn summary(&self) -> Summary {
+        let (mut summary, mut merged) = (Summary::default(), BTreeMap::<_, Totals>::new());
+        let tables = lock(&self.tables).clone();
+        for table in tables {
+            let Summary { entries, other } = lock(&table).summary.clone();
+            for (key, totals) in entries {
+                merged.entry(key).and_modify(|sum| *sum = sum.plus(totals)).or_insert(totals);
+            }
+            if let Some(other) = other {
+                summary.add_other(other);
+            }
+        }
+        summary.entries.extend(merged);
+        summary.shrink_to(DIGESTS_MAX);
+        summary
+    }
+
+    /// The rows of `performance_schema.events_statements_summary_by_digest`.
+    pub(super) fn rows(&self) -> Vec<Vec<Datum>> {
+        let picoseconds = |ns: u64| Datum::UInt(ns.saturating_mul(1000));
+        let time = |at: Instant| Datum::DateTime(self.started_us + (at - self.started).as_micros() as i64);
+        let hash = |text: &str| {
+            digest(&SHA256, text.as_bytes()).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+        };
+        let row = |(key, totals): (Option<&Key>, Totals)| {
+            vec![
+                key.and_then(|key| key.database.clone()).map_or(Datum::Null, Datum::Text),
+                key.map_or(Datum::Null, |key| Datum::Text(hash(&key.text))),
+                key.map_or(Datum::Null, |key| Datum::Text(key.text.clone())),
+                Datum::UInt(totals.count),
+                picoseconds(totals.total_ns),
+                picoseconds(totals.min_ns),
+                picoseconds(totals.total_ns / totals.count),
+                picoseconds(totals.max_ns),
+                Datum::UInt(totals.errors),
+                Datum::UInt(totals.rows_affected),
+                Datum::UInt(totals.rows_sent),
+                time(totals.first),
+                time(totals.last),
+            ]
+        };
+        self.summary().iter().map(row).collect()
+    }
+
+    /// The same rows for the web console.
+    pub fn json(&self) -> Value {
+        let row = |(key, totals): (Option<&Key>, Totals)| {
+            json!({
+                "database": key.map(|key| &key.database),
+                "text": key.map(|key| &key.text),
+                "count": totals.count,
+                "total_us": totals.total_ns / 1000,
+                "max_us": totals.max_ns / 1000,
+                "errors": totals.errors,
+                "rows_affected": totals.rows_affected,
+                "rows_sent": totals.rows_sent,
+            })
+        };
+        self.summary().iter().map(row).collect()
+    }
+}
