@@ -138,9 +138,7 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 12
           readinessProbe:
-            {{- if eq .role "api" }}
-            tcpSocket: {port: sql}
-            {{- else }}
+            # httpGet cannot present the client certificate that /health requires.
             exec:
               command:
                 - sh
@@ -148,12 +146,9 @@ spec:
                 {{- if eq .role "data" }}
                 - twofold show | grep -E "^[^ ]+ +{{ $id }} +data +[0-9]+ +up "
                 {{- else }}
-                - >-
-                  nodes=$(twofold show --mgm "{{ $.Release.Name }}-mgm-$POD_INDEX.{{ $.Release.Name }}-mgm.{{ include "twofold.domain" $ }}") &&
-                  echo "$nodes" | grep -E " management +- +leader " &&
-                  echo "$nodes" | grep -E "^[^ ]+ +{{ $id }} +management +- +(leader|follower) "
+                {{- $port := index (include "twofold.ports" $ | fromYaml) .role "metrics" }}
+                - twofold probe "{{ $.Release.Name }}-{{ .name }}-$POD_INDEX.{{ $.Release.Name }}-{{ .role }}.{{ include "twofold.domain" $ }}:{{ $port }}"
                 {{- end }}
-            {{- end }}
             periodSeconds: 5
             timeoutSeconds: 15
             failureThreshold: {{ eq .role "api" | ternary 2 1 }}
