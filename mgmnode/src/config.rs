@@ -139,16 +139,12 @@ pub fn explain_one(key: &str) -> Result<String, String> {
 }
 
 /// What stays as it is once there is data, and why.
-const FIXED: [(&str, &str); 7] = [
+const FIXED: [(&str, &str); 3] = [
     ("name", "it identifies the cluster to all nodes and in their data directories"),
     ("replicas", "it determines which nodes hold which rows"),
     ("partitions", "each key is permanently assigned to one partition"),
-    ("id", NODES),
-    ("mgm", NODES),
-    ("data", NODES),
-    ("nodes", NODES),
 ];
-const NODES: &str = "the set of management and data nodes is fixed at the first start";
+const NODE_KEYS: [&str; 9] = ["id", "mgm", "data", "api", "nodes", "revision", "names", "joining", "leaving"];
 const LONGEST_VALUE: usize = 100;
 
 /// The settings of `[cluster]`, and their values as a file has them.
@@ -217,6 +213,11 @@ pub fn differences(
 /// # Errors
 /// Why it cannot, or that there is none of this name.
 pub fn changeable(key: &str) -> Result<&'static str, String> {
+    if NODE_KEYS.contains(&key) {
+        return Err(format!(
+            "`{key}` is not a [cluster] setting: change nodes with `twofold node` and `twofold group`"
+        ));
+    }
     if let Some((_, why)) = FIXED.iter().find(|(fixed, _)| *fixed == key) {
         return Err(format!(
             "`{key}` cannot be changed: {why}. To use another value, create a new cluster and copy \
@@ -849,11 +850,7 @@ impl<'a> Reader<'a> {
     fn addresses(&mut self, config: &ClusterConfig, lines: &Lines) {
         let mut taken: BTreeMap<(String, u16), (NodeId, &str)> = BTreeMap::new();
         let mut listen = |node: NodeId, host: &str, key: &'static str, port: u16| {
-            let host = if host.eq_ignore_ascii_case("localhost") {
-                LOOPBACK.into()
-            } else {
-                host.to_ascii_lowercase()
-            };
+            let host = canonical_host(host);
             let Some((other, other_key)) = taken.insert((host.clone(), port), (node, key)) else { return };
             let line = lines.nodes.get(&node).copied().unwrap_or(1);
             self.fault(
@@ -875,6 +872,11 @@ impl<'a> Reader<'a> {
             listen(node.id, &node.host, "metrics_port", node.metrics_port);
         }
     }
+}
+
+/// The spelling by which hosts are compared.
+pub(crate) fn canonical_host(host: &str) -> String {
+    if host.eq_ignore_ascii_case("localhost") { LOOPBACK.into() } else { host.to_ascii_lowercase() }
 }
 
 fn is_host(host: &str) -> bool {

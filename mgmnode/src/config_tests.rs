@@ -378,7 +378,7 @@ fn settings_are_changed_by_the_rules_of_the_file() {
         ("replicas", "3", "`replicas` cannot be changed: it determines which nodes hold which rows"),
         ("name", "x", "`name` cannot be changed: it identifies the cluster to all nodes"),
         ("partitions", "9", "`partitions` cannot be changed: each key"),
-        ("data", "9", "`data` cannot be changed: the set of management and data nodes is fixed"),
+        ("data", "9", "`data` is not a [cluster] setting: change nodes with `twofold node`"),
         ("grpc_port", "9", "`grpc_port` is not a [cluster] setting: change it in the twofold.toml of all"),
         ("flush_ms", "0", "`flush_ms` is 0; it must be a number from 1 to 1000"),
         ("flush_ms", "soon", "`flush_ms` is \"soon\"; it must be a number from 1 to 1000"),

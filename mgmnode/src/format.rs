@@ -9,7 +9,7 @@ use twofold_proto::format::{self, ClusterVersion, FormatError, Versioned};
 
 use crate::{
     events::{self, Event},
-    log::{LogWrite, Stored},
+    log::{LogWrite, Stored, payload},
     register::{Command, Origin, Proposal, Register, SystemRestart},
 };
 
@@ -25,7 +25,7 @@ twofold_proto::v3_enums! {
     Command {
         0 Config(config), 1 Set { key, value, version }, 2 View { predecessor, view },
         3 Catalog { origin, change }, 4 Restart { predecessor, view, at_ms },
-        5 Rebuild { predecessor, view, catalog }, 6 Unset { key, value, version }
+        5 Rebuild { predecessor, view, catalog }, 6 Unset { key, value, version }, 7 Nodes(config)
     };
 }
 
@@ -44,7 +44,7 @@ pub(crate) fn check_message(
     supported: ClusterVersion,
 ) -> Result<(), FormatError> {
     check::<Register>(message.get_snapshot().get_data(), supported)?;
-    message.entries.iter().try_for_each(|entry| check::<Proposal>(&entry.data, supported))
+    message.entries.iter().try_for_each(|entry| check::<Proposal>(payload(entry), supported))
 }
 
 /// Invalid protobuf is left for [`Log::new`](crate::log::Log::new) to report.
@@ -59,7 +59,7 @@ impl Stored {
         check::<Register>(&snapshot.data, ClusterVersion::NEWEST)
             .map_err(|error| format!("snapshot: {error}"))?;
         self.entries.iter().try_for_each(|(index, bytes)| {
-            check::<Proposal>(&parse::<Entry>(bytes).data, ClusterVersion::NEWEST)
+            check::<Proposal>(payload(&parse::<Entry>(bytes)), ClusterVersion::NEWEST)
                 .map_err(|error| format!("log entry {index}: {error}"))
         })
     }
@@ -68,8 +68,9 @@ impl Stored {
 impl LogWrite {
     /// The cluster version that a build must support to read this write.
     pub fn version(&self) -> ClusterVersion {
-        let snapshot = self.snapshot.iter().map(|bytes| parse::<Snapshot>(bytes).data);
-        let entries = self.entries.iter().map(|(_, bytes)| parse::<Entry>(bytes).data);
-        snapshot.chain(entries).map(|data| format::version_of(&data)).max().unwrap_or_default()
+        let snapshot = self.snapshot.iter().map(|bytes| format::version_of(&parse::<Snapshot>(bytes).data));
+        let entries =
+            self.entries.iter().map(|(_, bytes)| format::version_of(payload(&parse::<Entry>(bytes))));
+        snapshot.chain(entries).max().unwrap_or_default()
     }
 }

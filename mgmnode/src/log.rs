@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, ops::Range};
 
 use raft::{
     GetEntriesContext, RaftState, Storage, StorageError,
-    eraftpb::{ConfState, Entry, HardState, Snapshot},
+    eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot},
 };
 use twofold_proto::wire::Malformed;
 
@@ -76,17 +76,21 @@ pub fn encode(message: &impl protobuf::Message) -> Vec<u8> {
     message.write_to_bytes().expect("a message without required fields can be written to memory")
 }
 
+/// The encoded proposal in an entry; empty if it has none.
+pub(crate) fn payload(entry: &Entry) -> &[u8] {
+    if entry.get_entry_type() == EntryType::EntryNormal { &entry.data } else { &entry.context }
+}
+
 impl Log {
-    /// The log of these voters as it is stored.
+    /// The stored log. `voters` applies only if it has no snapshot.
     ///
     /// # Errors
-    /// If it cannot be read, has gaps, or is of other voters.
+    /// If it cannot be read or has gaps.
     pub fn new(voters: ConfState, stored: &Stored) -> Result<Log, Malformed> {
         let snapshot: Snapshot = stored.snapshot.as_deref().map(parse).transpose()?.unwrap_or_default();
         let hard_state: HardState = stored.hard_state.as_deref().map(parse).transpose()?.unwrap_or_default();
-        if !snapshot.is_empty() && snapshot.get_metadata().get_conf_state() != &voters {
-            return Err(Malformed("stored log: it was written for other management nodes"));
-        }
+        let voters =
+            if snapshot.is_empty() { voters } else { snapshot.get_metadata().get_conf_state().clone() };
         let (join_point, id) = (stored.join_point, stored.id);
         let mut log = Log { hard_state, voters, snapshot, entries: Vec::new(), join_point, id };
         for (&index, bytes) in &stored.entries {
@@ -110,7 +114,7 @@ impl Log {
     }
 
     /// Which log it is: chosen at random when it began. Of two logs of one cluster one was lost, and the other begun without
-    /// it. 0 before all voters were heard, and where there is one voter.
+    /// it. 0 before all voters were heard, and until a sole voter gets a peer.
     pub fn id(&self) -> u64 {
         self.id
     }
@@ -123,6 +127,23 @@ impl Log {
     /// The log goes on to be written with this one.
     pub fn set_join_point(&mut self, position: Position) {
         self.join_point = Some(position).filter(|&position| position > self.last_position());
+    }
+
+    /// The voters and learners as of the last applied entry.
+    pub(crate) fn members(&self) -> &ConfState {
+        &self.voters
+    }
+
+    /// Sets the members that the next snapshot records.
+    pub(crate) fn set_members(&mut self, members: ConfState) {
+        self.voters = members;
+    }
+
+    /// Whether an entry with one of these indexes may change the members.
+    pub(crate) fn changes_members(&self, indexes: Range<u64>) -> bool {
+        self.entries
+            .iter()
+            .any(|entry| indexes.contains(&entry.index) && entry.get_entry_type() != EntryType::EntryNormal)
     }
 
     /// The newest entry.
@@ -163,6 +184,7 @@ impl Log {
         if !snapshot.is_empty() {
             self.entries.clear();
             self.snapshot = snapshot.clone();
+            self.voters = snapshot.get_metadata().get_conf_state().clone();
             keep_end = 0;
         }
         let stored = entries.iter().map(|entry| (entry.index, encode(entry))).collect();
@@ -356,13 +378,16 @@ mod tests {
         assert!(fault(&|stored| drop(stored.entries.remove(&2))).contains("an entry is missing"));
         assert!(fault(&|stored| drop(stored.entries.remove(&3))).contains("its end is missing"));
         assert!(fault(&|stored| stored.hard_state = Some(vec![255])).contains("stored log"));
-        let other = Log::new(ConfState::from((vec![1], vec![])), &{
-            let mut both = Both::new();
-            both.update(state(1, 1), &Snapshot::default(), &[entry(1, 1)]);
-            let write = both.0.compact(1, Vec::new());
-            both.write(&write);
-            both.1
-        });
-        assert!(other.unwrap_err().to_string().contains("other management nodes"));
+    }
+
+    #[test]
+    fn a_snapshot_determines_the_members() {
+        let mut both = Both::new();
+        both.update(state(1, 1), &Snapshot::default(), &[entry(1, 1)]);
+        let changed = ConfState::from((vec![1, 2], vec![3]));
+        both.0.set_members(changed.clone());
+        let write = both.0.compact(1, Vec::new());
+        both.write(&write);
+        assert_eq!(Log::new(voters(), &both.1).unwrap().members(), &changed);
     }
 }

@@ -8,10 +8,12 @@
 mod cutover;
 mod enquiry;
 mod guard;
+mod lists;
 mod peers;
 mod rebuild;
 mod reports;
 mod requests;
+mod reshape;
 mod settings;
 mod signs;
 mod telling;
@@ -26,7 +28,7 @@ use twofold_proto::{
     config::ClusterConfig,
     error::{Error, ErrorCode},
     figure::Figure,
-    format,
+    format::{self, ClusterVersion},
     ids::{Endpoint, Epoch, GroupId, Incarnation, NodeId, ViewNumber},
     link::{FrameHeader, Message, Messages, Received},
     links::{LinkEffect, LinkId, LinkInput, Linked, Links},
@@ -52,7 +54,7 @@ use crate::{
     log::{LogWrite, Stored},
     notice::Notice,
     register::{Applied, Command, Proposal, Register, SystemRestart, stored_config},
-    replica::{Committed, Output, Replica, TICK, decode_message},
+    replica::{Committed, Output, Replica, TICK, decode_message, members},
 };
 
 /// What happens to a management node.
@@ -105,8 +107,10 @@ pub enum Effect {
 #[derive(Debug)]
 pub struct ManagementNode {
     id: NodeId,
-    /// What this node's own file says; the register's config may be another.
+    /// This node's own file, with the newest node lists that it knows. The register's config may be another.
     file: ClusterConfig,
+    lists: lists::Lists,
+    reshape: reshape::Reshape,
     links: Links,
     peers: BTreeMap<LinkId, Peer>,
     replica: Replica,
@@ -201,17 +205,23 @@ impl ManagementNode {
             let ids = config.management_nodes.iter().map(|node| node.id.to_string());
             ids.collect::<Vec<_>>().join(", ")
         };
-        if let Some(present) = present.map(|present| ids(&present)).filter(|present| *present != ids(&config))
-        {
+        let same_revision =
+            present.as_ref().filter(|present| present.roster.revision == config.roster.revision);
+        if let Some(present) = same_revision.map(ids).filter(|present| *present != ids(&config)) {
             let text = format!(
                 "the configuration has management nodes {}, but this node's directory belongs to a \
-                 cluster with {present}, which cannot be changed: restore them in twofold.toml, or \
-                 use an empty directory to create a new cluster",
+                 cluster with {present}, which cannot be changed by editing twofold.toml: restore them \
+                 and run `twofold node add` or `remove`, or use an empty directory to create a new cluster",
                 ids(&config)
             );
             return Err(Error::new(ErrorCode::BadConfig, text));
         }
-        let (replica, snapshot) = Replica::new(id, &voters, stored)?;
+        let present = present.as_ref().unwrap_or(&config);
+        let file = config.with_newer_nodes_of(present);
+        if let Some(reason) = lists::retirement(id, &config, &file) {
+            return Err(Error::new(ErrorCode::BadConfig, reason));
+        }
+        let (replica, snapshot) = Replica::with_members(id, members(present), stored)?;
         let register = match snapshot {
             Some(bytes) => Register::decode(&bytes)?,
             None => Register::default(),
@@ -219,7 +229,9 @@ impl ManagementNode {
         Ok(ManagementNode {
             id,
             links: Links::new(Endpoint::node(id), incarnation, &config.name),
-            file: config,
+            file,
+            lists: lists::Lists::new(&config),
+            reshape: reshape::Reshape::default(),
             peers: BTreeMap::new(),
             replica,
             enquiry: None,
@@ -297,6 +309,7 @@ impl ManagementNode {
     fn tick(&mut self, now: Time, effects: &mut Vec<Effect>) {
         if !self.started {
             self.started = true;
+            self.announce_lists(effects);
             self.connect_to_peers(effects);
         }
         if now < self.tick_due {
@@ -307,6 +320,7 @@ impl ManagementNode {
         self.enquire(now, effects);
         self.evaluate = true;
         self.forget_old(now, effects);
+        self.drop_removed(now, effects);
         self.note_behind(now);
         self.note_stand_still(now);
         self.note_others();
@@ -364,6 +378,9 @@ impl ManagementNode {
         else {
             return Ok(());
         };
+        if self.lists.retired || self.file.was_removed(peer.node) {
+            return Ok(());
+        }
         // A kind without a name here is of a later version.
         let Ok(kind) = Kind::from_number(message.kind) else { return Ok(()) };
         match kind {
@@ -377,6 +394,7 @@ impl ManagementNode {
                 self.empty.remove(&peer.node);
                 if self.replica.standing().log == log {
                     if self.can_follow(&raft, effects) {
+                        self.reshape.heard.insert(peer.node, now);
                         self.replica.receive(raft);
                     }
                 } else if !self.replica.is_blank() && self.strangers.insert(peer.node) {
@@ -384,7 +402,9 @@ impl ManagementNode {
                 }
                 Ok(())
             }
-            Kind::NodesRep => Ok(()),
+            Kind::NodesRep => {
+                self.receive_lists(Life { node: peer.node, incarnation }, message.body, effects)
+            }
             Kind::VersionRep => self.receive_version(link, message.body),
             Kind::VoterReq => self.voter_request(link, peer.node, incarnation, message.body, effects),
             Kind::VoterConf => self.voter_answer(peer.node, incarnation, message.body, effects),
@@ -410,8 +430,15 @@ impl ManagementNode {
     fn pump(&mut self, now: Time, effects: &mut Vec<Effect>) {
         loop {
             self.replica.pump(&mut self.output);
-            for committed in std::mem::take(&mut self.output.committed) {
-                self.apply(committed, effects);
+            if !self.output.committed.is_empty() {
+                for committed in std::mem::take(&mut self.output.committed) {
+                    self.apply(committed, effects);
+                }
+                self.follow_store(effects);
+            }
+            self.yield_to_newer_lists(effects);
+            if self.lists.retired {
+                return;
             }
             self.note_recalled(effects);
             self.replica.compact(|| self.register.encode(), &mut self.output);
@@ -477,6 +504,7 @@ impl ManagementNode {
         match applied {
             Some(Applied::Config(Err(reason))) => self.refuse_file(&reason),
             Some(Applied::Set(result)) => self.answer_setting(result, effects),
+            Some(Applied::Nodes(done)) => self.end_node_change(done, effects),
             Some(Applied::View(_)) => self.view_proposed = false,
             Some(Applied::Rebuilt(done)) => {
                 self.view_proposed = false;
@@ -524,6 +552,7 @@ impl ManagementNode {
             self.fail_undecided_changes();
             self.fail_rebuild(effects);
             self.fail_setting(effects);
+            self.end_node_change(false, effects);
             self.fail_finalize(effects);
             if leads.is_some() {
                 self.tell(Event::news(format!(
@@ -552,7 +581,11 @@ impl ManagementNode {
                 Ok((next, file)) => {
                     let file = ClusterConfig { version: self.next_version(), ..file };
                     let event = self.config_event(&next);
-                    self.config_settled = self.propose(Command::Config(Box::new(file)), vec![event]);
+                    // A store that is about to be rebuilt has no version yet, and older encodings omit the roster.
+                    let version =
+                        if file.roster.is_initial() { ClusterVersion::OLDEST } else { ClusterVersion::V11 };
+                    self.config_settled =
+                        self.propose_at(version, Some(Command::Config(Box::new(file))), vec![event]);
                     return self.config_settled;
                 }
             }
@@ -562,6 +595,9 @@ impl ManagementNode {
             return false;
         }
         self.order_stops(now);
+        if self.advance_learner(now) {
+            return true;
+        }
         if self.end_change(now) {
             return true;
         }

@@ -1,10 +1,14 @@
 //! Online changes of the configuration's node lists, as pure functions. See `docs/nodes.md`.
 
+mod change;
+
 use twofold_proto::{
     config::{ClusterConfig, DataNodeConfig, NodeKind},
     ids::NodeId,
 };
 
+pub(crate) use self::change::promote;
+pub use self::change::{Location, NodeChange, Revision};
 use crate::config::{self, NODE_ID_MAX};
 
 /// Starts the next revision of the node lists. Names stop depending on positions from here on.

@@ -2,7 +2,9 @@
 
 use std::fmt;
 
-use twofold_proto::{error::counted, format::FormatError, ids::NodeId, message::Life, view::View};
+use twofold_proto::{
+    config::ClusterConfig, error::counted, format::FormatError, ids::NodeId, message::Life, view::View,
+};
 
 use crate::events::Entry;
 
@@ -20,6 +22,15 @@ pub enum Notice {
     Logged(Entry),
     /// The cluster goes by other settings than this node's file says; which.
     FileDiffers(String),
+    /// The node lists are newer than this node's file. The process must use their addresses.
+    NodeLists {
+        /// The file's settings with the new lists.
+        config: Box<ClusterConfig>,
+        /// The revision of the file's lists.
+        file_revision: u64,
+    },
+    /// This node no longer takes part, for this reason. The process should exit.
+    Retired(String),
     /// What was on disk when this node started has been read: the newest view, and how many tables there are.
     Recalled {
         /// The view.
@@ -76,6 +87,8 @@ impl Notice {
             | Notice::Nonsense { .. }
             | Notice::Unreadable { .. }
             | Notice::FileDiffers(_)
+            | Notice::NodeLists { .. }
+            | Notice::Retired(_)
             | Notice::Gone { .. } => true,
             Notice::Logged(entry) => entry.event.warning,
             Notice::Recalled { .. } => false,
@@ -98,6 +111,13 @@ impl fmt::Display for Notice {
                 "the cluster's settings differ from this node's twofold.toml: {what}. Use `twofold \
                  config set` to change them"
             ),
+            Notice::NodeLists { config, file_revision } => write!(
+                f,
+                "the nodes in this node's twofold.toml are outdated and ignored: it has revision {file_revision} of \
+                 the node lists, and the cluster has revision {}. `twofold config show` prints a current file",
+                config.roster.revision
+            ),
+            Notice::Retired(reason) => f.write_str(reason),
             Notice::Recalled { view, tables } => {
                 write!(f, "loaded the metadata store: view {}, restart {}", view.number, view.restart)?;
                 for member in &view.members {

@@ -164,6 +164,9 @@ pub enum Command {
         #[n(2)]
         version: u64,
     },
+    /// Takes the node lists of this configuration; void unless they are the next revision. Requires cluster version 11.
+    #[n(7)]
+    Nodes(#[n(0)] Box<ClusterConfig>),
 }
 
 /// That all data nodes of a group had ended, and what the cluster went back to.
@@ -187,6 +190,8 @@ pub enum Applied {
     Config(Result<(), String>),
     /// The setting: taken, or why not.
     Set(Result<(), String>),
+    /// Whether the node lists were taken.
+    Nodes(bool),
     /// Whether the view was taken.
     View(bool),
     /// Whether the register goes on from what the data nodes know.
@@ -200,7 +205,7 @@ impl Applied {
     pub fn is_done(&self) -> bool {
         match self {
             Applied::Config(result) | Applied::Set(result) => result.is_ok(),
-            Applied::View(done) | Applied::Rebuilt(done) => *done,
+            Applied::Nodes(done) | Applied::View(done) | Applied::Rebuilt(done) => *done,
             Applied::Catalog(_, result) => result.is_ok(),
         }
     }
@@ -325,6 +330,7 @@ impl Register {
     pub fn apply(&mut self, command: Command) -> Applied {
         match command {
             Command::Config(config) => Applied::Config(self.apply_config(&config)),
+            Command::Nodes(next) => Applied::Nodes(self.apply_nodes(&next)),
             Command::Set { key, value, version } => {
                 let changed = self.change(&key, &value, version);
                 Applied::Set(changed.map(|()| drop(self.set.insert(key, value))))
@@ -438,8 +444,10 @@ impl Register {
             (management, data)
         };
         let ((management, data), (present_management, present_data)) = (ids(config), ids(present));
-        if management != present_management {
-            return fixed("the ids of the management nodes");
+        if management != present_management || !config.voters().eq(present.voters()) {
+            return Some(
+                "the management nodes can only be changed with `twofold node add` and `remove`".into(),
+            );
         }
         if self.view().number == ViewNumber(0) {
             return None;
@@ -451,6 +459,15 @@ impl Register {
             return fixed("the number of replicas");
         }
         None
+    }
+
+    fn apply_nodes(&mut self, next: &ClusterConfig) -> bool {
+        let present =
+            self.config.as_mut().filter(|present| present.roster.revision + 1 == next.roster.revision);
+        let Some(present) = present else { return false };
+        *present =
+            ClusterConfig { version: next.version.max(present.version + 1), ..present.with_nodes_of(next) };
+        true
     }
 
     fn apply_config(&mut self, file: &ClusterConfig) -> Result<(), String> {

@@ -4,11 +4,13 @@
 //! number, and what waits for it is kept until [`Replica::persisted`]. A leader's own messages need not wait (Raft
 //! thesis, 10.2.1).
 
+mod voters;
+
 use std::collections::VecDeque;
 
 use raft::{
     Config, RawNode, SnapshotStatus, StateRole,
-    eraftpb::{ConfState, EntryType, HardState, Message, MessageType},
+    eraftpb::{ConfState, HardState, Message, MessageType},
 };
 use serde::{Deserialize, Serialize};
 use twofold_proto::{
@@ -18,7 +20,11 @@ use twofold_proto::{
     wire::{Malformed, Reader, Writer},
 };
 
-use crate::log::{Log, LogWrite, Position, Stored, encode};
+pub(crate) use self::voters::members;
+use crate::{
+    config::MANAGEMENT_NODES_MAX,
+    log::{Log, LogWrite, Position, Stored, encode, payload},
+};
 
 /// How often Raft's clock ticks; a leader sends heartbeats at each.
 pub const TICK: Duration = Duration::from_millis(50);
@@ -90,6 +96,10 @@ pub struct Replica {
     applied: (u64, u64),
     /// The index of the newest entry that this node had, or may have had, when it started.
     history: u64,
+    /// The members have changed since the last snapshot.
+    snapshot_due: bool,
+    /// The disk may hold a discarded log, which the next write must remove.
+    erase: bool,
 }
 
 impl std::fmt::Debug for Replica {
@@ -110,22 +120,29 @@ impl Replica {
     /// # Errors
     /// If what is stored cannot be used.
     pub fn new(id: NodeId, voters: &[NodeId], stored: &Stored) -> Result<(Replica, Option<Vec<u8>>), Error> {
-        let place = voters.iter().position(|&voter| voter == id);
-        let place = place.unwrap_or_else(|| panic!("{id:?} is not among the voters {voters:?}"));
-        let states =
-            ConfState::from((voters.iter().map(|voter| voter.0.into()).collect::<Vec<u64>>(), Vec::new()));
-        let log = Log::new(states, stored).map_err(|fault| {
+        let voters = voters.iter().map(|voter| u64::from(voter.0));
+        Replica::with_members(id, ConfState::from((voters, Vec::new())), stored)
+    }
+
+    /// Like [`Replica::new`], with learners. A stored snapshot overrides `members`.
+    pub(crate) fn with_members(
+        id: NodeId,
+        members: ConfState,
+        stored: &Stored,
+    ) -> Result<(Replica, Option<Vec<u8>>), Error> {
+        let blank = members.voters.len() + members.learners.len() > 1 && *stored == Stored::default();
+        let log = Log::new(members, stored).map_err(|fault| {
             Error::new(ErrorCode::Internal, format!("cannot load the metadata store of node {id}: {fault}"))
         })?;
-        let blank = voters.len() > 1 && *stored == Stored::default();
+        let is_sole_voter = !blank && log.join_point().is_none() && log.members().voters == [u64::from(id.0)];
         let data = log.snapshot_data().map(<[u8]>::to_vec);
-        let election_tick = ELECTION_TICKS + place * ELECTION_TICKS_APART;
         let snapshot = (log.snapshot_index(), raft::Storage::term(&log, log.snapshot_index()).unwrap_or(0));
         let config = Config {
             id: id.0.into(),
             election_tick: ELECTION_TICKS,
-            min_election_tick: election_tick,
-            max_election_tick: election_tick + 1,
+            // `tick` replaces Raft's random choice from this range.
+            min_election_tick: ELECTION_TICKS,
+            max_election_tick: ELECTION_TICKS + MANAGEMENT_NODES_MAX * ELECTION_TICKS_APART,
             heartbeat_tick: 1,
             applied: snapshot.0,
             max_size_per_msg: MESSAGE_ENTRIES_BYTES,
@@ -139,12 +156,21 @@ impl Replica {
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let internal = |error: raft::Error| Error::new(ErrorCode::Internal, format!("raft: {error}"));
         let mut node = RawNode::new(&config, log, &logger).map_err(internal)?;
-        if voters.len() == 1 {
+        if is_sole_voter {
             // Nobody else could.
             node.campaign().map_err(internal)?;
         }
         Ok((
-            Replica { blank, node, waiting: VecDeque::new(), last_write: 0, applied: snapshot, history },
+            Replica {
+                blank,
+                node,
+                waiting: VecDeque::new(),
+                last_write: 0,
+                applied: snapshot,
+                history,
+                snapshot_due: false,
+                erase: false,
+            },
             data,
         ))
     }
@@ -174,6 +200,8 @@ impl Replica {
     pub fn tick(&mut self) {
         // Who may not vote does not stand for election.
         if self.standing().voter {
+            let ticks = self.election_ticks();
+            self.node.raft.set_randomized_election_timeout(ticks);
             self.node.tick();
         }
     }
@@ -279,16 +307,20 @@ impl Replica {
             }
             for entry in ready.take_committed_entries() {
                 self.applied = (entry.index, entry.term);
-                if entry.get_entry_type() == EntryType::EntryNormal && !entry.data.is_empty() {
+                if !payload(&entry).is_empty() {
                     let replayed = entry.index <= self.history;
-                    output.committed.push(Committed::Command { bytes: entry.data.to_vec(), replayed });
+                    output.committed.push(Committed::Command { bytes: payload(&entry).to_vec(), replayed });
                 }
             }
             let (number, must_sync) = (ready.number(), ready.must_sync());
             let messages = ready.take_persisted_messages();
-            let write = self.node.mut_store().update(ready.hs(), &snapshot, ready.entries().clone());
+            let mut write = self.node.mut_store().update(ready.hs(), &snapshot, ready.entries().clone());
             // A mere advance of the commit index need not be stored: a leader tells it again.
             if must_sync {
+                if std::mem::take(&mut self.erase) {
+                    write.keep = 0..0;
+                    write.snapshot.get_or_insert_default();
+                }
                 self.last_write += 1;
                 output.writes.push((self.last_write, write));
             }
@@ -306,7 +338,8 @@ impl Replica {
     /// Puts `state()`, the state with all that was handed out applied, in the place of old entries, if there are many.
     pub fn compact(&mut self, state: impl FnOnce() -> Vec<u8>, output: &mut Output) {
         let (index, _) = self.applied;
-        if index < self.node.store().snapshot_index() + SNAPSHOT_EVERY {
+        let interval = if std::mem::take(&mut self.snapshot_due) { 1 } else { SNAPSHOT_EVERY };
+        if index < self.node.store().snapshot_index() + interval {
             return;
         }
         let write = self.node.mut_store().compact(index, state());

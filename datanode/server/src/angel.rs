@@ -6,14 +6,18 @@ use std::{
 
 use twofold_datanode::disk::INITIAL;
 use twofold_proto::{
-    config::ClusterConfig,
     ids::{Endpoint, Incarnation, NodeId, WorkerId},
     link::{Hello, PROTOCOL_VERSION},
     message::{GoneOrd, Kind, Life, put_control},
 };
-use twofold_runtime::{Credentials, angel, bootstrap, clock, resolver, send_once};
+use twofold_runtime::{Credentials, angel, clock, resolver, send_once};
 
-use crate::{Failure, arguments::Arguments, directory};
+use crate::{
+    Failure,
+    arguments::Arguments,
+    contacts::{self, Contacts},
+    directory,
+};
 
 /// How long one management node is told.
 const TELL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -24,17 +28,21 @@ pub fn run(arguments: &Arguments) -> Result<u8, Failure> {
     if arguments.initial {
         // It lasts until the node has been let in, however often it is started until then, and not for longer.
         File::create(arguments.dir.join(INITIAL))?.sync_all()?;
+        contacts::forget(&arguments.dir)?;
     }
     let credentials = Credentials::load(arguments.tls.as_deref()).map_err(Failure::Setting)?;
-    let config = Arc::new(bootstrap::learn_config(&arguments.mgm, &credentials));
+    let config = Arc::new(contacts::learn_config(arguments, &credentials));
     arguments.section(&config)?;
     // Not looked up again: what is started anew is what then is at this path, so a new binary takes effect.
     let program = env::current_exe()?;
     let node = NodeId(arguments.id);
-    let management = config.management_nodes.clone();
+    // The child records online changes of the management nodes.
+    let (dir, initial) = (arguments.dir.clone(), contacts::of(&config));
+    let management = move || contacts::read(&dir).unwrap_or_else(|| initial.clone());
+    let recipients = management.clone();
     let command = |incarnation: Incarnation| {
         // Reporting this child's exit must not have to wait for DNS.
-        management.iter().for_each(|node| resolver::prefetch(&node.address.to_string()));
+        management().iter().for_each(|(_, address)| resolver::prefetch(&address.to_string()));
         let mut command = Command::new(&program);
         command.args(env::args_os().skip(1)).arg("--incarnation").arg(incarnation.to_string());
         // Out of reach of the terminal's signals: the angel passes them on, once.
@@ -46,27 +54,27 @@ pub fn run(arguments: &Arguments) -> Result<u8, Failure> {
         let how = format!("process terminated with {status}");
         // Others may be in their place by now.
         let credentials = Credentials::load(tls.as_deref()).unwrap_or_else(|_| credentials.clone());
-        tell(&config, &credentials, &GoneOrd { life: Life { node, incarnation }, how });
+        tell(&config.name, &recipients(), &credentials, &GoneOrd { life: Life { node, incarnation }, how });
     };
     Ok(angel::watch(command, tell)?)
 }
 
 /// Tells all management nodes that this life has ended.
-fn tell(config: &ClusterConfig, credentials: &Credentials, gone: &GoneOrd) {
+fn tell(cluster: &str, management: &Contacts, credentials: &Credentials, gone: &GoneOrd) {
     let mut body = Vec::new();
     put_control(&mut body, gone);
     thread::scope(|scope| {
-        for management in &config.management_nodes {
+        for (id, address) in management {
             let hello = Hello {
                 version: PROTOCOL_VERSION,
-                cluster: config.name.clone(),
+                cluster: cluster.into(),
                 from: Endpoint::new(gone.life.node, WorkerId::ASIDE),
                 incarnation: clock::incarnation(),
-                to: Endpoint::node(management.id),
+                to: Endpoint::node(*id),
                 to_incarnation: Incarnation(0),
                 received: 0,
             };
-            let address = management.address.to_string();
+            let address = address.to_string();
             let body = &body;
             scope.spawn(move || {
                 let send =
@@ -77,10 +85,7 @@ fn tell(config: &ClusterConfig, credentials: &Credentials, gone: &GoneOrd) {
                     if has_moved { send() } else { Err(error) }
                 });
                 if let Err(error) = told {
-                    tracing::warn!(
-                        "could not report the node's exit to management node {}: {error}",
-                        management.id
-                    );
+                    tracing::warn!("could not report the node's exit to management node {id}: {error}");
                 }
             });
         }

@@ -3,6 +3,7 @@
 
 mod angel;
 mod arguments;
+mod contacts;
 mod directory;
 mod disk;
 mod memory;

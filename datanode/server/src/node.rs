@@ -17,7 +17,7 @@ use twofold_proto::{
     limits::WORKERS_MAX,
 };
 use twofold_runtime::{
-    Clock, Credentials, Directory, Driver, EXIT_RESTART, Listener, Mailbox, Metrics, Owner, angel, bootstrap,
+    Clock, Credentials, Directory, Driver, EXIT_RESTART, Listener, Mailbox, Metrics, Owner, angel,
     clock::{random_seed, wall_clock_ms},
     http, listener,
     memory::exit_before_oom,
@@ -29,7 +29,7 @@ use twofold_runtime::{
 use crate::{
     Failure,
     arguments::Arguments,
-    directory,
+    contacts, directory,
     disk::{DiskMailbox, mailbox as disk_mailbox, start as start_disk},
     memory,
 };
@@ -66,7 +66,7 @@ pub fn run(arguments: &Arguments, incarnation: Incarnation) -> Result<u8, Failur
     recorder::install();
     let _lock = directory::lock(&arguments.dir, "node.lock")?;
     let credentials = Credentials::load(arguments.tls.as_deref()).map_err(Failure::Setting)?;
-    let config = Arc::new(bootstrap::learn_config(&arguments.mgm, &credentials));
+    let config = Arc::new(contacts::learn_config(arguments, &credentials));
     let section = arguments.section(&config)?;
     directory::check_owner(&arguments.dir, section.id, &config.name)?;
     memory::check(config.data_memory, workers(arguments, section)).map_err(Failure::Setting)?;
@@ -203,10 +203,13 @@ fn start(
     let settings = Settings { config: config.clone(), id, incarnation, workers };
     let (mailbox, metrics) = (node.clone(), metrics.driver("node"));
     let data_memory = config.data_memory;
+    let contacts = contacts::Recorder::start(dir.to_path_buf())?;
+    contacts.record(config);
     thread::spawn("node", move || {
         let machine = Node::new(Clock.now(), settings);
         let owner = NodeOwner {
             addresses: directory.clone(),
+            contacts,
             workers: mailboxes,
             disk,
             exit,
@@ -221,6 +224,7 @@ fn start(
 
 struct NodeOwner {
     addresses: Directory,
+    contacts: contacts::Recorder,
     workers: Vec<Mailbox<ToWorker>>,
     disk: DiskMailbox,
     exit: mpsc::UnboundedSender<Exit>,
@@ -267,6 +271,7 @@ impl Owner<Node> for NodeOwner {
                     // All workers get the same config, in order.
                     if worker == WorkerId(0) {
                         self.addresses.publish(config);
+                        self.contacts.record(config);
                         self.adopt_data_memory(config.data_memory);
                         let workers = self.workers.len() as u16;
                         self.lowered = memory::lower_budgets(config, self.data_memory, workers).map(Arc::new);

@@ -302,10 +302,15 @@ impl Node {
     /// Adopts newer settings, and node lists of a higher revision. Other differences take effect after a restart.
     pub(super) fn learn_config(&mut self, now: Time, told: &ClusterConfig, effects: &mut Vec<Effect>) {
         let is_revised = told.roster.revision > self.config.roster.revision;
-        if is_revised && told.data_node(self.life.node).is_none() {
-            let text = format!("node {} was removed from the cluster", self.life.node);
+        let address =
+            |config: &ClusterConfig| config.data_node(self.life.node).map(|own| own.address.clone());
+        if is_revised && address(told) != address(&self.config) {
+            let (restart, text) = match address(told) {
+                Some(address) => (true, format!("node {} was moved to {address}", self.life.node)),
+                None => (false, format!("node {} was removed from the cluster", self.life.node)),
+            };
             let error = Error::new(ErrorCode::NotServing, text);
-            return self.on_stop_ord(now, StopOrd { life: self.life, restart: false, error }, effects);
+            return self.on_stop_ord(now, StopOrd { life: self.life, restart, error }, effects);
         }
         let mut config = self.config.with_newer_nodes_of(told);
         if told.version >= config.version && told.roster.revision == config.roster.revision {

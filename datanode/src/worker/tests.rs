@@ -952,6 +952,22 @@ impl MinPending for Status {
 }
 
 #[test]
+fn an_unlisted_node_is_not_taken_for_a_client() {
+    let mut cluster = Cluster::new(2);
+    let hello = Hello { from: endpoint(8), ..client_hello(0) };
+    let Node { worker, effects } = &mut cluster.nodes[0];
+    worker.step(cluster.now, Input::Link(LinkInput::Hello { connection: 3, hello }), effects);
+    assert!(effects.iter().any(|effect| matches!(
+        effect,
+        Effect::Link(LinkEffect::Answer {
+            connection: 3,
+            reply: HelloReply::Refused { temporary: true, .. },
+            ..
+        })
+    )));
+}
+
+#[test]
 fn a_client_that_has_forgotten_its_link_gets_a_new_one() {
     let mut cluster = Cluster::new(2);
     let node = cluster.write(1, &write(5, 50));

@@ -9,6 +9,7 @@ mod data;
 mod doctor;
 mod local;
 mod log;
+mod nodes;
 mod probe;
 mod replication;
 mod rolling;
@@ -110,7 +111,7 @@ enum Command {
     /// Exits with 0 if all checks pass, 1 on warnings, 2 if a problem prevents the cluster from working.
     Doctor(doctor::Doctor),
     Probe(probe::Probe),
-    /// Stops and restarts nodes.
+    /// Adds, removes, replaces, stops and restarts nodes.
     Node {
         #[command(flatten)]
         at: Management,
@@ -176,6 +177,8 @@ struct Misnamed {
 
 #[derive(Subcommand)]
 enum NodeCommand {
+    #[command(flatten)]
+    Change(nodes::Command),
     /// Asks a node to hand over its partitions and stop.
     Stop(NodeChoice),
     /// Explains how to start a stopped node on its host; the cluster cannot start it remotely.
@@ -338,6 +341,7 @@ fn run(arguments: Arguments) -> Result<ExitCode, Failure> {
         Command::Watch { at, json } => finish(watch::run(&at.mgm, json))?,
         Command::Top(command) => finish(top::run(command))?,
         Command::Doctor(command) => return finish(doctor::run(command)),
+        Command::Node { at, command: NodeCommand::Change(command) } => finish(command.run(&at.mgm))?,
         Command::Node { at, command: NodeCommand::Stop(NodeChoice { node, force }) } => {
             let request = StopNodeRequest { node: node.clone(), force };
             call(&at, async |client| client.stop(request.clone()).await)?;

@@ -15,12 +15,14 @@ use tokio::{net::TcpListener, time};
 use tokio_stream::StreamExt;
 use tonic::service::interceptor::InterceptedService;
 use twofold_grpc::{
-    management::{management_server::ManagementServer, upgrade_server::UpgradeServer},
+    management::{
+        management_server::ManagementServer, nodes_server::NodesServer, upgrade_server::UpgradeServer,
+    },
     transport::{Accepted, GRPC, only_grpc},
 };
 use twofold_mgmnode::{config, node::ManagementNode};
 use twofold_proto::{
-    config::{ClusterConfig, ManagementNodeConfig},
+    config::{Address, ClusterConfig, ManagementNodeConfig},
     error::ErrorCode,
     ids::{NodeId, WorkerId},
 };
@@ -56,6 +58,9 @@ struct Arguments {
     /// directory does not participate until all other management nodes have reported their Raft state.
     #[arg(long, env = "TWOFOLD_DIR")]
     dir: PathBuf,
+    /// Address to listen on instead of the configured host (0.0.0.0 for all interfaces).
+    #[arg(long, env = "TWOFOLD_BIND", value_name = "HOST")]
+    bind: Option<String>,
     /// This node's certificate directory, created by `twofold certs`. Use it on all nodes or on none.
     #[arg(long, env = "TWOFOLD_TLS", value_name = "DIR")]
     tls: Option<PathBuf>,
@@ -121,15 +126,15 @@ fn read_config(arguments: &Arguments) -> Result<(ClusterConfig, ManagementNodeCo
 
 fn run(arguments: &Arguments) -> Result<(), Failure> {
     let (config, own) = read_config(arguments)?;
-    let address = own.address.to_string();
+    let host = arguments.bind.as_ref().unwrap_or(&own.address.host);
+    let address = Address { host: host.clone(), port: own.address.port };
     require(sizing::MANAGEMENT_NODE_MIN).map_err(setting)?;
     exit_before_oom("raise the limit").map_err(failure)?;
     config.management_nodes.iter().for_each(|node| resolver::prefetch(&node.address.to_string()));
     let credentials = Credentials::load(arguments.tls.as_deref()).map_err(setting)?;
     let runtime = thread::runtime().map_err(failure)?;
     // First of all: a second process for this id must not vote.
-    let bind =
-        |port| runtime.block_on(listener::bind_when_available(&own.address.host, port)).map_err(setting);
+    let bind = |port| runtime.block_on(listener::bind_when_available(host, port)).map_err(setting);
     let (socket, web) = (bind(own.address.port)?, bind(own.web_port)?);
     for port in [&socket, &web] {
         credentials.allow(port.local_addr().map_err(failure)?, arguments.insecure).map_err(setting)?;
@@ -138,18 +143,21 @@ fn run(arguments: &Arguments) -> Result<(), Failure> {
         std::io::ErrorKind::Unsupported => setting(error),
         _ => failure(error),
     })?;
-    let machine = ManagementNode::new(config.clone(), NodeId(arguments.id), clock::incarnation(), &stored)
-        .map_err(|error| match error.code {
+    let machine = ManagementNode::new(config, NodeId(arguments.id), clock::incarnation(), &stored).map_err(
+        |error| match error.code {
             ErrorCode::BadConfig | ErrorCode::NotSupported => setting(error),
             _ => failure(error),
-        })?;
+        },
+    )?;
+    let config = machine.node_lists().clone();
     let directory = Directory::with_credentials(credentials.clone());
     for node in &config.management_nodes {
         directory.set(node.id, node.address.to_string());
     }
     let mailbox = Mailbox::new();
-    let administration = Administration::new(mailbox.clone());
-    let process = Process::new(store, mailbox.clone(), &administration).map_err(failure)?;
+    let administration = Administration::new(mailbox.clone(), config.clone());
+    let process =
+        Process::new(store, mailbox.clone(), &administration, directory.clone()).map_err(failure)?;
     let (metrics, own) = (Metrics::new(), credentials.clone());
     metrics.ask(move |tell| own.figures(tell));
     let register = metrics.driver("register");
@@ -160,7 +168,7 @@ fn run(arguments: &Arguments) -> Result<(), Failure> {
     })
     .map_err(failure)?;
     tracing::info!("listening on {address}");
-    let service = Arc::new(Service::new(config.clone(), credentials.clone(), administration));
+    let service = Arc::new(Service::new(credentials.clone(), administration));
     let (console, events) = Console::new(&config, &credentials, service.clone());
     let pages = move |request: Request<_>| {
         let (metrics, console) = (metrics.clone(), console.clone());
@@ -216,6 +224,7 @@ async fn serve(
         .map_err(failure)?;
     let people = tonic::transport::Server::builder()
         .add_service(reflection)
+        .add_service(InterceptedService::new(NodesServer::from_arc(service.clone()), only_grpc))
         .add_service(InterceptedService::new(UpgradeServer::from_arc(service.clone()), only_grpc))
         .add_service(InterceptedService::new(ManagementServer::from_arc(service), only_grpc))
         .serve_with_incoming(others);

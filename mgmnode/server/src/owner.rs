@@ -17,7 +17,8 @@ use twofold_mgmnode::{
     node::{AdminCommand, AdminReply, Effect, Input, ManagementNode},
     notice::Notice,
 };
-use twofold_runtime::{Mailbox, Owner, clock::wall_clock_ms};
+use twofold_proto::config::ClusterConfig;
+use twofold_runtime::{Directory, EXIT_DO_NOT_RESTART, Mailbox, Owner, clock::wall_clock_ms};
 
 use crate::store::Store;
 
@@ -40,19 +41,26 @@ pub struct Administration {
     next: Arc<AtomicU64>,
     /// Changes when the cluster's log does.
     logged: watch::Sender<()>,
+    config: watch::Sender<Arc<ClusterConfig>>,
 }
 
 type Waiting = Arc<Mutex<BTreeMap<u64, oneshot::Sender<AdminReply>>>>;
 
 impl Administration {
     /// Asks by this mailbox.
-    pub fn new(mailbox: Mailbox<Message>) -> Administration {
+    pub fn new(mailbox: Mailbox<Message>, config: ClusterConfig) -> Administration {
         Administration {
             mailbox,
             waiting: Waiting::default(),
             next: Arc::default(),
             logged: watch::Sender::new(()),
+            config: watch::Sender::new(Arc::new(config)),
         }
+    }
+
+    /// This node's file, with the current node lists.
+    pub fn config(&self) -> Arc<ClusterConfig> {
+        self.config.borrow().clone()
     }
 
     /// Says when the cluster's log has something new.
@@ -78,6 +86,8 @@ pub struct Process {
     disk: mpsc::Sender<(u64, LogWrite)>,
     waiting: Waiting,
     logged: watch::Sender<()>,
+    config: watch::Sender<Arc<ClusterConfig>>,
+    directory: Directory,
 }
 
 impl Process {
@@ -90,13 +100,14 @@ impl Process {
         store: Store,
         mailbox: Mailbox<Message>,
         administration: &Administration,
+        directory: Directory,
     ) -> io::Result<Process> {
         // The machine knows the time before its first step.
         let _ = mailbox.send(Message::WallClock(wall_clock_ms()));
         let (disk, writes) = mpsc::channel();
         thread::Builder::new().name("disk".into()).spawn(move || serve_disk(store, &writes, &mailbox))?;
         let (waiting, logged) = (administration.waiting.clone(), administration.logged.clone());
-        Ok(Process { disk, waiting, logged })
+        Ok(Process { disk, waiting, logged, config: administration.config.clone(), directory })
     }
 }
 
@@ -147,8 +158,14 @@ impl Owner<ManagementNode> for Process {
                     true => tracing::warn!("{notice}"),
                     false => tracing::info!("{notice}"),
                 }
-                if matches!(notice, Notice::Logged(_)) {
-                    self.logged.send_replace(());
+                match notice {
+                    Notice::Logged(_) => self.logged.send_replace(()),
+                    Notice::NodeLists { config, .. } => {
+                        self.directory.publish(&config);
+                        self.config.send_replace(config.into());
+                    }
+                    Notice::Retired(_) => std::process::exit(EXIT_DO_NOT_RESTART.into()),
+                    _ => {}
                 }
             }
             Effect::Link(effect) => unreachable!("the driver carries out {effect:?}"),

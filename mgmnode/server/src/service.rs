@@ -1,6 +1,8 @@
 //! The management interface over gRPC.
 
-use std::time::Duration;
+mod nodes;
+
+use std::{sync::Arc, time::Duration};
 
 use tokio::{
     sync::{mpsc, watch},
@@ -32,7 +34,6 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Answers by asking the machine.
 #[derive(Clone, Debug)]
 pub struct Service {
-    config: ClusterConfig,
     credentials: Credentials,
     administration: Administration,
 }
@@ -45,7 +46,7 @@ fn code(error: ErrorCode) -> Code {
         }
         ErrorCode::OutcomePending => Code::Aborted,
         ErrorCode::NoSuchNode => Code::NotFound,
-        ErrorCode::BadSetting => Code::InvalidArgument,
+        ErrorCode::BadSetting | ErrorCode::BadConfig => Code::InvalidArgument,
         ErrorCode::Overloaded => Code::ResourceExhausted,
         ErrorCode::NotSupported => Code::Unimplemented,
         _ => Code::Internal,
@@ -60,9 +61,14 @@ fn refusal(error: &Error) -> Status {
 }
 
 impl Service {
-    /// For the cluster of this config.
-    pub fn new(config: ClusterConfig, credentials: Credentials, administration: Administration) -> Service {
-        Service { config, credentials, administration }
+    /// Serves the machine behind `administration`.
+    pub fn new(credentials: Credentials, administration: Administration) -> Service {
+        Service { credentials, administration }
+    }
+
+    /// This node's file, with the current node lists.
+    pub fn config(&self) -> Arc<ClusterConfig> {
+        self.administration.config()
     }
 
     async fn ask(&self, command: AdminCommand) -> Result<AdminReply, Status> {
@@ -136,18 +142,18 @@ impl Service {
     }
 
     fn address(&self, node: NodeId) -> Option<String> {
-        let node = self.config.management_nodes.iter().find(|other| other.id == node)?;
-        Some(node.address.to_string())
+        Some(self.config().management_node(node)?.address.to_string())
     }
 
     fn console(&self, node: NodeId) -> String {
-        let node = self.config.management_nodes.iter().find(|other| other.id == node);
+        let config = self.config();
+        let node = config.management_node(node);
         let address = node.map(|node| Address { port: node.web_port, ..node.address.clone() });
         address.map(|address| self.credentials.url(&address)).unwrap_or_default()
     }
 
     async fn stop(&self, node: &str, restart: bool, force: bool) -> Result<(), Status> {
-        let node = status::find(&self.config, node).map_err(|error| refusal(&error))?;
+        let node = status::find(&self.config(), node).map_err(|error| refusal(&error))?;
         self.tell(AdminCommand::Stop { node, restart, force }).await.map(drop)
     }
 
@@ -180,12 +186,16 @@ fn system_restart(restart: SystemRestart) -> grpc::SystemRestart {
     grpc::SystemRestart { at_ms, restart: restart.into(), epoch, text }
 }
 
-fn node(node: NodeStatus) -> grpc::Node {
-    let kind = match node.kind {
+fn node_kind(kind: NodeKind) -> grpc::NodeKind {
+    match kind {
         NodeKind::Management => grpc::NodeKind::Management,
         NodeKind::Data => grpc::NodeKind::Data,
         NodeKind::Api => grpc::NodeKind::Api,
-    };
+    }
+}
+
+fn node(node: NodeStatus) -> grpc::Node {
+    let kind = node_kind(node.kind);
     let state = match node.state {
         NodeState::Up => grpc::NodeState::Up,
         NodeState::Follower => grpc::NodeState::Follower,
@@ -257,7 +267,7 @@ impl Management for Service {
         request: Request<grpc::RebuildRegisterRequest>,
     ) -> Result<Response<grpc::RebuildRegisterResponse>, Status> {
         let without = request.into_inner().without;
-        let found = without.iter().map(|node| status::find(&self.config, node)).collect();
+        let found = without.iter().map(|node| status::find(&self.config(), node)).collect();
         let without = Result::<Vec<NodeId>, Error>::map_err(found, |error| refusal(&error))?;
         self.tell(AdminCommand::Rebuild { without }).await?;
         Ok(Response::new(grpc::RebuildRegisterResponse {}))
@@ -275,7 +285,8 @@ impl Management for Service {
         request: Request<grpc::SetConfigRequest>,
     ) -> Result<Response<grpc::SetConfigResponse>, Status> {
         let grpc::SetConfigRequest { key, value } = request.into_inner();
-        let fits = crate::memory::check_setting(&self.config, &self.credentials, &key, value.as_deref());
+        let config = self.config();
+        let fits = crate::memory::check_setting(&config, &self.credentials, &key, value.as_deref());
         fits.await.map_err(|error| refusal(&error))?;
         let text = self.tell(AdminCommand::Set { key, value }).await?;
         Ok(Response::new(grpc::SetConfigResponse { text }))

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use twofold_proto::{
+    config::ClusterConfig,
     ids::{Endpoint, Incarnation, NodeId},
     links::LinkId,
     message::{Kind, control},
@@ -79,13 +80,15 @@ impl Enquiry {
     }
 
     /// What all others together say, if that is enough: all have answered, and nobody has anything, which is how
-    /// a cluster begins, or a majority of all has lost nothing. `own_log`: who may begin a log, and its name.
-    fn result(&self, voters: usize, own_log: Option<u64>) -> Option<Standing> {
+    /// a cluster begins, or a majority of the voters has lost nothing. `own_log`: who may begin a log, and its name.
+    fn result(&self, config: &ClusterConfig, own_log: Option<u64>) -> Option<Standing> {
         let standings = || self.answers.values().map(|(_, standing)| standing);
         let term = standings().map(|standing| standing.term).max().unwrap_or(0);
         let last = standings().map(|standing| standing.last).max().unwrap_or_default();
-        let kept = standings().filter(|standing| standing.voter).count();
-        let enough = standings().count() + 1 == voters && (last == (0, 0) || kept > voters / 2);
+        let is_intact = |node: &NodeId| self.answers.get(node).is_some_and(|(_, standing)| standing.voter);
+        let (kept, voters) = (config.voters().filter(is_intact).count(), config.voters().count());
+        let enough =
+            standings().count() + 1 == config.management_nodes.len() && (last == (0, 0) || kept > voters / 2);
         let log = standings().map(|standing| standing.log).find(|&log| log != 0).or(own_log)?;
         (enough && !self.is_ambiguous()).then_some(Standing { voter: true, term, last, log })
     }
@@ -94,6 +97,14 @@ impl Enquiry {
 impl ManagementNode {
     fn others(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.file.management_nodes.iter().map(|node| node.id).filter(|&id| id != self.id)
+    }
+
+    /// Discards the answers that were given for earlier node lists.
+    pub(super) fn restart_enquiry(&mut self) {
+        if let Some(enquiry) = &mut self.enquiry {
+            enquiry.round += 1;
+            enquiry.answers.clear();
+        }
     }
 
     /// With an empty directory: asks on.
@@ -141,6 +152,11 @@ impl ManagementNode {
             peer.endpoint.node == from && ![incarnation, Incarnation(0)].contains(&peer.incarnation)
         });
         self.replica.forget_progress(from);
+        // The requester has to hear of new voters first, and a log that never had peers is not theirs. It asks again.
+        if self.replica.has_unapplied_members() || (self.replica.is_alone() && self.replica.standing().voter)
+        {
+            return Ok(());
+        }
         let standing = self.replica.standing();
         if let Some(link) = self.links.get_mut(link) {
             link.send_control(Kind::VoterConf, &VoterConf { round, standing });
@@ -165,10 +181,9 @@ impl ManagementNode {
         }
         let Some(enquiry) = &mut self.enquiry else { return Ok(()) };
         enquiry.take(from, incarnation, answer);
-        let voters = self.file.management_nodes.len();
         let begins = self.file.management_nodes.iter().all(|node| node.id >= self.id);
         let own_log = begins.then_some(self.links.incarnation().0);
-        if let Some(promised) = enquiry.result(voters, own_log) {
+        if let Some(promised) = enquiry.result(&self.file, own_log) {
             self.enquiry = None;
             if promised.last != (0, 0) {
                 effects.push(Effect::Notice(Notice::CatchesUp));

@@ -2,6 +2,7 @@
 
 use raft::eraftpb;
 use twofold_proto::{
+    config::NodeKind,
     format::ClusterVersion,
     ids::{Endpoint, Incarnation, NodeId, WorkerId},
     link::{Hello, HelloReply},
@@ -47,7 +48,9 @@ impl ManagementNode {
         let lower: Vec<NodeId> =
             self.file.management_nodes.iter().map(|node| node.id).filter(|&id| id < self.id).collect();
         for node in lower {
-            self.connect_to(node, effects);
+            if self.links.to_any(Endpoint::node(node)).next().is_none() {
+                self.connect_to(node, effects);
+            }
         }
     }
 
@@ -85,6 +88,7 @@ impl ManagementNode {
         if let Some(link) = link {
             if self.is_management(hello.from.node) {
                 self.send_version(link);
+                self.send_lists(link);
             }
             self.publish_all(link);
         }
@@ -96,6 +100,9 @@ impl ManagementNode {
             return Some(refusal(false, reason));
         }
         let Endpoint { node, worker } = hello.from;
+        if self.file.was_removed(node) {
+            return Some(refusal(false, format!("node {node} was removed from the cluster")));
+        }
         let config = self.config();
         if self.is_management(node) && (worker != WorkerId::NODE || node <= self.id) {
             let reason = format!(
@@ -200,6 +207,7 @@ impl ManagementNode {
                     peer.incarnation = incarnation;
                     peer.unconnected_since = None;
                 }
+                self.send_lists(link);
             }
             Err(malformed) => self.cut_off(link, &malformed, effects),
         }
@@ -252,7 +260,10 @@ impl ManagementNode {
         match link.and_then(|link| self.links.get_mut(link)) {
             Some(link) => link.send(Kind::RaftOrd as u8, 0, |out| encode_message(log, message, out)),
             // Raft sends again what matters; to keep it would only fill memory while the other is away.
-            None => self.replica.lost(to),
+            None => return self.replica.lost(to),
+        }
+        if message.has_snapshot() && !self.file.roster.is_initial() {
+            self.replica.snapshot_sent(to);
         }
     }
 
@@ -312,7 +323,10 @@ impl ManagementNode {
 
     fn publish_to(&mut self, link: LinkId, kind: Kind) {
         let Some(peer) = self.peers.get(&link) else { return };
-        if self.is_management(peer.endpoint.node) || !self.can_be_told(link) {
+        // A removed management node keeps its link for a moment.
+        let name = self.file.roster.names.get(&peer.endpoint.node);
+        let was_management = name.is_some_and(|name| NodeKind::Management.number_in(name).is_some());
+        if was_management || self.is_management(peer.endpoint.node) || !self.can_be_told(link) {
             return;
         }
         let is_settled = !self.is_settling() || self.register.goes_by(&self.file);

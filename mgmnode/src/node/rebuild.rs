@@ -192,6 +192,12 @@ impl ManagementNode {
         let refused = |text: String| Err(Error::new(ErrorCode::NotRebuilt, text));
         let config = self.config();
         for (node, known) in &told {
+            if known.config.roster.revision > config.roster.revision {
+                return refused(format!(
+                    "node {node} has newer node lists than the metadata store. Save the output of `twofold config \
+                     show`, and restart the management nodes with that file and empty directories"
+                ));
+            }
             let placement = |config: &twofold_proto::config::ClusterConfig| {
                 let ids: Vec<NodeId> = config.data_nodes.iter().map(|node| node.id).collect();
                 (config.name.clone(), config.replicas, config.partitions, ids)

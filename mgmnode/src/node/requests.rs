@@ -23,6 +23,7 @@ use twofold_proto::{
 use super::{Effect, ManagementNode, Versions};
 use crate::{
     events::{Entry, Event},
+    nodes::{NodeChange, Revision},
     register::{COMMAND_BYTES_MAX, Command, Origin},
     status::{NodeKind, NodeState, NodeStatus, Status, nodes},
 };
@@ -57,6 +58,8 @@ pub enum AdminCommand {
         /// The new value. `None`: what twofold.toml says, or the default.
         value: Option<String>,
     },
+    /// Add, remove or replace a node.
+    Node(NodeChange),
     /// What has happened?
     Log {
         /// Only what happened after this time, in milliseconds since 1970.
@@ -88,6 +91,8 @@ pub enum AdminReply {
     Text(String),
     /// What has happened, the oldest first.
     Log(Vec<Entry>),
+    /// The committed result of [`AdminCommand::Node`].
+    NodeChanged(Box<Revision>),
     /// Nothing was done, and why.
     Refused(Error),
     /// The answer to [`AdminCommand::Versions`].
@@ -449,6 +454,9 @@ impl ManagementNode {
             AdminCommand::Set { key, value } => {
                 self.begin_setting(request, &key, value.as_deref()).err().map(AdminReply::Refused)
             }
+            AdminCommand::Node(change) => {
+                self.begin_node_change(now, request, &change).err().map(AdminReply::Refused)
+            }
             AdminCommand::Log { after_ms, most } => {
                 Some(AdminReply::Log(self.register.log().since(after_ms, most)))
             }
@@ -607,6 +615,7 @@ impl ManagementNode {
         let is_empty =
             if id == self.id { self.replica.is_blank() } else { may_know && self.empty.contains(&id) };
         match alive {
+            true if self.config().roster.joining == Some(id) && self.leader().is_some() => NodeState::Syncing,
             true if is_empty => NodeState::Empty,
             true if self.leader() == Some(id) => NodeState::Up,
             true => NodeState::Follower,

@@ -3,6 +3,7 @@
 use twofold_proto::{
     config::ClusterConfig,
     error::{Error, ErrorCode},
+    format::ClusterVersion,
     ids::ViewNumber,
 };
 
@@ -85,6 +86,9 @@ impl ManagementNode {
         let version = self.register.version();
         let usable = config::supported_part(&self.file, version);
         if self.register.view().number != ViewNumber::default() {
+            if version < ClusterVersion::V11 && !usable.roster.is_initial() {
+                return Err(version.unsupported("the [nodes] section", ClusterVersion::V11).text);
+            }
             config::differences(&usable, &self.file)
                 .try_for_each(|(key, ..)| config::check_supported(key, version))
                 .map_err(|error| error.text.to_string())?;
@@ -119,7 +123,7 @@ impl ManagementNode {
 
     /// The config by which the cluster goes, as far as it is known here, as a file; it says where each setting comes from.
     pub(super) fn describe_config(&self) -> String {
-        let (config, defaults) = (self.config(), ClusterConfig::default());
+        let (config, defaults) = (&self.config().with_newer_nodes_of(&self.file), ClusterConfig::default());
         config::write(config, |key| {
             let value = |config: &ClusterConfig| config::value(config, key).unwrap_or_default();
             let source = match (self.register.is_set(key), value(config) == value(&defaults)) {

@@ -50,6 +50,7 @@ impl ManagementNode {
 
     /// As leader: says which management and API nodes have come and gone. Those that were there before it led are no news.
     pub(super) fn note_others(&mut self) {
+        self.others.retain(|&node| !self.file.was_removed(node));
         let api = self.config().api_nodes.iter().map(|node| node.id);
         let management = self.file.management_nodes.iter().map(|node| node.id);
         let others = api.chain(management).filter(|&id| id != self.id);

@@ -5,10 +5,12 @@ mod driver;
 mod empty_directory;
 mod guard;
 mod indexes;
+mod nodes;
 mod rebuild;
 mod settings;
 mod told;
 mod upgrade;
+mod voter_faults;
 
 use twofold_proto::{
     error::ErrorCode,

@@ -194,6 +194,25 @@ fn settings_of_a_newer_config_count_at_once() {
 }
 
 #[test]
+fn node_lists_are_adopted_by_revision() {
+    let known = config(&[11, 12], 2);
+    let mut node = node(&known, 11, 2);
+    turn(&mut node, ms(0), Input::Timer);
+    let mut revised = ClusterConfig { version: 5, ..(*known).clone() };
+    revised.roster.revision = 1;
+    revised.data_nodes[1].address.port += 1;
+    let address = revised.data_nodes[0].address.clone();
+    revised.management_nodes =
+        vec![twofold_proto::config::ManagementNodeConfig { id: NodeId(7), address, web_port: 1 }];
+    node.learn_config(ms(1), &revised, &mut Vec::new());
+    assert_eq!(*node.config, revised);
+    assert!(node.management.keys().eq([&NodeId(7)]));
+    // A lost store publishes the original file with a later version.
+    node.learn_config(ms(2), &ClusterConfig { version: 9, ..(*known).clone() }, &mut Vec::new());
+    assert_eq!(*node.config, revised);
+}
+
+#[test]
 fn only_buddies_that_count_are_needed() {
     let config = config(&[11, 12, 13, 14], 2);
     for (state, lease, other) in

@@ -116,7 +116,8 @@ pub async fn stop_all(directory: &Directory, config: &ClusterConfig) -> Result<(
             of_kind.filter_map(|(_, _, name)| Some((name.clone(), directory.process(&name)?))).collect();
         end(config, &processes).await?;
     }
-    Ok(())
+    // A node that was paused during its removal is still there.
+    end(config, &directory.running()).await
 }
 
 /// Kills a node, or its host.

@@ -233,7 +233,9 @@ impl Directory {
     /// # Errors
     /// If the system refuses.
     pub fn wipe(self, config: &ClusterConfig) -> Result<(), Failure> {
-        for (_, _, name) in status::nodes(config) {
+        // The roster also names removed nodes.
+        for name in status::nodes(config).map(|(.., name)| name).chain(config.roster.names.values().cloned())
+        {
             self.empty_node(&name)?;
             remove(&self.log(&name))?;
         }

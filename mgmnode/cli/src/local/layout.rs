@@ -1,4 +1,4 @@
-//! What a cluster consists of: its `twofold.toml`, written once for all of its life.
+//! What a cluster consists of: its `twofold.toml` at the first start.
 
 use std::{fmt::Write, thread::available_parallelism};
 
@@ -125,7 +125,8 @@ impl Shape {
         compare("mgm-nodes", self.mgm_nodes, config.management_nodes.len());
         compare("api-nodes", self.api_nodes, config.api_nodes.len());
         let offset = config.api_nodes.first().map_or(0, |node| node.grpc_port.saturating_sub(GRPC_PORT));
-        compare("offset", self.offset, usize::from(offset));
+        // Online changes may have removed or moved the node whose port shows the offset.
+        compare("offset", self.offset.filter(|_| config.roster.is_initial()), usize::from(offset));
         found
     }
 }

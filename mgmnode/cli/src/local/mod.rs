@@ -9,6 +9,7 @@ pub mod ports;
 pub mod process;
 mod report;
 mod start;
+mod sync;
 
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
@@ -110,6 +111,7 @@ enum Command {
 /// If it cannot be done, in words for people.
 pub async fn run(Cluster { dir, command }: Cluster) -> Result<ExitCode, Failure> {
     directory::show_certificate(&dir)?;
+    sync::refresh(&dir).await?;
     match command {
         Command::Start { shape, with_tls, initial, timeout } => {
             let options = start::Options { with_tls, initial, patience: Duration::from_secs(timeout) };

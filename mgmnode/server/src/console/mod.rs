@@ -79,7 +79,6 @@ pub struct Console {
     /// Names of hosts by which it is known.
     hosts: Arc<BTreeSet<String>>,
     events: watch::Receiver<Bytes>,
-    api_nodes: ApiNodes,
     reports: Arc<Reports>,
 }
 
@@ -92,16 +91,14 @@ impl Console {
     ) -> (Console, impl Future<Output = ()> + use<>) {
         let hosts = config.management_nodes.iter().map(|node| node.address.host.clone());
         let (publish, events) = watch::channel(Bytes::new());
-        let api_nodes = web_addresses(config).filter(|(kind, ..)| *kind == NodeKind::Api);
         let console = Console {
             service: service.clone(),
             credentials: credentials.clone(),
             hosts: Arc::new(hosts.collect()),
             events,
-            api_nodes: api_nodes.map(|(_, name, address)| (name, address)).collect(),
             reports: Arc::default(),
         };
-        (console, state::publish(config.clone(), credentials.clone(), service, publish))
+        (console, state::publish(credentials.clone(), service, publish))
     }
 
     /// Answers a request that is not for the metrics.
@@ -116,12 +113,12 @@ impl Console {
                 answer(StatusCode::FORBIDDEN, TEXT, text)
             }
             (&Method::GET, "/tables") => {
-                answer(StatusCode::OK, JSON, self.reports.tables(&self.api_nodes, &self.credentials).await)
+                answer(StatusCode::OK, JSON, self.reports.tables(&self.api_nodes(), &self.credentials).await)
             }
             (&Method::GET, "/statements") => answer(
                 StatusCode::OK,
                 JSON,
-                self.reports.statements(&self.api_nodes, &self.credentials).await,
+                self.reports.statements(&self.api_nodes(), &self.credentials).await,
             ),
             (&Method::GET | &Method::HEAD, _) => match FILES.iter().find(|(name, ..)| *name == path) {
                 Some((_, media_type, text)) => answer(StatusCode::OK, media_type, *text),
@@ -139,6 +136,12 @@ impl Console {
         // The next version of the program has another page.
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
         response
+    }
+
+    fn api_nodes(&self) -> ApiNodes {
+        let config = self.service.config();
+        let nodes = web_addresses(&config).filter(|(kind, ..)| *kind == NodeKind::Api);
+        nodes.map(|(_, name, address)| (name, address)).collect()
     }
 
     /// With TLS, the client has a cluster certificate and has verified the host name.

@@ -157,21 +157,20 @@ fn quantile(buckets: &BTreeMap<u64, f64>, share: f64) -> Option<u64> {
     Some(from)
 }
 
-/// Tells the page how the cluster is, every [`EVERY`] and whenever the log says something.
-pub async fn publish(
-    config: ClusterConfig,
-    credentials: Credentials,
-    service: Arc<Service>,
-    page: watch::Sender<Bytes>,
-) {
-    let mut logged = service.logged();
+/// Reads the metrics of all nodes, until the tasks are dropped.
+fn follow_all(config: &ClusterConfig, credentials: &Credentials) -> (Arc<Mutex<Scraped>>, JoinSet<()>) {
     let scraped = Arc::new(Mutex::new(Scraped::default()));
-    let nodes = web_addresses(&config)
+    let nodes = web_addresses(config)
         .map(|(_, name, address)| follow(name, address, credentials.clone(), scraped.clone()));
-    let _followed: JoinSet<()> = nodes.collect();
-    let consoles = web_addresses(&config).filter(|(kind, ..)| *kind == NodeKind::Management);
-    let consoles: BTreeMap<String, String> =
-        consoles.map(|(_, name, address)| (name, credentials.url(&address))).collect();
+    let tasks = nodes.collect();
+    (scraped, tasks)
+}
+
+/// Tells the page how the cluster is, every [`EVERY`] and whenever the log says something.
+pub async fn publish(credentials: Credentials, service: Arc<Service>, page: watch::Sender<Bytes>) {
+    let mut logged = service.logged();
+    let mut config = service.config();
+    let (mut scraped, mut _followed) = follow_all(&config, &credentials);
     let mut history: VecDeque<Point> = VecDeque::new();
     let mut ticks = time::interval(EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -180,6 +179,14 @@ pub async fn publish(
             _ = ticks.tick() => true,
             Ok(()) = logged.changed() => false,
         };
+        if config != service.config() {
+            config = service.config();
+            (scraped, _followed) = follow_all(&config, &credentials);
+        }
+        let consoles: BTreeMap<String, String> = web_addresses(&config)
+            .filter(|(kind, ..)| *kind == NodeKind::Management)
+            .map(|(_, name, address)| (name, credentials.url(&address)))
+            .collect();
         // The machine has ended: so will this.
         let Ok(shown) = service.show(Request::new(ShowRequest {})).await else { continue };
         let shown = shown.into_inner();

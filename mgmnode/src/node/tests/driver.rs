@@ -46,6 +46,8 @@ pub struct Probe {
     pub adopts: bool,
     /// Whom it does not hear.
     pub deaf_to: Vec<Life>,
+    /// The newest node lists that were changed online, and the links on which it has reported them.
+    lists: Option<(ClusterConfig, Vec<LinkId>)>,
 }
 
 impl Probe {
@@ -93,6 +95,30 @@ impl Probe {
     pub fn answers(&self) -> Vec<CatalogConf> {
         let answers = self.received.iter().filter(|(_, kind, _)| *kind == Kind::CatalogConf);
         answers.map(|(_, _, body)| control(body).unwrap()).collect()
+    }
+
+    fn adopt_lists(&mut self) {
+        let known = self.lists.as_ref().map_or(0, |(config, _)| config.roster.revision);
+        if let Some(config) = self.config().filter(|config| config.roster.revision > known) {
+            self.lists = Some((config, Vec::new()));
+        }
+    }
+
+    /// Reports its lists as a data node does. Returns the links to added management nodes.
+    fn report_lists(&mut self) -> Vec<(LinkId, Endpoint)> {
+        let Some((config, reported)) = &mut self.lists else { return Vec::new() };
+        let mut added = Vec::new();
+        for to in config.management_nodes.iter().map(|node| Endpoint::node(node.id)) {
+            if self.links.to_any(to).next().is_none() {
+                added.push((self.links.add(to, Incarnation(0)), to));
+            }
+            let link = self.links.to_any(to).next().unwrap();
+            if !reported.contains(&link) {
+                reported.push(link);
+                self.links.get_mut(link).unwrap().send_versioned(Kind::NodesRep, ClusterVersion::V11, config);
+            }
+        }
+        added
     }
 
     /// Says what a good data node says under the newest view.
@@ -208,6 +234,7 @@ impl Driver {
             enters: true,
             adopts: true,
             deaf_to: Vec::new(),
+            lists: None,
         };
         let process = self.add(Process::Probe(Box::new(probe)));
         self.dialing.extend(ends.into_iter().map(|(link, to)| ((process, link), to)));
@@ -282,7 +309,7 @@ impl Driver {
         }
     }
 
-    fn management(&self) -> impl Iterator<Item = &ManagementNode> {
+    pub fn management(&self) -> impl Iterator<Item = &ManagementNode> {
         self.processes.values().filter_map(|process| match process {
             Process::Management(node) => Some(&**node),
             Process::Probe(_) => None,
@@ -424,6 +451,9 @@ impl Driver {
                             let message = message.unwrap();
                             let kind = Kind::from_number(message.kind).unwrap();
                             probe.received.push((node, kind, message.body.to_vec()));
+                            if kind == Kind::ConfigOrd {
+                                probe.adopt_lists();
+                            }
                             if kind == Kind::RegisterReq && probe.is_good {
                                 let (known, version) = (probe.register(), probe.version());
                                 let link = probe.links.get_mut(link).unwrap();
@@ -558,6 +588,7 @@ impl Driver {
             let Some(Process::Probe(probe)) = self.processes.get_mut(&process) else { continue };
             if probe.is_good {
                 probe.follow();
+                self.dialing.extend(probe.report_lists().into_iter().map(|(link, to)| ((process, link), to)));
             }
             if let Some(report) = probe.report.clone() {
                 self.send(process, Kind::ReportOrd, &report);
@@ -566,6 +597,10 @@ impl Driver {
     }
 
     fn round(&mut self) {
+        let retired = self.management().filter(|node| node.lists.retired).map(|node| node.id.0);
+        for id in retired.collect::<Vec<_>>() {
+            self.kill(id);
+        }
         if (self.now.0 / 1_000_000).is_multiple_of(50) {
             self.report();
         }

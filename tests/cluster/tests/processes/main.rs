@@ -22,6 +22,7 @@ mod many;
 mod metrics;
 mod monitor;
 mod network;
+mod nodes;
 mod operate;
 mod register;
 mod replication;

@@ -1,6 +1,10 @@
 //! Config, views, links, and changes of the catalog.
 
-use twofold_proto::message::{CatalogChange, CatalogConf, CatalogReq};
+use twofold_proto::{
+    config::ManagementNodeConfig,
+    format::{self, ClusterVersion},
+    message::{CatalogChange, CatalogConf, CatalogReq},
+};
 
 use super::*;
 use crate::request::CatalogVersion;
@@ -290,4 +294,21 @@ fn a_new_catalog_is_announced_to_the_workers_that_have_pins() {
     let catalog = Catalog { version: 7, ..Catalog::default() };
     net.tell(Endpoint::node(NodeId(1)), Kind::CatalogOrd, |out| put_control(out, &catalog));
     assert_eq!(net.one(11, Kind::ClientCatalogOrd), 7u64.to_le_bytes());
+}
+
+#[test]
+fn it_follows_changed_management_nodes_and_ignores_older_lists() {
+    let mut net = Net::new(setup());
+    net.step(Input::Timer);
+    let original = config(2, &[11, 12]);
+    let address = &original.data_nodes[0].address;
+    let node = |id| ManagementNodeConfig { id: NodeId(id), address: address.clone(), web_port: 1 };
+    let mut revised = original.clone();
+    (revised.roster.revision, revised.management_nodes) = (4, vec![node(2), node(3)]);
+    for config in [&revised, &original] {
+        net.tell(SECOND, Kind::ConfigOrd, |out| out.extend(format::encode(ClusterVersion::V11, config)));
+    }
+    let links = &net.client.links;
+    assert!(links.ids().map(|id| links.get(id).unwrap().peer().node.0).eq([2, 3]));
+    assert_eq!(net.effects, [Effect::Config(Arc::new(revised))]);
 }
