@@ -8,7 +8,7 @@ use twofold_proto::{
     error::Error,
     format::ClusterVersion,
     ids::{Epoch, IndexId, ViewNumber, WorkerId},
-    message::{Catalog, Life},
+    message::{Awaiting, Catalog, Life, Usage},
     time::{ClusterTime, Time},
     view::View,
 };
@@ -57,6 +57,8 @@ pub enum ToWorker {
     AreYouThere(u64),
     /// The disk says something.
     Disk(FromDisk),
+    /// Answer with [`Word::Usage`].
+    Measure,
 }
 
 /// From a worker to the node.
@@ -103,4 +105,10 @@ pub enum Word {
     Epoch(Epoch),
     /// The watchdog's answer.
     Alive(u64),
+    /// Its progress in the step of a topology change that this view defines.
+    Step(ViewNumber, Awaiting),
+    /// That step waits for this epoch to become durable.
+    Expedite(Epoch),
+    /// The answer to [`ToWorker::Measure`].
+    Usage(Usage),
 }

@@ -139,6 +139,18 @@ pub enum Mutation {
     EndCopyEarly,
     /// A stamp ignores the one that it replaces.
     StampByClock,
+    /// A step of a move does not wait for earlier transactions to be replicated and durable.
+    SkipMoveBarrier,
+    /// The destination of a move does not wait for the lease of a dropped source node.
+    SkipSourceFence,
+    /// A returning partition is copied over its old rows on disk.
+    SkipPartitionReset,
+    /// The source of a move frees rows that a snapshot needs.
+    FreePinnedPartitions,
+    /// Change streams get the commits of a moving partition from both groups.
+    StreamMirroredCommits,
+    /// The copies of a fully replicated table are read while they get a new layout.
+    ReadUnfilledCopies,
 }
 
 impl Mutation {
@@ -210,5 +222,11 @@ impl Mutation {
         Mutation::KeepCatalogMarks,
         Mutation::EndCopyEarly,
         Mutation::StampByClock,
+        Mutation::SkipMoveBarrier,
+        Mutation::SkipSourceFence,
+        Mutation::SkipPartitionReset,
+        Mutation::FreePinnedPartitions,
+        Mutation::StreamMirroredCommits,
+        Mutation::ReadUnfilledCopies,
     ];
 }

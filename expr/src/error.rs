@@ -755,7 +755,9 @@ impl From<Failure> for SqlError {
             NotKnown => codes::ACCESS_DENIED,
             AccessDenied => codes::DATABASE_DENIED,
             BadTable | NoSuchRow | ConditionFalse | BadConfig | JoinRefused | LastOfGroup | NoSuchNode
-            | RegisterLost | NotRunning | NotRebuilt | BadSetting | StreamGap => codes::UNKNOWN_ERROR,
+            | RegisterLost | NotRunning | NotRebuilt | TopologyRefused | BadSetting | StreamGap => {
+                codes::UNKNOWN_ERROR
+            }
         };
         let told = match error.code {
             DuplicateEntry => in_own_words(&error.text),

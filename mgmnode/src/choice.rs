@@ -15,7 +15,7 @@ use twofold_proto::{
     view::{Leases, Member, MemberState, View},
 };
 
-use crate::{membership::Membership, separation};
+use crate::{membership::Membership, separation, topology::steps};
 
 /// How long the first view waits for all data nodes. After it, one of each group is enough.
 pub const FORMING_GRACE: Duration = Duration::from_secs(15);
@@ -62,7 +62,9 @@ pub fn next_view(config: &ClusterConfig, membership: &Membership, facts: &Facts)
     }
     let members = choice.next_members()?;
     if members != choice.view.members {
-        return Some(choice.view.next(choice.view.restart, members));
+        let mut next = choice.view.next(choice.view.restart, members);
+        steps::follow_members(choice.view, &mut next);
+        return Some(next);
     }
     choice.next_leases().map(|leases| View { leases, ..choice.view.next(choice.view.restart, members) })
 }
@@ -133,13 +135,20 @@ fn life(member: &Member) -> Life {
 }
 
 impl Choice<'_> {
+    /// The groups that must keep an `up` member.
     fn groups(&self) -> impl Iterator<Item = GroupId> + use<> {
-        (0..self.config.groups()).map(|group| GroupId(group as u16))
+        self.view.joined_groups(self.config).into_iter()
+    }
+
+    /// Whether the node belongs to an added group that has not been `up` yet.
+    fn is_new(&self, node: NodeId) -> bool {
+        let mut groups = self.view.topology.iter().flat_map(|topology| &topology.groups);
+        groups.any(|group| !group.has_joined && group.nodes.contains(&node))
     }
 
     fn group_of(&self, node: NodeId) -> GroupId {
-        self.config
-            .group_of(node)
+        self.view
+            .group_of(self.config, node)
             .unwrap_or_else(|| panic!("{node:?} is in a view, but not in {:?}", self.config))
     }
 
@@ -174,6 +183,12 @@ impl Choice<'_> {
         !of_a.report.hears.contains(&life(b)) || !of_b.report.hears.contains(&life(a))
     }
 
+    /// Whether no `up` member reports that it cannot hear this one. Until then, nothing must wait for it.
+    fn is_heard_by_all(&self, member: &Member, next: &[Member]) -> bool {
+        let up = next.iter().filter(|other| other.state == MemberState::Up);
+        up.filter_map(|other| self.fresh(life(other))).all(|heard| heard.report.hears.contains(&life(member)))
+    }
+
     /// The only life of the node that may join: with two that report, it is not clear which one lives.
     fn candidate(&self, node: NodeId) -> Option<&Heard> {
         let is_known = is_known(self.view, self.facts.heard.values().map(|heard| &heard.report));
@@ -196,9 +211,9 @@ impl Choice<'_> {
     /// has it on disk: one that was `up` in the last view. The cluster goes back to the newest epoch that every group
     /// has; who has it is `up`, the others copy. It begins empty if it never had data, or if all nodes were told to.
     fn first_view(&self) -> Option<View> {
-        let candidates: Vec<&Heard> =
-            self.config.data_nodes.iter().filter_map(|node| self.candidate(node.id)).collect();
-        let all = candidates.len() == self.config.data_nodes.len();
+        let nodes = || self.config.data_nodes.iter().filter(|node| !self.is_new(node.id));
+        let candidates: Vec<&Heard> = nodes().filter_map(|node| self.candidate(node.id)).collect();
+        let all = candidates.len() == nodes().count();
         let of_group = |wanted| {
             candidates.iter().filter(move |heard| self.group_of(heard.report.life.node) == wanted).copied()
         };
@@ -280,10 +295,12 @@ impl Choice<'_> {
             self.view.members.iter().filter(|&member| !self.is_dead(life(member))).collect();
         let (up, rest): (Vec<&Member>, Vec<&Member>) =
             alive.into_iter().partition(|member| member.state == MemberState::Up);
-        let groups: Vec<usize> = up.iter().map(|member| usize::from(self.group_of(member.node).0)).collect();
+        let ids = self.view.joined_groups(self.config);
+        let position = |group| ids.partition_point(|&other| other < group);
+        let groups: Vec<usize> = up.iter().map(|member| position(self.group_of(member.node))).collect();
         let separated = |a: usize, b: usize| self.are_separated(up[a], up[b]);
-        let kept = separation::keep(&groups, self.config.groups(), separated)
-            .or_else(|| separation::keep(&groups, self.config.groups(), |_, _| false))?;
+        let kept = separation::keep(&groups, ids.len(), separated)
+            .or_else(|| separation::keep(&groups, ids.len(), |_, _| false))?;
         let mut next: Vec<Member> = kept.into_iter().map(|index| *up[index]).collect();
         let is_left_to_silent = |group| {
             self.lost_an_up_member(group, &next)
@@ -354,7 +371,7 @@ impl Choice<'_> {
             restarts,
             up: nodes(&|_| true),
             silent: nodes(&|member| !restarts && !self.facts.gone.contains_key(&life(member))),
-            waiting: self.config.group_nodes(group).filter(runs).collect(),
+            waiting: self.view.group_nodes(self.config, group).filter(runs).collect(),
             missing,
         })
     }
@@ -384,7 +401,7 @@ impl Choice<'_> {
                     && member.state == MemberState::Up
                     && self.group_of(member.node) == group
             });
-            if another {
+            if another || self.is_new(leaver.node) {
                 next.retain(|member| member.node != leaver.node);
             }
         }
@@ -421,6 +438,7 @@ impl Choice<'_> {
                 // A step that changed it already is enough; so is one that changes its primaries.
                 if self.view.state(member.node, member.incarnation) != Some(member.state)
                     || self.lost_an_up_member(group, next)
+                    || (member.state != MemberState::Up && !self.is_heard_by_all(member, next))
                 {
                     return None;
                 }
@@ -447,6 +465,18 @@ impl Choice<'_> {
                 }
             })
             .collect();
+        // The nodes of a new group become `up` together, since the cluster depends on the group from then on.
+        let rising: BTreeSet<NodeId> = next
+            .iter()
+            .zip(&promoted)
+            .filter(|(_, state)| **state == Some(MemberState::Up))
+            .map(|(member, _)| member.node)
+            .collect();
+        for (member, state) in next.iter().zip(&mut promoted).filter(|(member, _)| self.is_new(member.node)) {
+            let is_complete =
+                self.view.buddies(self.config, member.node).all(|buddy| rising.contains(&buddy));
+            state.take_if(|state| *state == MemberState::Up && !is_complete);
+        }
         let raised: BTreeSet<GroupId> = next
             .iter()
             .zip(&promoted)
@@ -475,7 +505,7 @@ impl Choice<'_> {
 
     /// New lives of nodes that have no member now begin as `syncing`.
     fn join(&self, next: &mut Vec<Member>) {
-        for node in &self.config.data_nodes {
+        for node in self.config.data_nodes.iter().filter(|node| !steps::delays_join(self.view, node.id)) {
             let absent = !next.iter().any(|member| member.node == node.id);
             let new = self
                 .candidate(node.id)

@@ -16,3 +16,4 @@ mod separation;
 pub mod status;
 #[cfg(test)]
 mod testing;
+pub mod topology;

@@ -92,9 +92,9 @@ impl Membership {
         if predecessor != self.view.number || view.number <= predecessor {
             return false;
         }
-        for group in (0..config.groups()).map(|group| GroupId(group as u16)) {
+        for group in view.joined_groups(config) {
             let up = |view: &View| -> Vec<Life> {
-                config.group_nodes(group).filter_map(|node| life_up(view, node)).collect()
+                view.group_nodes(config, group).filter_map(|node| life_up(view, node)).collect()
             };
             if up(&self.view) != up(&view) {
                 self.settled.insert(group, view.number);

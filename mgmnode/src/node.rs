@@ -19,6 +19,7 @@ mod signs;
 mod telling;
 #[cfg(test)]
 mod tests;
+mod topology;
 mod trouble;
 mod upgrade;
 
@@ -33,7 +34,7 @@ use twofold_proto::{
     link::{FrameHeader, Message, Messages, Received},
     links::{LinkEffect, LinkId, LinkInput, Linked, Links},
     machine::Machine,
-    message::{Kind, Life, control},
+    message::{Kind, Life},
     time::{Duration, Time},
     view::{MemberState, View},
     wire::Malformed,
@@ -131,6 +132,7 @@ pub struct ManagementNode {
     /// The term in which this node leads and may decide, and since when.
     leading: Option<(u64, Time)>,
     cutovers: cutover::Cutovers,
+    topology: topology::TopologyState,
     /// The leader as it was told in the log.
     told_leader: (u64, Option<NodeId>),
     /// A view is proposed and not decided yet.
@@ -245,6 +247,7 @@ impl ManagementNode {
             awake_since: Time::default(),
             leading: None,
             cutovers: cutover::Cutovers::default(),
+            topology: Default::default(),
             told_leader: (0, None),
             view_proposed: false,
             remembered: ViewNumber::default(),
@@ -412,6 +415,8 @@ impl ManagementNode {
                 self.report(now, link, Life { node: peer.node, incarnation }, peer.worker, message.body)
             }
             Kind::GoneOrd => self.gone(now, peer.node, message.body, effects),
+            Kind::StepOrd => self.on_step(Life { node: peer.node, incarnation }, message.body),
+            Kind::UsageConf => self.on_usage(Life { node: peer.node, incarnation }, message.body),
             Kind::StreamReq => self.stream_request(link, message.body),
             Kind::CatalogReq => self.catalog_request(now, link, message.body),
             Kind::RegisterConf => {
@@ -419,7 +424,7 @@ impl ManagementNode {
             }
             // A view comes before the first message under it; here the register knows better, unless it has just begun.
             Kind::ViewOrd => {
-                self.remembered = self.remembered.max(control::<View>(message.body)?.number);
+                self.remembered = self.remembered.max(View::parse(message.body)?.number);
                 Ok(())
             }
             _ => Err(Malformed("message: management nodes do not accept this kind")),
@@ -449,7 +454,7 @@ impl ManagementNode {
                 self.send_raft(&message);
             }
             self.note_leader(now, effects);
-            if !self.decide(now) && !self.propose_untold() {
+            if !self.decide(now) && !self.serve_topology_requests(now, effects) && !self.propose_untold() {
                 return;
             }
         }
@@ -505,7 +510,10 @@ impl ManagementNode {
             Some(Applied::Config(Err(reason))) => self.refuse_file(&reason),
             Some(Applied::Set(result)) => self.answer_setting(result, effects),
             Some(Applied::Nodes(done)) => self.end_node_change(done, effects),
-            Some(Applied::View(_)) => self.view_proposed = false,
+            Some(Applied::View(is_taken)) => {
+                self.view_proposed = false;
+                self.end_topology_request(is_taken, effects);
+            }
             Some(Applied::Rebuilt(done)) => {
                 self.view_proposed = false;
                 self.answer_rebuild(done, effects);
@@ -549,6 +557,7 @@ impl ManagementNode {
             self.end_proposed = false;
             self.config_settled = false;
             self.evaluate = true;
+            self.end_topology_request(false, effects);
             self.fail_undecided_changes();
             self.fail_rebuild(effects);
             self.fail_setting(effects);
@@ -607,7 +616,7 @@ impl ManagementNode {
         let Some(config) = self.register.config() else { return false };
         let facts = self.facts(now);
         let Some(mut view) = choice::next_view(config, self.register.membership(), &facts) else {
-            return false;
+            return self.advance_topology(now);
         };
         let before = self.register.view();
         let predecessor = before.number;
@@ -685,10 +694,12 @@ impl Machine for ManagementNode {
             gauge(name, help, view.members.iter().filter(|member| member.state == state).count() as u64);
         }
         if let Some(config) = self.register.config() {
-            let serving = |group: usize| {
-                config.group_nodes(GroupId(group as u16)).filter(|&node| view.is_up(node)).count()
-            };
-            let at_risk = (0..config.groups()).filter(|&group| config.replicas > 1 && serving(group) <= 1);
+            let serving =
+                |group: GroupId| view.group_nodes(config, group).filter(|&node| view.is_up(node)).count();
+            let at_risk = view
+                .joined_groups(config)
+                .into_iter()
+                .filter(|&group| config.replicas > 1 && serving(group) <= 1);
             gauge("data_nodes", "Configured data nodes", config.data_nodes.len() as u64);
             gauge(
                 "groups_at_risk",
@@ -711,9 +722,9 @@ impl Machine for ManagementNode {
         self.replica.check();
         let view = self.register.view();
         if let Some(config) = self.register.config() {
-            for group in (0..config.groups()).map(|group| GroupId(group as u16)) {
+            for group in view.joined_groups(config) {
                 assert!(
-                    view.members.is_empty() || config.group_nodes(group).any(|node| view.is_up(node)),
+                    view.members.is_empty() || view.group_nodes(config, group).any(|node| view.is_up(node)),
                     "{group:?} has no up member: {view:?}"
                 );
             }

@@ -8,6 +8,7 @@ mod programs;
 mod redefine;
 mod replication;
 mod sql_views;
+mod topology;
 mod truncate;
 
 use std::{collections::BTreeMap, fmt};
@@ -17,7 +18,7 @@ use protobuf::Message;
 use raft::eraftpb;
 use serde::{Deserialize, Serialize};
 use twofold_proto::{
-    config::ClusterConfig,
+    config::{ClusterConfig, DataNodeConfig},
     error::{Error, ErrorCode},
     format::{self, ClusterVersion},
     ids::{Epoch, Incarnation, IndexId, NodeId, TableId, ViewNumber},
@@ -167,6 +168,23 @@ pub enum Command {
     /// Takes the node lists of this configuration; void unless they are the next revision. Requires cluster version 11.
     #[n(7)]
     Nodes(#[n(0)] Box<ClusterConfig>),
+    /// A view with a new topology. Data nodes that are in none of its groups leave the configuration. Void as
+    /// [`Command::View`] is. Requires cluster version 11.
+    #[n(8)]
+    Topology {
+        /// The view that it was made from.
+        #[n(0)]
+        predecessor: ViewNumber,
+        /// The view.
+        #[n(1)]
+        view: View,
+        /// The nodes of a new group.
+        #[n(2)]
+        added: Vec<DataNodeConfig>,
+        /// [`ClusterConfig::version`], if the nodes change.
+        #[n(3)]
+        version: u64,
+    },
 }
 
 /// That all data nodes of a group had ended, and what the cluster went back to.
@@ -340,6 +358,9 @@ impl Register {
                 Applied::Set(changed.map(|()| drop(self.set.remove(&key))))
             }
             Command::View { predecessor, view } => Applied::View(self.apply_view(predecessor, view)),
+            Command::Topology { predecessor, view, added, version } => {
+                Applied::View(self.apply_topology(predecessor, view, &added, version))
+            }
             Command::Restart { predecessor, view, at_ms } => {
                 let restart = SystemRestart::told_by(&view, at_ms);
                 let taken = self.apply_view(predecessor, view);

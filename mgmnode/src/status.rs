@@ -60,6 +60,8 @@ pub struct NodeStatus {
     pub kind: NodeKind,
     /// A data node's group.
     pub group: Option<GroupId>,
+    /// Whether that group was added and has never been up.
+    pub is_in_new_group: bool,
     /// Where it listens.
     pub address: Address,
     /// How it is.

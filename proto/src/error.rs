@@ -171,6 +171,9 @@ codes! {
     ReadOnly = 1027, Permanent, "write to its source, or run `twofold replication promote`";
     /// The request conflicts with the way in which the cluster is replicated.
     Replication = 1028, Permanent, "see `twofold replication --help`";
+
+    /// Node groups cannot be changed, or partitions moved, as requested.
+    TopologyRefused = 5011, Permanent, "`twofold rebalance status` shows the node groups";
 }
 
 impl fmt::Display for ErrorCode {

@@ -42,6 +42,7 @@ pub mod schema;
 pub mod sql_view;
 pub mod stored_program;
 pub mod time;
+pub mod topology;
 pub mod unique;
 pub mod value;
 pub mod view;

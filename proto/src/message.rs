@@ -29,6 +29,7 @@ use crate::{
 
 mod inspect;
 mod locking;
+mod moves;
 mod query;
 mod scan;
 mod snapshot;
@@ -39,6 +40,7 @@ pub use inspect::{
     TransactionStage, WorkerReport,
 };
 pub use locking::{CycleOrd, LockOptions, LockWait, ProbeOrd, WhenLocked, YieldOrd};
+pub use moves::{Awaiting, DataSize, StepOrd, Usage};
 pub use query::{ALL_TAGS, QueryConf, QueryRef, QueryReq, QueryTarget, StepRange, StepSource};
 pub use scan::{RangeConf, RangeReq, ScanConf, ScanReq};
 pub use snapshot::{PinConf, PinReq, Pinned, SealReq, SnapshotReq, changes_program, changes_through};
@@ -66,7 +68,7 @@ macro_rules! kinds {
 }
 
 kinds! {
-    /// Anyone to anyone, before the first message under a new view: a bincode [`View`].
+    /// Anyone to anyone, before the first message under a new view: see [`View::put`].
     ViewOrd = 1;
 
     /// Client to TC: a [`TransactionReq`] and its operations. A commit may end with a u16 partition: the participant
@@ -248,9 +250,17 @@ kinds! {
     /// Client to the workers that have its pins: the u64 version of a catalog that it has just adopted.
     ClientCatalogOrd = 113;
 
-    /// From cluster version 11. Data or management node to management node: the sender's versioned configuration, once its
+    /// From cluster version 11, like all later kinds. Data or management node to management node: the sender's versioned configuration, once its
     /// node lists have been changed online.
     NodesRep = 114;
+    /// Data node to management nodes, during a topology change: a bincode [`StepOrd`].
+    StepOrd = 120;
+    /// Management node to data node: a bincode request number.
+    UsageReq = 121;
+    /// The answer: in bincode, that number and a [`Usage`].
+    UsageConf = 122;
+    /// Data node to the president: the bincode epoch that a step waits to become durable.
+    ExpediteOrd = 123;
 }
 
 /// Appends the bincode of a control message.

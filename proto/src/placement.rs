@@ -2,15 +2,17 @@
 //!
 //! The map is a pure function of config and view, the same everywhere. Replicas of a partition are the nodes of
 //! its group; with i the partition's rank in its group of R nodes, their order starts at `i % R`, and the worker is
-//! `(i / R) % workers`, whatever the role. The first `up` node in that order is the primary.
+//! `(i / R) % workers`, whatever the role. The first `up` node in that order is the primary. While a partition
+//! [moves](crate::topology), the nodes of the other group follow, and none of them is `up` for it.
 
 use std::collections::BTreeMap;
 
 use crate::{
     config::ClusterConfig,
-    ids::{Endpoint, GroupId, NodeId, PartitionId, WorkerId},
+    ids::{Endpoint, GroupId, PartitionId, WorkerId},
     limits::PARTITIONS,
     md5_lanes,
+    topology::{CopyState, Phase, Slot, Topology},
     view::{MemberState, View},
 };
 
@@ -73,7 +75,8 @@ impl KeyHash {
     }
 
     /// The same seed of the hash index, in this partition.
-    fn moved(&self, partition: PartitionId) -> KeyHash {
+    #[must_use]
+    pub fn moved(&self, partition: PartitionId) -> KeyHash {
         let mut hash = KeyHash::in_partition(partition);
         hash.0[8..].copy_from_slice(&self.0[8..]);
         hash
@@ -105,22 +108,31 @@ pub fn partitions_of_groups(groups: usize, partitions: u16) -> Vec<Vec<Partition
     result
 }
 
-/// Which node group has which partitions, and so where copies of rows are ([`crate::copies`]). It is the same under all views.
+/// Which node group has which partitions, and so where copies of rows are ([`crate::copies`]).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Groups {
     /// By group, then by rank.
-    partitions: Vec<Vec<PartitionId>>,
+    partitions: BTreeMap<GroupId, Vec<PartitionId>>,
     /// By partition.
     groups: Vec<GroupId>,
 }
 
 impl Groups {
-    /// Those of this config.
+    /// The initial layout of this config.
     pub fn new(config: &ClusterConfig) -> Groups {
-        let partitions = partitions_of_groups(config.groups(), config.partitions);
-        let mut groups = vec![GroupId(0); usize::from(config.partitions)];
-        for (group, partitions) in partitions.iter().enumerate() {
-            partitions.iter().for_each(|id| groups[usize::from(id.0)] = GroupId(group as u16));
+        Groups::of(&Topology::initial(config))
+    }
+
+    /// The layout in which copies are written. It has no copies while they are unused.
+    pub fn of(topology: &Topology) -> Groups {
+        let mut slots: Vec<_> = topology.copy_layout.iter().flat_map(|run| run.iter()).collect();
+        let groups = slots.iter().map(|(_, slot)| slot.group).collect();
+        let mut partitions = BTreeMap::<GroupId, Vec<PartitionId>>::new();
+        if !matches!(topology.copies, CopyState::Unused | CopyState::Clearing) {
+            slots.sort_by_key(|(_, slot)| *slot);
+            slots
+                .into_iter()
+                .for_each(|(partition, slot)| partitions.entry(slot.group).or_default().push(partition));
         }
         Groups { partitions, groups }
     }
@@ -136,7 +148,7 @@ impl Groups {
         if self.groups[usize::from(row.partition(count).0)] == group {
             return None;
         }
-        let partitions = self.partitions.get(usize::from(group.0))?;
+        let partitions = self.partitions.get(&group)?;
         // What is left of the hash once it has said where the row is: so copies are even, too.
         let place = row.head() / u64::from(count) % partitions.len() as u64;
         Some(row.moved(partitions[place as usize]))
@@ -144,7 +156,7 @@ impl Groups {
 
     /// By which hashes the other groups have their copies.
     pub fn copies(&self, row: KeyHash) -> impl Iterator<Item = KeyHash> + '_ {
-        (0..self.partitions.len() as u16).filter_map(move |group| self.copy(&row, GroupId(group)))
+        self.partitions.keys().filter_map(move |&group| self.copy(&row, group))
     }
 }
 
@@ -153,12 +165,12 @@ impl Groups {
 pub struct Replica {
     /// Where it is.
     pub endpoint: Endpoint,
-    /// What its node may do.
+    /// What it may do.
     pub state: MemberState,
 }
 
 /// Where a partition's replicas are.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 struct Placement {
     group: GroupId,
     /// In the partition's order; only members of the view.
@@ -175,23 +187,37 @@ pub struct PartitionMap {
 impl PartitionMap {
     /// The map of this config and view.
     pub fn new(config: &ClusterConfig, view: &View) -> PartitionMap {
-        let mut placements = vec![Placement::default(); usize::from(config.partitions)];
-        for (group, partitions) in partitions_of_groups(config.groups(), config.partitions).iter().enumerate()
-        {
-            let group = GroupId(group as u16);
-            let nodes: Vec<NodeId> = config.group_nodes(group).collect();
-            for (rank, partition) in partitions.iter().enumerate() {
-                let replicas: Vec<Replica> = (0..nodes.len())
-                    .filter_map(|step| view.member(nodes[(rank + step) % nodes.len()]))
-                    .map(|member| {
-                        let worker = (rank / nodes.len()) % usize::from(member.workers.max(1));
-                        let endpoint = Endpoint::new(member.node, WorkerId(worker as u16));
-                        Replica { endpoint, state: member.state }
-                    })
-                    .collect();
-                let primary = replicas.iter().find(|replica| replica.state == MemberState::Up);
-                let primary = primary.map(|replica| replica.endpoint);
-                placements[usize::from(partition.0)] = Placement { group, replicas, primary };
+        let topology = view.full_topology(config);
+        let replicas = |Slot { group, rank }, at_most: MemberState| {
+            let (nodes, rank) = (topology.nodes(group), usize::from(rank));
+            (0..nodes.len()).filter_map(move |step| view.member(nodes[(rank + step) % nodes.len()])).map(
+                move |member| {
+                    let worker = (rank / nodes.len()) % usize::from(member.workers.max(1));
+                    Replica {
+                        endpoint: Endpoint::new(member.node, WorkerId(worker as u16)),
+                        state: member.state.min(at_most),
+                    }
+                },
+            )
+        };
+        let place = |owner: Slot| {
+            let replicas: Vec<Replica> = replicas(owner, MemberState::Up).collect();
+            let primary = replicas.iter().find(|replica| replica.state == MemberState::Up);
+            Placement { group: owner.group, primary: primary.map(|replica| replica.endpoint), replicas }
+        };
+        let slots = topology.slots();
+        let mut placements: Vec<Placement> = slots.iter().copied().map(place).collect();
+        if let Some(batch) = &topology.batch {
+            for (partition, destination) in batch.targets() {
+                let (source, placement) =
+                    (slots[usize::from(partition.0)], &mut placements[usize::from(partition.0)]);
+                let (owner, other, at_most) = match batch.phase {
+                    Phase::Copying => (source, destination, MemberState::Syncing),
+                    Phase::Joint => (source, destination, MemberState::Ready),
+                    Phase::Switched => (destination, source, MemberState::Ready),
+                };
+                *placement = place(owner);
+                placement.replicas.extend(replicas(other, at_most));
             }
         }
         PartitionMap { placements }

@@ -1,5 +1,7 @@
 //! Membership: which data nodes are in, and in what state.
 
+mod groups;
+
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
@@ -7,7 +9,10 @@ use crate::{
     config::ClusterConfig,
     ids::{Epoch, Incarnation, NodeId, ViewNumber},
     limits::{WORKERS_MAX, with_drift},
+    message::{control_with_tail, put_control},
     time::Duration,
+    topology::Topology,
+    wire::Malformed,
 };
 
 /// What a member of a view may do.
@@ -82,6 +87,10 @@ pub struct View {
     /// How long leases last.
     #[n(6)]
     pub leases: Leases,
+    /// `None` until node groups or placement are first changed. Requires cluster version 11.
+    #[cbor(n(7), decode_with = "crate::format::strict")]
+    #[serde(skip)]
+    pub topology: Option<Box<Topology>>,
 }
 
 /// How long leases last, in milliseconds. Members may know two views that follow each other, so a change takes two steps:
@@ -160,12 +169,43 @@ pub struct PastView {
     /// Its members.
     #[n(2)]
     pub members: Vec<Member>,
+    /// Its topology.
+    #[cbor(n(3), decode_with = "crate::format::strict")]
+    #[serde(skip)]
+    pub topology: Option<Box<Topology>>,
 }
 
 /// How many past views a view tells.
 pub const HISTORY_MAX: usize = 8;
 
 impl View {
+    /// Appends the body of a `ViewOrd`: the view in bincode and, if it has a topology, a CBOR array with those of its
+    /// history and its own.
+    ///
+    /// # Panics
+    /// Never: writing to a vector cannot fail.
+    pub fn put(&self, out: &mut Vec<u8>) {
+        put_control(out, self);
+        if self.topology.is_some() {
+            let all: Vec<_> =
+                self.history.iter().map(|past| &past.topology).chain([&self.topology]).collect();
+            minicbor::encode(all, out).expect("writing to a vector cannot fail");
+        }
+    }
+
+    /// Reads the body of a `ViewOrd`.
+    pub fn parse(body: &[u8]) -> Result<View, Malformed> {
+        let (mut view, tail) = control_with_tail::<View>(body)?;
+        if !tail.is_empty() {
+            let all = minicbor::decode::<Vec<_>>(tail).ok().filter(|all| all.len() == view.history.len() + 1);
+            let places = view.history.iter_mut().map(|past| &mut past.topology).chain([&mut view.topology]);
+            places
+                .zip(all.ok_or(Malformed("ViewOrd: topology"))?)
+                .for_each(|(place, topology)| *place = topology);
+        }
+        Ok(view)
+    }
+
     /// The view with the same members that a register begins with which is rebuilt from this one; none past 255
     /// rebuilds.
     pub fn rebuilt(&self) -> Option<View> {
@@ -192,6 +232,7 @@ impl View {
                 number: self.number,
                 restart: self.restart,
                 members: self.members.clone(),
+                topology: self.topology.clone(),
             });
         }
         let old = history.len().saturating_sub(HISTORY_MAX);
@@ -204,6 +245,7 @@ impl View {
             cuts: self.cuts.clone(),
             rebuilt_from: self.rebuilt_from,
             leases: self.leases,
+            topology: self.topology.clone(),
         }
     }
 
@@ -249,6 +291,7 @@ impl View {
                 false => ViewNumber::default(),
             },
             leases: self.leases,
+            topology: past.topology.clone(),
         });
         past.chain([self.clone()]).collect()
     }
@@ -290,15 +333,22 @@ impl View {
 
     /// Whether it can be a view of this config: a cheap check of what comes from outside.
     pub fn fits(&self, config: &ClusterConfig) -> bool {
-        let known = |member: &Member| {
-            config.data_node(member.node).is_some() && (1..=WORKERS_MAX).contains(&member.workers)
+        let fits = |members: &[Member], topology: Option<&Topology>| {
+            // Nodes can have been removed since a past view, or added before the configuration arrives.
+            let is_known = |node| match topology {
+                Some(topology) => topology.has_node(node),
+                None => config.group_of(node).is_some() || self.topology.is_some(),
+            };
+            members.iter().all(|member| is_known(member.node) && (1..=WORKERS_MAX).contains(&member.workers))
+                && members.is_sorted_by(|one, other| one.node < other.node)
+                && topology.is_none_or(|topology| topology.fits(config.partitions))
         };
-        let fits = |members: &[Member]| {
-            members.iter().all(known) && members.is_sorted_by(|one, other| one.node < other.node)
-        };
-        fits(&self.members)
+        fits(&self.members, self.topology.as_deref())
             && self.history.len() <= HISTORY_MAX
-            && self.history.iter().all(|past| past.number < self.number && fits(&past.members))
+            && self
+                .history
+                .iter()
+                .all(|past| past.number < self.number && fits(&past.members, past.topology.as_deref()))
             && self.cuts.len() <= CUTS_MAX
             && self.cuts.is_sorted_by(|one, other| one.restart < other.restart)
             && self.leases.held_ms <= self.leases.feared_ms

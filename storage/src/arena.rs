@@ -215,6 +215,8 @@ fn class_bytes(class: usize) -> usize {
 struct PageInfo {
     /// The size class of its cells; or [`OBJECT`], or [`FREE_PAGE`].
     class: u8,
+    /// Whether a compaction is emptying it. Its free cells are then neither listed nor counted.
+    is_retired: bool,
     /// Cells in use.
     used: u16,
     /// The first free cell that was in use before.
@@ -227,8 +229,15 @@ struct PageInfo {
 }
 
 impl PageInfo {
-    const FREE: PageInfo =
-        PageInfo { class: FREE_PAGE, used: 0, free: NO_CELL, touched: 0, previous: NO_PAGE, next: NO_PAGE };
+    const FREE: PageInfo = PageInfo {
+        class: FREE_PAGE,
+        is_retired: false,
+        used: 0,
+        free: NO_CELL,
+        touched: 0,
+        previous: NO_PAGE,
+        next: NO_PAGE,
+    };
 
     fn cells(&self) -> usize {
         PAGE_BYTES / class_bytes(usize::from(self.class))
@@ -509,6 +518,12 @@ impl Arena {
         let info = &mut self.infos[page];
         info.free = (id.offset() / size) as u16;
         info.used -= 1;
+        if info.is_retired {
+            if info.used == 0 {
+                self.release(page);
+            }
+            return;
+        }
         self.free_cells[usize::from(info.class)] += 1;
         if was_full {
             self.list(page);
@@ -518,6 +533,45 @@ impl Arena {
             self.unlist(page);
             self.release(page);
         }
+    }
+
+    /// By size class, the pages that its free cells add up to.
+    fn surplus_pages(&self) -> [usize; CLASSES] {
+        std::array::from_fn(|class| self.free_cells[class] / (PAGE_BYTES / class_bytes(class)))
+    }
+
+    pub(crate) fn reclaimable_bytes(&self) -> u64 {
+        (self.surplus_pages().iter().sum::<usize>() * PAGE_BYTES) as u64
+    }
+
+    /// Stops allocating in as many pages as the others can absorb. Choosing the last ones lets whole blocks return to the system.
+    pub(crate) fn retire_surplus_pages(&mut self) {
+        let mut surplus = self.surplus_pages();
+        for page in (0..self.infos.len()).rev() {
+            let (info, class) = (self.infos[page], usize::from(self.infos[page].class));
+            let Some(left) = surplus.get_mut(class).filter(|left| **left > 0 && !info.is_retired) else {
+                continue;
+            };
+            *left -= 1;
+            if !info.is_full() {
+                self.unlist(page);
+                self.free_cells[class] -= info.cells() - usize::from(info.used);
+            }
+            self.infos[page].is_retired = true;
+        }
+    }
+
+    pub(crate) fn is_retired(&self, id: RowId) -> bool {
+        self.infos[id.page()].is_retired
+    }
+
+    /// Stores a second copy of a row. `scratch` is overwritten.
+    pub(crate) fn duplicate(&mut self, id: RowId, scratch: &mut Vec<u8>) -> RowId {
+        let StoredRow { bytes, word } = self.row(id);
+        bytes.clone_into(scratch);
+        let row = StoredRow { bytes: scratch, word };
+        let (version, schema_version, expiry) = (row.version(), row.schema_version(), row.expiry());
+        self.store_always(&NewRow { version, schema_version, expiry, key: row.key(), body: row.body() })
     }
 
     /// Finds room; takes more memory only below `bound`.
@@ -644,7 +698,8 @@ impl Arena {
             assert_eq!(free, self.free_cells[class], "free cells of class {class}");
         }
         let in_cells = |info: &&PageInfo| usize::from(info.class) < CLASSES;
-        let expected = self.infos.iter().filter(in_cells).filter(|info| !info.is_full()).count();
+        let expected =
+            self.infos.iter().filter(in_cells).filter(|info| !info.is_full() && !info.is_retired).count();
         assert_eq!(listed, expected, "pages with room");
     }
 

@@ -230,6 +230,11 @@ impl OrderedIndex {
         if leaf.len() < LEAF_MIN {
             let bound = bound.clone();
             self.join(bound, arena);
+        } else if leaf.capacity() > leaf.len() + leaf.len() / 3 + 8 {
+            let taken = Self::count(bound, leaf);
+            leaf.shrink_to(leaf.len() + 4);
+            let given = Self::count(bound, leaf);
+            self.account(taken, given, arena);
         }
         true
     }

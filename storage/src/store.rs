@@ -24,9 +24,11 @@ use crate::{
 
 mod changes;
 mod export;
+mod reclaim;
 mod steps;
 mod walk;
 
+pub use reclaim::Compaction;
 pub use walk::{Stop, Visitor};
 
 /// The rows of one worker.

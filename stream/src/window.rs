@@ -5,12 +5,12 @@ use std::{
     ops::Range,
 };
 
-use twofold_cluster_client::request::Inspected;
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{Epoch, GroupId, NodeId, PartitionId, TableId},
     message::{LogPage, LogRead, LoggedCommit, StreamReply, StreamRequest},
     time::ClusterTime,
+    topology::{Group, History},
     wire::Reader,
 };
 
@@ -21,32 +21,68 @@ pub(crate) const WINDOW_BYTES: usize = 16 << 20;
 /// The size after which an epoch continues in another event.
 const EVENT_BYTES: usize = 1 << 20;
 
+/// The node groups whose redo has the commits that follow an epoch.
+#[derive(Debug)]
+struct Sources {
+    /// With their nodes, by ascending ID.
+    groups: Vec<(GroupId, Vec<NodeId>)>,
+    /// The last epoch before another group has commits.
+    through: Epoch,
+}
+
+impl Sources {
+    async fn after(host: &impl Host, epoch: Epoch) -> Result<Sources, Error> {
+        let cluster = topology(host).await?;
+        let topology = cluster.view.full_topology(&cluster.config);
+        if epoch < topology.stream_floor {
+            let text = format!(
+                "gap in the change stream after epoch {epoch}: a node group that had changes up to epoch {} was removed",
+                topology.stream_floor
+            );
+            return Err(Error::new(ErrorCode::StreamGap, text));
+        }
+        let mut sources = Sources { groups: Vec::new(), through: Epoch(u64::MAX) };
+        for Group { id, nodes, history, .. } in &topology.groups {
+            match *history {
+                Some(History { after, .. }) if epoch < after => sources.through = sources.through.min(after),
+                Some(History { through, .. }) if through.is_none_or(|through| epoch < through) => {
+                    sources.groups.push((*id, nodes.clone()))
+                }
+                _ => {}
+            }
+        }
+        Ok(sources)
+    }
+}
+
 /// Reads one range of epochs from each node group in turn.
 #[derive(Debug)]
 pub(crate) struct LogReader {
     read: LogRead,
-    group: usize,
+    /// The groups with lower IDs have been read.
+    group: GroupId,
     /// The node whose cursor is in `read`.
     node: Option<NodeId>,
 }
 
 impl LogReader {
     pub fn new(after: Epoch, through: Epoch, tables: BTreeSet<TableId>) -> LogReader {
-        LogReader { read: LogRead { after, through, cursor: None, tables }, group: 0, node: None }
+        LogReader { read: LogRead { after, through, cursor: None, tables }, group: GroupId(0), node: None }
     }
 
     /// The next page. After an error, the current group is read again from its start.
     async fn next(
         &mut self,
         host: &impl Host,
-        cluster: &Inspected,
+        sources: &Sources,
     ) -> Result<Option<(LogPage, Vec<u8>)>, Error> {
-        if self.group == cluster.config.groups() {
+        let Some((group, members)) = sources.groups.iter().find(|(group, _)| *group >= self.group) else {
             return Ok(None);
-        }
+        };
+        self.group = *group;
         let nodes: Vec<NodeId> = match self.node.take() {
             Some(node) => vec![node],
-            None => cluster.config.group_nodes(GroupId(self.group as _)).collect(),
+            None => members.clone(),
         };
         let read = self.read.clone();
         self.read.cursor = None;
@@ -55,7 +91,7 @@ impl LogReader {
             match ask_stream(host, StreamRequest::Log(node, read.clone())).await {
                 Ok((StreamReply::Log(page), data)) => {
                     (self.read.cursor, self.node) = (page.next, page.next.map(|_| node));
-                    self.group += usize::from(page.next.is_none());
+                    self.group.0 += u16::from(page.next.is_none());
                     return Ok(Some((page, data)));
                 }
                 Ok(_) => return Err(unexpected()),
@@ -77,8 +113,8 @@ impl LogReader {
     pub async fn next_changes(&mut self, host: &impl Host) -> Result<Option<Vec<u8>>, Error> {
         let mut retries = Retries::default();
         loop {
-            let (group, cluster) = (self.group, topology(host).await?);
-            let error = match self.next(host, &cluster).await {
+            let (group, sources) = (self.group, Sources::after(host, self.read.after).await?);
+            let error = match self.next(host, &sources).await {
                 Ok(None) => return Ok(None),
                 Ok(Some((page, data))) if page.through == self.read.through => {
                     let (mut commits, mut changes) = (Reader::new(&data, "commits"), Vec::new());
@@ -153,15 +189,25 @@ impl Window {
         tables: &BTreeSet<TableId>,
         bytes_max: usize,
     ) -> Result<Window, Error> {
-        let cluster = topology(host).await?;
-        let mut window = Window { through: Epoch(u64::MAX), durable: Epoch(u64::MAX), ..Window::default() };
+        let sources = Sources::after(host, after).await?;
+        let mut window = Window { through: sources.through, durable: Epoch(u64::MAX), ..Window::default() };
         let mut reader = LogReader::new(after, window.through, tables.clone());
         while window.through > after
-            && let Some((page, data)) = reader.next(host, &cluster).await?
+            && let Some((page, data)) = reader.next(host, &sources).await?
         {
             window.add(page, &data, catalog)?;
             window.shrink(bytes_max);
             reader.read.through = window.through;
+        }
+        // The replies have brought every view under which the window's commits were made.
+        let latest = Sources::after(host, after).await?;
+        if latest.through < window.through
+            || latest.groups.iter().any(|group| !sources.groups.contains(group))
+        {
+            return Err(Error::new(
+                ErrorCode::NotServing,
+                "partitions have begun to move to another node group",
+            ));
         }
         Ok(window)
     }

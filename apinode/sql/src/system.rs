@@ -578,7 +578,7 @@ fn nodes<'r>(
             Datum::Text(name),
             kind.into(),
             state.into(),
-            config.group_of(node).map_or(Datum::Null, |group| id(group.0)),
+            inspected.view.group_of(config, node).map_or(Datum::Null, |group| id(group.0)),
             address.map_or(Datum::Null, Datum::Text),
             member.map_or(Datum::Null, |member| id(member.workers)),
         ])?;

@@ -421,6 +421,7 @@ impl World {
             | ToDisk::Upgrade(_)
             | ToDisk::LogsAfter(_)
             | ToDisk::ReadLog(_)
+            | ToDisk::Moved(..)
             | ToDisk::End(..) => {}
         }
     }

@@ -3,7 +3,7 @@
 //! They keep pace with redo: a turn of each worker, and one more, end before redo has grown by three quarters of what it may take. So
 //! whatever the load, redo is cut off in time, and no more is written than that needs.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use twofold_proto::ids::{Epoch, WorkerId};
 use twofold_storage::disk::{
@@ -53,12 +53,31 @@ pub(super) struct Checkpoints {
     pub(super) granted: u64,
     /// Redo written since the last turn went on.
     grown: u64,
+    /// By segment, the bytes of rows that moves have brought. They take no more space than their checkpoint will, so they
+    /// neither count towards `redo_bytes` nor set the pace.
+    moved: BTreeMap<u64, u64>,
+    /// Those of them that are not written yet.
+    moved_unwritten: u64,
 }
 
 impl Checkpoints {
     /// Redo has grown.
     pub(super) fn grew(&mut self, bytes: u64) {
-        self.grown += bytes;
+        self.grown += bytes.saturating_sub(self.moved_unwritten);
+        self.moved_unwritten = self.moved_unwritten.saturating_sub(bytes);
+    }
+
+    pub(super) fn moved_in(&mut self, worker: WorkerId, end: Position, bytes: u64) {
+        *self.moved.entry(end.segment()).or_default() += bytes;
+        self.moved_unwritten += bytes;
+        if let Some(writing) = self.writing.as_mut().filter(|writing| writing.worker == worker) {
+            // Its checkpoint has become longer than planned.
+            writing.due += bytes;
+        }
+    }
+
+    pub(super) fn moved_bytes(&self) -> u64 {
+        self.moved.values().sum()
     }
 
     /// The checkpoint of this worker, whose turn it is.
@@ -185,7 +204,7 @@ impl Disk {
 
     /// Redo has grown by its share of what it may take since the worker's turn came last.
     fn is_checkpoint_due(&self) -> bool {
-        self.redo_bytes() > self.settings.redo_bytes / 4
+        self.redo_bytes() > self.settings.redo_bytes / 4 + self.checkpoints.moved_bytes()
     }
 
     /// The checkpoint takes the place of the worker's former one; those of former lives go when all workers have one.
@@ -204,6 +223,7 @@ impl Disk {
             self.manifest.redo = begin;
             self.manifest.branches.retain(|branch| branch.at > begin);
             self.checkpoints.granted = 0;
+            self.checkpoints.moved.retain(|segment, _| *segment >= begin.segment());
         }
         let after = self.manifest.checkpoints.clone();
         self.manifest_changed = true;

@@ -235,7 +235,8 @@ impl Disk {
 
     /// A node that is not whole has nobody's writes to refuse: what it copies takes as much redo as it takes.
     pub(super) fn is_congested(&self) -> bool {
-        let redo_bytes_max = self.settings.redo_bytes / 10 * 9 + self.checkpoints.granted;
+        let redo_bytes_max =
+            self.settings.redo_bytes / 10 * 9 + self.checkpoints.granted + self.checkpoints.moved_bytes();
         self.log.queued > QUEUED_BYTES_MAX || (self.is_whole() && self.redo_bytes() > redo_bytes_max)
     }
 

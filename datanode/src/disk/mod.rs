@@ -188,6 +188,8 @@ pub enum ToDisk {
     LogsAfter(Epoch),
     /// A worker relays a request of a change stream. It is answered with [`FromDisk::Log`].
     ReadLog(Box<RelayedRead>),
+    /// So many bytes of a worker's next records are the rows of partitions that move to this node.
+    Moved(WorkerId, u64),
 }
 
 /// From the disk to a worker.
@@ -492,6 +494,7 @@ impl Disk {
             }
             ToDisk::Durable(epoch) => self.durable = self.durable.max(epoch),
             ToDisk::Append { worker, records, urgent } => self.append(now, worker, records, urgent),
+            ToDisk::Moved(worker, bytes) => self.checkpoints.moved_in(worker, self.log.end(), bytes),
             ToDisk::Loaded(worker) => self.on_loaded(worker, effects),
             ToDisk::Begin(worker, bytes) => self.begin_checkpoint(worker, bytes),
             ToDisk::Rows(worker, records) => self.checkpoint_rows(worker, records, effects),

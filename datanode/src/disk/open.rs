@@ -235,7 +235,11 @@ impl Open {
                         match record {
                             Record::Complete(epoch) => _ = life.complete.insert(header.worker, epoch),
                             Record::Time(time) => self.time = self.time.max(time),
-                            Record::Images(_) | Record::Rows(_) | Record::Catalog(..) => {}
+                            Record::Images(_)
+                            | Record::Rows(_)
+                            | Record::Catalog(..)
+                            | Record::Mirrored(_)
+                            | Record::Reset(_) => {}
                         }
                     }
                 }

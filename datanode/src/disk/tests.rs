@@ -247,7 +247,9 @@ impl Tested {
     fn load(&mut self, block: &[u8], horizon: &Horizon) {
         for record in records(block) {
             match record.unwrap() {
-                Record::Catalog(..) => unreachable!("these tests log no catalog"),
+                Record::Catalog(..) | Record::Mirrored(_) | Record::Reset(_) => {
+                    unreachable!("these tests log no catalog or move")
+                }
                 Record::Images(images) if horizon.keeps(images.version.epoch) => {
                     for image in images.images().map(Result::unwrap) {
                         let value =

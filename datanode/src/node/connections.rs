@@ -192,7 +192,7 @@ impl Node {
         }
         let link = self.links.get_mut(id)?;
         if self.announced.insert(id, self.view.number) != Some(self.view.number) {
-            link.send_control(Kind::ViewOrd, &*self.view);
+            link.send(Kind::ViewOrd as u8, 0, |out| self.view.put(out));
         }
         Some(link)
     }
@@ -250,7 +250,7 @@ impl Node {
     ) -> Result<(), Malformed> {
         let kind = Kind::from_number(message.kind)?;
         if kind == Kind::ViewOrd {
-            let view: View = control(message.body)?;
+            let view = View::parse(message.body)?;
             if let Some(peer) = self.peers.get_mut(&from) {
                 peer.view = peer.view.max(view.number);
             }
@@ -292,6 +292,7 @@ impl Node {
             }
             // It is asked again once it has reported.
             Kind::RegisterReq => {}
+            Kind::UsageReq => self.on_usage_req(id, control(body)?, effects),
             Kind::GoneRep => self.on_gone(now, control::<GoneOrd>(body)?.life, effects),
             Kind::StopOrd => self.on_stop_ord(now, control::<StopOrd>(body)?, effects),
             _ => return Err(Malformed("message: unexpected kind from a management node")),
@@ -391,6 +392,7 @@ impl Node {
             Kind::HeartbeatReq => self.on_heartbeat(now, id, from, sent_time(body)?),
             Kind::HeartbeatConf => self.on_heartbeat_conf(now, from, sent_time(body)?, effects)?,
             Kind::EpochOrd => self.on_epoch_ord(now, from, control::<EpochOrd>(body)?, effects),
+            Kind::ExpediteOrd => self.is_wanted(control(body)?),
             Kind::EpochDoneRep => self.on_epoch_done(from, control::<EpochDoneRep>(body)?),
             Kind::GoneOrd if control::<GoneOrd>(body)?.life == from => self.on_gone(now, from, effects),
             _ => return Err(Malformed("message: unexpected kind from a data node")),

@@ -125,6 +125,12 @@ impl Node {
         self.depart(now, Exit { restart: true, refused: false, reason: reason.into() }, effects);
     }
 
+    /// Exits for good, because the view no longer has this node's group.
+    pub(super) fn retire(&mut self, now: Time, effects: &mut Vec<Effect>) {
+        let reason = "its node group was removed from the cluster".into();
+        self.depart(now, Exit { restart: false, refused: false, reason }, effects);
+    }
+
     /// Asks for a view without this node. The last of its group gets none; it waits as long, and then ends all the
     /// same: whoever ends all processes of a cluster must not have to kill them.
     pub(super) fn leave(&mut self, now: Time, exit: Exit, effects: &mut Vec<Effect>) {

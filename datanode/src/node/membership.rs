@@ -62,7 +62,12 @@ impl Node {
         self.release_fences(now, effects);
         self.refresh_lease(now, effects);
         self.news = true;
-        if self.was_member && state.is_none() {
+        if self.was_member
+            && self.view.number.is_of_cluster_of(old.number)
+            && self.view.group_of(&self.config, self.life.node).is_none()
+        {
+            self.retire(now, effects);
+        } else if self.was_member && state.is_none() {
             self.part(now, &format!("view {} does not include this incarnation", self.view.number), effects);
         } else if restarted {
             self.part(now, "system restart: all nodes of a node group were down", effects);
@@ -171,9 +176,9 @@ impl Node {
         Ok(())
     }
 
-    /// The buddies that the view counts.
+    /// The buddies that the view counts, including the other groups of a joint move.
     pub(super) fn counted_buddies(&self) -> impl Iterator<Item = Life> + '_ {
-        let buddies = self.config.buddies(self.life.node);
+        let buddies = self.view.replica_peers(&self.config, self.life.node);
         buddies.filter(|&node| self.view.counts(node)).filter_map(|node| self.view.member(node)).map(life)
     }
 
@@ -198,17 +203,15 @@ impl Node {
     /// Whether no `up` member of some other group has been heard for long: no next view is possible then.
     fn group_is_gone(&self, now: Time) -> bool {
         let patience = self.config.failure() * 2;
-        let own = self.config.group_of(self.life.node);
-        let mut heard = vec![false; self.config.groups()];
+        let mut silent = self.view.joined_groups(&self.config);
         for member in self.view.up_members() {
-            let Some(group) = self.config.group_of(member.node) else { continue };
-            heard[usize::from(group.0)] |= Some(group) == own
-                || self
-                    .peers
-                    .get(&life(member))
-                    .is_some_and(|peer| peer.heard_within(now, patience) || now.since(peer.since) < patience);
+            let is_heard = |peer: &Peer| peer.heard_within(now, patience) || now.since(peer.since) < patience;
+            if member.node == self.life.node || self.peers.get(&life(member)).is_some_and(is_heard) {
+                let heard = self.view.group_of(&self.config, member.node);
+                silent.retain(|&group| Some(group) != heard);
+            }
         }
-        heard.contains(&false)
+        !silent.is_empty()
     }
 
     /// Tells the workers if the lease has changed.
@@ -269,6 +272,7 @@ impl Node {
         if !self.storage.is_open() {
             return;
         }
+        self.send_step(always);
         let report = self.report(now);
         if !always && self.reported.as_ref() == Some(&report) {
             return;

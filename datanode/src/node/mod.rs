@@ -20,6 +20,7 @@ mod departure;
 mod epochs;
 mod event;
 mod membership;
+mod moves;
 mod storage;
 mod timekeeper;
 mod workers;
@@ -156,6 +157,7 @@ pub struct Node {
     storage: Storage,
     stage: Stage,
     reported: Option<ReportOrd>,
+    moves: moves::MoveReports,
     /// Whether something has happened in this turn that others are to be told.
     news: bool,
     next_tick: Time,
@@ -193,6 +195,7 @@ impl Node {
             storage: Storage::default(),
             stage: Stage::Running,
             reported: None,
+            moves: Default::default(),
             news: false,
             next_tick: now,
         }
@@ -243,7 +246,7 @@ impl Node {
     /// better silent than gone.
     fn is_last_of_group(&self) -> bool {
         let own = self.life.node;
-        self.view.is_up(own) && !self.config.buddies(own).any(|buddy| self.view.is_up(buddy))
+        self.view.is_up(own) && !self.view.buddies(&self.config, own).any(|buddy| self.view.is_up(buddy))
     }
 
     /// From one tick to the next: leases outlast some of them, whichever of both was made longer first.
@@ -301,7 +304,8 @@ impl Node {
             return;
         }
         self.told_to_wait = true;
-        let up = self.config.buddies(self.life.node).filter(|&buddy| self.view.is_up(buddy)).collect();
+        let up =
+            self.view.buddies(&self.config, self.life.node).filter(|&buddy| self.view.is_up(buddy)).collect();
         effects.push(Effect::Event(Event::Waits { view: self.view.number, up }));
     }
 
@@ -326,8 +330,11 @@ impl Node {
             Word::Epoch(epoch) => self.epochs.see(epoch),
             Word::Counts(view, life) if view == self.view.number => self.workers.counts(worker, life),
             Word::Done(view, epoch) if view == self.view.number => self.workers.is_done(worker, epoch),
+            Word::Step(view, awaiting) if view == self.view.number => self.workers.awaits(worker, awaiting),
+            Word::Expedite(epoch) => self.expedite(epoch),
+            Word::Usage(usage) => self.on_measured(usage, effects),
             // Of an older view: the worker says it again under this one.
-            Word::Copied(..) | Word::Counts(..) | Word::Done(..) | Word::Entered(..) => {}
+            Word::Copied(..) | Word::Counts(..) | Word::Done(..) | Word::Entered(..) | Word::Step(..) => {}
             Word::Alive(question) => self.workers.answered(worker, question),
             Word::Lost(_) => self.part(now, "too many membership views behind to continue", effects),
         }

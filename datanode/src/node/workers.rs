@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use twofold_proto::{
     error::Error,
     ids::{Epoch, IndexId, WorkerId},
-    message::Life,
+    message::{Awaiting, Life},
 };
 
 /// What one worker has said.
@@ -25,6 +25,7 @@ struct Said {
     entered: u64,
     counts: BTreeSet<Life>,
     done: Option<Epoch>,
+    awaiting: Awaiting,
 }
 
 /// What all have said.
@@ -106,6 +107,7 @@ impl Workers {
             said.entered = 0;
             said.counts.clear();
             said.done = None;
+            said.awaiting = Awaiting::View;
         }
     }
 
@@ -138,6 +140,15 @@ impl Workers {
     pub(super) fn is_done(&mut self, worker: WorkerId, epoch: Epoch) {
         let said = self.of(worker);
         said.done = said.done.max(Some(epoch));
+    }
+
+    pub(super) fn awaits(&mut self, worker: WorkerId, awaiting: Awaiting) {
+        self.of(worker).awaiting = awaiting;
+    }
+
+    /// The progress of the slowest worker in a topology change.
+    pub(super) fn awaiting(&self) -> Awaiting {
+        self.said.iter().map(|said| said.awaiting).min().unwrap_or_default()
     }
 
     pub(super) fn has_on_disk(&mut self, worker: WorkerId, epoch: Epoch) {

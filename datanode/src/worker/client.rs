@@ -81,7 +81,7 @@ impl Worker {
     ) -> Result<(), Malformed> {
         match kind {
             Kind::ViewOrd => {
-                let view: View = message::control(body)?;
+                let view = View::parse(body)?;
                 // The register may have been rebuilt.
                 let next_generation = self.view.number.next_generation();
                 let is_near = [Some(self.view.number), next_generation]

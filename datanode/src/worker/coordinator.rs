@@ -14,14 +14,17 @@ use twofold_proto::{
     message::{
         ALONE, BEGIN, COMMIT, DecideConf, DecideReq, ENTER, ExecuteConf, ExecuteRef, ExecuteReq,
         IndependentWrite, Kind, LockOptions, Outcome, Participant, PrepareConf, PrepareRef, PrepareReq,
-        ROLLBACK, SERIALIZABLE, TENTATIVE, TransactionConf, TransactionReport, TransactionReq,
-        TransactionStage, TransactionState, UNDO, UndoOrd, WhenLocked, WoundOrd, WriteSetHeader, put_control,
+        ROLLBACK, SERIALIZABLE, TABLE_LOCK_TIMESTAMP, TENTATIVE, TransactionConf, TransactionReport,
+        TransactionReq, TransactionStage, TransactionState, UNDO, UndoOrd, WhenLocked, WoundOrd,
+        WriteSetHeader, put_control,
     },
     operation::{OperationKind, OperationRef},
+    partition_set::PartitionSet,
     placement::KeyHash,
     range_lock::LockedRange,
     result::ResultCode,
     time::{Duration, Time},
+    topology::CopyState,
     wire::{Malformed, Reader, Writer},
 };
 
@@ -138,6 +141,8 @@ pub(super) struct Coordinated {
     wrote: bool,
     /// It has locked rows of all partitions, under the view of then.
     everywhere: bool,
+    /// It has read or written copies of a fully replicated table.
+    pub uses_copies: bool,
     /// The request that asked for the commit, not answered yet.
     committing: Option<Committing>,
     reply: Reply,
@@ -149,6 +154,13 @@ pub(super) struct Coordinated {
 }
 
 impl Coordinated {
+    /// Whether a switch of the `moving` partitions would abort it, and it began by `since` or holds table locks.
+    pub fn deserves_grace(&self, moving: &PartitionSet, since: Time) -> bool {
+        self.stage == Stage::Executing
+            && (self.began <= since || self.timestamp == TABLE_LOCK_TIMESTAMP)
+            && (self.everywhere || self.parts.keys().any(|&partition| moving.contains(partition)))
+    }
+
     /// What there is to tell of it.
     pub fn report(&self, transaction: TransactionId, client: Endpoint, now: Time) -> TransactionReport {
         let stage = match (self.stage, &self.statement) {
@@ -245,6 +257,7 @@ impl Worker {
             statement: None,
             wrote: false,
             everywhere: false,
+            uses_copies: false,
             committing: None,
             reply: Reply::default(),
             commit_number: 0,
@@ -339,6 +352,9 @@ impl Worker {
         let (mut locking, mut locks_at_several, mut next) = (None, false, None);
         let mut parts: BTreeMap<Endpoint, (u16, Vec<u8>)> = BTreeMap::new();
         let mut reader = Reader::new(operations, "operations");
+        let reads_copies = self.steps.copies == CopyState::Readable;
+        #[cfg(feature = "mutations")]
+        let reads_copies = reads_copies || self.mutated(crate::mutation::Mutation::ReadUnfilledCopies);
         let coordinated = self.coordinated.get_mut(&id).expect("it has a statement");
         let (mut lost, mut at_rows) = (None, Vec::new());
         for index in statement.first..count {
@@ -346,13 +362,14 @@ impl Worker {
             let operation = OperationRef::parse(&mut reader)?;
             let bytes = &before[..before.len() - reader.rest().len()];
             let is_locked = lock_mode(&operation, coordinated.serializable).is_some();
-            let copy = self.group.and_then(|group| {
+            let copy = self.group.filter(|_| reads_copies).and_then(|group| {
                 nearest(&operation, is_locked, &self.schemas, &self.groups, group, &mut at_rows)
             });
             if !selection.has_operation(index) {
                 continue;
             }
             self.counters.copies_read += u64::from(copy.is_some());
+            coordinated.uses_copies |= copy.is_some();
             let operation = copy.unwrap_or(operation);
             let own = operation.hash.partition(self.config.partitions);
             if statement.alone {
@@ -477,7 +494,9 @@ impl Worker {
         }
         if statement.entries.under_way() {
             let entries = &mut statement.entries;
-            let changed = |(place, result): (u16, Vec<u8>)| entries.changed(place, &result, &self.schemas);
+            let changed = |(place, result): (u16, Vec<u8>)| {
+                entries.changed(place, &result, &self.schemas, self.steps.copies)
+            };
             if let Err((operation, error)) = results.into_iter().try_for_each(changed)
                 && statement.failure.is_none()
             {
@@ -584,7 +603,7 @@ impl Worker {
         let Some(statement) = self.continue_statement(id, statement) else { return };
         let (held, coordinated) =
             (statement.held(), self.coordinated.get_mut(&id).expect("it has a statement"));
-        if !statement.entries.have_changed && self.entering.end(id) {
+        if !statement.entries.have_changed && self.entering.end_unless_deleting(id) {
             self.abandon(id);
             return;
         }
@@ -638,6 +657,7 @@ impl Worker {
             statement: None,
             wrote: true,
             everywhere: false,
+            uses_copies: false,
             committing,
             reply,
             commit_number: header.commit_number,

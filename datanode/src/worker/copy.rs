@@ -1,4 +1,4 @@
-//! Copying partitions to a joining node: it pulls them, a few at a time, each from its primary.
+//! Copying partitions to a joining node or to the destination of a move: it pulls them, a few at a time, each from its primary.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,6 +27,8 @@ const PULLED_AT_ONCE: usize = 4;
 const CHUNK_BYTES: usize = 64 << 10;
 /// Unacknowledged bytes on the link past which copying pauses.
 const WINDOW_BYTES: usize = 1 << 20;
+/// The same for a move. Its link also carries transactions, which wait behind the rows.
+const MOVE_WINDOW_BYTES: usize = 256 << 10;
 
 /// A partition on its way to a joining node.
 #[derive(Debug)]
@@ -66,6 +68,14 @@ impl CopyIn {
     pub fn is_idle(&self) -> bool {
         self.pulling.is_empty()
     }
+
+    pub fn in_flight(&self) -> usize {
+        self.pulling.len()
+    }
+
+    pub fn cancel(&mut self, partition: PartitionId) {
+        self.pulling.remove(&partition);
+    }
 }
 
 impl Worker {
@@ -88,7 +98,8 @@ impl Worker {
     pub(super) fn begin_copy(&mut self, link: LinkId, partition: PartitionId, since: Epoch) {
         let outcomes = self.outcomes.kept(partition);
         let state = &self.partitions[usize::from(partition.0)];
-        let Some(out) = self.links.get_mut(link) else { return };
+        // The request may belong to a move that was cancelled.
+        let Some(out) = self.links.get_mut(link).filter(|_| state.has_replica(link)) else { return };
         let (number, forgotten) = (state.number, self.outcomes.forgotten());
         let mut marks = self.outcomes.marks();
         let mut left = &outcomes[..];
@@ -164,11 +175,20 @@ impl Worker {
     pub(super) fn continue_copies(&mut self, link: LinkId, least: usize) {
         let mut sent = 0;
         while let Some(place) = self.copies.iter().position(|copy| copy.link == link) {
+            let is_move = self.moves.is_copying(self.copies[place].partition);
+            let disks_lag = is_move && self.disks_lag();
             let Some(out) = self.links.get_mut(link) else { return };
             let copy = &mut self.copies[place];
+            let is_full =
+                disks_lag || out.kept_bytes() > if is_move { MOVE_WINDOW_BYTES } else { WINDOW_BYTES };
+            let is_throttled = is_move && self.moves.allowance <= 0;
             // Within a tag it goes on at once: the tag's rows may have changed when it comes back.
-            if sent >= least && out.kept_bytes() > WINDOW_BYTES && copy.cursor.skip == 0 {
-                return out.want_acknowledgement();
+            if (is_throttled || sent >= least && is_full) && copy.cursor.skip == 0 {
+                // A move has asked with each message, and would otherwise poll while it is throttled.
+                if !is_move {
+                    out.want_acknowledgement();
+                }
+                return;
             }
             sent += 1;
             let partition = copy.partition;
@@ -181,26 +201,35 @@ impl Worker {
             }
             let (store, mut kept) = (&self.store, Vec::new());
             let limits = (CHUNK_BYTES, MESSAGE_BYTES_MAX / 2);
-            let (mut next, mut copied) = (None, 0);
+            let (mut next, mut copied, mut bytes) = (None, 0, 0);
             out.send(Kind::CopyRowsOrd as u8, 0, |out| {
                 out.put_u16(partition.0);
+                let start = out.len();
                 (next, copied) = put_block_with(out, |out| {
                     store.copy_out(partition, copy.cursor, copy.since, limits, out, &mut kept)
                 });
+                bytes = out.len() - start;
                 let to = next.unwrap_or(CopyCursor::END);
                 out.put_u32(to.table.0);
                 out.put_u64(to.tag);
                 kept.iter().for_each(|fingerprint| out.put_u64(*fingerprint));
             });
             out.want_acknowledgement();
-            self.counters.rows_copied += copied;
+            if is_move {
+                self.counters.rows_moved += copied;
+                self.moves.allowance -= bytes as i64;
+            } else {
+                self.counters.rows_copied += copied;
+            }
             self.counters.rows_kept += kept.len() as u64;
             match next {
                 Some(cursor) => copy.cursor = cursor,
                 None => {
                     out.send(Kind::CopyEndOrd as u8, 0, |out| out.put_u16(partition.0));
                     self.copies.remove(place);
-                    self.include(link);
+                    if !is_move {
+                        self.include(link);
+                    }
                 }
             }
         }
@@ -223,7 +252,7 @@ impl Worker {
     /// Asks for more partitions, or reports that all are there.
     pub(super) fn continue_copy_in(&mut self) {
         if self.state != Some(MemberState::Syncing) || !self.redo.loaded {
-            return;
+            return self.pull_arriving();
         }
         let (mut left, mut primaries) = (false, BTreeSet::new());
         for number in 0..self.map.partitions() {
@@ -241,24 +270,33 @@ impl Worker {
             if self.copy_in.pulling.len() >= PULLED_AT_ONCE || !self.disk_keeps_up() {
                 return;
             }
-            if !self.copy_in.pulling.contains_key(&partition)
-                && let Some(link) = self.data_links.get(&primary).and_then(|&link| self.links.get_mut(link))
-            {
+            if !self.copy_in.pulling.contains_key(&partition) {
                 let restored = self.redo.restored;
                 let since = if self.copy_in.holed.contains(&partition) { Epoch(0) } else { restored };
-                link.send(Kind::CopyReq as u8, 0, |out| {
-                    out.put_u16(number);
-                    out.put_u64(since.0);
-                });
-                let mixed = restored > Epoch(0) || self.copy_in.mixed.contains(&partition);
-                let pull = Pull { mixed, from: CopyCursor::default(), told: BTreeSet::new() };
-                self.copy_in.pulling.insert(partition, pull);
+                self.request_copy(
+                    partition,
+                    since,
+                    restored > Epoch(0) || self.copy_in.mixed.contains(&partition),
+                );
             }
         }
         let view = Some(&self.view.number);
         if !left && primaries.iter().all(|primary| self.copy_in.included.get(primary) == view) {
             self.all_copied();
         }
+    }
+
+    /// Asks a partition's primary for the rows that are newer than `since`. `mixed` says whether other rows may be here.
+    pub(super) fn request_copy(&mut self, partition: PartitionId, since: Epoch, mixed: bool) {
+        let link = self.map.primary(partition).and_then(|primary| self.data_links.get(&primary));
+        let Some(link) = link.and_then(|&link| self.links.get_mut(link)) else { return };
+        link.send(Kind::CopyReq as u8, 0, |out| {
+            out.put_u16(partition.0);
+            out.put_u64(since.0);
+        });
+        self.copy_in
+            .pulling
+            .insert(partition, Pull { mixed, from: CopyCursor::default(), told: BTreeSet::new() });
     }
 
     /// A primary has sent all its copies, and waits for this worker from here on (`IncludeOrd`).
@@ -357,6 +395,7 @@ impl Worker {
             self.view.member(said.sender.node).map(|member| member.incarnation).unwrap_or_default();
         self.partition(partition).handover.copied_from = Some(Life { node: said.sender.node, incarnation });
         self.continue_copy_in();
+        self.report_step();
         Ok(())
     }
 }

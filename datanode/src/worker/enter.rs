@@ -1,5 +1,5 @@
 //! Unique indexes that come to tables with rows: each primary goes through its rows, and sees to it that they have their entries. See
-//! `docs/indexes.md`.
+//! `docs/indexes.md`. The same pass deletes and backfills the copies of fully replicated tables when their layout changes.
 
 use std::collections::BTreeMap;
 
@@ -10,6 +10,7 @@ use twofold_proto::{
     message::{IndependentWrite, Outcome},
     operation::{LockMode, Operation, OperationKind},
     schema::{Index, IndexState},
+    topology::CopyState,
     unique::entry_changes,
 };
 use twofold_storage::evaluate::CurrentRow;
@@ -19,6 +20,8 @@ use crate::local::Word;
 
 /// Rows whose entries are being made at once.
 const UNDER_WAY_MAX: usize = 512;
+/// The same for copies, while the worker gives way to requests.
+const UNDER_WAY_BUSY_MAX: usize = 32;
 /// Rows and partitions looked at at each tick.
 const VISITED_MAX: usize = 4096;
 
@@ -33,8 +36,10 @@ struct Row {
 /// What unique indexes that are being built lack of this worker's rows.
 #[derive(Debug, Default)]
 pub(super) struct Entering {
-    /// The indexes, by table.
+    /// The indexes, by table. The tables of `copies` are listed even without any.
     indexes: BTreeMap<TableId, Vec<IndexId>>,
+    /// The tables of copies that are being cleared, or the fully replicated tables whose copies are being filled.
+    copies: BTreeMap<TableId, CopyState>,
     /// Where there are rows yet to be looked at, from which tag on.
     left: BTreeMap<(TableId, PartitionId), u64>,
     /// Transactions that may have written rows of these tables when nobody here told of entries that come, or under another primary. They
@@ -61,6 +66,23 @@ impl Entering {
         self.under_way.remove(&id).is_some()
     }
 
+    /// [`Entering::end`] for a transaction that changed no entry. The deletion of a copy changes none, and must commit.
+    pub fn end_unless_deleting(&mut self, id: TransactionId) -> bool {
+        self.under_way.get(&id).is_some_and(|row| !self.clears(row.table)) && self.end(id)
+    }
+
+    fn clears(&self, table: TableId) -> bool {
+        self.copies.get(&table) == Some(&CopyState::Clearing)
+    }
+
+    pub fn fills_copies_of(&self, table: TableId) -> bool {
+        self.copies.get(&table) == Some(&CopyState::Filling)
+    }
+
+    pub fn has_copies_left(&self) -> bool {
+        !self.copies.is_empty() && self.done.is_none()
+    }
+
     /// A transaction has ended. If it was about a row, this is tried again where it has failed. Returns whether a row has got its entries.
     pub fn decided(&mut self, id: TransactionId, outcome: Outcome) -> bool {
         let Some(row) = self.under_way.remove(&id) else { return false };
@@ -82,7 +104,7 @@ impl Entering {
 }
 
 impl Worker {
-    /// The tables have changed.
+    /// The tables have changed, or the state of the copies.
     pub(super) fn find_unentered(&mut self) {
         let mut indexes = BTreeMap::new();
         for schema in self.schemas.values().filter(|schema| schema.has_unique()) {
@@ -93,13 +115,23 @@ impl Worker {
                 indexes.insert(schema.id, building);
             }
         }
+        let state = self.steps.copies;
+        let copies = self.schemas.values().filter_map(|schema| match (state, schema.copies?) {
+            (CopyState::Clearing, copies) => Some((copies, state)),
+            (CopyState::Filling, _) if self.groups.are_several() => Some((schema.id, state)),
+            _ => None,
+        });
         let entering = &mut self.entering;
+        let earlier_copies = std::mem::replace(&mut entering.copies, copies.collect());
+        entering.copies.keys().for_each(|&table| _ = indexes.entry(table).or_default());
         entering.left.retain(|(table, _), _| indexes.contains_key(table));
         entering.again.retain(|row| indexes.contains_key(&row.table));
         entering.unbuildable.retain(|index, _| indexes.values().flatten().any(|building| building == index));
         for (&table, building) in &indexes {
             let known = entering.indexes.get(&table);
-            if building.iter().any(|index| known.is_none_or(|known| !known.contains(index))) {
+            if building.iter().any(|index| known.is_none_or(|known| !known.contains(index)))
+                || entering.copies.contains_key(&table) && !earlier_copies.contains_key(&table)
+            {
                 let served = (0..self.config.partitions).map(PartitionId);
                 let served = served.filter(|partition| self.partitions[usize::from(partition.0)].serving);
                 entering.begin(table, served);
@@ -145,7 +177,10 @@ impl Worker {
     fn look_for_rows(&mut self) {
         let mut visited = 0;
         while let Some((&(table, partition), &tag)) = self.entering.left.first_key_value() {
-            let room = UNDER_WAY_MAX.saturating_sub(self.entering.under_way.len());
+            let concerns_copies = self.entering.copies.contains_key(&table);
+            let most =
+                if concerns_copies && self.yields_to_requests() { UNDER_WAY_BUSY_MAX } else { UNDER_WAY_MAX };
+            let room = most.saturating_sub(self.entering.under_way.len());
             if room == 0 || visited >= VISITED_MAX {
                 return;
             }
@@ -167,7 +202,7 @@ impl Worker {
                         fault = Some(Error::new(ErrorCode::NotSupported, text));
                     } else if let Err(refusal) = lacks {
                         fault = Some(refusal.error(&schema, Some(row.row.key())));
-                    } else if !changes.is_empty() {
+                    } else if concerns_copies || !changes.is_empty() {
                         rows.push(Row { table, partition, key: row.row.key().to_vec() });
                     }
                 }
@@ -191,13 +226,18 @@ impl Worker {
             return;
         }
         let id = self.own_transaction();
-        let read = Operation::new(OperationKind::Read, &self.schemas[&row.table], row.key.clone());
-        let mut read = read.expect("stored rows have keys of their tables");
-        read.lock = LockMode::Shared;
+        let deletes = self.entering.clears(row.table);
+        let kind = if deletes { OperationKind::Delete } else { OperationKind::Read };
+        let operation = Operation::new(kind, &self.schemas[&row.table], row.key.clone());
+        let mut operation = operation.expect("stored rows have keys of their tables");
+        match deletes {
+            true => operation.hash = operation.hash.moved(row.partition),
+            false => operation.lock = LockMode::Shared,
+        }
         self.entering.under_way.insert(id, row);
         // As the youngest it makes way for everybody.
         let write = IndependentWrite { request: 0, number: id.number, timestamp: u64::MAX, commit_number: 0 };
-        self.coordinate_write(LinkId::NONE, id, &write, &read.to_bytes(), Default::default())
+        self.coordinate_write(LinkId::NONE, id, &write, &operation.to_bytes(), Default::default())
             .expect("its number is new");
     }
 
@@ -212,7 +252,9 @@ impl Worker {
 
     /// An index of the table cannot be built: this one, if it is known which.
     fn note_unbuildable(&mut self, table: TableId, index: Option<IndexId>, error: Error) {
-        let Some(building) = self.entering.indexes.get(&table) else { return };
+        let Some(building) = self.entering.indexes.get(&table).filter(|building| !building.is_empty()) else {
+            return;
+        };
         let index = index.filter(|index| building.contains(index)).unwrap_or(building[0]);
         self.entering.unbuildable.entry(index).or_insert(error);
         self.tell_unbuildable();

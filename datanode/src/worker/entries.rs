@@ -14,6 +14,7 @@ use twofold_proto::{
     placement::Groups,
     row::encode_row,
     schema::{Index, Schema},
+    topology::CopyState,
     unique::{EntryChange, ROW_COLUMN, entry_text, named_row},
     value::ValueRef,
     wire::{Malformed, Reader},
@@ -37,6 +38,10 @@ struct Entry {
 }
 
 impl Entry {
+    fn is_copy(&self) -> bool {
+        self.version > 0 && self.version != PARTS_CHANGE
+    }
+
     /// What makes it come, or go.
     fn operation(&self, comes: bool, schema: &Schema) -> Result<Operation, Error> {
         let kind = if comes { OperationKind::Insert } else { OperationKind::Delete };
@@ -184,6 +189,7 @@ impl Entries {
         place: u16,
         result: &[u8],
         schemas: &BTreeMap<TableId, Arc<Schema>>,
+        copies: CopyState,
     ) -> Result<(), (u16, Error)> {
         let Some(Asked { operation, comes, entry }) = self.asked.get(usize::from(place)) else {
             return Err((0, Malformed("result: no matching entry").into()));
@@ -201,6 +207,11 @@ impl Entries {
         }
         if entry.version > 0 {
             let error = match (code, schemas.get(&entry.table)) {
+                (ResultCode::AlreadyExists | ResultCode::NotFound, _)
+                    if copies != CopyState::Readable && entry.is_copy() =>
+                {
+                    return Ok(());
+                }
                 (ResultCode::AlreadyExists | ResultCode::NotFound, _) | (_, None) => {
                     let text = format!("a row and its copy in table number {} differ: {code}", entry.table);
                     Error::new(ErrorCode::Internal, text)
@@ -307,6 +318,9 @@ impl Worker {
     pub(super) fn change_entries(&mut self, id: TransactionId, mut statement: Statement) {
         match statement.entries.operations(&self.schemas, &self.groups, self.next_table) {
             Ok((count, operations)) => {
+                if statement.entries.asked.iter().any(|asked| asked.entry.is_copy()) {
+                    self.coordinated.get_mut(&id).expect("it has a statement").uses_copies = true;
+                }
                 statement.first = 0;
                 let sent = self.send_operations(id, statement, count, &operations);
                 sent.expect("they were encoded here");

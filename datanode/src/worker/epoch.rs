@@ -86,6 +86,9 @@ impl Worker {
         self.query_scans.tick(self.now);
         self.pacing.maintenance_slices = MAINTENANCE_SLICES;
         self.maintain();
+        self.pace_moves();
+        self.reclaim_memory();
+        self.continue_measurement();
         self.enter_rows();
         self.on_timer();
         self.end_idle_transactions();

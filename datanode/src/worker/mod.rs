@@ -30,6 +30,10 @@
 //! | `outcome` | what became of whom, and questions of those in doubt |
 //! | `takeover` | a new view: who serves what, reconciling |
 //! | `copy` | partitions copied to a joining node |
+//! | `moves` | partitions that move between node groups |
+//! | `steps` | progress in a step of a topology change |
+//! | `reclaim` | freeing the partitions that have moved away |
+//! | `usage` | measuring partitions |
 //! | `redo` | what it logs, its checkpoint, loading |
 //! | `stream` | catalog marks, and the requests of change streams |
 //! | `stamps` | the stamps of active-active tables |
@@ -58,6 +62,7 @@ mod large;
 mod local;
 mod lock_wait;
 mod memory;
+mod moves;
 #[cfg(feature = "mutations")]
 mod observe;
 mod outcome;
@@ -68,18 +73,21 @@ mod peers;
 mod query;
 mod query_scan;
 mod ranges;
+mod reclaim;
 mod redo;
 mod replication;
 mod scan;
 mod slab;
 mod snapshot;
 mod stamps;
+mod steps;
 mod stream;
 mod tables;
 mod takeover;
 #[cfg(test)]
 mod tests;
 mod unwind;
+mod usage;
 mod waits;
 
 use std::{
@@ -207,6 +215,8 @@ counters! {
     replicated;
     /// Rows copied to joining nodes.
     rows_copied;
+    /// Rows sent to the nodes of another group, counted for each node.
+    rows_moved;
     /// Rows that joining nodes already had.
     rows_kept;
     /// Rows removed from a joining node because they were deleted while it was down.
@@ -365,6 +375,10 @@ pub struct Worker {
     query_scans: query_scan::QueryScans,
     copies: Vec<copy::CopyOut>,
     copy_in: copy::CopyIn,
+    moves: moves::Moves,
+    steps: steps::Steps,
+    reclaim: reclaim::Reclaim,
+    measurement: Option<usage::Measurement>,
     redo: redo::Redo,
     marks: stream::CatalogMarks,
     tasks: VecDeque<Task>,
@@ -421,7 +435,7 @@ impl Worker {
             view: Arc::default(),
             map: PartitionMap::default(),
             groups: Groups::new(&config),
-            group: config.group_of(own.node),
+            group: None,
             spread: Vec::new(),
             checks: constraints::Checks::default(),
             has_foreign_keys: false,
@@ -468,6 +482,10 @@ impl Worker {
             query_scans: query_scan::QueryScans::default(),
             copies: Vec::new(),
             copy_in: copy::CopyIn::default(),
+            moves: Default::default(),
+            steps: Default::default(),
+            reclaim: Default::default(),
+            measurement: None,
             redo: redo::Redo::default(),
             marks: Default::default(),
             tasks: VecDeque::new(),
@@ -534,6 +552,7 @@ impl Worker {
             && self.coordinated.is_empty()
             && self.copies.is_empty()
             && self.copy_in.is_idle()
+            && self.reclaim.is_idle()
             && self.tasks.is_empty()
             && self.pacing.is_idle()
             && !self.has_backlog()
@@ -679,6 +698,11 @@ impl Worker {
             ToWorker::Epoch { epoch, complete, durable, wanted, congested, time } => {
                 self.written(durable, wanted, congested);
                 self.on_epoch(epoch, complete, time);
+                self.report_step();
+            }
+            ToWorker::Measure => {
+                self.measurement = Some(Default::default());
+                self.continue_measurement();
             }
             ToWorker::Disk(message) => self.on_disk(message),
             ToWorker::AreYouThere(question) => {

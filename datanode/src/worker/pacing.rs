@@ -152,7 +152,8 @@ impl Worker {
         let number = self.pacing.next_pause;
         self.pacing.paused.insert(number, job);
         let is_replica = |node| {
-            self.view.counts(node) && node != self.own.node && self.config.group_of(node) == self.group
+            self.view.counts(node)
+                && self.view.replica_peers(&self.config, self.own.node).any(|peer| peer == node)
         };
         let links = self.data_links.iter().filter(|(endpoint, _)| is_replica(endpoint.node));
         let positions: Vec<_> = links.filter_map(|(_, &link)| outstanding(&self.links, link)).collect();
@@ -174,6 +175,7 @@ impl Worker {
         !self.pacing.jobs.is_empty()
             || self.pacing.has_takeovers
             || self.pacing.maintenance_slices > 0
+            || self.reclaims_eagerly()
             || !self.unapplied.is_empty()
             || !self.releasing.is_empty()
             || self.store.versions().has_garbage()
@@ -195,6 +197,9 @@ impl Worker {
         self.apply_slice();
         self.release_slice();
         self.maintain();
+        if self.reclaims_eagerly() {
+            self.reclaim_memory();
+        }
         if std::mem::take(&mut self.pacing.has_takeovers) {
             self.pacing.used = 0;
             self.try_serve_all();

@@ -51,6 +51,11 @@ impl Partition {
         self.replicas.iter().filter(move |(_, part)| *part >= least).map(|(link, _)| *link)
     }
 
+    /// Whether the link leads to another of its replicas.
+    pub fn has_replica(&self, link: LinkId) -> bool {
+        self.replicas.iter().any(|(other, _)| *other == link)
+    }
+
     /// Prefetches its first cache line; see [`super::ahead`].
     #[inline]
     pub fn prefetch(&self) {

@@ -262,7 +262,7 @@ impl Worker {
         let coordinator = Coordinator { endpoint: sender, incarnation: life.incarnation };
         match kind {
             Kind::ViewOrd => {
-                let view: View = message::control(body)?;
+                let view = View::parse(body)?;
                 if let Some(Peer::Data(peer)) = self.peers.get_mut(&id) {
                     peer.view = peer.view.max(view.number);
                 }

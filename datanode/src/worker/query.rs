@@ -438,6 +438,15 @@ impl Worker {
         let mut entries = match &action {
             Ok(Action::Nothing) if enters => {
                 let mut entries = Vec::new();
+                if let Some(copies) = schema.copies.filter(|_| self.entering.fills_copies_of(schema.id)) {
+                    copy_changes(
+                        copies,
+                        index,
+                        None,
+                        current.map(|row| (row.schema_version, row.row)),
+                        &mut entries,
+                    );
+                }
                 let row = current.as_ref().map(|current| &current.row);
                 entry_changes(&schema, index, None, row, &mut entries)
                     .map(|()| entries)

@@ -19,7 +19,10 @@ use twofold_proto::{
 use twofold_storage::{
     disk::{
         frame::PAYLOAD_MAX,
-        redo::{Images, Record, put_catalog, put_complete, put_images, put_rows, put_time, records},
+        redo::{
+            Images, Record, put_catalog, put_complete, put_images, put_mirrored, put_reset, put_rows,
+            put_time, records,
+        },
     },
     store::{CopyCursor, Place},
 };
@@ -76,6 +79,8 @@ type Restored<'b> = SmallVec<[(PartitionId, Version, Image<'b>); RESTORED_AT_ONC
 pub(super) struct Redo {
     /// Records that have yet to be handed over.
     records: Vec<u8>,
+    /// The bytes of them that are rows of arriving partitions.
+    moved: u64,
     /// Bytes that were handed over, and how many of them are on disk.
     handed: u64,
     flushed: u64,
@@ -115,6 +120,9 @@ impl Worker {
     pub(super) fn log_commit(&mut self, header: &WriteSetHeader, epoch: Epoch, images: &[u8]) {
         if header.images > 0 {
             let version = Version { epoch, number: header.number };
+            if self.is_mirrored(header) {
+                return self.log_mirrored(header.partition, version, images);
+            }
             for piece in pieces(images, |reader| Image::parse(reader).map(drop)) {
                 let before = self.redo.records.len();
                 put_images(header.partition, version, &mut self.redo.records, |out| out.put(piece));
@@ -124,10 +132,32 @@ impl Worker {
         }
     }
 
+    #[cold]
+    fn log_mirrored(&mut self, partition: PartitionId, version: Version, images: &[u8]) {
+        for piece in pieces(images, |reader| Image::parse(reader).map(drop)) {
+            put_mirrored(partition, version, piece, &mut self.redo.records);
+            self.hand_over(HANDED_BYTES);
+        }
+        if self.serves(partition) {
+            self.succeed_source(partition);
+        }
+    }
+
+    /// Voids the rows that the disk may have from an earlier stay of an arriving partition.
+    pub(super) fn log_reset(&mut self, partition: PartitionId) {
+        #[cfg(feature = "mutations")]
+        if self.mutated(crate::mutation::Mutation::SkipPartitionReset) {
+            return;
+        }
+        put_reset(partition, &mut self.redo.records);
+        self.hand_over(HANDED_BYTES);
+    }
+
     /// Rows were copied to this node.
     pub(super) fn log_rows(&mut self, partition: PartitionId, rows: &[u8]) {
         for piece in pieces(rows, |reader| CopyRow::parse(reader).map(drop)) {
             put_rows(partition, &mut self.redo.records, |out| out.put(piece));
+            self.redo.moved += if self.moves.is_copying(partition) { piece.len() as u64 } else { 0 };
             self.hand_over(HANDED_BYTES);
         }
     }
@@ -161,6 +191,10 @@ impl Worker {
             records.len()
         );
         self.redo.handed += records.len() as u64;
+        if self.redo.moved > 0 {
+            self.effects
+                .push(Effect::Disk(ToDisk::Moved(self.own.worker, std::mem::take(&mut self.redo.moved))));
+        }
         let message = ToDisk::Append { worker: self.own.worker, records, urgent };
         self.effects.push(Effect::Disk(message));
     }
@@ -271,6 +305,12 @@ impl Worker {
         !self.redo.congested && !self.is_durability_late() && self.check_outcomes().is_ok()
     }
 
+    /// Whether some node's disk is falling behind, well before writes would be refused for that.
+    pub(super) fn disks_lag(&self) -> bool {
+        let usual = self.config.flush() + self.config.epoch() * 10;
+        self.redo.congested || self.redo.begun.front().is_some_and(|(_, at)| self.now.since(*at) > usual)
+    }
+
     fn is_durability_late(&self) -> bool {
         self.redo.begun.front().is_some_and(|(_, at)| self.now.since(*at) > DURABLE_WITHIN)
     }
@@ -350,8 +390,9 @@ impl Worker {
         for record in records(block) {
             match record? {
                 Record::Images(Images { partition, version, .. })
+                | Record::Mirrored(Images { partition, version, .. })
                     if !horizon.keeps(version.epoch) || !self.is_replica(partition) => {}
-                Record::Images(images) => {
+                Record::Images(images) | Record::Mirrored(images) => {
                     for image in images.images() {
                         self.restore(images.partition, images.version, image?, &mut group);
                     }
@@ -368,7 +409,11 @@ impl Worker {
                         }
                     }
                 }
-                Record::Complete(_) | Record::Time(_) | Record::Catalog(..) => {}
+                Record::Reset(partition) if self.is_replica(partition) => {
+                    self.apply_restored(&mut group);
+                    self.store.discard(partition, &mut { usize::MAX });
+                }
+                Record::Complete(_) | Record::Time(_) | Record::Catalog(..) | Record::Reset(_) => {}
             }
         }
         self.apply_restored(&mut group);
@@ -471,8 +516,10 @@ impl Worker {
         while out.len() < ROWS_BYTES && usize::from(walk.partition) < self.partitions.len() {
             let (partition, start) = (PartitionId(walk.partition), out.len());
             let limits = (ROWS_BYTES - start, ROWS_BYTES - start);
-            let (next, rows) = put_rows(partition, &mut out, |out| {
-                self.store.copy_out(partition, walk.cursor, Epoch(0), limits, out, &mut Vec::new())
+            let (next, rows) = put_rows(partition, &mut out, |out| match self.reclaim.holds(partition) {
+                // It may have returned to another worker, whose reset can precede this checkpoint.
+                true => (None, 0),
+                false => self.store.copy_out(partition, walk.cursor, Epoch(0), limits, out, &mut Vec::new()),
             });
             if rows == 0 {
                 out.truncate(start);

@@ -6,7 +6,7 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     format::ClusterVersion,
     hidden::is_hidden,
-    ids::{Epoch, IndexId, PartitionId, TableId, TableSet},
+    ids::{Epoch, IndexId, PartitionId, TableId, TableSet, ViewNumber},
     links::LinkId,
     message::{Kind, PinConf, PinReq, Pinned, RangeReq, ScanReq, SealReq, SnapshotReq, changes_through},
     operation::{LockMode, OperationKind, OperationRef},
@@ -50,6 +50,8 @@ pub(super) fn as_of(store: &Store, table: TableId, moment: Option<Moment>) -> As
 #[derive(Debug)]
 struct Snapshot {
     pin: PinId,
+    /// The view in which it was pinned. It reads each partition in the group that was primary then.
+    view: ViewNumber,
     tables: TableSet,
     /// The version of the catalog when it was pinned.
     catalog: u64,
@@ -79,6 +81,10 @@ impl Snapshots {
     pub fn len(&self) -> usize {
         self.open.len()
     }
+
+    pub fn has_hidden_tables(&self) -> bool {
+        !self.hidden.is_empty()
+    }
 }
 
 impl Worker {
@@ -90,6 +96,7 @@ impl Worker {
             let pin = self.store.versions_mut().pin(tables, newest);
             let snapshot = Snapshot {
                 pin,
+                view: request.view,
                 tables,
                 catalog: self.catalog_version,
                 client_catalog: request.catalog,
@@ -161,6 +168,24 @@ impl Worker {
 
     pub(super) fn unpin_all(&mut self, client: LinkId) {
         for (_, snapshot) in self.snapshots.open.extract_if((client, 0)..=(client, u64::MAX), |_, _| true) {
+            self.store.versions_mut().unpin(snapshot.pin);
+        }
+    }
+
+    /// The earliest view in which a snapshot that can still be read was pinned, or else the current one.
+    pub(super) fn oldest_pin(&self) -> ViewNumber {
+        let readable =
+            self.snapshots.open.values().filter(|snapshot| self.store.versions().is_pinned(snapshot.pin));
+        readable.map(|snapshot| snapshot.view).min().unwrap_or(self.view.number)
+    }
+
+    pub(super) fn drop_pins_before(&mut self, view: ViewNumber) {
+        // The seal of an unknown pin would end its client's session.
+        for (_, snapshot) in self
+            .snapshots
+            .open
+            .extract_if(.., |_, snapshot| snapshot.view < view && snapshot.moment.is_some())
+        {
             self.store.versions_mut().unpin(snapshot.pin);
         }
     }
@@ -262,7 +287,10 @@ impl Worker {
     /// Checks that this worker knows every commit of the snapshot in a partition. A backup does once the epoch is complete.
     fn check_complete(&mut self, partition: PartitionId, moment: Moment) -> Result<(), Error> {
         let exists = partition.0 < self.map.partitions();
-        match exists && self.complete >= moment.epoch && self.is_replica(partition) {
+        match exists
+            && self.complete >= moment.epoch
+            && (self.is_replica(partition) || self.reclaim.holds(partition))
+        {
             true => Ok(()),
             false => self.check_serving(partition),
         }
@@ -329,6 +357,11 @@ impl Worker {
         };
         let moment = self.moment(client, request.pin)?;
         let through = if let Read::Scan(scan) = read { changes_through(scan.program) } else { None };
+        if through.is_some() && self.reclaim.holds(partition) {
+            let text =
+                format!("partition {partition} has moved to another node group since the snapshot began");
+            return Err(Error::new(ErrorCode::SnapshotTooOld, text));
+        }
         // A scan for changes must see the commits of the later snapshot.
         let (since, moment) = (moment.epoch, Moment { epoch: through.unwrap_or(moment.epoch), ..moment });
         let partitions = request.partitions.as_ref().filter(|_| index.is_some());

@@ -81,7 +81,8 @@ impl Worker {
             return;
         }
         for (to, &link) in &self.data_links {
-            let is_buddy = to.node != self.own.node && self.config.group_of(to.node) == self.group;
+            let is_buddy =
+                to.node != self.own.node && self.view.group_of(&self.config, to.node) == self.group;
             if let Some(link) = self.links.get_mut(link).filter(|_| to_all || is_buddy) {
                 link.send_control(Kind::CatalogMarkOrd, &(epoch, version));
             }
@@ -107,6 +108,7 @@ impl Worker {
             (StreamRequest::Head(_), _) => self.stream_head(),
             (StreamRequest::Export(export), _) => self.export(&export),
             (StreamRequest::Log(_, read), _) => {
+                self.steps.stream_read = Some(self.now);
                 let relayed = RelayedRead { worker: self.own.worker, client, request, read };
                 self.effects.push(Effect::Disk(ToDisk::ReadLog(Box::new(relayed))));
                 return Ok(());

@@ -9,9 +9,8 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{Endpoint, NodeId, PartitionId, TableId, TransactionId, ViewNumber},
     links::{LinkEffect, LinkId},
-    message::{
-        Catalog, DecideOrd, Kind, Life, Outcome, ReplicaState, ReplicaStateOrd, WriteSetHeader, put_control,
-    },
+    message::{Catalog, DecideOrd, Kind, Life, Outcome, ReplicaState, ReplicaStateOrd, WriteSetHeader},
+    partition_set::PartitionSet,
     placement::PartitionMap,
     schema::Schema,
     view::{MemberState, View},
@@ -36,7 +35,7 @@ impl Worker {
         if view.number.0 > 0
             && let Some(link) = self.links.get_mut(link)
         {
-            link.send(Kind::ViewOrd as u8, 0, |out| put_control(out, &*view));
+            link.send(Kind::ViewOrd as u8, 0, |out| view.put(out));
         }
     }
 
@@ -72,6 +71,8 @@ impl Worker {
             self.promote_all();
         }
         let before = std::mem::replace(&mut self.view, view.clone());
+        let was_member = self.state.is_some();
+        self.group = view.group_of(&self.config, self.own.node);
         self.state = view.state(self.own.node, self.life.incarnation);
         let gone = self.update_links(&before);
         for link in self.links.ids().collect::<Vec<_>>() {
@@ -93,10 +94,13 @@ impl Worker {
             self.map = PartitionMap::default();
             return;
         }
+        let held = self.map.partitions_at(self.own).collect();
         self.map = PartitionMap::new(&self.config, &view);
         self.spread = self.map.spread();
         self.remember_unfenced(&before);
-        let changed = self.update_partitions();
+        self.adopt_batch(&before);
+        let changed = self.update_partitions(&before, &held);
+        self.adopt_step(was_member.then_some(&before));
         self.all_served = None;
         self.query_scans.served = self.served_partitions();
         self.drop_orphans();
@@ -106,6 +110,7 @@ impl Worker {
         self.try_serve_all();
         self.include_joining();
         self.continue_copy_in();
+        self.report_step();
         self.run_tasks();
     }
 
@@ -154,7 +159,12 @@ impl Worker {
     /// Members of the group that the view dropped may hold a lease until the node says that they are fenced. And what is committed
     /// without one that was counted may be committed here alone.
     fn remember_unfenced(&mut self, before: &View) {
-        let buddies: BTreeSet<NodeId> = self.config.buddies(self.own.node).collect();
+        let buddies: BTreeSet<NodeId> = before.replica_peers(&self.config, self.own.node).collect();
+        #[cfg(feature = "mutations")]
+        let buddies = match self.mutated(crate::mutation::Mutation::SkipSourceFence) {
+            true => before.buddies(&self.config, self.own.node).collect(),
+            false => buddies,
+        };
         for member in &before.members {
             let life = Life { node: member.node, incarnation: member.incarnation };
             let dropped = !self.view.contains(member.node, member.incarnation);
@@ -174,8 +184,9 @@ impl Worker {
         }
     }
 
-    /// Gives every partition its new primary and replicas. Returns those whose primary changed.
-    fn update_partitions(&mut self) -> BTreeSet<PartitionId> {
+    /// Gives every partition its new primary and replicas. Returns those whose primary changed. `held` are the
+    /// partitions that had a replica here in the `previous` view.
+    fn update_partitions(&mut self, previous: &View, held: &PartitionSet) -> BTreeSet<PartitionId> {
         let mut changed = BTreeSet::new();
         let mut words = BTreeMap::new();
         let mut recent = self.outcomes.recent();
@@ -190,7 +201,13 @@ impl Worker {
                 changed.insert(partition);
             }
             if !self.is_replica(partition) {
+                if held.contains(partition) {
+                    self.leave_partition(partition, previous);
+                }
                 continue;
+            }
+            if !held.contains(partition) {
+                self.partition(partition).changed = self.view.number;
             }
             self.update_replicas(partition, moved);
             if moved {
@@ -200,6 +217,7 @@ impl Worker {
                 self.replicas_changed(partition);
             }
         }
+        self.copies.retain(|copy| self.partitions[usize::from(copy.partition.0)].has_replica(copy.link));
         // While this node loads nothing may be written over what it has.
         if self.redo.loaded {
             self.send_replica_states(words);
@@ -388,7 +406,7 @@ impl Worker {
             return;
         }
         let view = self.view.clone();
-        let buddies: BTreeSet<NodeId> = self.config.buddies(self.own.node).collect();
+        let buddies: BTreeSet<NodeId> = view.buddies(&self.config, self.own.node).collect();
         for member in &view.members {
             if member.state != MemberState::Ready || !buddies.contains(&member.node) {
                 continue;
@@ -473,6 +491,7 @@ impl Worker {
         }
         self.finish_releases(partition);
         self.counters.takeovers += 1;
+        self.succeed_source(partition);
         self.reconcile(partition);
         self.rebuild_locks(partition);
         self.partition(partition).serving = true;

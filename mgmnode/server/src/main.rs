@@ -16,7 +16,8 @@ use tokio_stream::StreamExt;
 use tonic::service::interceptor::InterceptedService;
 use twofold_grpc::{
     management::{
-        management_server::ManagementServer, nodes_server::NodesServer, upgrade_server::UpgradeServer,
+        management_server::ManagementServer, nodes_server::NodesServer, topology_server::TopologyServer,
+        upgrade_server::UpgradeServer,
     },
     transport::{Accepted, GRPC, only_grpc},
 };
@@ -225,6 +226,7 @@ async fn serve(
     let people = tonic::transport::Server::builder()
         .add_service(reflection)
         .add_service(InterceptedService::new(NodesServer::from_arc(service.clone()), only_grpc))
+        .add_service(InterceptedService::new(TopologyServer::from_arc(service.clone()), only_grpc))
         .add_service(InterceptedService::new(UpgradeServer::from_arc(service.clone()), only_grpc))
         .add_service(InterceptedService::new(ManagementServer::from_arc(service), only_grpc))
         .serve_with_incoming(others);

@@ -1,6 +1,7 @@
 //! The management interface over gRPC.
 
 mod nodes;
+mod topology;
 
 use std::{sync::Arc, time::Duration};
 
@@ -41,12 +42,14 @@ pub struct Service {
 fn code(error: ErrorCode) -> Code {
     match error {
         ErrorCode::NoLeader | ErrorCode::Stopping => Code::Unavailable,
-        ErrorCode::LastOfGroup | ErrorCode::NotRunning | ErrorCode::RegisterLost | ErrorCode::NotRebuilt => {
-            Code::FailedPrecondition
-        }
+        ErrorCode::LastOfGroup
+        | ErrorCode::NotRunning
+        | ErrorCode::RegisterLost
+        | ErrorCode::NotRebuilt
+        | ErrorCode::TopologyRefused => Code::FailedPrecondition,
         ErrorCode::OutcomePending => Code::Aborted,
         ErrorCode::NoSuchNode => Code::NotFound,
-        ErrorCode::BadSetting | ErrorCode::BadConfig => Code::InvalidArgument,
+        ErrorCode::BadSetting | ErrorCode::BadConfig | ErrorCode::Malformed => Code::InvalidArgument,
         ErrorCode::Overloaded => Code::ResourceExhausted,
         ErrorCode::NotSupported => Code::Unimplemented,
         _ => Code::Internal,
@@ -212,6 +215,7 @@ fn node(node: NodeStatus) -> grpc::Node {
         kind: kind.into(),
         state: state.into(),
         group: node.group.map(|group| group.0.into()),
+        new_group: node.is_in_new_group,
         host: node.address.host,
         port: node.address.port.into(),
         workers: node.workers.into(),

@@ -45,7 +45,7 @@ impl Choice<'_> {
             ))];
         }
         let told = gone.map(|member| {
-            let successors = self.config.buddies(member.node).filter(|&buddy| next.is_up(buddy));
+            let successors = self.view.buddies(self.config, member.node).filter(|&buddy| next.is_up(buddy));
             let takeover = match member.state {
                 MemberState::Up => format!("; its partitions are taken over by {}", self.names(successors)),
                 _ => String::new(),
@@ -92,7 +92,9 @@ impl Choice<'_> {
     fn arrivals(&self, next: &View) -> Vec<Event> {
         let is_first = self.view.members.is_empty();
         let lost_a_source = |member: &Member| {
-            self.config.buddies(member.node).any(|buddy| self.view.is_up(buddy) && !next.is_up(buddy))
+            self.view
+                .buddies(self.config, member.node)
+                .any(|buddy| self.view.is_up(buddy) && !next.is_up(buddy))
         };
         let told = next.members.iter().filter_map(|member| {
             let before = self.view.state(member.node, member.incarnation);
@@ -100,6 +102,8 @@ impl Choice<'_> {
             let what = match (before, member.state) {
                 (before, state) if before == Some(state) => return None,
                 (None, MemberState::Up) => "is up",
+                (_, MemberState::Up) if self.is_new(member.node) => "is up, and can receive partitions",
+                _ if self.is_new(member.node) => return None,
                 (None, _) if is_first => "is copying data from its buddies",
                 (None, _) => "has joined and is copying missing data",
                 (_, MemberState::Ready) => "has finished copying and is about to serve",

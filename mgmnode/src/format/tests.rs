@@ -85,9 +85,10 @@ fn view() -> View {
         number: ViewNumber(9),
         restart: 3,
         members,
-        history: vec![PastView { number: ViewNumber(8), restart: 2, members: vec![former] }],
+        history: vec![PastView { number: ViewNumber(8), restart: 2, members: vec![former], topology: None }],
         cuts: vec![Cut { restart: 3, epoch: Epoch(1000) }],
         rebuilt_from: ViewNumber(4),
+        topology: None,
         leases: Leases { held_ms: 250, feared_ms: 251 },
     }
 }

@@ -333,12 +333,16 @@ impl ManagementNode {
         let Some(link) = self.links.get_mut(link) else { return };
         match kind {
             Kind::ConfigOrd => {
+                // A view without a topology would derive wrong groups from a changed list of data nodes.
+                if self.register.view().topology.is_some() {
+                    link.send(Kind::ViewOrd as u8, 0, |out| self.register.view().put(out));
+                }
                 // What is still to be settled would be taken for the cluster's by nodes that start meanwhile.
                 if let Some(config) = self.register.config().filter(|_| is_settled) {
                     link.send_versioned(kind, self.register.version(), config);
                 }
             }
-            Kind::ViewOrd => link.send_control(kind, self.register.view()),
+            Kind::ViewOrd => link.send(kind as u8, 0, |out| self.register.view().put(out)),
             Kind::CatalogOrd => link.send_versioned(kind, self.register.version(), self.register.catalog()),
             other => unreachable!("{other:?} is not published"),
         }

@@ -5,7 +5,7 @@ use twofold_proto::{
     ids::{Endpoint, NodeId, WorkerId},
     limits::{DATA_NODES_MAX, WORKERS_MAX},
     links::LinkId,
-    message::{GoneOrd, Kind, Life, ReportOrd, StopOrd, control},
+    message::{GoneOrd, Kind, Life, ReportOrd, StepOrd, StopOrd, control},
     time::{Duration, Time},
     wire::Malformed,
 };
@@ -41,6 +41,8 @@ pub(super) struct Reporter {
     /// Since when it has asked to leave.
     pub leaving_since: Option<Time>,
     pub report: ReportOrd,
+    /// Its progress in a topology change.
+    pub step: Option<StepOrd>,
     /// When it was last told to stop, and how.
     pub told: Option<(Time, StopOrd)>,
 }
@@ -91,6 +93,7 @@ impl ManagementNode {
                     known_since: now,
                     leaving_since,
                     report,
+                    step: None,
                     told: None,
                 };
                 self.reporters.insert(life, reporter);

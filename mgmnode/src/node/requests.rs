@@ -26,6 +26,7 @@ use crate::{
     nodes::{NodeChange, Revision},
     register::{COMMAND_BYTES_MAX, Command, Origin},
     status::{NodeKind, NodeState, NodeStatus, Status, nodes},
+    topology::{TopologyRequest, TopologyStatus},
 };
 
 /// Changes of the catalog under way at once.
@@ -76,6 +77,8 @@ pub enum AdminCommand {
     Versions,
     /// Raise the cluster version to the newest that the nodes support.
     Finalize,
+    /// Show or change the node groups.
+    Topology(TopologyRequest),
 }
 
 /// The answer.
@@ -99,6 +102,8 @@ pub enum AdminReply {
     Versions(Versions),
     /// The cluster version after [`AdminCommand::Finalize`].
     Finalized(ClusterVersion),
+    /// The answer to [`AdminCommand::Topology`].
+    Topology(TopologyStatus),
 }
 
 /// A change of the catalog that was proposed here.
@@ -445,6 +450,9 @@ impl ManagementNode {
             }
             AdminCommand::Versions => Some(AdminReply::Versions(self.versions())),
             AdminCommand::Finalize => self.finalize(now, request),
+            AdminCommand::Topology(asked) => {
+                self.begin_topology_request(now, request, asked).err().map(AdminReply::Refused)
+            }
             AdminCommand::Leader => Some(AdminReply::Leader(self.leader())),
             AdminCommand::Stop { node, restart, force } => Some(match self.stop(now, node, restart, force) {
                 Ok(()) => AdminReply::Done,
@@ -538,7 +546,7 @@ impl ManagementNode {
                 member.state == MemberState::Up && self.is_fresh(now, life) && !leaving(life)
             })
         };
-        view.is_up(life.node) && !self.config().buddies(life.node).any(stays)
+        view.is_up(life.node) && !view.buddies(self.config(), life.node).any(stays)
     }
 
     /// The cluster as this node sees it. `silent`: who is connected and gives no sign of life.
@@ -585,7 +593,9 @@ impl ManagementNode {
             id,
             name,
             kind,
-            group: config.group_of(id),
+            group: self.register.view().group_of(config, id),
+            is_in_new_group: (self.register.view().topology.iter().flat_map(|topology| &topology.groups))
+                .any(|group| !group.has_joined && group.nodes.contains(&id)),
             address: address.unwrap_or_else(|| panic!("{id:?} has no address in {config:?}")),
             state: match kind {
                 NodeKind::Management => self.management_state(id),

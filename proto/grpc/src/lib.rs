@@ -3,6 +3,7 @@
 pub mod codec;
 pub mod replication;
 pub mod show;
+pub mod topology;
 pub mod transport;
 
 /// All interfaces, for the reflection service.

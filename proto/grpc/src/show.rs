@@ -87,11 +87,11 @@ fn have_forgotten(shown: &ShowResponse) -> bool {
 
 /// How the cluster is. Data nodes serve on without a leader, who is needed to replace one of them.
 pub fn health(shown: &ShowResponse) -> Health {
-    let groups = data_nodes(shown).filter_map(|node| node.group).max().map_or(0, |last| last + 1);
+    let mut groups = data_nodes(shown).filter(|node| !node.new_group).filter_map(|node| node.group);
     let serves =
         |group: u32| data_nodes(shown).any(|node| node.group == Some(group) && node.state() == NodeState::Up);
     let mut api_nodes = shown.nodes.iter().filter(|node| node.kind() == NodeKind::Api);
-    if !shown.trouble.is_empty() || !(0..groups).all(serves) || !api_nodes.any(is_good) {
+    if !shown.trouble.is_empty() || !groups.all(serves) || !api_nodes.any(is_good) {
         Health::Bad
     } else if shown.leader != 0 && shown.nodes.iter().all(is_good) {
         Health::Good
@@ -269,6 +269,7 @@ mod tests {
             age_ms: None,
             incarnation: 0,
             leaving: false,
+            new_group: false,
         }
     }
 
@@ -326,6 +327,17 @@ web console: http://127.0.0.1:1188/
         assert!(status(&shown).ends_with("cluster is degraded: 1 of 2 data nodes are up; data2 is silent\n"));
         shown.nodes[1].state = NodeState::Down.into();
         assert_eq!(health(&shown), Health::Bad);
+    }
+
+    #[test]
+    fn removed_and_new_groups_are_not_needed() {
+        let mut shown = shown();
+        shown.nodes.iter_mut().for_each(|node| node.group = node.group.and(Some(2)));
+        assert_eq!(health(&shown), Health::Good);
+        shown
+            .nodes
+            .push(Node { new_group: true, ..node(13, "data3", NodeKind::Data, NodeState::Down, Some(3)) });
+        assert_eq!(health(&shown), Health::Degraded);
     }
 
     #[test]

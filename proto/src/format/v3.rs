@@ -122,8 +122,8 @@ v3_structs! {
     Member { node, incarnation, state, workers, restored };
     Leases { held_ms, feared_ms };
     Cut { restart, epoch };
-    PastView { number, restart, members };
-    View { number, restart, members, history, cuts, rebuilt_from, leases };
+    PastView { number, restart, members } later { topology };
+    View { number, restart, members, history, cuts, rebuilt_from, leases } later { topology };
 
     Column { name, column_type, collation, nullable, default, initial, since, declared, comment };
     Index { id, name, columns, state, entries };
@@ -186,7 +186,7 @@ v3_enums! {
         32 BadConfig, 33 JoinRefused, 34 NoLeader, 35 LastOfGroup, 36 NoSuchNode, 37 RegisterLost, 38 NotRunning,
         39 NotRebuilt, 40 BadSetting, 41 Internal, 42 SnapshotTooOld, 43 TableChanged, 44 NoParentRow,
         45 RowIsReferenced, 46 CheckViolated, 47 CascadeTooDeep, 48 NeededByConstraint, 49 StreamGap, 50 ReadOnly,
-        51 Replication
+        51 Replication, 52 TopologyRefused
     };
 }
 

@@ -48,6 +48,8 @@ const ROWS: u8 = 2;
 const COMPLETE: u8 = 3;
 const TIME: u8 = 4;
 const CATALOG: u8 = 5;
+const MIRRORED: u8 = 6;
+const RESET: u8 = 7;
 
 /// What one version made of some keys of a partition: a commit, or a removal that a copy brought.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -117,6 +119,10 @@ pub enum Record<'a> {
     Time(ClusterTime),
     /// In this epoch, a primary used the catalog of this version. Requires cluster version 10.
     Catalog(Epoch, u64),
+    /// A commit of a moving partition that change streams read from the other group. Requires cluster version 11.
+    Mirrored(Images<'a>),
+    /// A partition is about to be copied from another group, so its earlier rows are void. Requires cluster version 11.
+    Reset(PartitionId),
 }
 
 impl Record<'_> {
@@ -128,9 +134,11 @@ impl Record<'_> {
             fits.then_some(()).ok_or(Malformed("record: row too large"))
         };
         match self {
-            Record::Images(images) => images.images().try_for_each(|image| fits(image?))?,
+            Record::Images(images) | Record::Mirrored(images) => {
+                images.images().try_for_each(|image| fits(image?))?
+            }
             Record::Rows(rows) => rows.rows().try_for_each(|row| fits(row?.image()))?,
-            Record::Complete(_) | Record::Time(_) | Record::Catalog(..) => {}
+            Record::Complete(_) | Record::Time(_) | Record::Catalog(..) | Record::Reset(_) => {}
         }
         Ok(self)
     }
@@ -148,6 +156,19 @@ pub fn put_images(
     out.put_u64(version.epoch.0);
     out.put_u64(version.number);
     put_block_with(out, write);
+}
+
+/// Appends a [`Record::Mirrored`].
+pub fn put_mirrored(partition: PartitionId, version: Version, images: &[u8], out: &mut Vec<u8>) {
+    let start = out.len();
+    put_images(partition, version, out, |out| out.put(images));
+    out[start] = MIRRORED;
+}
+
+/// Appends a [`Record::Reset`].
+pub fn put_reset(partition: PartitionId, out: &mut Vec<u8>) {
+    out.put_u8(RESET);
+    out.put_u16(partition.0);
 }
 
 /// Appends the record of rows. `write` appends these, as [`crate::store::Store::copy_out`] does.
@@ -183,11 +204,15 @@ pub fn records(payload: &[u8]) -> impl Iterator<Item = Result<Record<'_>, Malfor
 
 fn parse<'a>(reader: &mut Reader<'a>) -> Result<Record<'a>, Malformed> {
     match reader.u8()? {
-        IMAGES => Ok(Record::Images(Images {
-            partition: PartitionId(reader.u16()?),
-            version: Version { epoch: Epoch(reader.u64()?), number: reader.u64()? },
-            images: reader.block()?,
-        })),
+        kind @ (IMAGES | MIRRORED) => {
+            let images = Images {
+                partition: PartitionId(reader.u16()?),
+                version: Version { epoch: Epoch(reader.u64()?), number: reader.u64()? },
+                images: reader.block()?,
+            };
+            Ok(if kind == IMAGES { Record::Images(images) } else { Record::Mirrored(images) })
+        }
+        RESET => Ok(Record::Reset(PartitionId(reader.u16()?))),
         ROWS => Ok(Record::Rows(Rows { partition: PartitionId(reader.u16()?), rows: reader.block()? })),
         COMPLETE => Ok(Record::Complete(Epoch(reader.u64()?))),
         TIME => Ok(Record::Time(ClusterTime(reader.u64()?))),

@@ -226,6 +226,28 @@ fn a_stream_reproduces_its_checkpoints_and_needs_every_rule() {
 }
 
 #[test]
+fn a_moving_partition_loses_no_commit_and_needs_every_rule() {
+    use stateright::{Checker, HasDiscoveries, Model};
+    use twofold_model::partition_move::{PartitionMove, Rule::*};
+
+    let check =
+        |rule| PartitionMove(rule).checker().finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
+    check(None).assert_properties();
+    for rule in [
+        AwaitMembers,
+        CountDestination,
+        AwaitDurableCopy,
+        JointLeases,
+        FenceSource,
+        CancelOnFailure,
+        LogReset,
+    ] {
+        let found = check(Some(rule)).discovery("at most one node serves, and it has every commit");
+        assert!(found.is_some(), "{rule:?}");
+    }
+}
+
+#[test]
 fn active_sites_converge_and_need_every_rule() {
     use stateright::{Checker, Model};
     use twofold_model::active_active::{ActiveActive, Rule::*};

@@ -155,12 +155,12 @@ impl Faults {
         world.set(key, random.pick::<&str>(&values));
     }
 
-    /// Makes one, if one is possible now.
-    pub fn strike(&mut self, world: &mut World) {
+    /// Makes one, if one is possible now, and returns its name.
+    pub fn strike(&mut self, world: &mut World) -> Option<&'static str> {
         self.tried += 1;
         self.set(world);
         if self.stopped {
-            return;
+            return None;
         }
         if self.upgrade {
             self.continue_upgrade(world);
@@ -245,9 +245,8 @@ impl Faults {
                 _ => self.set_clock(world),
             },
         };
-        if let Some(name) = name {
-            *self.happened.entry(name).or_default() += 1;
-        }
+        *self.happened.entry(name?).or_default() += 1;
+        name
     }
 
     /// Tries to finalize just before a fault strikes, and restarts the next old process if the cluster can spare it.
@@ -287,8 +286,7 @@ impl Faults {
     }
 
     fn place_of(world: &World, node: NodeId) -> usize {
-        let is = |process: &Process| process.node == node && process.kind == Kind::Data;
-        world.processes().iter().position(is).expect("the config's nodes have processes")
+        world.data_place(node).expect("the config's nodes have processes")
     }
 
     /// Whether the node may be lost; if so its buddies that hold what it holds are left in peace.
@@ -300,7 +298,12 @@ impl Faults {
         }
         let is_up = view.is_up(process.node) && view.contains(process.node, process.incarnation);
         let config = world.config().clone();
-        let buddies = config.buddies(process.node).map(|node| Faults::place_of(world, node));
+        let mut groups = view.topology.iter().flat_map(|topology| &topology.groups);
+        if groups.any(|group| !group.has_joined && group.nodes[1..].contains(&process.node)) {
+            // The group's first node is spared, in case the view that makes it `up` is on its way.
+            return true;
+        }
+        let buddies = view.buddies(&config, process.node).map(|node| Faults::place_of(world, node));
         let refuges: Vec<usize> =
             buddies.filter(|&buddy| self.is_refuge(world, buddy, &view, is_up)).collect();
         for &refuge in &refuges {
@@ -399,13 +402,13 @@ impl Faults {
                 source.since < process.since
                     && source.worker_machines().any(|worker| worker.counters().rows_copied > 0)
             };
-            config.buddies(process.node).any(has_copied)
+            view.buddies(&config, process.node).any(has_copied)
                 && world.now().since(process.since) < NEW_FOR
                 && self.is_refuge(world, place, &view, true)
         };
         let newest = world.places(Kind::Data).into_iter().rfind(is_new)?;
-        let sources: Vec<usize> = config
-            .buddies(world.processes()[newest].node)
+        let sources: Vec<usize> = view
+            .buddies(&config, world.processes()[newest].node)
             .map(|node| Faults::place_of(world, node))
             .filter(|&place| {
                 world.processes()[place].state == State::Running && !self.is_in_peace(world, place)
@@ -490,7 +493,7 @@ impl Faults {
         let all_vote = places
             .iter()
             .all(|&place| world.processes()[place].management_machine().is_some_and(ManagementNode::votes));
-        if all_vote && !world.register_is_lost() && self.random.one_in(8) {
+        if all_vote && !world.register_is_lost() && world.has_stable_nodes() && self.random.one_in(8) {
             world.lose_register();
             return Some("management loses its register");
         }
@@ -704,8 +707,10 @@ impl Faults {
     /// Every member of a group dies at about the same time.
     fn lose_group(&mut self, world: &mut World) -> Option<&'static str> {
         let config = world.config().clone();
-        let group = twofold_proto::ids::GroupId(self.random.below(config.groups() as u64) as u16);
-        let places = config.group_nodes(group).map(|node| Faults::place_of(world, node));
+        let view = newest_view(world);
+        let groups = view.joined_groups(&config);
+        let group = groups[self.random.below(groups.len() as u64) as usize];
+        let places = view.group_nodes(&config, group).map(|node| Faults::place_of(world, node));
         self.lose(world, &places.collect::<Vec<_>>());
         Some("node group dies")
     }
@@ -754,7 +759,8 @@ impl Faults {
     /// and the register is lost: what it has committed meanwhile nobody else has, and they would serve on.
     fn strand(&mut self, world: &mut World) -> Option<&'static str> {
         let last = self.pick_data(world);
-        let buddies = world.config().buddies(world.processes()[last].node);
+        let view = newest_view(world);
+        let buddies = view.buddies(world.config(), world.processes()[last].node);
         let buddies: Vec<usize> = buddies.map(|node| Faults::place_of(world, node)).collect();
         let all_up = are_all_up(world) && buddies.iter().all(|&buddy| !world.is_to_end(buddy));
         if self.losses == LOSSES_MAX || buddies.is_empty() {
@@ -783,13 +789,14 @@ impl Faults {
         let process = &world.processes()[last];
         let is_alone = |worker: &Worker| {
             let view = worker.view();
-            view.is_up(process.node) && !world.config().buddies(process.node).any(|buddy| view.counts(buddy))
+            view.is_up(process.node)
+                && !view.buddies(world.config(), process.node).any(|buddy| view.counts(buddy))
         };
         let is_last = process.worker_machines().any(is_alone);
         if process.state != State::Running || is_last || world.now() > until {
             self.last = None;
         }
-        if is_last && !world.register_is_lost() {
+        if is_last && !world.register_is_lost() && world.has_stable_nodes() {
             self.note_loss(world);
             *self.happened.entry("the last of a group dies and the register is lost").or_default() += 1;
             self.disturb(last, world.now());

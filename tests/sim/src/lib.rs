@@ -18,6 +18,7 @@ pub mod fault;
 pub mod history;
 pub mod inquiry;
 pub mod many;
+mod resize;
 pub mod run;
 pub mod scenario;
 pub mod streams;

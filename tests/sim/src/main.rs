@@ -13,7 +13,7 @@ use clap::Parser;
 use twofold_datanode::mutation::Mutation;
 use twofold_sim::{
     many::{find, run_many, spread, try_run},
-    scenario::{Profile, Scenario, has_streams},
+    scenario::{Profile, Scenario, has_moves, has_streams},
 };
 
 /// Simulates whole clusters.
@@ -44,6 +44,9 @@ struct Arguments {
     /// Skip the seeds without change streams.
     #[arg(long, conflicts_with = "mutation")]
     streams: bool,
+    /// Skip the seeds without partition moves.
+    #[arg(long, conflicts_with = "mutation")]
+    moves: bool,
     /// Number of threads.
     #[arg(long, default_value_t = 2)]
     threads: usize,
@@ -120,12 +123,13 @@ fn main() -> ExitCode {
         return if all { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     }
     let started = Instant::now();
-    let seeds = (first..).filter(|&seed| !arguments.streams || has_streams(seed)).zip(0u64..).take_while(
-        |&(_, done)| match arguments.soak {
+    let seeds = (first..)
+        .filter(|&seed| (!arguments.streams || has_streams(seed)) && (!arguments.moves || has_moves(seed)))
+        .zip(0u64..)
+        .take_while(|&(_, done)| match arguments.soak {
             Some(minutes) => started.elapsed().as_secs() < minutes * 60,
             None => done < count,
-        },
-    );
+        });
     let (mut run, mut failed) = (0u64, Vec::new());
     run_many(arguments.threads, seeds.flat_map(|(seed, _)| scenarios(seed)), |scenario, result| {
         run += 1;
@@ -143,6 +147,8 @@ fn main() -> ExitCode {
                 );
                 if count == 1 && arguments.soak.is_none() {
                     report.marks.iter().for_each(|(name, count)| println!("  {count:8} {name}"));
+                } else if arguments.moves {
+                    println!("  {} rows moved", report.marks["a row was moved to another node group"]);
                 }
             }
             Err(problem) => {

@@ -24,6 +24,7 @@ use crate::{
     fault::{Faults, are_all_up, newest_view},
     history::SystemRestart,
     inquiry::{self, Inquiry},
+    resize::Resizer,
     scenario::{CLOCKS_AHEAD, FAULTS_MIN, Profile, Scenario, TRANSACTIONS_MIN},
     streams::{self, Streams},
     workload::{Context, Step, WINDOW, Workload, expiry},
@@ -112,11 +113,17 @@ struct Run<'a> {
     inquiry: Inquiry,
     client_marks: BTreeMap<String, u64>,
     streams: Option<Streams>,
+    resizer: Option<Resizer>,
 }
 
 /// Names of wakes that are no user's.
 const FAULT: u64 = u64::MAX;
 const QUESTION: u64 = u64::MAX - 1;
+const STEP_FAULT: u64 = u64::MAX - 2;
+
+/// The topology changes that a run with moves waits for, and for how long at most.
+const CHANGES_MIN: u64 = 3;
+const CHANGES_WITHIN: Duration = Duration::from_secs(10);
 
 /// Runs a scenario.
 ///
@@ -157,9 +164,11 @@ pub fn run(scenario: &Scenario, sink: Option<Sink>) -> Result<Report, Violation>
         transactions: 0,
         client_marks: BTreeMap::new(),
         streams: None,
+        resizer: None,
     };
     run.start();
     run.start_streams();
+    run.resizer = scenario.moves.then(|| Resizer::new(scenario.seed, scenario.mutation.is_none()));
     let mix = scenario.mix.clone();
     run.round(&mix)?;
     run.finish_streams()?;
@@ -264,6 +273,12 @@ impl Run<'_> {
         let mut outputs = Vec::new();
         let steps = self.world.trace.steps;
         self.world.advance(until, &mut outputs);
+        if let Some(resizer) = &mut self.resizer {
+            if let Some(delay) = resizer.observe(&mut self.world) {
+                self.world.wake_me(self.world.now() + delay, STEP_FAULT);
+            }
+            resizer.act(&mut self.world, self.ending || self.faults.stopped);
+        }
         self.faults.watch(&mut self.world);
         // Only a step can change a node's view.
         if self.world.trace.steps != steps {
@@ -315,7 +330,7 @@ impl Run<'_> {
             let up = view.up_members().count();
             assert_eq!(
                 up,
-                self.scenario.workers.len(),
+                view.joined_groups(self.world.config()).len() * usize::from(self.scenario.config.replicas),
                 "after a stop of the cluster each node has all: {view:?}"
             );
             // Nothing may be lost, however late it was answered.
@@ -392,7 +407,7 @@ impl Run<'_> {
                     }
                 }
             }
-            Output::Wake(FAULT) => self.strike(),
+            Output::Wake(name @ (FAULT | STEP_FAULT)) => self.strike(name == FAULT),
             Output::Wake(QUESTION) => self.inquire(),
             Output::Wake(name) => {
                 let (place, serial) = ((name >> 32) as usize, name as u32);
@@ -569,13 +584,18 @@ impl Run<'_> {
             self.plan_fault();
         }
         self.plan_question();
-        let wanted = self.scenario.faults;
+        // Each fault holds the moves up until its node is back.
+        let is_shortened = self.scenario.moves && self.scenario.mutation.is_none();
+        let wanted =
+            if is_shortened { self.scenario.faults.min(FAULTS_MIN + 1) } else { self.scenario.faults };
         self.until("the work of a round", WORK_MAX, |run| {
             let happened = run.faults.count();
             let over = run.faults.tried > 4 * wanted || run.world.now().since(run.begun) >= FAULTS_MAX;
             // Where few can happen, or no more do, there have to be some.
             let enough = happened >= wanted || (happened >= wanted.min(FAULTS_MIN) && over);
-            run.finished() >= TRANSACTIONS_MIN && enough
+            let has_moved = run.resizer.as_ref().is_none_or(|resizer| resizer.changes >= CHANGES_MIN)
+                || run.world.now().since(run.begun) >= CHANGES_WITHIN;
+            run.finished() >= TRANSACTIONS_MIN && enough && has_moved
         });
         self.transactions += self.finished();
         self.fault_due = None;
@@ -583,7 +603,8 @@ impl Run<'_> {
     }
 
     fn plan_fault(&mut self) {
-        let mean = self.scenario.fault_every.as_micros() as u64;
+        // Moves wait for nodes to rejoin, so most of their faults are timed by their steps instead.
+        let mean = if self.scenario.moves { 2_000_000 } else { self.scenario.fault_every.as_micros() as u64 };
         // Now and then hard upon the one before.
         let micros =
             if self.random.one_in(5) { self.random.below(20_000) } else { self.random.below(2 * mean) };
@@ -591,12 +612,17 @@ impl Run<'_> {
         self.world.wake_me(self.world.now() + Duration::from_micros(micros), FAULT);
     }
 
-    fn strike(&mut self) {
+    fn strike(&mut self, plans_next: bool) {
         if self.fault_due.is_none() || self.ending {
             return;
         }
         if self.world.now().since(self.begun) < FAULTS_MAX {
-            self.faults.strike(&mut self.world);
+            let topology = self.resizer.as_ref().and_then(|_| newest_view(&self.world).topology);
+            if let (Some(fault), Some(resizer), Some(topology)) =
+                (self.faults.strike(&mut self.world), &mut self.resizer, topology)
+            {
+                resizer.note_fault(&topology, fault);
+            }
             self.streams.iter_mut().for_each(Streams::strike);
         } else {
             self.faults.tried += 1;
@@ -608,7 +634,9 @@ impl Run<'_> {
                 self.sleep(place, Duration::from_micros(micros));
             }
         }
-        self.plan_fault();
+        if plans_next {
+            self.plan_fault();
+        }
     }
 
     /// Heals everything, and waits until all is quiet and known.
@@ -675,6 +703,7 @@ impl Run<'_> {
         let settled = |user: &User| !user.busy && self.workloads[user.workload].is_settled(user.number);
         self.users.iter().all(settled)
             && are_all_up(&self.world)
+            && newest_view(&self.world).topology.is_none_or(|topology| topology.is_settled())
             && self.is_idle()
             && self.inquiry.is_settled()
             && self.client_is_ready(self.world.places(Kind::Client)[0], &self.tables)
@@ -702,7 +731,9 @@ impl Run<'_> {
         let processes = self.world.processes();
         processes.iter().flat_map(Process::worker_machines).all(|worker| worker.is_idle())
             && processes.iter().filter_map(Process::client_machine).all(|client| client.is_idle())
-            && processes.iter().all(|process| process.state == State::Running)
+            && processes.iter().all(|process| {
+                process.state == if self.world.is_removed(process) { State::Down } else { State::Running }
+            })
     }
 
     /// Settles, reads everything, compares and judges.
@@ -714,6 +745,7 @@ impl Run<'_> {
         self.inquiry.judge()?;
         checkers::replicas::check(&self.replicas())?;
         self.check_stores();
+        self.check_placement();
         let rows = self.read_all();
         let now = self.world.now();
         for workload in &mut self.workloads {
@@ -761,7 +793,7 @@ impl Run<'_> {
 
     /// Where things stand, for people.
     fn situation(&self) -> String {
-        let view = newest_view(&self.world);
+        let view = twofold_proto::view::View { history: Vec::new(), ..newest_view(&self.world) };
         let mut text = format!("At {:?} the view is {view:?}", self.world.now());
         for process in self.world.processes() {
             if matches!(process.kind, Kind::Angel(_)) {
@@ -808,6 +840,7 @@ impl Run<'_> {
             ("a lock was waited for in vain", totals.lock_timeouts),
             ("a request was given up at its worker", totals.cancelled),
             ("a row was copied to a joining node", totals.rows_copied),
+            ("a row was moved to another node group", totals.rows_moved),
             ("a row was kept by a joining node", totals.rows_kept),
             ("a row was removed from a joining node", totals.strays),
             ("a partition of a joining node had a hole", totals.holes),
@@ -833,6 +866,7 @@ impl Run<'_> {
         let expired = workers.map(|worker| worker.store().versions().expired()).sum();
         marks.insert("a pin was dropped for lack of memory".into(), expired);
         marks.append(&mut self.inquiry.marks);
+        marks.extend(self.resizer.into_iter().flat_map(|resizer| resizer.marks));
         for client in self.world.processes().iter().filter_map(Process::client_machine) {
             let counters = client.counters();
             let retried = |code: ErrorCode| client.retried().get(&code).copied().unwrap_or(0);

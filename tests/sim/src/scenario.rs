@@ -75,6 +75,14 @@ pub fn has_streams(seed: u64) -> bool {
     seed > STABLE_SEEDS && seed % 10 == 5 && seed % 8 != 5
 }
 
+/// The first seed that can move partitions.
+pub const FIRST_MOVE_SEED: u64 = 100_000;
+
+/// Whether the scenario of a seed changes its node groups. This combines with all workloads.
+pub fn has_moves(seed: u64) -> bool {
+    seed >= FIRST_MOVE_SEED && seed % 7 < 2 && seed % 8 != 5
+}
+
 /// Which faults there are.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, clap::ValueEnum)]
 pub enum Profile {
@@ -180,6 +188,8 @@ pub struct Scenario {
     pub speed: Speed,
     /// What other clusters do with the change stream, if it is read.
     pub consumer: Option<Consumer>,
+    /// Whether partitions keep moving between node groups.
+    pub moves: bool,
 }
 
 impl Scenario {
@@ -211,6 +221,9 @@ impl Scenario {
     /// Adds workloads by seed, whatever the profile: one drops and recreates a table, one checks replies, two run
     /// query scans and SQL, and the others snapshots, locks and large transactions. Most seeds also get tiny slices.
     fn with_extras(mut self) -> Scenario {
+        if has_moves(self.seed) {
+            (self.moves, self.copied) = (true, self.seed.is_multiple_of(2));
+        }
         if self.seed % 4 == 2 {
             self.mix.push((Mix::Remade, 3));
         }
@@ -398,6 +411,25 @@ impl Scenario {
         }
     }
 
+    /// Fits the scenario to a deliberate fault in moves: two small groups exchange their partitions.
+    fn aim_at_moves(&mut self, mutation: Mutation) {
+        let (profile, replicas, mix) = match mutation {
+            Mutation::SkipMoveBarrier => (Profile::Loss, 1, (Mix::Bank(16), 8)),
+            Mutation::SkipPartitionReset => (Profile::Loss, 1, (Mix::Uniques, 8)),
+            Mutation::SkipSourceFence => (Profile::Network, 2, (Mix::Ids, 2)),
+            Mutation::FreePinnedPartitions => (Profile::Calm, 1, (Mix::Snapshots, 12)),
+            Mutation::StreamMirroredCommits => (Profile::Calm, 1, (Mix::Ids, 4)),
+            Mutation::ReadUnfilledCopies => (Profile::Calm, 1, (Mix::Registers(6), 12)),
+            _ => return,
+        };
+        let nodes = 2 * u16::from(replicas);
+        (self.config, self.workers) = (config(replicas, nodes, 1, 1, 8), vec![1; nodes.into()]);
+        (self.moves, self.copied, self.profile, self.mix) = (true, true, profile, vec![mix]);
+        self.consumer = (mutation == Mutation::StreamMirroredCommits).then_some(Consumer::Standby);
+        self.silence = mutation == Mutation::SkipSourceFence;
+        self.faults = if profile == Profile::Calm { 0 } else { self.faults };
+    }
+
     /// The scenario of this seed in which a deliberate fault is most likely to show.
     pub fn for_mutation(seed: u64, mutation: Mutation) -> Scenario {
         let mut random = Random::new(seed);
@@ -544,6 +576,7 @@ impl Scenario {
         if profile != Profile::Calm {
             scenario.faults += 6;
         }
+        scenario.aim_at_moves(mutation);
         scenario
     }
 
@@ -624,6 +657,7 @@ impl Scenario {
             silence: false,
             speed: Speed::default(),
             consumer: None,
+            moves: false,
         };
         if profile == Profile::Loss && random.one_in(4) {
             scenario.lag();
@@ -744,7 +778,7 @@ fn mix(profile: Profile, random: &mut Random) -> Vec<(Mix, usize)> {
 }
 
 fn config(replicas: u8, nodes: u16, management: u16, clients: u16, partitions: u16) -> ClusterConfig {
-    let address = || Address { host: "host".into(), port: 1 };
+    let address = |id: NodeId| Address { host: format!("h{:03}", id.0), port: 1 };
     let ids = |first: u16, count: u16| (0..count).map(move |n| NodeId(first + n));
     ClusterConfig {
         name: "sim".into(),
@@ -755,17 +789,19 @@ fn config(replicas: u8, nodes: u16, management: u16, clients: u16, partitions: u
         lock_wait_timeout_ms: 1000,
         idle_transaction_ms: 5000,
         management_nodes: ids(1, management)
-            .map(|id| ManagementNodeConfig { id, address: address(), web_port: 1 })
+            .map(|id| ManagementNodeConfig { id, address: address(id), web_port: 2 })
             .collect(),
-        data_nodes: ids(11, nodes).map(|id| DataNodeConfig { id, address: address(), workers: 0 }).collect(),
+        data_nodes: ids(11, nodes)
+            .map(|id| DataNodeConfig { id, address: address(id), workers: 0 })
+            .collect(),
         api_nodes: ids(31, clients)
             .map(|id| ApiNodeConfig {
                 id,
-                host: "host".into(),
+                host: address(id).host,
                 grpc_port: 1,
-                memcached_port: 1,
-                sql_port: 1,
-                metrics_port: 1,
+                memcached_port: 2,
+                sql_port: 3,
+                metrics_port: 4,
                 threads: 1,
             })
             .collect(),

@@ -19,8 +19,8 @@ use twofold_datanode::mutation::Mutation;
 use twofold_sim::{
     many::{find, run_many, spread, try_run},
     scenario::{
-        FAULTS_MIN, Profile, STABLE_SEEDS, Scenario, TRANSACTIONS_MIN, has_foreign_keys,
-        has_isolation_checks, has_large_values, has_queries, has_rebuilds, has_streams,
+        FAULTS_MIN, FIRST_MOVE_SEED, Profile, STABLE_SEEDS, Scenario, TRANSACTIONS_MIN, has_foreign_keys,
+        has_isolation_checks, has_large_values, has_moves, has_queries, has_rebuilds, has_streams,
     },
 };
 
@@ -311,6 +311,24 @@ fn the_fixed_set_of_seeds_with_streams() {
         "a tombstone was purged",
     ];
     check_feature(has_streams, STREAM_SEEDS, &rare);
+}
+
+#[test]
+fn the_fixed_set_of_seeds_with_moves() {
+    let mut rare = vec!["a data node was added".to_string(), "the first node group was removed".into()];
+    // Covering every pair takes too long for the default run.
+    if env::var_os("SIM_ALL_SEEDS").is_some() {
+        for phase in ["Copying", "Joint", "Switched", "Relayout"] {
+            rare.extend(
+                ["a kill", "a split", "a system restart"].map(|fault| format!("{fault} in phase {phase}")),
+            );
+        }
+        rare.push("a single partition was moved".into());
+    }
+    let rare: Vec<&str> = rare.iter().map(String::as_str).collect();
+    let seeds = (FIRST_MOVE_SEED..FIRST_MOVE_SEED + 2000).filter(|&seed| has_moves(seed));
+    run_until(seeds, |seed, covered| seed >= FIRST_MOVE_SEED + 20 && covered.missed(&rare).is_empty())
+        .assert_passed_through(&rare);
 }
 
 /// `SIM_SEEDS` says how many, else there are some.

@@ -11,7 +11,7 @@ use twofold_proto::{
     ids::{Endpoint, Epoch, Incarnation, PartitionId, WorkerId},
     link::{FrameHeader, Message, Messages, Received},
     links::{LinkEffect, LinkId, LinkInput},
-    message::{self, Catalog, Kind, Life, put_control},
+    message::{self, Catalog, Kind, Life},
     partition_set::PartitionSet,
     placement::PartitionMap,
     time::{ClusterClock, ClusterTime, Duration},
@@ -99,7 +99,7 @@ impl Client {
         if self.view.number.0 > 0 {
             let view = &*self.view;
             let link = self.links.get_mut(link).expect("it is there");
-            link.send_later(Kind::ViewOrd as u8, 0, |out| put_control(out, view));
+            link.send_later(Kind::ViewOrd as u8, 0, |out| view.put(out));
         }
     }
 
@@ -259,7 +259,7 @@ impl Client {
                 Ok(())
             }
             Kind::ViewOrd => {
-                self.adopt_view(message::control(body)?);
+                self.adopt_view(View::parse(body)?);
                 Ok(())
             }
             _ => Err(Malformed("message from a worker to a client")),
@@ -269,7 +269,7 @@ impl Client {
     fn on_management_message(&mut self, link: LinkId, kind: Kind, body: &[u8]) -> Result<(), Malformed> {
         match kind {
             Kind::ConfigOrd => self.adopt_config(format::decode(body)?),
-            Kind::ViewOrd => self.adopt_view(message::control(body)?),
+            Kind::ViewOrd => self.adopt_view(View::parse(body)?),
             Kind::CatalogOrd => {
                 let catalog = format::decode(body)?;
                 let version = format::version_of(body);
@@ -401,7 +401,7 @@ impl Client {
                 }
             }
         }
-        self.map = PartitionMap::new(&config, &view);
+        self.map = Arc::new(PartitionMap::new(&config, &view));
         self.find_routes();
         if is_new_view {
             self.reroute_snapshots(None);

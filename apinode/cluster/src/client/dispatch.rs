@@ -548,7 +548,7 @@ impl Client {
         let Some(node) = link.map(|link| link.peer().node) else {
             return "timed out waiting for a response".into();
         };
-        let mut buddies = self.config.iter().flat_map(|config| config.buddies(node));
+        let mut buddies = self.config.iter().flat_map(|config| self.view.buddies(config, node));
         match buddies.any(|buddy| self.view.is_up(buddy)) {
             true => format!("node {node} did not respond in time"),
             false => format!(

@@ -277,7 +277,7 @@ pub struct Client {
     /// The version of the last [`Effect::Catalog`].
     told_catalog: Option<CatalogVersion>,
     view: Arc<View>,
-    map: PartitionMap,
+    map: Arc<PartitionMap>,
     /// To the primaries.
     routes: Routes,
     snapshots: Snapshots,
@@ -343,7 +343,7 @@ impl Client {
             cluster_version: ClusterVersion::default(),
             told_catalog: None,
             view: Arc::default(),
-            map: PartitionMap::default(),
+            map: Arc::default(),
             routes: Routes::default(),
             snapshots: Snapshots::default(),
             serves: false,

@@ -10,10 +10,12 @@ use std::{
 use twofold_proto::{
     error::{Error, ErrorCode},
     format::ClusterVersion,
-    ids::{Epoch, PartitionId, TableSet},
+    ids::{Epoch, PartitionId, TableSet, ViewNumber},
     links::LinkId,
     message::{Kind, PinConf, PinReq, Pinned, SealReq, TransactionState, put_control},
+    placement::PartitionMap,
     time::{Duration, Time},
+    view::{MemberState, View},
     wire::Writer,
 };
 
@@ -57,6 +59,9 @@ struct Snapshot {
     links: BTreeSet<LinkId>,
     /// Those whose answer to the pin, or to the seal, is missing.
     missing: BTreeSet<LinkId>,
+    /// The view of the pin, and its placement. A partition that moves later is still read in its former group.
+    view: Arc<View>,
+    map: Arc<PartitionMap>,
     /// Set if some primary lacks the pin.
     detour: Option<Arc<Routes>>,
 }
@@ -74,6 +79,14 @@ pub(super) struct Snapshots {
 
 fn too_old(reason: &str) -> Error {
     Error::new(ErrorCode::SnapshotTooOld, format!("the snapshot is lost: {reason}"))
+}
+
+/// Whether a backup may have taken over without the epoch of its primary. A handover between live nodes passes the epoch on.
+fn may_have_failed_over(pinned: &View, view: &View) -> bool {
+    let lost = pinned.up_members().filter(|member| !view.contains(member.node, member.incarnation));
+    // The nodes of a removed group had no partitions.
+    let is_kept = |node| view.topology.iter().all(|topology| topology.has_node(node));
+    lost.map(|member| member.node).any(is_kept) || pinned.restart != view.restart
 }
 
 impl Snapshots {
@@ -142,6 +155,8 @@ impl Client {
             users: 0,
             links: BTreeSet::new(),
             missing: BTreeSet::new(),
+            view: self.view.clone(),
+            map: self.map.clone(),
             detour: None,
         });
         (snapshot.tables, snapshot.is_exact) = (snapshot.tables.union(tables), snapshot.is_exact || is_exact);
@@ -162,6 +177,7 @@ impl Client {
         let is_up = |peer: &Peer| matches!(peer, Peer::Worker { life, .. } if self.view.is_up(life.node));
         snapshot.links = self.peers.iter().filter(|(_, peer)| is_up(peer)).map(|(link, _)| *link).collect();
         snapshot.missing.clone_from(&snapshot.links);
+        (snapshot.view, snapshot.map) = (self.view.clone(), self.map.clone());
         (snapshot.pin, snapshot.stage) = (snapshot.pin + 1, Stage::Pinning(Vec::new()));
         let request = PinReq {
             pin: snapshot.pin,
@@ -330,7 +346,7 @@ impl Client {
 
     /// The view has changed, or a worker has `dropped` this client's link together with its pins.
     pub(super) fn reroute_snapshots(&mut self, dropped: Option<LinkId>) {
-        let mut last: Option<(BTreeSet<LinkId>, Arc<Routes>)> = None;
+        let mut last: Option<(ViewNumber, BTreeSet<LinkId>, Arc<Routes>)> = None;
         for number in self.snapshots.by_number.keys().copied().collect::<Vec<_>>() {
             let Some(snapshot) = self.snapshots.by_number.get_mut(&number) else { continue };
             match (&snapshot.stage, dropped) {
@@ -347,25 +363,44 @@ impl Client {
                 }
                 (Stage::Open, Some(_)) => {}
                 // An unsealed backup may have taken over, and added commits to the snapshot's epoch.
-                (Stage::Open, None) if !snapshot.missing.is_empty() => {
+                (Stage::Open, None)
+                    if !snapshot.missing.is_empty() && may_have_failed_over(&snapshot.view, &self.view) =>
+                {
                     self.fail_snapshot(
                         number,
                         too_old("the cluster's membership changed while it was being opened"),
                     );
                 }
-                (Stage::Open, None) if self.routes.used.is_subset(&snapshot.links) => snapshot.detour = None,
+                (Stage::Open, None)
+                    if self.routes.used.is_subset(&snapshot.links)
+                        && snapshot.view.switches() == self.view.switches() =>
+                {
+                    snapshot.detour = None
+                }
                 (Stage::Open, None) => {
-                    last.take_if(|(links, _)| *links != snapshot.links);
+                    last.take_if(|(view, links, _)| {
+                        *view != snapshot.view.number || *links != snapshot.links
+                    });
                     let route = |partition| {
-                        let primary = self.routes.link(partition);
-                        let replicas = self.map.replicas(partition).iter().filter_map(|replica| {
+                        let owners = snapshot
+                            .map
+                            .replicas(partition)
+                            .iter()
+                            .filter(|replica| replica.state == MemberState::Up);
+                        let links = owners.filter_map(|replica| {
                             self.links
                                 .to(replica.endpoint, self.view.member(replica.endpoint.node)?.incarnation)
                         });
-                        std::iter::once(primary).chain(replicas).find(|link| snapshot.links.contains(link))
+                        links
+                            .filter(|link| snapshot.links.contains(link))
+                            .min_by_key(|&link| link != self.routes.link(partition))
                     };
-                    let (_, routes) = last.get_or_insert_with(|| {
-                        (snapshot.links.clone(), Arc::new(Routes::new(self.map.partitions(), route)))
+                    let (.., routes) = last.get_or_insert_with(|| {
+                        (
+                            snapshot.view.number,
+                            snapshot.links.clone(),
+                            Arc::new(Routes::new(self.map.partitions(), route)),
+                        )
                     });
                     snapshot.detour = Some(routes.clone());
                 }

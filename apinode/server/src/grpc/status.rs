@@ -27,7 +27,9 @@ pub fn code(code: ErrorCode) -> Code {
         | BadSetting => Code::InvalidArgument,
         NoSuchTable | NoSuchRow | NoSuchNode | NoSuchIndex => Code::NotFound,
         TableExists | DuplicateKey | DuplicateEntry | IndexExists | ColumnExists => Code::AlreadyExists,
-        ConditionFalse | LastOfGroup | NotRunning | RegisterLost | NotRebuilt => Code::FailedPrecondition,
+        ConditionFalse | LastOfGroup | NotRunning | RegisterLost | NotRebuilt | TopologyRefused => {
+            Code::FailedPrecondition
+        }
         NoParentRow | RowIsReferenced | CascadeTooDeep | NeededByConstraint | ReadOnly | Replication => {
             Code::FailedPrecondition
         }

@@ -305,7 +305,7 @@ impl Net {
             ToWorker::Config { .. } | ToWorker::Version(_) => {}
             ToWorker::Lease(until) => workers.lease = until,
             ToWorker::Fenced(life) => workers.fenced.push((now, life)),
-            ToWorker::Disk(_) | ToWorker::Remembered(_) => {}
+            ToWorker::Disk(_) | ToWorker::Remembered(_) | ToWorker::Measure => {}
             ToWorker::Epoch { epoch, complete, time, .. } => {
                 word(Word::Durable(complete));
                 if workers.done

@@ -77,7 +77,7 @@ impl Run<'_> {
     pub(super) fn check_copies(&mut self) {
         let client = self.world.places(Kind::Client)[0];
         let partitions = self.scenario.config.partitions;
-        let groups = Groups::new(&self.scenario.config);
+        let groups = Groups::of(&newest_view(&self.world).full_topology(self.world.config()));
         for table in self.definitions(client) {
             let Some(copies) = copies_table(&table) else { continue };
             let schema = |table: Table| Schema::new(table).expect("the register checks tables");
@@ -214,6 +214,17 @@ impl Run<'_> {
         for worker in self.world.processes().iter().flat_map(Process::worker_machines) {
             worker.store().check_indexes();
             worker.store().check_fragments();
+        }
+    }
+
+    /// No worker has kept a partition that moved away.
+    pub(super) fn check_placement(&self) {
+        let map = PartitionMap::new(self.world.config(), &newest_view(&self.world));
+        for (worker, partition, _) in self.fragments().into_keys() {
+            assert!(
+                map.replicas(partition).iter().any(|replica| replica.endpoint == worker),
+                "{worker} has kept {partition:?}"
+            );
         }
     }
 

@@ -72,6 +72,7 @@ impl Contents {
                 self.schemas = schemas.map(|schema| (schema.id, schema)).collect();
             }
             Event::Copy(rows) | Event::Changes { rows, .. } => {
+                let mut ids = std::collections::BTreeSet::new();
                 for change in row_changes(rows).map(|change| change.expect("it is well formed")) {
                     let (image, schema) = (change.image, &self.schemas[&change.image.table]);
                     if let Some((_, body)) = image.row {
@@ -79,6 +80,11 @@ impl Contents {
                             .expect("a row fits the stream's catalog");
                     }
                     change.key_values(schema).expect("every change has its key");
+                    // Each row of this table is written once.
+                    assert!(
+                        schema.name != "ids" || ids.insert(image.key),
+                        "a stream repeats a change within one event"
+                    );
                     self.put(&image);
                 }
             }

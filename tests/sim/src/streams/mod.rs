@@ -93,7 +93,10 @@ impl Evidence {
         self.last_error = Some(error.clone());
         if error.code == StreamGap {
             self.mark("a stream had a gap");
-            self.gap = Some(error.clone());
+            // Readers go back to old tokens, for which the removal of a node group cannot wait.
+            if !error.text.ends_with("was removed") {
+                self.gap = Some(error.clone());
+            }
         }
         error.code == StreamGap
     }

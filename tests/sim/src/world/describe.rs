@@ -31,7 +31,8 @@ pub(super) fn describe(message: &Message<'_>) -> String {
     let Ok(kind) = K::from_number(message.kind) else { return format!("kind {}", message.kind) };
     let body = message.body;
     let text = match kind {
-        K::ViewOrd => show::<View>(body),
+        K::ViewOrd => format!("{:?}", View::parse(body).map(|view| View { history: Vec::new(), ..view })),
+        K::StepOrd => show::<message::StepOrd>(body),
         K::StatusReq => show::<message::StatusReq>(body),
         K::StatusConf => show::<message::StatusConf>(body),
         K::TransactionRef => show::<message::TransactionRef>(body),

@@ -7,6 +7,7 @@ mod describe;
 pub mod driver;
 pub mod machine;
 pub mod network;
+mod nodes;
 mod operator;
 pub mod process;
 mod queue;
@@ -161,6 +162,7 @@ impl Totals {
         sum.write_sets += counters.write_sets;
         sum.replicated += counters.replicated;
         sum.rows_copied += counters.rows_copied;
+        sum.rows_moved += counters.rows_moved;
         sum.rows_kept += counters.rows_kept;
         sum.strays += counters.strays;
         sum.holes += counters.holes;
@@ -293,7 +295,9 @@ impl World {
 
     /// The places of the processes of a kind.
     pub fn places(&self, kind: Kind) -> Vec<usize> {
-        (0..self.processes.len()).filter(|&place| self.processes[place].kind == kind).collect()
+        (0..self.processes.len())
+            .filter(|&place| self.processes[place].kind == kind && !self.is_removed(&self.processes[place]))
+            .collect()
     }
 
     /// The config.

@@ -97,6 +97,7 @@ impl World {
             AdminReply::Refused(error) if error.text.contains("runs an older release") => {
                 self.mark("an old node blocked an upgrade");
             }
+            AdminReply::Topology(_) => self.mark("a topology request was accepted"),
             // Nobody had a view yet.
             AdminReply::Refused(error) if error.text.contains("there is nothing to rebuild") => {
                 self.lost_view = None;

@@ -177,7 +177,7 @@ impl World {
 
     /// Starts a process that is down, as a new life.
     pub fn start(&mut self, place: usize) {
-        if self.processes[place].state != State::Down {
+        if self.processes[place].state != State::Down || self.is_removed(&self.processes[place]) {
             return;
         }
         let incarnation = Incarnation(self.random.next_u64() | 1);
@@ -482,7 +482,7 @@ impl World {
         }
         if let Some(restart) = process.exit {
             assert!(
-                restart || process.stopping,
+                restart || process.stopping || self.config.data_node(process.node).is_none(),
                 "{:?} ends for good though nobody asked it to",
                 process.node
             );

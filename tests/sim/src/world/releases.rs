@@ -114,10 +114,13 @@ impl World {
     pub fn manifests_are_current(&mut self) -> bool {
         let management = self.processes.iter().filter_map(Process::management_machine);
         let active = management.map(|node| node.register().version()).max().unwrap_or_default();
-        self.processes.iter_mut().filter(|process| process.kind == Kind::Data).all(|process| {
-            let manifest = process.files.carry_out(&Request::Read(MANIFEST.into()));
-            let Ok(Answer::Bytes(bytes)) = manifest else { return false };
-            Manifest::read(&bytes).is_ok_and(|(_, version)| version >= active)
-        })
+        self.processes
+            .iter_mut()
+            .filter(|process| process.kind == Kind::Data && self.config.data_node(process.node).is_some())
+            .all(|process| {
+                let manifest = process.files.carry_out(&Request::Read(MANIFEST.into()));
+                let Ok(Answer::Bytes(bytes)) = manifest else { return false };
+                Manifest::read(&bytes).is_ok_and(|(_, version)| version >= active)
+            })
     }
 }

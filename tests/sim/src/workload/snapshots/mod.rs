@@ -205,12 +205,14 @@ impl Snapshots {
 
     /// Whether a snapshot is sealed, has enough memory, and still has a connected replica in every node group.
     fn must_survive(&self, snapshot: &Snapshot, user: &User<'_, Waits>) -> bool {
-        let groups: std::collections::BTreeSet<_> =
-            snapshot.survivors(user).map(|member| self.config.group_of(member.node)).collect();
+        // The nodes of a removed group have no group now. Its removal must have waited for the snapshot.
+        let group_of = |member: &Member| user.client().view().group_of(&self.config, member.node);
+        let groups: std::collections::BTreeSet<_> = snapshot.survivors(user).filter_map(group_of).collect();
         snapshot.seen.is_exact
             && self.config.snapshot_memory == DEFAULT_SNAPSHOT_MEMORY
             && user.client().counters().links_renewed == snapshot.links_renewed
-            && groups.len() == self.config.groups()
+            && !snapshot.pinned.is_empty()
+            && snapshot.pinned.iter().filter_map(group_of).all(|group| groups.contains(&group))
     }
 
     fn close(&mut self, snapshot: Snapshot) -> Step {

@@ -173,7 +173,10 @@ impl Waits {
             Poll::Ready(Ok(())) => {}
             Poll::Ready(Err(Problem::Wrong(text))) => user.record.blame("wrong SQL result", text),
             Poll::Ready(Err(Problem::Failed(error))) => match &error.failure {
-                Some(failure) if failure.error.code.class() != ErrorClass::Permanent => {
+                Some(failure)
+                    if failure.error.code.class() != ErrorClass::Permanent
+                        || failure.error.code == twofold_proto::error::ErrorCode::RegisterLost =>
+                {
                     user.record.mark("an SQL statement failed for a temporary reason");
                 }
                 _ => user.record.blame("SQL error", error.to_string()),

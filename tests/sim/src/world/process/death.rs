@@ -57,7 +57,7 @@ impl Trigger {
             Trigger::Takeover => counters.takeovers,
             Trigger::Doubt => counters.in_doubt,
             Trigger::Planted => counters.planted,
-            Trigger::Copy => counters.rows_copied,
+            Trigger::Copy => counters.rows_copied + counters.rows_moved,
             Trigger::View => counters.views,
             Trigger::Replicated => counters.replicated,
             Trigger::Postponed => counters.postponed,

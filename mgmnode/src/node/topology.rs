@@ -1,0 +1,237 @@
+//! Collects what topology decisions need from the data nodes, and proposes their results.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use twofold_proto::{
+    config::DataNodeConfig,
+    error::{Error, ErrorCode},
+    format::ClusterVersion,
+    ids::{Endpoint, NodeId, PartitionId},
+    message::{DataSize, Kind, Life, Usage, control},
+    time::{Duration, Time},
+    topology::Topology,
+    view::View,
+    wire::Malformed,
+};
+
+use super::{AdminReply, Effect, ManagementNode};
+use crate::{
+    events::Event,
+    register::Command,
+    topology::{Action, Situation, TopologyRequest},
+};
+
+/// Sizes are measured this often during a change, and a status accepts sizes of this age.
+const MEASURE_EVERY: Duration = Duration::from_secs(1);
+/// How long a request waits for sizes.
+const MEASURE_WITHIN: Duration = Duration::from_secs(3);
+const WAITING_MAX: usize = 256;
+
+#[derive(Debug, Default)]
+pub(super) struct TopologyState {
+    sizes: BTreeMap<PartitionId, DataSize>,
+    used_bytes: BTreeMap<NodeId, u64>,
+    /// The latest measurement: its number, its start, the nodes yet to answer, and whether a change was in progress.
+    round: u64,
+    asked: Option<Time>,
+    missing: BTreeSet<Life>,
+    was_changing: bool,
+    /// Requests with their numbers, and until when they wait for the measurement.
+    waiting: VecDeque<(u64, TopologyRequest, Time)>,
+    /// The request whose view is being committed.
+    proposed: Option<u64>,
+}
+
+impl ManagementNode {
+    fn situation(&self, now: Time) -> Situation<'_> {
+        let view = self.register.view();
+        let members = self.reporters.iter().filter(|(life, _)| view.contains(life.node, life.incarnation));
+        let steps = members.filter_map(|(life, reporter)| {
+            Some((life.node, reporter.step.filter(|step| step.view == view.number)?))
+        });
+        let running = self
+            .reporters
+            .iter()
+            .filter(|(life, reporter)| self.is_fresh(now, **life) && reporter.report.leaving.is_none());
+        let TopologyState { sizes, used_bytes, .. } = &self.topology;
+        Situation {
+            config: self.config(),
+            view,
+            steps: steps.collect(),
+            running: running.map(|(life, _)| life.node).collect(),
+            sizes,
+            used_bytes,
+        }
+    }
+
+    fn unsettled_topology(&self) -> Option<&Topology> {
+        self.register.view().topology.as_deref().filter(|topology| !topology.is_settled())
+    }
+
+    pub(super) fn on_step(&mut self, life: Life, body: &[u8]) -> Result<(), Malformed> {
+        let step = Some(control(body)?);
+        if let Some(reporter) = self.reporters.get_mut(&life) {
+            self.evaluate |= std::mem::replace(&mut reporter.step, step) != step;
+        }
+        Ok(())
+    }
+
+    pub(super) fn on_usage(&mut self, life: Life, body: &[u8]) -> Result<(), Malformed> {
+        let ((round, usage), partitions) = (control::<(u64, Usage)>(body)?, self.config().partitions);
+        if self.register.view().contains(life.node, life.incarnation) {
+            let state = &mut self.topology;
+            state
+                .sizes
+                .extend(usage.partitions.into_iter().filter(|(partition, _)| partition.0 < partitions));
+            state.used_bytes.insert(life.node, usage.used_bytes);
+            state.missing.retain(|other| *other != life || round != state.round);
+            self.evaluate = true;
+        }
+        Ok(())
+    }
+
+    /// Asks the `up` members for their sizes, unless that was done within `max_age`.
+    fn measure(&mut self, now: Time, max_age: Duration) {
+        let is_changing = self.unsettled_topology().is_some();
+        let state = &mut self.topology;
+        let is_recent = state.asked.is_some_and(|asked| now.since(asked) < max_age)
+            && (is_changing || !state.was_changing);
+        if is_recent || self.register.version() < ClusterVersion::V11 {
+            return;
+        }
+        (state.round, state.asked, state.was_changing) = (state.round + 1, Some(now), is_changing);
+        state.missing.clear();
+        state.used_bytes.retain(|&node, _| self.register.view().is_up(node));
+        for member in self.register.view().up_members() {
+            let link = self.links.to(Endpoint::node(member.node), member.incarnation);
+            if let Some(link) =
+                link.and_then(|link| self.links.get_mut(link)).filter(|link| link.is_connected())
+            {
+                link.send_control(Kind::UsageReq, &state.round);
+                state.missing.insert(Life { node: member.node, incarnation: member.incarnation });
+            }
+        }
+    }
+
+    /// Queues a request for [`ManagementNode::serve_topology_requests`].
+    pub(super) fn begin_topology_request(
+        &mut self,
+        now: Time,
+        number: u64,
+        request: TopologyRequest,
+    ) -> Result<(), Error> {
+        if self.topology.waiting.len() >= WAITING_MAX {
+            return Err(Error::new(
+                ErrorCode::Overloaded,
+                format!("{WAITING_MAX} topology requests are already waiting"),
+            ));
+        }
+        self.measure(
+            now,
+            if matches!(request.action, Action::Start(..)) { Duration::ZERO } else { MEASURE_EVERY },
+        );
+        self.topology.waiting.push_back((number, request, now + MEASURE_WITHIN));
+        Ok(())
+    }
+
+    /// Answers the requests whose sizes have arrived. Returns whether one of them was proposed instead.
+    pub(super) fn serve_topology_requests(&mut self, now: Time, effects: &mut Vec<Effect>) -> bool {
+        while let Some((_, request, deadline)) = self.topology.waiting.front() {
+            let is_measuring =
+                now < *deadline && self.topology.missing.iter().any(|&life| self.is_fresh(now, life));
+            if is_measuring || (self.view_proposed && request.action != Action::Status) {
+                break;
+            }
+            let (number, request, _) = self.topology.waiting.pop_front().expect("just seen");
+            match self.serve_topology_request(now, &request).transpose() {
+                Some(reply) => effects.push(Effect::Admin {
+                    request: number,
+                    reply: reply.unwrap_or_else(AdminReply::Refused),
+                }),
+                None => {
+                    self.topology.proposed = Some(number);
+                    return true;
+                }
+            }
+        }
+        false
+    }
+
+    /// The reply, or `None` if it follows the commit.
+    fn serve_topology_request(
+        &mut self,
+        now: Time,
+        request: &TopologyRequest,
+    ) -> Result<Option<AdminReply>, Error> {
+        if request.action == Action::Status {
+            // A store that is being replayed, or was lost, would report a running change as finished.
+            let is_current = self.recalled && self.leader().is_some() && !self.is_behind();
+            return if is_current {
+                Ok(Some(self.topology_status(now)))
+            } else {
+                Err(self.loss(now).unwrap_or_else(|| self.no_leader()))
+            };
+        }
+        if self.leading.is_none() || !self.config_settled {
+            return Err(self.no_leader());
+        }
+        self.objection_to_change(now).map_or(Ok(()), Err)?;
+        if self.register.version() < ClusterVersion::V11 {
+            return Err(self.register.version().unsupported("changing node groups", ClusterVersion::V11));
+        }
+        if matches!(request.action, Action::AddGroup(_)) {
+            self.concurrent_node_change().map_or(Ok(()), Err)?;
+        }
+        let situation = self.situation(now);
+        let (topology, event) =
+            situation.accept(&request.action).map_err(|text| Error::new(ErrorCode::TopologyRefused, text))?;
+        if request.dry_run {
+            return Ok(Some(AdminReply::Topology(situation.status(&topology))));
+        }
+        let added = if let Action::AddGroup(nodes) = &request.action { nodes.clone() } else { Vec::new() };
+        if self.propose_topology(topology, added, Some(event)) { Ok(None) } else { Err(self.no_leader()) }
+    }
+
+    fn topology_status(&self, now: Time) -> AdminReply {
+        AdminReply::Topology(self.situation(now).status(&self.register.view().full_topology(self.config())))
+    }
+
+    /// Answers the request whose view was proposed, if there is one. `is_taken` is false if its fate is unknown.
+    pub(super) fn end_topology_request(&mut self, is_taken: bool, effects: &mut Vec<Effect>) {
+        let Some(request) = self.topology.proposed.take() else { return };
+        let text =
+            "the management leader changed, or another change came first; check `twofold rebalance status`";
+        let reply = if is_taken {
+            self.topology_status(self.last_step)
+        } else {
+            AdminReply::Refused(Error::new(ErrorCode::OutcomePending, text))
+        };
+        effects.push(Effect::Admin { request, reply });
+    }
+
+    /// As leader, while the members stay as they are: proposes the next step of a change. Returns whether it did.
+    pub(super) fn advance_topology(&mut self, now: Time) -> bool {
+        let Some(topology) = self.unsettled_topology() else { return false };
+        let step = self.situation(now).next_step(topology);
+        if topology.change.as_ref().is_some_and(|change| !change.is_paused) {
+            self.measure(now, MEASURE_EVERY);
+        }
+        step.is_ok_and(|(topology, event)| self.propose_topology(topology, Vec::new(), event))
+    }
+
+    fn propose_topology(
+        &mut self,
+        topology: Topology,
+        added: Vec<DataNodeConfig>,
+        event: Option<String>,
+    ) -> bool {
+        let before = self.register.view();
+        let mut members = before.members.clone();
+        members.retain(|member| topology.has_node(member.node));
+        let view = View { topology: Some(Box::new(topology)), ..before.next(before.restart, members) };
+        let command =
+            Command::Topology { predecessor: before.number, view, added, version: self.next_version() };
+        self.view_proposed = self.propose(command, event.into_iter().map(Event::news).collect());
+        self.view_proposed
+    }
+}

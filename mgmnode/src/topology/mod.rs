@@ -1,0 +1,33 @@
+//! Decides how node groups and placement change. See `docs/partition-moves.md`.
+
+mod plan;
+mod request;
+mod status;
+pub(crate) mod steps;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+pub use request::{Action, TopologyRequest};
+pub use status::{ChangeStatus, GroupStatus, TopologyStatus, Transfer, describe_rate, describe_size};
+use twofold_proto::{
+    config::ClusterConfig,
+    ids::{NodeId, PartitionId},
+    message::{DataSize, StepOrd},
+    view::View,
+};
+
+/// What the decisions are based on.
+#[derive(Debug)]
+pub(crate) struct Situation<'a> {
+    pub config: &'a ClusterConfig,
+    pub view: &'a View,
+    /// The reports of the members about the step of this view.
+    pub steps: BTreeMap<NodeId, StepOrd>,
+    /// The data nodes that are reporting and not leaving, whether members or not.
+    pub running: BTreeSet<NodeId>,
+    /// The latest measurements.
+    pub sizes: &'a BTreeMap<PartitionId, DataSize>,
+    pub used_bytes: &'a BTreeMap<NodeId, u64>,
+}

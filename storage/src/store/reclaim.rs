@@ -1,0 +1,99 @@
+//! Frees partitions that have moved to another group, and compacts the pages that they leave partly empty.
+
+use smallvec::SmallVec;
+use twofold_proto::{
+    ids::{PartitionId, TableId},
+    prefetch,
+};
+
+use super::{CopyCursor, FREED_TOGETHER, OfTable, Store};
+use crate::arena::RowId;
+
+/// Examining this many hash entries takes about as long as relocating one row.
+const ENTRIES_PER_ROW: usize = 32;
+
+/// The position of a compaction.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Compaction {
+    partition: PartitionId,
+    cursor: CopyCursor,
+}
+
+impl Store {
+    /// Frees rows of a partition, counting `budget` down, and retains no versions. Returns whether the partition is empty.
+    /// Until it is, it must not be read or written.
+    pub fn discard(&mut self, partition: PartitionId, budget: &mut usize) -> bool {
+        let fragments = &mut self.partitions[usize::from(partition.0)].0;
+        while let Some(OfTable { table, units, fragment, .. }) = fragments.last_mut() {
+            if *budget == 0 {
+                return false;
+            }
+            let rows: SmallVec<[RowId; FREED_TOGETHER]> =
+                std::iter::from_fn(|| fragment.pop()).take(FREED_TOGETHER).collect();
+            *budget = budget.saturating_sub(rows.len().max(1));
+            rows.iter().for_each(|row| prefetch::lines(self.arena.cell(*row)));
+            for row in rows {
+                self.indexes.leave(*table, Some(row), None, &mut self.arena);
+                self.expiring -= u64::from(self.arena.row(row).expiry().0 != 0);
+                *units = units.wrapping_sub(self.arena.units(row));
+                self.arena.free(row);
+            }
+            if fragment.is_empty() {
+                fragment.clear(&mut self.arena);
+                fragments.pop();
+            }
+        }
+        true
+    }
+
+    /// The part of [`Store::used_bytes`] that a compaction would free.
+    pub fn reclaimable_bytes(&self) -> u64 {
+        self.arena.reclaimable_bytes()
+    }
+
+    /// Starts a compaction. It must be run to its end.
+    pub fn begin_compaction(&mut self) -> Compaction {
+        self.arena.retire_surplus_pages();
+        Compaction::default()
+    }
+
+    /// Relocates about `rows` rows. Returns where to continue, or `None` at the end.
+    pub fn compact(&mut self, mut at: Compaction, rows: usize) -> Option<Compaction> {
+        let (mut budget, mut found, mut scratch) = (rows * ENTRIES_PER_ROW, Vec::new(), Vec::new());
+        while budget > 0 {
+            budget -= 1;
+            let fragments = self.partitions.get_mut(usize::from(at.partition.0))?.0.iter_mut();
+            let Some(of) = fragments.filter(|of| of.table >= at.cursor.table).min_by_key(|of| of.table)
+            else {
+                at = Compaction { partition: PartitionId(at.partition.0 + 1), ..Compaction::default() };
+                continue;
+            };
+            let first = if of.table == at.cursor.table { at.cursor.tag } else { 0 };
+            at.cursor = CopyCursor { table: TableId(of.table.0 + 1), ..CopyCursor::default() };
+            for group in of.fragment.groups(first) {
+                if budget == 0 {
+                    at.cursor = CopyCursor { table: of.table, tag: group.tag.into(), skip: 0 };
+                    break;
+                }
+                budget -= 1;
+                for row in
+                    group.rows.iter().map(|entry| entry.row()).filter(|&row| self.arena.is_retired(row))
+                {
+                    prefetch::lines(self.arena.cell(row));
+                    found.push((group.tag, row));
+                    budget = budget.saturating_sub(ENTRIES_PER_ROW);
+                }
+            }
+            for (tag, old) in found.drain(..) {
+                let new = self.arena.duplicate(old, &mut scratch);
+                for index in self.indexes.of_mut(of.table) {
+                    index.enter(new, at.partition, &mut self.arena);
+                }
+                of.fragment.replace(tag, old, new);
+                of.units = of.units.wrapping_add(self.arena.units(new)).wrapping_sub(self.arena.units(old));
+                self.arena.free(old);
+            }
+        }
+        Some(at)
+    }
+}

@@ -1,0 +1,134 @@
+//! An operator who keeps adding and removing node groups and moving partitions, and the timing of faults between the steps.
+
+use std::collections::BTreeMap;
+
+use twofold_mgmnode::topology::Action;
+use twofold_proto::{
+    config::{Address, DataNodeConfig},
+    ids::{NodeId, PartitionId, ViewNumber},
+    random::Random,
+    time::{Duration, Time},
+    topology::{CopyState, Goal, Rate, Topology},
+};
+
+use crate::{
+    fault::newest_view,
+    world::{World, process::State},
+};
+
+/// The most data nodes, unless that is fewer than two groups.
+const NODES_MAX: usize = 6;
+
+#[derive(Debug)]
+pub(crate) struct Resizer {
+    random: Random,
+    next_action: Time,
+    seen: ViewNumber,
+    goal: Option<Goal>,
+    /// The changes that have ended.
+    pub changes: u64,
+    /// Whether groups are added and removed. Otherwise two groups exchange partitions.
+    resizes: bool,
+    pub marks: BTreeMap<String, u64>,
+}
+
+impl Resizer {
+    pub fn new(seed: u64, resizes: bool) -> Resizer {
+        let (next_action, seen, goal, changes, marks) = Default::default();
+        Resizer { random: Random::new(seed ^ 0x3057), next_action, seen, goal, changes, resizes, marks }
+    }
+
+    /// Follows the metadata store. At some new steps, returns the delay of a fault.
+    pub fn observe(&mut self, world: &mut World) -> Option<Duration> {
+        let view = world.newest_register()?.view();
+        if view.number <= self.seen {
+            return None;
+        }
+        self.seen = view.number;
+        let topology = view.topology.clone()?;
+        let is_step = view.history.last().is_some_and(|past| past.members == view.members);
+        world.follow_data_nodes();
+        if let (Some(goal), None) = (std::mem::replace(&mut self.goal, topology.goal()), topology.goal()) {
+            self.changes += 1;
+            match goal {
+                Goal::Remove { group, .. } if topology.group(group).is_none() && group.0 == 0 => {
+                    world.mark("the first node group was removed")
+                }
+                Goal::Move { .. } => world.mark("a single partition was moved"),
+                _ => {}
+            }
+        }
+        let within = *self.random.pick(&[300, 3_000, 30_000]);
+        (is_step && self.random.one_in(7)).then(|| Duration::from_micros(self.random.below(within)))
+    }
+
+    /// Records in which phase a fault struck.
+    pub fn note_fault(&mut self, topology: &Topology, fault: &str) {
+        let class = match fault {
+            "data node dies" | "host dies" => "a kill",
+            "network is split" | "host is cut off" => "a split",
+            "power is lost" | "all data nodes die" | "node group dies" => "a system restart",
+            "management loses its register" => "a lost metadata store",
+            _ => return,
+        };
+        let phase = match topology.phase() {
+            Some(phase) => format!("{phase:?}"),
+            None if topology.copies != CopyState::Readable => "Relayout".into(),
+            None => return,
+        };
+        *self.marks.entry(format!("{class} in phase {phase}")).or_default() += 1;
+    }
+
+    /// Makes a request now and then. At the end of a run, only lets the current change finish.
+    pub fn act(&mut self, world: &mut World, is_ending: bool) {
+        if world.now() < self.next_action {
+            return;
+        }
+        self.next_action = world.now() + Duration::from_millis(self.random.between(20, 300));
+        world.stop_removed_nodes();
+        let topology = newest_view(world).full_topology(world.config()).into_owned();
+        let rate = *self.random.pick(&[Rate::Auto, Rate::Unlimited, Rate::BytesPerSecond(1 << 20)]);
+        let action = match (&topology.change, self.random.below(24)) {
+            (Some(change), _) if change.is_paused => Action::Resume,
+            _ if is_ending => return,
+            (Some(_), 0) => Action::Pause,
+            (Some(_), 1) if self.random.one_in(2) => Action::Cancel,
+            (Some(_), 2) => Action::SetRate(rate),
+            (Some(_), _) => return,
+            (None, _) => self.choose_change(world, &topology, rate),
+        };
+        world.change_topology(action);
+    }
+
+    fn choose_change(&mut self, world: &World, topology: &Topology, rate: Rate) -> Action {
+        let (config, group) = (world.config(), self.random.pick(&topology.groups).id);
+        let has_room = self.resizes && config.data_nodes.len() + usize::from(config.replicas) <= NODES_MAX;
+        let has_empty =
+            topology.groups.iter().any(|group| topology.owners.iter().all(|run| run.slot.group != group.id));
+        let goal = match self.random.below(8) {
+            0..6 if has_empty => Goal::Rebalance,
+            choice if topology.groups.len() == 1 || (has_room && choice < 2) => return new_group(world),
+            0..4 if self.resizes => Goal::Remove { group, force: false },
+            0..6 => Goal::Drain(group),
+            6 => Goal::Move {
+                partition: PartitionId(self.random.below(config.partitions.into()) as u16),
+                to: group,
+            },
+            _ => Goal::Rebalance,
+        };
+        Action::Start(goal, rate)
+    }
+}
+
+/// Reuses the IDs of removed nodes, and so their old directories.
+fn new_group(world: &World) -> Action {
+    let is_running =
+        |id| world.data_place(id).is_some_and(|place| world.processes()[place].state != State::Down);
+    let free = (11..).map(NodeId).filter(|&id| world.config().data_node(id).is_none() && !is_running(id));
+    let node = |id: NodeId| DataNodeConfig {
+        id,
+        address: Address { host: format!("added-{id}"), port: 1 },
+        workers: 0,
+    };
+    Action::AddGroup(free.take(world.config().replicas.into()).map(node).collect())
+}
