@@ -29,6 +29,7 @@ SOAK_PROCESS_TESTS = (
     "backup_failures::",
     "changes::a_stalled_subscriber",
     "changes::a_stream_resumes",
+    "moves::under_load::",
     "replication::standby::a_link_needs",
     "replication::standby::a_standby_applies",
 )

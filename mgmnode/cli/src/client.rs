@@ -1,7 +1,8 @@
 //! Calls to the management nodes.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use tokio::time::sleep;
 use tonic::{Code, Response, Status, Streaming};
 use twofold_grpc::{
     management::{
@@ -12,15 +13,25 @@ use twofold_grpc::{
     show,
 };
 use twofold_mgmnode::config;
-use twofold_proto::config::{Address, ClusterConfig, MANAGEMENT_PORT};
+use twofold_proto::{
+    config::{Address, ClusterConfig, MANAGEMENT_PORT},
+    error::ErrorCode,
+};
 
-use crate::connect::{Channel, Peer};
+use crate::{
+    CALL_TIMEOUT,
+    connect::{Channel, Peer},
+};
 
 /// How long it is waited for the leader, where another one has answered already.
 const LEADER_PATIENCE: Duration = Duration::from_secs(2);
 
 /// How long who only looks waits for any.
 const LOOK_PATIENCE: Duration = Duration::from_secs(3);
+
+/// How long a change waits for a leader to be elected.
+const ELECTION_PATIENCE: Duration = Duration::from_secs(15);
+const RETRY: Duration = Duration::from_millis(100);
 
 /// Why a command failed, in words.
 #[derive(Debug)]
@@ -57,6 +68,39 @@ async fn connect_leader(address: &str, timeout: Duration) -> Result<ManagementCl
 /// How the cluster is, as the management nodes at these addresses know it.
 pub async fn show(management: &[Address]) -> Result<ShowResponse, Failure> {
     Client::connect(management, LOOK_PATIENCE).await?.show().await
+}
+
+/// Sends a request to the leader. Repeats it only while it is refused for lack of a leader, which means that nothing was changed.
+pub async fn at_leader<T>(
+    management: &[Address],
+    send: impl AsyncFn(Channel) -> Result<T, Status>,
+) -> Result<T, Failure> {
+    let deadline = Instant::now() + ELECTION_PATIENCE;
+    let mut leader = None;
+    loop {
+        let channel = match leader {
+            Some(channel) => channel,
+            None => Channel::open(Peer::Management, management, CALL_TIMEOUT).await?,
+        };
+        let status = match send(channel).await {
+            Ok(response) => return Ok(response),
+            Err(status) => status,
+        };
+        let field = |key: &str| status.metadata().get(key).and_then(|value| value.to_str().ok());
+        if status.code() == Code::Unimplemented && field("twofold-code").is_none() {
+            return Err(Failure(
+                "the management nodes run a release without this command; upgrade first".into(),
+            ));
+        }
+        if field("twofold-code") != Some(&ErrorCode::NoLeader.to_string()) || Instant::now() >= deadline {
+            return Err(status.into());
+        }
+        sleep(RETRY).await;
+        leader = match field("twofold-leader").and_then(|text| Address::parse(text, MANAGEMENT_PORT).ok()) {
+            Some(address) => Channel::open(Peer::Management, &[address], CALL_TIMEOUT).await.ok(),
+            None => None,
+        };
+    }
 }
 
 impl Client {

@@ -16,6 +16,7 @@ mod rolling;
 mod screen;
 mod sql;
 mod top;
+mod topology;
 mod transfer;
 mod upgrade;
 mod watch;
@@ -117,6 +118,22 @@ enum Command {
         at: Management,
         #[command(subcommand)]
         command: NodeCommand,
+    },
+    /// Lists, adds and removes node groups while the cluster serves.
+    Group {
+        #[command(flatten)]
+        at: Management,
+        #[command(subcommand)]
+        command: topology::Group,
+    },
+    /// Moves partitions until all node groups have the same number, and controls moves in progress.
+    ///
+    /// Interrupting this command does not stop the moves; use `rebalance pause` or `rebalance cancel`.
+    Rebalance {
+        #[command(flatten)]
+        at: Management,
+        #[command(flatten)]
+        command: topology::Rebalance,
     },
     /// Shows the progress of an upgrade, and finalizes it.
     Upgrade {
@@ -321,6 +338,8 @@ fn run(arguments: Arguments) -> Result<ExitCode, Failure> {
             println!("{}", call(&at, async |client| client.set(request).await)?.text);
         }
         Command::Upgrade { at, command } => finish(command.run(&at.mgm))?,
+        Command::Group { at, command } => finish(command.run(&at.mgm))?,
+        Command::Rebalance { at, command } => finish(command.run(&at.mgm))?,
         Command::Probe(command) => finish(command.run())?,
         Command::Log(command) => finish(command.run())?,
         Command::Show { at, json } => {

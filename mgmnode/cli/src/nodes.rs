@@ -13,18 +13,17 @@ use twofold_grpc::management::{
     nodes_client::NodesClient,
 };
 use twofold_proto::{
-    config::{Address, ClusterConfig, MANAGEMENT_PORT},
-    error::ErrorCode,
+    config::{Address, ClusterConfig},
     ids::NodeId,
 };
 
 use crate::{
     CALL_TIMEOUT,
-    client::{Client, Failure},
-    connect::{Channel, Peer, credentials},
+    client::{Client, Failure, at_leader},
+    connect::{Channel, credentials},
 };
 
-/// How long to wait for a leader, and for a removal to finish.
+/// How long to wait for a removal to finish.
 const PATIENCE: Duration = Duration::from_secs(15);
 const RETRY: Duration = Duration::from_millis(100);
 
@@ -111,7 +110,8 @@ impl Command {
     pub async fn run(self, management: &[Address]) -> Result<(), Failure> {
         // The given addresses may all belong to the node that is removed.
         let before = config(management).await?;
-        let changed = self.at_leader(management).await?;
+        let changed =
+            at_leader(management, async |channel| self.send(NodesClient::new(channel)).await).await?;
         match &self {
             Command::Add { location, .. } | Command::Replace { location, .. } => {
                 println!("{}", changed.text);
@@ -148,37 +148,6 @@ impl Command {
             }
         };
         Ok(response?.into_inner())
-    }
-
-    /// Repeats the request only while it is refused for lack of a leader, which means that nothing was changed.
-    async fn at_leader(&self, management: &[Address]) -> Result<NodeChangeResponse, Failure> {
-        let deadline = Instant::now() + PATIENCE;
-        let mut leader = None;
-        loop {
-            let channel = match leader {
-                Some(channel) => channel,
-                None => Channel::open(Peer::Management, management, CALL_TIMEOUT).await?,
-            };
-            let status = match self.send(NodesClient::new(channel)).await {
-                Ok(changed) => return Ok(changed),
-                Err(status) => status,
-            };
-            let field = |key: &str| status.metadata().get(key).and_then(|value| value.to_str().ok());
-            if status.code() == tonic::Code::Unimplemented && field("twofold-code").is_none() {
-                return Err(Failure(
-                    "the management nodes run a release without this command; upgrade first".into(),
-                ));
-            }
-            if field("twofold-code") != Some(&ErrorCode::NoLeader.to_string()) || Instant::now() >= deadline {
-                return Err(status.into());
-            }
-            sleep(RETRY).await;
-            leader = match field("twofold-leader").and_then(|text| Address::parse(text, MANAGEMENT_PORT).ok())
-            {
-                Some(address) => Channel::open(Peer::Management, &[address], CALL_TIMEOUT).await.ok(),
-                None => None,
-            };
-        }
     }
 }
 

@@ -3,6 +3,7 @@
 mod binaries;
 mod cluster;
 mod journal;
+mod lookup;
 mod neighbour;
 mod proxy;
 mod report;
@@ -15,6 +16,7 @@ use std::{
 pub use binaries::{binary, run};
 pub use cluster::Cluster;
 pub use journal::{Gap, Journal, Journaled, Load};
+pub use lookup::{filled, lookup};
 pub use neighbour::Neighbour;
 pub use proxy::Proxy;
 pub use report::{Output, Plot, median_and_worst};

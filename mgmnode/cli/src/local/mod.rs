@@ -2,6 +2,7 @@
 
 mod commands;
 mod directory;
+mod groups;
 pub mod health;
 mod layout;
 mod memory;
@@ -90,6 +91,26 @@ enum Command {
         #[arg(long, value_name = "SECONDS", default_value_t = 60)]
         timeout: u64,
     },
+    /// Starts another node group, and waits until its share of the data has moved to it
+    AddGroup {
+        /// Rate limit: auto (slows down under load), unlimited, or a size per second such as 50MiB [default: auto]
+        #[arg(long)]
+        rate: Option<String>,
+        /// How long to wait for the new nodes to start, in seconds
+        #[arg(long, value_name = "SECONDS", default_value_t = 60)]
+        timeout: u64,
+    },
+    /// Moves a node group's data to the other groups, then stops its nodes and deletes their directories
+    RemoveGroup {
+        /// Group number, as shown by `twofold group list`
+        group: u32,
+        /// Do not wait for snapshots and change streams that still need the group; they fail
+        #[arg(long)]
+        force: bool,
+        /// Rate limit: auto (slows down under load), unlimited, or a size per second such as 50MiB [default: auto]
+        #[arg(long)]
+        rate: Option<String>,
+    },
     /// Prints the log of a node
     Logs {
         /// Node name, as shown by `status`
@@ -131,6 +152,10 @@ pub async fn run(Cluster { dir, command }: Cluster) -> Result<ExitCode, Failure>
         Command::Restart { node, initial, timeout } => {
             start::restart(&dir, &node, initial, Duration::from_secs(timeout)).await?;
         }
+        Command::AddGroup { rate, timeout } => {
+            groups::add_group(&dir, rate, Duration::from_secs(timeout)).await?
+        }
+        Command::RemoveGroup { group, force, rate } => groups::remove_group(&dir, group, force, rate).await?,
         Command::Logs { node, lines, follow } => commands::logs(&dir, &node, lines, follow)?,
         Command::Wipe => commands::wipe(&dir)?,
     }

@@ -38,6 +38,8 @@ pub struct Node {
     pub id: NodeId,
     /// What it is.
     pub kind: NodeKind,
+    /// A data node's group, if a management node answers.
+    pub group: Option<u32>,
     /// `stopped`, `paused`, or what the management nodes say.
     pub state: &'static str,
     /// Its own process.
@@ -69,6 +71,7 @@ impl Node {
             "name": self.name,
             "id": self.id.0,
             "kind": self.kind_name(),
+            "group": self.group,
             "state": self.state,
             "pid": self.process.map(|process| process.pid),
             "angel_pid": self.angel.map(|process| process.pid),
@@ -102,7 +105,7 @@ pub fn nodes(directory: &Directory, config: &ClusterConfig, shown: Option<&ShowR
             Some(Activity::Gone) | None => "stopped",
         };
         let ports = ports::of_node(config, id);
-        Node { name, id, kind, state, process, angel, ports }
+        Node { name, id, kind, group: said.and_then(|said| said.group), state, process, angel, ports }
     };
     status::nodes(config).map(node).collect()
 }

@@ -143,7 +143,7 @@ pub async fn restart(path: &Path, node: &str, initial: bool, patience: Duration)
         )));
     }
     if kind == NodeKind::Data && directory.process(&name).is_some() {
-        guard_last(&current(&directory, &config).await, &config, &name)?;
+        guard_last(&current(&directory, &config).await, &name)?;
     }
     if let Some(process) = directory.process(&name) {
         commands::end(&config, &[(name.clone(), process)]).await?;
@@ -156,6 +156,18 @@ pub async fn restart(path: &Path, node: &str, initial: bool, patience: Duration)
     Ok(())
 }
 
+/// Starts the data nodes of a new group.
+pub async fn start_added(path: &Path, ids: &[NodeId], patience: Duration) -> Result<(), Failure> {
+    let mut directory = Directory::open(path)?;
+    let config = directory.config()?;
+    let _reserved = reserve_ports(&config, ids, patience).await?;
+    let mut nodes = Vec::new();
+    for &id in ids {
+        nodes.push(launch(&mut directory, &config, id, NodeKind::Data, &status::name(&config, id), false)?);
+    }
+    wait(&directory, &config, &mut nodes, patience).await
+}
+
 /// Whether the management nodes have lost their register: no waiting helps.
 fn is_lost(shown: &ShowResponse) -> bool {
     shown.trouble.starts_with(&ErrorCode::RegisterLost.to_string())
@@ -166,13 +178,11 @@ fn ids(config: &ClusterConfig) -> Vec<NodeId> {
 }
 
 /// Without the last member of a group the cluster stops.
-fn guard_last(nodes: &[Node], config: &ClusterConfig, name: &str) -> Result<(), Failure> {
-    let mut data: Vec<&Node> = nodes.iter().filter(|node| node.kind == NodeKind::Data).collect();
-    data.sort_by_key(|node| node.id);
-    let group = data
-        .chunks(usize::from(config.replicas))
-        .find(|group| group.iter().any(|node| node.name == name))
-        .unwrap_or_default();
+fn guard_last(nodes: &[Node], name: &str) -> Result<(), Failure> {
+    let Some(own) = nodes.iter().find(|node| node.name == name).and_then(|node| node.group) else {
+        return Ok(());
+    };
+    let group: Vec<&Node> = nodes.iter().filter(|node| node.group == Some(own)).collect();
     let is_last = group.iter().all(|node| node.serves() == (node.name == name));
     match is_last {
         true => Err(Failure(format!(

@@ -1,13 +1,13 @@
 //! `twofold-recovery`: how long it takes until all nodes serve again, by the amount of data.
 
 use std::{
-    process::{Child, Command, ExitCode, Stdio},
+    process::{Child, ExitCode, Stdio},
     time::{Duration, Instant},
 };
 
 use clap::{Parser, ValueEnum};
 use serde_json::{Value, json};
-use twofold_cluster_tests::{Cluster, Output, Plot, binary, eventually, median_and_worst, run};
+use twofold_cluster_tests::{Cluster, Output, Plot, eventually, filled, lookup, median_and_worst};
 
 /// Starts a cluster for each data size, kills or restarts data nodes, and reports the time until all nodes
 /// are up again.
@@ -41,9 +41,6 @@ enum Case {
     System,
 }
 
-/// What a row takes at most, with its share of what is not rows.
-const ROW_BYTES: u64 = 256;
-const MEMORY_LEAST: u64 = 256 << 20;
 /// Load before the fault.
 const STEADY: Duration = Duration::from_secs(2);
 
@@ -93,24 +90,6 @@ fn said(case: Case) -> String {
         Case::System => "all nodes killed",
     };
     text.into()
-}
-
-/// A cluster with so many rows.
-fn filled(rows: u64) -> Cluster {
-    let cluster = Cluster::start(&[]);
-    let memory = (rows * ROW_BYTES).max(MEMORY_LEAST) >> 20;
-    cluster.reconfigure(|config| {
-        config.replace("[cluster]", &format!("[cluster]\ndata_memory = \"{memory}MiB\""))
-    });
-    let filled = run(&mut lookup(&cluster, rows, &["--phases", "insert", "--in-flight", "1600"]));
-    assert!(filled.status.success(), "{}", String::from_utf8_lossy(&filled.stderr));
-    cluster
-}
-
-fn lookup(cluster: &Cluster, rows: u64, arguments: &[&str]) -> Command {
-    let mut command = Command::new(binary("twofold-bench"));
-    command.args(["lookup", "--mgm", &cluster.management(), "--rows", &rows.to_string()]).args(arguments);
-    command
 }
 
 /// Updates, until it is dropped.

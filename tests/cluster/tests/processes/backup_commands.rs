@@ -31,6 +31,10 @@ impl Running {
         fs::read_to_string(&self.output).unwrap()
     }
 
+    pub fn has_ended(&mut self) -> bool {
+        self.child.try_wait().unwrap().is_some()
+    }
+
     pub fn wait_for(&mut self, expected: &str) {
         eventually(|| {
             let (status, output) = (self.child.try_wait().unwrap(), self.output());

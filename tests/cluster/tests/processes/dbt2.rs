@@ -21,13 +21,13 @@ fn dbt2(cluster: &Cluster, driver: &str, words: &[&str]) -> (Option<i32>, String
     (output.status.code(), said + &errors)
 }
 
-fn done(cluster: &Cluster, driver: &str, words: &[&str]) -> String {
+pub fn done(cluster: &Cluster, driver: &str, words: &[&str]) -> String {
     let (code, said) = dbt2(cluster, driver, words);
     assert_eq!(code, Some(0), "{driver} {words:?}: {said}");
     said
 }
 
-fn load(cluster: &Cluster, driver: &str, warehouses: &str) {
+pub fn load(cluster: &Cluster, driver: &str, warehouses: &str) {
     done(cluster, driver, &["load", "--warehouses", warehouses, "--scale", SCALE]);
 }
 

@@ -21,6 +21,7 @@ mod large_values;
 mod many;
 mod metrics;
 mod monitor;
+mod moves;
 mod network;
 mod nodes;
 mod operate;

@@ -23,7 +23,7 @@ fn fixture(release: &str, file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(release).join(file)
 }
 
-fn open(release: &str) -> Cluster {
+pub fn open(release: &str) -> Cluster {
     // The first start only writes a configuration with free ports.
     let cluster = Cluster::start(&["--data-nodes", "2", "--replicas", "1"]);
     cluster.done(&["stop"]);
@@ -42,7 +42,7 @@ fn sql(cluster: &Cluster, statements: &str) -> String {
 }
 
 /// Compares every row with what the release returned. The check writes, so it works once per cluster.
-fn check(cluster: &Cluster, release: &str) {
+pub fn check(cluster: &Cluster, release: &str) {
     let read = |path| fs::read_to_string(path).unwrap();
     assert_eq!(sql(cluster, &read(fixture("sql", "check.sql"))), read(fixture(release, "expected.txt")));
 

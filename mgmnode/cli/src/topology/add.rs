@@ -1,0 +1,109 @@
+//! `twofold group add`.
+
+use clap::Args;
+use twofold_grpc::management::{
+    ChangeTopologyRequest,
+    change_topology_request::{Action, AddGroup, DataNode},
+    topology_status::Group,
+};
+use twofold_mgmnode::config::NODE_ID_MAX;
+use twofold_proto::{
+    config::{Address, ClusterConfig, DataNodeConfig, NodeKind},
+    ids::NodeId,
+};
+
+use crate::{
+    CALL_TIMEOUT,
+    client::{Client, Failure},
+    connect::credentials,
+};
+
+const DATA_PORT: u16 = 2202;
+
+#[derive(Args)]
+pub struct Add {
+    /// The group's data nodes, as many as `replicas`. By default the ID is the next free one, and the port 2202.
+    #[arg(value_name = "[ID=]HOST[:PORT]", required = true, value_delimiter = ',', value_parser = parse_node)]
+    nodes: Vec<(Option<NodeId>, Address)>,
+    /// Worker threads per node [default: one per core]
+    #[arg(long, value_name = "COUNT")]
+    workers: Option<u16>,
+    /// Only check the request.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+fn parse_node(text: &str) -> Result<(Option<NodeId>, Address), String> {
+    let Some((id, address)) = text.split_once('=') else {
+        return Ok((None, Address::parse(text, DATA_PORT)?));
+    };
+    let id = id.parse().map_err(|_| format!("'{id}' is not a node ID; use 1 to {NODE_ID_MAX}"))?;
+    Ok((Some(NodeId(id)), Address::parse(address, DATA_PORT)?))
+}
+
+/// The IDs that new data nodes can have: unused ones first, starting after the highest data node.
+pub fn free_ids(config: &ClusterConfig) -> Vec<NodeId> {
+    let highest = config.data_nodes.last().map(|node| node.id);
+    let is_of_other_kind =
+        |id| config.roster.names.get(&id).is_some_and(|name| NodeKind::Data.number_in(name).is_none());
+    let mut free: Vec<NodeId> =
+        (1..=NODE_ID_MAX).map(NodeId).filter(|&id| !config.has_node(id) && !is_of_other_kind(id)).collect();
+    free.sort_by_key(|&id| (config.was_removed(id), Some(id) < highest));
+    free
+}
+
+/// Adds a group of these nodes, and returns it.
+pub async fn send(management: &[Address], nodes: &[DataNodeConfig], dry_run: bool) -> Result<Group, Failure> {
+    let nodes = nodes.iter().map(|DataNodeConfig { id, address, workers }| DataNode {
+        id: id.0.into(),
+        host: address.host.clone(),
+        port: address.port.into(),
+        workers: (*workers).into(),
+    });
+    let action = Some(Action::AddGroup(AddGroup { nodes: nodes.collect() }));
+    let mut status =
+        super::change(management, ChangeTopologyRequest { action, rate: String::new(), dry_run }).await?;
+    status.groups.pop().ok_or_else(|| Failure("the management node reported no node group".into()))
+}
+
+impl Add {
+    pub async fn run(self, management: &[Address]) -> Result<(), Failure> {
+        let config = Client::connect(management, CALL_TIMEOUT).await?.cluster_config().await?;
+        let mut free =
+            free_ids(&config).into_iter().filter(|&free| self.nodes.iter().all(|(id, _)| *id != Some(free)));
+        let mut nodes = Vec::new();
+        for (id, address) in self.nodes.iter().cloned() {
+            let id = id
+                .or_else(|| free.next())
+                .ok_or_else(|| Failure(format!("all {NODE_ID_MAX} node IDs are in use")))?;
+            nodes.push(DataNodeConfig { id, address, workers: self.workers.unwrap_or(0) });
+        }
+        let group = send(management, &nodes, self.dry_run).await?;
+        if self.dry_run {
+            let nodes: Vec<String> =
+                nodes.iter().map(|node| format!("{}={}", node.id, node.address)).collect();
+            println!(
+                "node group {} would have {}\ndry run: nothing was changed",
+                group.id,
+                nodes.join(" and ")
+            );
+            return Ok(());
+        }
+        println!("node group {} was added, without partitions", group.id);
+        for DataNodeConfig { id, address, .. } in &nodes {
+            let name = group.nodes.get(&id.0.into()).map_or("", String::as_str);
+            println!("To start {name} ({id}) at {address}:");
+            if credentials().are_given() {
+                println!(
+                    "  - run `twofold certs add {name} {}`, and copy the new directory there",
+                    address.host
+                );
+            }
+            println!(
+                "  - run `systemctl start twofold-data@{id}` there, or `twofold-datanode --id {id} --mgm ADDRESS --dir DIR`"
+            );
+        }
+        println!("Then run `twofold rebalance`.");
+        Ok(())
+    }
+}

@@ -1,0 +1,69 @@
+//! Node groups and moves as text.
+
+use twofold_grpc::management::{
+    TopologyStatus,
+    topology_status::{Amount, Change, Group, Transfer},
+};
+use twofold_mgmnode::topology::describe_size;
+use twofold_proto::error::counted;
+
+/// A table of the groups. A value that the change alters is followed by its target.
+pub fn groups(status: &TopologyStatus) -> String {
+    let measured = |text: String| if status.measured { text } else { "?".into() };
+    let row = |group: &Group| {
+        let changing = |show: fn(Amount) -> String| match [group.current, group.target]
+            .map(|amount| show(amount.unwrap_or_default()))
+        {
+            [current, target] if current == target => current,
+            [current, target] => format!("{current} -> {target}"),
+        };
+        let percent = group.used_bytes * 100 / status.data_memory.max(1);
+        [
+            group.id.to_string(),
+            group.nodes.values().cloned().collect::<Vec<_>>().join(", "),
+            format!("{} of {}", group.nodes_up, group.nodes.len()),
+            changing(|amount| amount.partitions.to_string()),
+            measured(changing(|amount| amount.rows.to_string())),
+            measured(changing(|amount| describe_size(amount.bytes))),
+            measured(format!("{} ({percent}%)", describe_size(group.used_bytes))),
+        ]
+    };
+    let header = ["GROUP", "NODES", "UP", "PARTITIONS", "ROWS", "DATA", "MEMORY"].map(String::from);
+    let rows: Vec<_> = [header].into_iter().chain(status.groups.iter().map(row)).collect();
+    twofold_grpc::show::aligned(&rows)
+}
+
+fn transfer(transfer: &Transfer) -> String {
+    let Amount { partitions, rows, bytes } = transfer.amount.unwrap_or_default();
+    let (partitions, rows) = (counted(partitions as usize, "partition"), counted(rows as usize, "row"));
+    format!(
+        "  group {} -> group {}: {partitions}, {rows}, {}",
+        transfer.from_group,
+        transfer.to_group,
+        describe_size(bytes)
+    )
+}
+
+/// What a new change will move.
+pub fn plan(status: &TopologyStatus) -> String {
+    let Some(change) = &status.change else { return String::new() };
+    let left = counted((change.total_partitions - change.moved_partitions) as usize, "partition");
+    let transfers: String = change.transfers.iter().map(|each| transfer(each) + "\n").collect();
+    format!("{}: {left} to move\n{transfers}", change.description)
+}
+
+pub fn activity(change: &Change) -> String {
+    format!(
+        "{} of {} moved: {}",
+        change.moved_partitions,
+        counted(change.total_partitions as usize, "partition"),
+        change.activity
+    )
+}
+
+pub fn progress(status: &TopologyStatus) -> String {
+    let Some(change) = &status.change else { return "no partitions are being moved\n".into() };
+    let transfers: String =
+        change.transfers.iter().map(|each| format!("{} ({})\n", transfer(each), each.phase)).collect();
+    format!("{} (rate limit: {})\n{}\n{transfers}", change.description, change.rate, activity(change))
+}
