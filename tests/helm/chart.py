@@ -1,10 +1,12 @@
 """The scenarios of tests/helm/run, which provides the tools and a private network."""
 
+import json
 import os
 import signal
 import tempfile
 import textwrap
 import urllib.error
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import yaml  # type: ignore[import-untyped]
@@ -18,6 +20,7 @@ LIVE = (
     "--set=data.groups=2,data.workers=1,data.memory=2920Mi,api.threads=1,dnsDelaySeconds=10,"
     "settings.heartbeat_ms=200,settings.lease_ms=2000,settings.failure_ms=2000,settings.epoch_ms=100"
 )
+UPGRADE = ("upgrade", "db", CHART, "--reset-then-reuse-values")
 GOOD_VALUES = [
     "logLevel=info",
     "mgm.count=1,data.replicas=1,api.count=1,api.requireTls=false",
@@ -66,6 +69,7 @@ def follow_manual(section: str) -> None:
 
 
 def check_values() -> None:
+    kubectl("create", "priorityclass", "high", "--value=1000")
     for values in GOOD_VALUES:
         helm("lint", "--strict", CHART, REQUIRED, f"--set={values}")
         rendered = helm("template", "db", CHART, REQUIRED, f"--set={values}").stdout
@@ -92,8 +96,43 @@ def evict(name: str, dry_run: bool = False) -> bool:
 
 
 class Scenarios(Kubelet):
+    groups = 2
+    api_nodes = 2
+
+    def counts(self) -> str:
+        return f"--set=data.groups={self.groups},api.count={self.api_nodes}"
+
     def all_ready(self) -> bool:
-        return sum(pod.ready for pod in self.pods.values()) == 9
+        return sum(pod.ready for pod in self.pods.values()) == len(self.pods) == 3 + 2 * self.groups + self.api_nodes
+
+    def twofold(self, *arguments: str) -> str:
+        return self.pods["db-mgm-0"].exec("twofold", *arguments).stdout
+
+    def helm_with_hooks(self, *arguments: str, check: bool = True) -> Result:
+        with ThreadPoolExecutor() as pool:
+            result = pool.submit(helm, *arguments, check=check)
+            self.until(f"helm {arguments[0]} {arguments[-1]}", result.done)
+            return result.result()
+
+    def hook_refuses(self, message: str, *arguments: str) -> None:
+        sets = ("get", "statefulset", "-o=custom-columns=:metadata.uid,:spec.replicas")
+        before = kubectl(*sets)
+        refused(self.helm_with_hooks(*arguments, check=False), "db-check-nodes")
+        assert message in Path("db-check-nodes.log").read_text()
+        assert kubectl(*sets) == before
+
+    def scale(self, groups: int, api_nodes: int) -> None:
+        before = dict(self.pods)
+        self.groups, self.api_nodes = groups, api_nodes
+        self.helm_with_hooks(*UPGRADE, "--wait", self.counts())
+        self.until("pods match the counts", self.all_ready)
+        assert all(before.get(name, pod) is pod for name, pod in self.pods.items()), "scaling restarted a pod"
+
+    def check_cluster(self) -> None:
+        self.until("healthy", lambda: self.pods["db-mgm-0"].exec("twofold", "status", check=False).returncode == 0)
+        groups = json.loads(self.twofold("group", "list", "--json"))["groups"]
+        assert [group["current"]["partitions"] for group in groups] == [3840 // self.groups] * self.groups
+        self.check_rows()
 
     def sql(self, statement: str, *options: str, check: bool = True) -> Result:
         return next(iter(self.pods.values())).exec(
@@ -145,11 +184,49 @@ class Scenarios(Kubelet):
         self.until("a killed pod returns", self.all_ready)
         self.check_rows()
 
+    def remove_group(self) -> None:
+        self.hook_refuses("twofold group remove 1", *UPGRADE, "--set=data.groups=1")
+        for index in range(2):
+            self.pods[f"db-data-g1-{index}"].may_exit = True
+        self.twofold("group", "remove", "1")
+        self.until("removed nodes exit", lambda: all(pod.process.poll() == 0 for pod in self.pods.values() if pod.may_exit))
+        self.scale(groups=1, api_nodes=2)
+        refused(helm(*UPGRADE, "--set=data.groups=2", check=False), "state-db-data-g1-0 exists")
+        kubectl("delete", "pvc", "-l", "app.kubernetes.io/instance=db,twofold/set=data-g1")
+        self.check_cluster()
+
+    def add_api_node(self) -> None:
+        command = f"node add api --id 203 --host db-api-2.db-api.{DOMAIN}"
+        self.hook_refuses(command, *UPGRADE, "--set=api.count=3")
+        self.twofold(*command.split())
+        self.scale(groups=1, api_nodes=3)
+        assert self.sql("SELECT COUNT(*) FROM twofold.t", f"--host=db-api-2.db-api.{DOMAIN}").stdout == "1000\n"
+
+    def add_groups(self) -> None:
+        """The first group reuses the IDs of removed nodes, and the second was never in twofold.toml."""
+        self.hook_refuses(f"13=db-data-g1-0.db-data.{DOMAIN} is not in the cluster", *UPGRADE, "--set=data.groups=3")
+        for group in (1, 2):
+            nodes = (f"{11 + 2 * group + index}=db-data-g{group}-{index}.db-data.{DOMAIN}" for index in range(2))
+            self.twofold("group", "add", *nodes)
+        self.scale(groups=3, api_nodes=3)
+        self.twofold("rebalance")
+        revision = json.loads(helm("history", "db", "-o=json").stdout)[-1]["revision"]
+        self.hook_refuses("twofold group remove 3", "rollback", "db", "1")
+        # Helm leaves the release pending, which blocks upgrades.
+        self.helm_with_hooks("rollback", "db", str(revision))
+        self.check_cluster()
+
+    def remove_api_nodes(self) -> None:
+        self.scale(groups=3, api_nodes=1)
+        for node in ("202", "203"):
+            self.twofold("node", "remove", node)
+        self.check_cluster()
+
     def upgrade(self) -> None:
-        for change in ("data.groups=3", "data.replicas=3", "mgm.count=5", "api.count=3", "data.storage=20Gi"):
-            refused(deploy(f"--set={change}", check=False), f"{change.split('=')[0]} cannot be changed from")
+        for change in ("data.replicas=3", "mgm.count=5", "data.storage=20Gi"):
+            refused(helm(*UPGRADE, f"--set={change}", check=False), f"{change.split('=')[0]} cannot be changed from")
         old = {pod.uid for pod in self.pods.values()}
-        deploy("--set=image=twofold:next,settings.lock_wait_timeout_ms=4321")
+        helm(*UPGRADE, "--set=image=twofold:next,settings.lock_wait_timeout_ms=4321")
         writes: list[Result] = []
 
         def write_until_replaced() -> bool:
@@ -163,8 +240,8 @@ class Scenarios(Kubelet):
         errors = [write.stderr for write in writes if write.returncode != 0]
         print(f"{len(errors)} of {len(writes)} writes failed", *errors)
         # A write in flight may fail each time that a data node stops.
-        assert len(errors) <= 4 < len(writes)
-        self.check_rows()
+        assert len(errors) <= 2 * self.groups < len(writes)
+        self.check_cluster()
         assert "4321" in self.pods["db-mgm-0"].exec("twofold", "config", "show").stdout
 
     def reinstall(self) -> None:
@@ -172,10 +249,10 @@ class Scenarios(Kubelet):
         self.until("data and API nodes stop", lambda: len(self.pods) == 3)
         helm("uninstall", "db")
         self.until("uninstall", lambda: not self.pods)
-        refused(deploy("--set=data.groups=1", check=False), "data.groups cannot be changed")
-        deploy()
+        refused(deploy(self.counts(), "--set=data.groups=2", check=False), "data.groups cannot be changed")
+        deploy(self.counts())
         self.until("restart from the volumes", self.all_ready)
-        self.check_rows()
+        self.check_cluster()
 
 
 def main() -> None:
@@ -192,7 +269,10 @@ def main() -> None:
             kubectl("label", "namespace", "twofold", "pod-security.kubernetes.io/enforce=restricted")
             check_values()
             cluster = Scenarios()
-            for scenario in (cluster.install, cluster.metrics, cluster.disruptions, cluster.upgrade, cluster.reinstall):
+            for scenario in (
+                cluster.install, cluster.metrics, cluster.disruptions, cluster.remove_group, cluster.add_api_node,
+                cluster.upgrade, cluster.add_groups, cluster.remove_api_nodes, cluster.reinstall,
+            ):
                 scenario()
                 print(f"test {scenario.__name__} ... ok")
         except BaseException:

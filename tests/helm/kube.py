@@ -77,10 +77,10 @@ def start_control_plane() -> None:
     ready = ["kubectl", "--kubeconfig=kubeconfig", "get", "--raw=/readyz"]
     wait("API server ready", lambda: run(*ready, check=False).returncode == 0)
     common = ["--kubeconfig=kubeconfig", "--leader-elect=false", "--secure-port=0"]
-    controllers = "--controllers=statefulset,disruption,persistentvolume-binder,garbagecollector"
+    controllers = "--controllers=statefulset,disruption,persistentvolume-binder,pvc-protection,garbagecollector"
     spawn("controllers", ["kube-controller-manager", controllers, "--flex-volume-plugin-dir=plugins", *common])
     spawn("scheduler", ["kube-scheduler", *common])
-    for number in range(7):
+    for number in range(11):
         name = f"volume{number}"
         spec = {"capacity": {"storage": "10Gi"}, "accessModes": ["ReadWriteOnce"], "hostPath": {"path": f"/{name}"}}
         api("/api/v1/persistentvolumes", "POST", {"metadata": {"name": name}, "spec": spec})
@@ -94,7 +94,8 @@ def add_host(name: str) -> None:
 
 def prepare_volume(volume: Any, pod_uid: str) -> str:
     claim = volume.get("persistentVolumeClaim")
-    directory = Path("volumes", claim["claimName"] if claim else f"{pod_uid}-{volume['name']}")
+    owner = api(f"{NAMESPACE}/persistentvolumeclaims/{claim['claimName']}")["metadata"]["uid"] if claim else pod_uid
+    directory = Path("volumes", f"{owner}-{volume['name']}")
     directory.mkdir(parents=True, exist_ok=True)
     if secret := volume.get("secret"):
         data = api(f"{NAMESPACE}/secrets/{secret['secretName']}")["data"]
@@ -110,16 +111,16 @@ def prepare_volume(volume: Any, pod_uid: str) -> str:
 class Pod:
     """Runs a pod's command as PID 1, with its user ID, environment, volumes and a read-only root."""
 
-    def __init__(self, manifest: Any, address: str) -> None:
+    def __init__(self, manifest: Any, address: str, hosts: str = "") -> None:
         metadata, spec = manifest["metadata"], manifest["spec"]
         (self.container,) = spec["containers"]
         self.name, self.uid, self.address = metadata["name"], metadata["uid"], address
-        self.host = f"{spec['hostname']}.{spec['subdomain']}.{DOMAIN}"
-        self.started = self.ready = self.stopping = False
+        self.host = f"{spec['hostname']}.{spec['subdomain']}.{DOMAIN}" if "subdomain" in spec else self.name
+        self.started = self.ready = self.stopping = self.may_exit = False
         self.created = time.monotonic()
         self.next_probe = 0.0
         self.hosts_file = Path(f"{self.uid}.hosts").resolve()
-        self.hosts_file.touch()
+        self.hosts_file.write_text(hosts)
         self.sandbox = ["bwrap", "--unshare-user", "--uid", str(spec["securityContext"]["runAsUser"])]
         self.sandbox += ["--unshare-pid", "--as-pid-1", "--cap-drop", "ALL", "--proc", "/proc", "--dev", "/dev"]
         for path in ("/usr", "/bin", "/lib", "/lib64"):
@@ -159,7 +160,7 @@ class Pod:
         os.kill(int(Path(f"/proc/{pid}/task/{pid}/children").read_text()), number)
 
     def report(self) -> None:
-        assert self.process.poll() is None, f"{self.name} exited with code {self.process.returncode}"
+        assert self.may_exit or self.process.poll() is None, f"{self.name} exited with code {self.process.returncode}"
         if time.monotonic() < self.next_probe:
             return
         self.started = self.started or self.probe("startup")
@@ -182,6 +183,8 @@ class Kubelet:
         for manifest in manifests:
             name = manifest["metadata"]["name"]
             pod = self.pods.get(name)
+            if manifest["status"]["phase"] in ("Succeeded", "Failed"):
+                continue
             if "deletionTimestamp" in manifest["metadata"]:
                 if pod is None or pod.process.poll() is not None:
                     api(f"{NAMESPACE}/pods/{name}?gracePeriodSeconds=0", "DELETE")
@@ -191,8 +194,18 @@ class Kubelet:
             elif pod:
                 pod.report()
             elif "nodeName" in manifest["spec"]:
-                self.pods[name] = Pod(manifest, str(next(self.addresses)))
+                if manifest["spec"]["restartPolicy"] == "Never":
+                    self.run_hook(manifest)
+                else:
+                    self.pods[name] = Pod(manifest, str(next(self.addresses)))
         self.publish_names(manifests)
+
+    def run_hook(self, manifest: Any) -> None:
+        Path(f"{manifest['metadata']['name']}.log").unlink(missing_ok=True)
+        hosts = "".join(f"{address} {host}\n" for host, address in self.dns.items())
+        pod = Pod(manifest, str(next(self.addresses)), hosts)
+        phase = "Failed" if pod.process.wait(timeout=60) else "Succeeded"
+        api(f"{NAMESPACE}/pods/{pod.name}/status", "PATCH", {"status": {"phase": phase}})
 
     def publish_names(self, manifests: Any) -> None:
         records = ""

@@ -45,7 +45,7 @@ mgm:
   tolerations: []
 
 data:
-  groups: 1 # fixed
+  groups: 1 # to change it later, see "Scale" in the manual
   replicas: 2 # data nodes per group (fixed)
   workers: 2
   cpu: 2
@@ -61,7 +61,7 @@ data:
   tolerations: []
 
 api:
-  count: 2 # fixed
+  count: 2 # to change it later, see "Scale" in the manual
   threads: 2
   cpu: 1
   memory: 1Gi

@@ -12,17 +12,43 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end }}
 
+{{- define "twofold.tlsVolume" -}}
+- name: tls
+  secret:
+    secretName: {{ required "tlsSecret is required: name a Secret with ca.crt, tls.crt and tls.key" $.Values.tlsSecret | quote }}
+    defaultMode: 0440
+    items:
+      - {key: ca.crt, path: ca.pem}
+      - {key: tls.crt, path: cert.pem}
+      - {key: tls.key, path: key.pem}
+{{- end }}
+
+{{/* The values that topology.yaml records, as strings by path: at the first installation, now, and as requested. */}}
+{{- define "twofold.record" -}}
+{{- $installed := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-topology" .Release.Name) }}
+{{- $record := dict "initial" dict "current" dict "wanted" dict }}
+{{- range $path := list "mgm.count" "data.groups" "data.replicas" "api.count" "clusterDomain" "mgm.storage" "mgm.storageClass" "data.storage" "data.storageClass" }}
+  {{- $value := $.Values }}
+  {{- range splitList "." $path }}{{ $value = index $value . }}{{ end }}
+  {{- $initial := dig "data" $path (toString $value) $installed }}
+  {{- $_ := set $record.initial $path $initial }}
+  {{- $_ := set $record.current $path (dig "metadata" "annotations" (print "twofold/" $path) $initial $installed) }}
+  {{- $_ := set $record.wanted $path (toString $value) }}
+{{- end }}
+{{- toYaml $record }}
+{{- end }}
+
 {{/*
-The StatefulSets. A node's ID is firstId plus its pod's ordinal. Groups are formed in ID order,
+The StatefulSets for the given values. A node's ID is firstId plus its pod's ordinal. Groups are formed in ID order,
 so IDs 11 to 200 are reserved for data nodes: appending a group renumbers no node.
 */}}
 {{- define "twofold.sets" -}}
-- {role: mgm, name: mgm, firstId: 1, count: {{ .Values.mgm.count }}}
-{{- $replicas := .Values.data.replicas }}
-{{- range until (int .Values.data.groups) }}
+- {role: mgm, name: mgm, firstId: 1, count: {{ .mgm.count }}}
+{{- $replicas := .data.replicas }}
+{{- range until (int .data.groups) }}
 - {role: data, name: data-g{{ . }}, firstId: {{ add 11 (mul . $replicas) }}, count: {{ $replicas }}}
 {{- end }}
-- {role: api, name: api, firstId: 201, count: {{ .Values.api.count }}}
+- {role: api, name: api, firstId: 201, count: {{ .api.count }}}
 {{- end }}
 
 {{/* The default ports of each role. A data node has one port for everything. */}}
@@ -38,6 +64,10 @@ api: {sql: 3306, grpc: 50051, memcached: 11211, metrics: 9464}
 {{- end }}
 {{- end }}
 
+{{/*
+The file keeps the nodes of the first installation. The metadata store has the later changes and overrides it,
+so scaling neither restarts the management nodes nor changes the node lists behind the cluster's back.
+*/}}
 {{- define "twofold.config" -}}
 [cluster]
 name = "{{ .Release.Name }}"
@@ -48,7 +78,10 @@ replicas = {{ .Values.data.replicas }}
 {{- range $key, $value := .Values.settings }}
 {{ $key }} = {{ toJson $value }}
 {{- end }}
-{{- range $set := include "twofold.sets" . | fromYamlArray }}
+{{- $initial := (include "twofold.record" . | fromYaml).initial }}
+{{- $data := dict "groups" (get $initial "data.groups") "replicas" .Values.data.replicas }}
+{{- $counts := dict "mgm" .Values.mgm "data" $data "api" (dict "count" (get $initial "api.count")) }}
+{{- range $set := include "twofold.sets" $counts | fromYamlArray }}
 {{- range until (int $set.count) }}
 
 [[{{ $set.role }}]]

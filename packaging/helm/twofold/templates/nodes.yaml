@@ -1,4 +1,4 @@
-{{- range include "twofold.sets" . | fromYamlArray }}
+{{- range include "twofold.sets" .Values | fromYamlArray }}
 {{- $values := index $.Values .role }}
 {{- $labels := merge (dict "app.kubernetes.io/component" .role "twofold/set" .name) (include "twofold.labels" $ | fromYaml) }}
 {{- $id := printf "$((%d + POD_INDEX))" (int .firstId) }}
@@ -185,14 +185,7 @@ spec:
             - {name: state, mountPath: /var/lib/twofold}
             {{- end }}
       volumes:
-        - name: tls
-          secret:
-            secretName: {{ required "tlsSecret is required: name a Secret with ca.crt, tls.crt and tls.key" $.Values.tlsSecret | quote }}
-            defaultMode: 0440
-            items:
-              - {key: ca.crt, path: ca.pem}
-              - {key: tls.crt, path: cert.pem}
-              - {key: tls.key, path: key.pem}
+        {{- include "twofold.tlsVolume" $ | nindent 8 }}
         {{- if eq .role "mgm" }}
         - name: config
           configMap: {name: {{ $.Release.Name }}-config}
