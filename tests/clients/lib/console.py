@@ -1,5 +1,6 @@
 """The web console in Chromium, while nodes of its cluster are killed and started anew."""
 
+import contextlib
 import json
 import os
 import re
@@ -27,6 +28,12 @@ NODES = {node["name"]: node for node in json.loads(cluster("status", "--json"))[
 
 
 MARKUP = "<img src=x onerror=fail()>"
+
+
+def twofold(*arguments):
+    management = ",".join(f"127.0.0.1:{NODES[f'mgm{number}']['ports']['port']}" for number in (1, 2, 3))
+    command = [os.environ["CLUSTER"].split()[0], *arguments, "--mgm", management]
+    return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout
 
 
 def url(name):
@@ -169,7 +176,7 @@ def test_a_narrow_screen_is_wide_enough():
     expect(page.locator("#workers tr").first).to_be_visible()
     assert page.evaluate("document.documentElement.scrollWidth") <= 360
     picture(page, "narrow-dark")
-    for tab in ["tables", "statements"]:
+    for tab in ["groups", "tables", "statements"]:
         page.get_by_role("link", name=tab).click()
         expect(page.locator(f"#{tab}-list tr").first).to_be_visible()
         assert page.locator(f"[data-tab={tab}]").evaluate("tab => tab.scrollWidth <= tab.clientWidth")
@@ -220,6 +227,78 @@ def test_other_pages_cannot_restart_nodes():
     assert refused.code == 409 and "there is no node 'data9'" in refused.read().decode()
 
 
+def test_bad_rebalance_requests_are_refused():
+    own = {"Origin": url("mgm1").rstrip("/")}
+    for action, rate, headers, code, text in [
+        ("start", b"", {}, 403, "own page"),
+        ("cancel", b"", {"Origin": url("mgm2").rstrip("/")}, 403, "own page"),
+        ("faster", b"", own, 400, "the action must be"),
+        ("start", b"1" * 65, own, 400, "at most 64 bytes"),
+        ("pause", b"", own, 409, "no partitions are being moved"),
+    ]:
+        request = urllib.request.Request(f"{url('mgm1')}rebalance?{action}", rate, headers)
+        refused = suite.raises(urllib.error.HTTPError, lambda request=request: urllib.request.urlopen(request))
+        assert refused.code == code and text in refused.read().decode(), action
+
+
+def test_a_follower_controls_a_rebalance():
+    states = {node["state"]: node["name"] for node in json.loads(twofold("show", "--json"))["nodes"]}
+    overview, page = open_page(states["leader"]), open_page(states["follower"])
+    page.get_by_role("link", name="Node groups").click()
+    partitions = page.locator("#groups-list [data-of=partitions]")
+    rate, refusal = page.get_by_label("Rate limit"), page.locator("#moves-refused")
+
+    def click(name):
+        expect(page.locator("#moves-form")).not_to_have_attribute("aria-busy", "true")
+        page.get_by_role("button", name=name, exact=True).click()
+
+    def change():
+        return json.loads(twofold("rebalance", "status", "--json"))["change"]
+
+    expect(partitions).to_have_text(["3,840"])
+    twofold("group", "add", "--workers=1", *(f"127.0.0.1:{NODES['data2']['ports']['port'] + step}" for step in (1, 2)))
+    rate.fill(MARKUP)
+    click("Rebalance…")
+    expect(refusal).to_contain_text(f'invalid rate "{MARKUP}"')
+    rate.fill("1KiB")
+    click("Rebalance…")
+    expect(refusal).to_contain_text("start data3 and data4")
+    expect(page.locator("#groups-list .state")).to_have_text(["2 of 2 up", "0 of 2 up"])
+    expect(row(overview, "data4").locator(".state")).to_have_text("down")
+    picture(page, "groups-refused")
+    # The first node of a new group does not serve until the second has started.
+    with contextlib.suppress(subprocess.CalledProcessError):
+        cluster("restart", "data3", "--timeout=1")
+    cluster("restart", "data4")
+
+    click("Rebalance…")
+    expect(page.get_by_role("dialog")).to_contain_text("1,920 partitions will move")
+    assert change() is None
+    picture(page, "groups-preview")
+    click("Start")
+    expect(partitions).to_contain_text(["target 1,920"] * 2)
+    expect(page.locator("#limit")).to_contain_text("1.0 KiB/s")
+    expect(page.locator("#transfers")).to_contain_text("Group 0 → 1")
+    click("Pause")
+    expect(page.locator("#pause")).to_have_text("Resume")
+    assert change()["paused"]
+    rate.fill("2KiB")
+    click("Set rate")
+    expect(page.locator("#limit")).to_contain_text("2.0 KiB/s")
+    click("Resume")
+    expect(page.get_by_role("progressbar")).not_to_have_js_property("value", 0)
+    picture(page, "groups")
+    expect(overview.locator("#workers")).to_contain_text("data4")
+    expect(overview.locator("main")).not_to_contain_text(re.compile("NaN|undefined"))
+    click("Cancel change")
+    expect(page.locator("#cancel")).to_be_hidden()
+
+    cluster("remove-group", "1", "--rate=unlimited")
+    expect(partitions).to_have_text(["3,840"])
+    expect(overview.locator("#data [data-of=name]")).to_have_text(["data1", "data2"])
+    expect(overview.locator("#workers")).not_to_contain_text("data4")
+
+
 def test_another_management_node_goes_on():
     page = open_page("mgm1")
     cluster("kill", "mgm1")
@@ -251,6 +330,8 @@ def test_health_follows_the_cluster():
     page = open_page()
     page.get_by_role("link", name="Tables").click()
     expect(page.locator("#tables-problems")).to_contain_text("unavailable")
+    page.get_by_role("link", name="Node groups").click()
+    expect(page.locator("#groups-problem")).to_contain_text("leader")
 
 
 def test_no_script_has_failed():

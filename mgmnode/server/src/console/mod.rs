@@ -1,17 +1,18 @@
-//! The web console: a page that shows the cluster as it changes, and can have a data node start anew.
+//! The web console: a page that shows the cluster as it changes, restarts data nodes and controls partition moves.
 //!
 //! The page is in `../console`. Its overview comes as one JSON object (`state::State`), again and again, by server-sent events;
 //! the page keeps nothing, so any management node can go on where another was lost.
 
+mod actions;
 mod reports;
 mod state;
 
-use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, convert::Infallible, sync::Arc};
 
 use http_body_util::{BodyExt, StreamBody};
 use hyper::{
     HeaderMap, Method, Request, Response, StatusCode, Uri,
-    body::{Bytes, Frame},
+    body::{Bytes, Frame, Incoming},
     header::{
         CACHE_CONTROL, CONNECTION, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST, HeaderValue, ORIGIN,
         X_CONTENT_TYPE_OPTIONS,
@@ -20,14 +21,11 @@ use hyper::{
 use tokio::sync::watch;
 use tokio_stream::{StreamExt, wrappers::WatchStream};
 use twofold_grpc::{
-    management::{
-        RestartNodeRequest, ShowRequest, management_client::ManagementClient, management_server::Management,
-    },
+    management::{ShowRequest, management_server::Management},
     show,
-    transport::connect,
 };
 use twofold_mgmnode::status::{NodeKind, web_addresses};
-use twofold_proto::config::{Address, ClusterConfig, MANAGEMENT_PORT};
+use twofold_proto::config::ClusterConfig;
 use twofold_runtime::{
     Credentials,
     http::{Body, CLIENT_TIME_MAX, JSON, TEXT, answer, health, is_addressed_to},
@@ -54,6 +52,7 @@ const FILES: &[(&str, &str, &str)] = &[
     script!("/report.js"),
     script!("/views/backups.js"),
     script!("/views/charts.js"),
+    script!("/views/groups.js"),
     script!("/views/log.js"),
     script!("/views/nodes.js"),
     script!("/views/partitions.js"),
@@ -68,8 +67,6 @@ const POLICY: &str = "default-src 'self'; img-src http: https:; base-uri 'none';
 /// After so many events the browser has to ask anew, which it does by itself.
 const EVENTS_MAX: usize = 10;
 const _: () = assert!(state::EVERY.as_secs() * (EVENTS_MAX as u64) < CLIENT_TIME_MAX.as_secs());
-/// How long the leader may take to answer.
-const PATIENCE: Duration = Duration::from_secs(5);
 
 /// The console of a management node.
 #[derive(Clone, Debug)]
@@ -102,13 +99,21 @@ impl Console {
     }
 
     /// Answers a request that is not for the metrics.
-    pub async fn answer<T>(self, request: Request<T>) -> Response<Body> {
-        let path = request.uri().path();
-        let mut response = match (request.method(), path) {
-            (&Method::POST, "/restart") => self.restart(&request).await,
+    pub async fn answer(self, request: Request<Incoming>) -> Response<Body> {
+        let (request, body) = request.into_parts();
+        let (path, query) = (request.uri.path(), request.uri.query());
+        let mut response = match (&request.method, path) {
+            (&Method::POST, "/restart" | "/rebalance") if !is_own_page(&request.headers, &self.hosts) => {
+                let text = "The cluster can only be changed from the console's own page, opened by IP address or \
+                            by a host name in twofold.toml.";
+                answer(StatusCode::FORBIDDEN, TEXT, text)
+            }
+            (&Method::POST, "/restart") => self.restart(query).await,
+            (&Method::POST, "/rebalance") => self.rebalance(query, body).await,
+            (&Method::GET, "/groups") => self.groups().await,
             (&Method::GET, "/events") => self.events(),
             (&Method::GET | &Method::HEAD, "/health") => health(self.check_health().await),
-            (_, "/tables" | "/statements") if !self.may_read_reports(request.headers()) => {
+            (_, "/tables" | "/statements") if !self.may_read_reports(&request.headers) => {
                 let text = "Open the console by IP address or by a host name in twofold.toml.";
                 answer(StatusCode::FORBIDDEN, TEXT, text)
             }
@@ -168,36 +173,6 @@ impl Console {
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         response
-    }
-
-    /// Has the data node that the query names start anew: `node=data1`.
-    async fn restart<T>(&self, request: &Request<T>) -> Response<Body> {
-        if !is_own_page(request.headers(), &self.hosts) {
-            let text = "Nodes can only be restarted from the console's own page, opened by IP address or by a \
-             host name in twofold.toml.";
-            return answer(StatusCode::FORBIDDEN, TEXT, text);
-        }
-        let node = request.uri().query().and_then(|query| query.strip_prefix("node=")).unwrap_or_default();
-        let request = RestartNodeRequest { node: node.into(), force: false };
-        match self.restart_by_leader(request).await {
-            Ok(()) => answer(StatusCode::OK, TEXT, ""),
-            Err(refused) => answer(StatusCode::CONFLICT, TEXT, refused.message().to_string()),
-        }
-    }
-
-    async fn restart_by_leader(&self, request: RestartNodeRequest) -> Result<(), tonic::Status> {
-        let Err(refused) = self.service.restart_node(tonic::Request::new(request.clone())).await else {
-            return Ok(());
-        };
-        let leader = refused.metadata().get("twofold-leader").and_then(|address| address.to_str().ok());
-        let leader = leader.and_then(|leader| Address::parse(leader, MANAGEMENT_PORT).ok());
-        let Some(leader) = leader else { return Err(refused) };
-        let asked = async {
-            let leader = connect(&leader, &self.credentials, PATIENCE).await;
-            let mut leader = ManagementClient::new(leader.map_err(|_| refused.clone())?);
-            leader.restart_node(request).await.map(drop)
-        };
-        tokio::time::timeout(PATIENCE, asked).await.unwrap_or(Err(refused.clone()))
     }
 }
 

@@ -10,7 +10,7 @@ use hyper::body::Bytes;
 use serde_json::{Value, json};
 use tokio::{
     sync::watch,
-    task::JoinSet,
+    task::{AbortHandle, JoinSet},
     time::{self, MissedTickBehavior},
 };
 use tonic::Request;
@@ -157,20 +157,44 @@ fn quantile(buckets: &BTreeMap<u64, f64>, share: f64) -> Option<u64> {
     Some(from)
 }
 
-/// Reads the metrics of all nodes, until the tasks are dropped.
-fn follow_all(config: &ClusterConfig, credentials: &Credentials) -> (Arc<Mutex<Scraped>>, JoinSet<()>) {
-    let scraped = Arc::new(Mutex::new(Scraped::default()));
-    let nodes = web_addresses(config)
-        .map(|(_, name, address)| follow(name, address, credentials.clone(), scraped.clone()));
-    let tasks = nodes.collect();
-    (scraped, tasks)
+/// The tasks that read the nodes' metrics. They end when this is dropped.
+#[derive(Default)]
+struct Scrapers {
+    scraped: Arc<Mutex<Scraped>>,
+    tasks: JoinSet<()>,
+    by_node: BTreeMap<String, (Address, AbortHandle)>,
+}
+
+impl Scrapers {
+    /// Follows the node lists. Unchanged nodes keep their tasks: a new task has no rates yet, which the charts would show
+    /// as an outage.
+    fn update(&mut self, config: &ClusterConfig, credentials: &Credentials) {
+        let nodes: BTreeMap<String, Address> =
+            web_addresses(config).map(|(_, name, address)| (name, address)).collect();
+        self.by_node.retain(|name, (address, task)| {
+            let is_current = nodes.get(name) == Some(&*address);
+            if !is_current {
+                task.abort();
+            }
+            is_current
+        });
+        while self.tasks.try_join_next().is_some() {}
+        for (name, address) in nodes {
+            self.by_node.entry(name.clone()).or_insert_with(|| {
+                let task = follow(name, address.clone(), credentials.clone(), self.scraped.clone());
+                (address, self.tasks.spawn(task))
+            });
+        }
+        let mut scraped = self.scraped.lock().unwrap_or_else(PoisonError::into_inner);
+        scraped.figures.retain(|name, _| self.by_node.contains_key(name));
+        scraped.links.retain(|name, _| self.by_node.contains_key(name));
+    }
 }
 
 /// Tells the page how the cluster is, every [`EVERY`] and whenever the log says something.
 pub async fn publish(credentials: Credentials, service: Arc<Service>, page: watch::Sender<Bytes>) {
     let mut logged = service.logged();
-    let mut config = service.config();
-    let (mut scraped, mut _followed) = follow_all(&config, &credentials);
+    let mut scrapers = Scrapers::default();
     let mut history: VecDeque<Point> = VecDeque::new();
     let mut ticks = time::interval(EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -179,10 +203,8 @@ pub async fn publish(credentials: Credentials, service: Arc<Service>, page: watc
             _ = ticks.tick() => true,
             Ok(()) = logged.changed() => false,
         };
-        if config != service.config() {
-            config = service.config();
-            (scraped, _followed) = follow_all(&config, &credentials);
-        }
+        let config = service.config();
+        scrapers.update(&config, &credentials);
         let consoles: BTreeMap<String, String> = web_addresses(&config)
             .filter(|(kind, ..)| *kind == NodeKind::Management)
             .map(|(_, name, address)| (name, credentials.url(&address)))
@@ -192,7 +214,7 @@ pub async fn publish(credentials: Credentials, service: Arc<Service>, page: watc
         let shown = shown.into_inner();
         let log = service.entries(0, LOG_MAX).await.unwrap_or_default();
         let entry = |Entry { at_ms, event }: Entry| json!({ "at": at_ms, "warning": event.warning, "text": event.text });
-        let scraped = scraped.lock().unwrap_or_else(PoisonError::into_inner);
+        let scraped = scrapers.scraped.lock().unwrap_or_else(PoisonError::into_inner);
         if is_tick {
             if history.len() == HISTORY_MAX {
                 history.pop_front();

@@ -1,0 +1,106 @@
+//! The console's requests to the management service. A follower forwards changes to the leader.
+
+use std::time::Duration;
+
+use http_body_util::{BodyExt, Limited};
+use hyper::{Response, StatusCode, body::Incoming};
+use tokio::time::timeout;
+use tonic::{Request, Status, transport::Channel};
+use twofold_grpc::{
+    management::{
+        ChangeTopologyRequest, GetTopologyRequest, RestartNodeRequest, TopologyStatus,
+        change_topology_request::{Action, Control},
+        management_client::ManagementClient,
+        management_server::Management,
+        topology_client::TopologyClient,
+        topology_server::Topology,
+    },
+    topology,
+    transport::connect,
+};
+use twofold_proto::config::{Address, MANAGEMENT_PORT};
+use twofold_runtime::http::{Body, JSON, TEXT, answer};
+
+use super::Console;
+
+/// How long the leader may take to accept a connection, and then to answer.
+const PATIENCE: Duration = Duration::from_secs(5);
+const RATE_BYTES_MAX: usize = 64;
+
+type Reply<T> = Result<tonic::Response<T>, Status>;
+
+fn refusal(status: &Status) -> Response<Body> {
+    answer(StatusCode::CONFLICT, TEXT, status.message().to_owned())
+}
+
+fn topology_response(reply: Reply<TopologyStatus>) -> Response<Body> {
+    match reply {
+        Ok(status) => answer(StatusCode::OK, JSON, topology::json(status.get_ref()).to_string()),
+        Err(status) => refusal(&status),
+    }
+}
+
+impl Console {
+    /// Restarts the data node that the query names: `node=data1`.
+    pub(super) async fn restart(&self, query: Option<&str>) -> Response<Body> {
+        let node = query.and_then(|query| query.strip_prefix("node=")).unwrap_or_default();
+        let request = RestartNodeRequest { node: node.into(), force: false };
+        let local = self.service.restart_node(Request::new(request.clone())).await;
+        let forward = |leader| async { ManagementClient::new(leader).restart_node(request).await };
+        match self.or_at_leader(local, forward).await {
+            Ok(_) => answer(StatusCode::OK, TEXT, ""),
+            Err(status) => refusal(&status),
+        }
+    }
+
+    /// This is not part of the events, because it makes the data nodes measure every partition.
+    pub(super) async fn groups(&self) -> Response<Body> {
+        topology_response(self.service.get_topology(Request::new(GetTopologyRequest {})).await)
+    }
+
+    /// Performs the action that is the query. The body is the rate limit, or empty.
+    pub(super) async fn rebalance(&self, query: Option<&str>, body: Incoming) -> Response<Body> {
+        let control = match query {
+            Some("preview" | "start") => Control::Rebalance,
+            Some("pause") => Control::Pause,
+            Some("resume") => Control::Resume,
+            Some("cancel") => Control::Cancel,
+            Some("rate") => Control::SetRate,
+            _ => {
+                let text = "the action must be preview, start, pause, resume, cancel or rate";
+                return answer(StatusCode::BAD_REQUEST, TEXT, text);
+            }
+        };
+        let Ok(rate) = Limited::new(body, RATE_BYTES_MAX).collect().await else {
+            let text = format!("the rate limit must be at most {RATE_BYTES_MAX} bytes long");
+            return answer(StatusCode::BAD_REQUEST, TEXT, text);
+        };
+        let request = ChangeTopologyRequest {
+            action: Some(Action::Control(control.into())),
+            rate: String::from_utf8_lossy(&rate.to_bytes()).into_owned(),
+            dry_run: query == Some("preview"),
+        };
+        let local = self.service.change_topology(Request::new(request.clone())).await;
+        let forward = |leader| async { TopologyClient::new(leader).change_topology(request).await };
+        topology_response(self.or_at_leader(local, forward).await)
+    }
+
+    /// Returns `local`, unless it is a refusal that names a reachable leader.
+    async fn or_at_leader<T, F>(&self, local: Reply<T>, forward: impl FnOnce(Channel) -> F) -> Reply<T>
+    where
+        F: Future<Output = Reply<T>>,
+    {
+        let Err(refused) = local else { return local };
+        let leader = refused.metadata().get("twofold-leader").and_then(|address| address.to_str().ok());
+        let leader = leader.and_then(|leader| Address::parse(leader, MANAGEMENT_PORT).ok());
+        let Some(leader) = leader else { return Err(refused) };
+        let Ok(Ok(channel)) = timeout(PATIENCE, connect(&leader, &self.credentials, PATIENCE)).await else {
+            return Err(Status::unavailable(format!("cannot reach the management leader at {leader}")));
+        };
+        timeout(PATIENCE, forward(channel)).await.map_err(|_| {
+            Status::deadline_exceeded(
+                "the management leader did not respond; the request may still take effect",
+            )
+        })?
+    }
+}
