@@ -74,7 +74,7 @@ impl Runner {
                     variables.iter().map(|variable| self.session.user_variable(variable)).collect();
                 let executed = Box::pin(self.statement(Source::Prepared(prepared), &values, output)).await;
                 for (position, _, value) in std::mem::take(&mut self.programs.outputs) {
-                    self.session.set_user(&variables[position], value)?;
+                    self.set_user(&variables[position], value)?;
                 }
                 return Ok(Some(executed));
             }

@@ -158,6 +158,11 @@ impl Runner {
         }
     }
 
+    pub(super) fn set_user(&mut self, name: &str, value: Datum) -> Result<(), SqlError> {
+        self.programs.side_effects += 1;
+        self.session.set_user(name, value)
+    }
+
     pub fn handle(&self) -> &Handle {
         &self.thread.handle
     }
@@ -257,7 +262,7 @@ impl Runner {
             result = Box::pin(self.answer_lock_calls(&lock_calls, result, statement, &context, output)).await;
         }
         for (name, value) in variables.take() {
-            result = result.and_then(|outcome| Ok(self.session.set_user(&name, value).map(|()| outcome)?));
+            result = result.and_then(|outcome| Ok(self.set_user(&name, value).map(|()| outcome)?));
         }
         if let Some(entered) = entered {
             result = self.leave(entered, result).await;
@@ -570,7 +575,7 @@ impl Runner {
             Setting::User(name, value) => {
                 let value = value.evaluate(row, context)?;
                 context.variables.map(|assigned| assigned.borrow_mut().remove(&name.to_lowercase()));
-                self.session.set_user(name, value)
+                self.set_user(name, value)
             }
             Setting::Local(slot, value) => {
                 self.programs.assigned.push((*slot, value.evaluate(row, context)?));

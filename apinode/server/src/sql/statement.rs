@@ -14,7 +14,7 @@ use twofold_apinode::{
         value::Datum,
     },
 };
-use twofold_proto::error::counted;
+use twofold_proto::error::{ErrorCode, counted};
 
 use super::{
     Plan, Stop, Thread,
@@ -30,7 +30,7 @@ use crate::{
     durations::{self, Slow},
 };
 
-/// How often a statement is bound, while tables change under it.
+/// How often a statement is bound, while tables or primaries change under it.
 const BIND_ATTEMPTS: u32 = 32;
 /// How long a statement waits for a newer catalog before each repetition without one. Either this node or a data node
 /// is behind, and the error does not always say which.
@@ -54,12 +54,14 @@ pub(super) struct Attempt {
     /// The catalog's version.
     version: CatalogVersion,
     in_transaction: bool,
+    /// The session's count of them before the statement.
+    side_effects: u64,
 }
 
 impl Attempt {
     /// The first one.
-    pub fn new(version: CatalogVersion, in_transaction: bool) -> Attempt {
-        Attempt { left: BIND_ATTEMPTS, waits: 0, version, in_transaction }
+    pub fn new(version: CatalogVersion, in_transaction: bool, side_effects: u64) -> Attempt {
+        Attempt { left: BIND_ATTEMPTS, waits: 0, version, in_transaction, side_effects }
     }
 }
 
@@ -134,7 +136,7 @@ impl Runner {
         }
         self.update_settings(running.began).await;
         let (version, in_transaction) = (self.version(), self.open.is_some());
-        let mut attempt = Attempt::new(version, in_transaction);
+        let mut attempt = Attempt::new(version, in_transaction, self.programs.side_effects);
         let template = match &source {
             Source::Text(text) if parameters.is_empty() => take_literals(text),
             _ => None,
@@ -281,8 +283,8 @@ impl Runner {
         }
     }
 
-    /// Whether a statement has failed because tables have changed since it was bound, and has left and sent nothing: then it is
-    /// to be bound anew.
+    /// Whether a failed statement is to be bound and run again: it has left and sent nothing, and either its tables have changed,
+    /// or it lost its own transaction when a partition changed its primary.
     pub(super) async fn again(
         &mut self,
         attempt: &mut Attempt,
@@ -296,6 +298,17 @@ impl Runner {
         let is_over = attempt.in_transaction && self.open.is_none();
         let is_overtaken = matches!(**statement, Statement::Define(_)) && was_overtaken(error);
         attempt.left -= 1;
+        if error.failure.as_ref().is_some_and(|failure| failure.error.code == ErrorCode::PrimaryChanged) {
+            let has_left_nothing = self.session.autocommit
+                && !attempt.in_transaction
+                && self.open.is_none()
+                && attempt.side_effects == self.programs.side_effects;
+            return attempt.left > 0
+                && uses_rows(statement)
+                && has_left_nothing
+                && self.presence.check().is_ok()
+                && output.rewind();
+        }
         if attempt.left == 0 || !(uses_rows(statement) && has_changed && !is_over || is_overtaken) {
             return false;
         }

@@ -98,7 +98,7 @@ impl Runner {
             let parameter = &loaded.program.parameters[*position].1;
             let value = machine.take(parameter.slot);
             match receiver {
-                Receiver::User(name) => self.session.set_user(name, parameter.for_user_variable(value))?,
+                Receiver::User(name) => self.set_user(name, parameter.for_user_variable(value))?,
                 Receiver::Local(slot) => assigned.push((*slot, value)),
                 Receiver::Placeholder(index) => {
                     outputs.push((
@@ -132,7 +132,7 @@ impl Runner {
     fn begin_substatement(&mut self, context: &Context<'_>) -> Result<(), SqlError> {
         self.programs.needs_transaction = Backend::transaction(self).is_some();
         for (name, value) in context.variables.iter().flat_map(|assigned| assigned.borrow().clone()) {
-            self.session.set_user(&name, value)?;
+            self.set_user(&name, value)?;
         }
         Ok(())
     }

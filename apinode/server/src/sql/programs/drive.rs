@@ -290,7 +290,7 @@ impl Runner {
     ) -> Result<Outcome, Stop> {
         let (in_transaction, mut output) = (self.open.is_some(), Output::new(writer));
         let (mut attempt, mut statement): (_, Rc<Compiled>) =
-            (Attempt::new(binding.version, in_transaction), binding.statement);
+            (Attempt::new(binding.version, in_transaction, self.programs.side_effects), binding.statement);
         self.share.spend(1);
         self.user_locks.check()?;
         loop {

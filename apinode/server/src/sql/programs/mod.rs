@@ -34,6 +34,8 @@ pub(super) struct Invocations {
     pub user: Option<Identity>,
     /// If the innermost running statement can run functions or triggers: the catalog names of the tables that it uses.
     pub tables: Option<Rc<[String]>>,
+    /// Counts changes of user variables and user locks, which a rollback does not undo.
+    pub side_effects: u64,
     /// The values that the last statement has assigned to variables of its program.
     pub assigned: Values,
     /// The values that the last CALL has left for its placeholders, each with the placeholder's position.

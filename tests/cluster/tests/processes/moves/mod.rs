@@ -109,6 +109,25 @@ fn statements_snapshots_and_streams_continue_while_the_first_group_is_replaced()
 }
 
 #[test]
+fn an_autocommit_statement_that_loses_its_locks_is_repeated() {
+    let cluster = Cluster::start(&["--data-nodes", "2", "--replicas", "1"]);
+    sql(
+        &cluster,
+        &format!(
+            "CREATE TABLE t (id INT PRIMARY KEY, v INT); INSERT INTO t {NUMBERS} SELECT i, 0 FROM n WHERE i <= 50;
+             CREATE TRIGGER slow BEFORE UPDATE ON t FOR EACH ROW DO SLEEP(0.001)"
+        ),
+    );
+    let (mut change, mut updates) = (start(&cluster, "remove-group 0"), 0);
+    while !change.has_ended() {
+        sql(&cluster, &"UPDATE t SET v = v + 1;".repeat(5));
+        updates += 5;
+    }
+    change.exits(0);
+    assert_eq!(rows(&cluster, "SELECT DISTINCT v FROM t"), updates.to_string());
+}
+
+#[test]
 fn bad_requests_are_refused_and_a_change_can_be_controlled() {
     let cluster = Cluster::start(ONE_NODE);
     let total = partitions(&cluster)[0][1];
