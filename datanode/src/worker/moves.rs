@@ -17,13 +17,13 @@ use twofold_proto::{
 use super::Worker;
 
 /// Partitions that a worker requests at once.
-const PULLED_AT_ONCE: usize = 8;
+const PULLED_AT_ONCE: usize = 16;
 /// A worker that handles more requests per second is busy.
 const BUSY_REQUESTS: u64 = 1000;
 /// It stays so for this long, which bridges the pauses of a handover.
 const BUSY_FOR: Duration = Duration::from_millis(500);
 /// The bytes per second that a busy worker sends under [`Rate::Auto`].
-const BUSY_RATE: u64 = 4 << 20;
+const BUSY_RATE: u64 = 2 << 20;
 /// Unused allowance accumulates for this long.
 const BURST: Duration = Duration::from_millis(100);
 

@@ -143,6 +143,8 @@ pub(super) struct Outcomes {
     spare: Vec<EpochRecords>,
     /// Of complete epochs, but not confirmed by the session.
     unconfirmed: BTreeMap<(TransactionId, PartitionId), Unconfirmed>,
+    /// Its keys by partition, so that copying a partition need not scan it.
+    unconfirmed_keys: BTreeSet<(PartitionId, TransactionId)>,
     sessions: BTreeMap<Incarnation, Session>,
     /// Sessions that ended, in order, until what they left is forgotten.
     gone: VecDeque<(Time, Incarnation)>,
@@ -162,7 +164,11 @@ impl Outcomes {
             let records = epoch.records.iter().filter(|record| record.partition == partition);
             records.map(|record| (*prepared, *record, epoch.reply(record)))
         });
-        let older = self.unconfirmed.values().filter(|kept| kept.record.partition == partition);
+        let keys =
+            self.unconfirmed_keys.range((partition, TransactionId { session: Incarnation(0), number: 0 })..);
+        let older = keys
+            .take_while(|(of, _)| *of == partition)
+            .map(|&(_, transaction)| &self.unconfirmed[&(transaction, partition)]);
         recent
             .chain(older.map(|kept| (kept.prepared, kept.record, &kept.reply[..])))
             .map(|(prepared, Record { number, transaction, commit_number, outcome, .. }, reply)| {
@@ -270,6 +276,7 @@ impl Outcomes {
         let last = (TransactionId { session, number: u64::MAX }, PartitionId(u16::MAX));
         for (_, kept) in self.unconfirmed.extract_if(first..=last, |_, kept| done(&kept.record)) {
             self.reply_bytes -= kept.reply.len();
+            self.unconfirmed_keys.remove(&(kept.record.partition, kept.record.transaction));
         }
     }
 
@@ -350,6 +357,7 @@ impl Outcomes {
                     let kept =
                         Unconfirmed { prepared, record, reply: SmallVec::from_slice(epoch.reply(&record)) };
                     self.reply_bytes += kept.reply.len();
+                    self.unconfirmed_keys.insert((record.partition, record.transaction));
                     // A partition that was copied twice has its outcomes twice.
                     let replaced = self.unconfirmed.insert((record.transaction, record.partition), kept);
                     self.reply_bytes -= replaced.map_or(0, |kept| kept.reply.len());

@@ -69,10 +69,12 @@ impl Worker {
         self.reclaim.departed.values().max().is_some_and(|&switched| self.oldest_pin() < switched)
     }
 
-    /// Whether slices run between ticks as well.
+    /// Whether slices run between ticks as well. Sending rows comes first, unless memory is short.
     #[inline]
     pub(super) fn reclaims_eagerly(&self) -> bool {
-        self.reclaim.has_work && !self.yields_to_requests()
+        self.reclaim.has_work
+            && !self.yields_to_requests()
+            && (!self.moves.is_source() || self.store.used_bytes() > self.store.data_memory() / 2)
     }
 
     /// Runs one slice of freeing or compaction.
@@ -90,12 +92,16 @@ impl Worker {
         }
         let (oldest, mut budget) = (self.oldest_pin(), SLICE_ROWS);
         let Reclaim { departed, wants_compaction, compaction, has_work } = &mut self.reclaim;
-        departed.retain(|&partition, switched| {
-            budget == 0
-                || oldest < *switched
-                || self.unapplied.has(partition)
-                || !self.store.discard(partition, &mut budget)
-        });
+        let unused = departed
+            .iter()
+            .filter(|&(&partition, &switched)| oldest >= switched && !self.unapplied.has(partition));
+        let freed: Vec<PartitionId> = unused
+            .map(|(&partition, _)| partition)
+            .take_while(|&partition| self.store.discard(partition, &mut budget))
+            .collect();
+        for partition in freed {
+            departed.remove(&partition);
+        }
         *wants_compaction |= budget < SLICE_ROWS;
         if budget > 0 && compaction.is_none() && *wants_compaction {
             // Rows that are about to leave are not worth relocating, unless the node needs the memory.

@@ -11,6 +11,9 @@ use super::{Situation, plan, status::describe_goal};
 
 /// A batch has at most this fraction of the partitions, because their writes are not batched while they move.
 const BATCHES_MIN: u16 = 8;
+/// The same under [`Rate::Auto`], unless the batch would have fewer than [`SMALL_BATCH_BYTES`].
+const AUTO_BATCHES_MIN: u16 = 32;
+const SMALL_BATCH_BYTES: u64 = 4 << 20;
 /// The usual size of a batch. A failure or a pause discards its copy.
 const BATCH_BYTES: u64 = 256 << 20;
 /// Under a rate limit, a batch takes about so many seconds at most.
@@ -151,11 +154,13 @@ impl Situation<'_> {
             return Err(format!("the cluster has reached its limit of {SWITCHES_MAX} batches"));
         }
         self.await_joins(current)?;
+        let average = self.size_of(&change.pending).bytes / u64::from(plan::partitions_in(&change.pending));
         let bytes = match change.rate {
             Rate::BytesPerSecond(rate) => rate.saturating_mul(BATCH_SECONDS).min(BATCH_BYTES),
-            Rate::Auto | Rate::Unlimited => BATCH_BYTES,
+            Rate::Auto => (average * u64::from(self.config.partitions / AUTO_BATCHES_MIN))
+                .clamp(SMALL_BATCH_BYTES, BATCH_BYTES),
+            Rate::Unlimited => BATCH_BYTES,
         };
-        let average = self.size_of(&change.pending).bytes / u64::from(plan::partitions_in(&change.pending));
         let count = (bytes / average.max(1)).clamp(1, self.config.partitions.div_ceil(BATCHES_MIN).into());
         let moves = plan::take_batch(&mut change.pending, count as u16);
         let destinations = plan::destinations(&moves);

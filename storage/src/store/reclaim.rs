@@ -97,3 +97,60 @@ impl Store {
         Some(at)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use twofold_proto::{
+        ids::{Epoch, IndexId, Version},
+        message::Image,
+        row::encode_row,
+        schema::{Column, ColumnType, Index, Schema, Table},
+        time::ClusterTime,
+        value::ValueRef,
+    };
+
+    use super::*;
+
+    #[test]
+    fn discarding_half_of_the_rows_frees_half_of_the_memory() {
+        let columns =
+            vec![Column::new("k", ColumnType::U32), Column::new("v", ColumnType::Binary { max_bytes: 400 })];
+        let indexes = vec![Index { id: IndexId(1), ..Index::new("by_key", vec![]) }];
+        let schema = Arc::new(
+            Schema::new(Table { id: TableId(1), indexes, ..Table::new("t", columns, vec![0]) }).unwrap(),
+        );
+        let write = |store: &mut Store, id: u32| {
+            let (key, body) = encode_row(
+                &schema,
+                &[ValueRef::UInt(id.into()), ValueRef::Binary(vec![id as u8; 400].into())],
+            )
+            .unwrap();
+            let (tag, row) = (id.wrapping_mul(0x9e37_79b9), Some((ClusterTime(id.into()), &body[..])));
+            let image = Image { table: schema.id, schema_version: 1, tag, key: &key, row };
+            store.apply(PartitionId(id as u16 % 2), Version { epoch: Epoch(1), number: id.into() }, &image);
+        };
+        let [mut store, mut expected] = [1, 2].map(|step| {
+            let mut store = Store::new(2, 1 << 26);
+            store.define(&schema);
+            (0..10_000).step_by(step).for_each(|id| write(&mut store, id));
+            store
+        });
+
+        while !store.discard(PartitionId(1), &mut 100) {}
+        assert!(store.used_bytes() > expected.used_bytes() * 3 / 2, "every page still has rows");
+        let (mut position, mut id) = (Some(store.begin_compaction()), 9_950);
+        while let Some(at) = position {
+            (position, id) = (store.compact(at, 20), id + 2);
+            write(&mut store, id);
+            write(&mut expected, id);
+        }
+
+        store.check_indexes();
+        store.check_fragments();
+        assert!(store.is_empty(PartitionId(1)));
+        assert_eq!(store.contents(PartitionId(0)), expected.contents(PartitionId(0)));
+        assert!(store.used_bytes() < expected.used_bytes() * 11 / 10);
+    }
+}

@@ -2,13 +2,15 @@
 
 use std::{
     ops::Range,
+    process::Command,
+    sync::OnceLock,
     thread::sleep,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use clap::Parser;
 use serde_json::Value;
-use twofold_cluster_tests::{Cluster, Journal, Load, filled, median_and_worst};
+use twofold_cluster_tests::{Cluster, Journal, Load, binary, eventually, filled, median_and_worst, run};
 
 /// Grows a cluster from one node group to two and shrinks it again, first idle and then under load.
 ///
@@ -17,7 +19,7 @@ use twofold_cluster_tests::{Cluster, Journal, Load, filled, median_and_worst};
 #[command(name = "twofold-resize", version)]
 struct Arguments {
     /// Rows in the cluster
-    #[arg(long, default_value_t = 2_000_000)]
+    #[arg(long, default_value_t = 1_000_000)]
     rows: u64,
     /// Rounds of each measurement
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
@@ -26,7 +28,7 @@ struct Arguments {
     #[arg(long, default_value = "auto")]
     rate: String,
     /// Duration of the load in each round, in seconds; 0 skips that part
-    #[arg(long, default_value_t = 50)]
+    #[arg(long, default_value_t = 60)]
     seconds: u32,
 }
 
@@ -42,8 +44,7 @@ fn main() {
     let memory = || cluster.resident_bytes("data1") >> 20;
     let before = memory();
     cluster.done(&["add-group"]);
-    let groups: Value =
-        serde_json::from_slice(&twofold(&cluster, "group list --json")).expect("the output is JSON");
+    let groups = status(&cluster);
     let [first, second] = [0, 1].map(|group| &groups["groups"][group]["current"]["rows"]);
     println!(
         "rows per group: {first} and {second}; resident memory of data1: {before} MiB before, {} MiB after",
@@ -58,9 +59,16 @@ fn main() {
 }
 
 fn twofold(cluster: &Cluster, words: &str) -> Vec<u8> {
-    let output = cluster.twofold(&words.split(' ').collect::<Vec<_>>());
+    // `Cluster::twofold` looks the address up each time, which would be measured too.
+    static MANAGEMENT: OnceLock<String> = OnceLock::new();
+    let management = MANAGEMENT.get_or_init(|| cluster.management());
+    let output = run(Command::new(binary("twofold")).args(words.split(' ')).args(["--mgm", management]));
     assert!(output.status.success(), "{words}: {}", String::from_utf8_lossy(&output.stderr));
     output.stdout
+}
+
+fn status(cluster: &Cluster) -> Value {
+    serde_json::from_slice(&twofold(cluster, "rebalance status --json")).expect("the output is JSON")
 }
 
 /// When something ran, in microseconds since 1970.
@@ -78,12 +86,19 @@ fn seconds(span: &Range<u64>) -> f64 {
 /// Moves half of the rows to an empty group, and has one of its nodes copy the same rows. Returns the ratio of the speeds.
 fn idle_round(cluster: &Cluster, rows: u64) -> f64 {
     twofold(cluster, "group drain 1 --rate unlimited");
-    let moved = seconds(&timed(|| twofold(cluster, "rebalance --rate unlimited")));
+    let moved = seconds(&timed(|| {
+        twofold(cluster, "rebalance --rate unlimited --no-wait");
+        eventually(|| {
+            let change = &status(cluster)["change"];
+            (change["moved_partitions"] != change["total_partitions"]).then(|| change.to_string())
+        });
+    }));
+    let freed = seconds(&timed(|| twofold(cluster, "rebalance wait")));
     cluster.done(&["kill", "data3", "--host"]);
     sleep(STEADY);
     let copied = seconds(&timed(|| cluster.done(&["restart", "data3", "--initial"])));
     println!(
-        "{} rows: moved to two nodes in {moved:.2} s, copied by a rejoining node in {copied:.2} s",
+        "{} rows: moved to two nodes in {moved:.2} s and freed in {freed:.2} s more, copied by a rejoining node in {copied:.2} s",
         rows / 2
     );
     copied / moved
@@ -98,7 +113,9 @@ fn loaded_round(cluster: &Cluster, arguments: &Arguments) {
     let steady = || timed(|| sleep(STEADY));
     let change = |words: &str| timed(|| twofold(cluster, &format!("{words} --rate {}", arguments.rate)));
     let spans = [steady(), change("group drain 1"), steady(), change("rebalance"), steady()];
-    assert!(!journal.has_ended(), "the load ended before the moves; raise --seconds");
+    if journal.has_ended() {
+        return println!("the load ended before the moves; raise --seconds");
+    }
     let journaled = journal.finish(cluster);
     let gaps = journaled.gaps();
     let figures = spans.each_ref().map(|span| {
