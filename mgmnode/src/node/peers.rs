@@ -262,7 +262,7 @@ impl ManagementNode {
             // Raft sends again what matters; to keep it would only fill memory while the other is away.
             None => return self.replica.lost(to),
         }
-        if message.has_snapshot() && !self.file.roster.is_initial() {
+        if message.has_snapshot() {
             self.replica.snapshot_sent(to);
         }
     }

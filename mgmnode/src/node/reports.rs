@@ -201,6 +201,8 @@ impl ManagementNode {
             .iter()
             .filter(|(life, reporter)| reporter.told.is_none() && self.is_fresh(now, **life))
             .map(|(&life, _)| life)
+            // The nodes of a removed group exit by themselves.
+            .filter(|life| self.config().has_node(life.node))
             .collect();
         let is_known = self.is_known();
         for life in lives {

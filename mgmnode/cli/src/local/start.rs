@@ -152,7 +152,11 @@ pub async fn restart(path: &Path, node: &str, initial: bool, patience: Duration)
     let _reserved = reserve_ports(&config, &[id], patience).await?;
     let launched = launch(&mut directory, &config, id, kind, &name, initial)?;
     wait(&directory, &config, &mut [launched], patience).await?;
-    println!("{name} has been restarted and is serving");
+    let nodes = current(&directory, &config).await;
+    match nodes.iter().any(|node| node.id == id && awaits_new_buddy(node, &nodes)) {
+        true => println!("{name} has been started, and waits for the other nodes of its new group"),
+        false => println!("{name} has been restarted and is serving"),
+    }
     Ok(())
 }
 
@@ -317,6 +321,12 @@ impl Launched {
     }
 }
 
+/// The nodes of a new group become `up` together, so the first one that is started stays `ready`.
+fn awaits_new_buddy(node: &Node, nodes: &[Node]) -> bool {
+    let group = || nodes.iter().filter(|other| other.group == node.group);
+    node.state == "ready" && !group().any(Node::serves) && group().any(|other| other.state == "stopped")
+}
+
 /// Waits until these nodes serve.
 async fn wait(
     directory: &Directory,
@@ -340,6 +350,7 @@ async fn wait(
             .filter(is_awaited)
             // A management node with an empty directory waits for all others, which may be to be started after it.
             .filter(|node| !node.serves() && node.state != "empty")
+            .filter(|node| !awaits_new_buddy(node, &nodes))
             .map(|node| format!("{} is {}", node.name, node.state))
             .collect();
         if missing.is_empty() {
