@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use twofold_apinode::request::{Answer, End, Options, Request};
 use twofold_proto::{
+    error::ErrorCode,
     message::TransactionState,
     operation::Change,
     schema::{ColumnType, Table},
@@ -81,6 +82,14 @@ impl Work for Ids {
                 return user.roll_back();
             }
             (Waits::Drawing(_), _) => _ = user.ended(answer, &[]),
+            // An aborted transaction that drew the same ID can still hold the row's lock.
+            (Waits::Storing(place), Answer::Failed(failure))
+                if failure.state == TransactionState::Open
+                    && failure.error.code == ErrorCode::LockWaitTimeout =>
+            {
+                self.handouts[place].1.outcome = Outcome::Aborted;
+                return user.roll_back();
+            }
             (Waits::Storing(place), _) => self.handouts[place].1.outcome = user.ended(answer, &[]),
         }
         Step::Rest
