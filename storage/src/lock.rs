@@ -119,7 +119,11 @@ struct Lock {
 
 impl Lock {
     fn is(&self, key: &LockKey<'_>) -> bool {
-        self.tag == key.tag && self.table == key.table && self.key[..] == *key.key
+        // After a partition move, a worker can hold several copies of a fully replicated row.
+        self.tag == key.tag
+            && self.table == key.table
+            && self.partition == key.partition
+            && self.key[..] == *key.key
     }
 
     fn assign(&mut self, key: &LockKey<'_>) {
