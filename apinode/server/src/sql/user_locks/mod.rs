@@ -88,7 +88,7 @@ impl Runner {
             output.rewind();
             context.warnings.take();
             context.assign_id(None);
-            self.programs.side_effects += 1;
+            self.programs.side_effects += u64::from(!matches!(request, Request::Sleep(_)));
             calls.answer(self.perform(request).await?);
             result = self.dispatch(statement, context, output).await;
         }
