@@ -8,7 +8,7 @@ use stateright::{Model, Property};
 const NODES: usize = 4;
 const WRITES: u8 = 2;
 /// The moves that are started, including cancelled ones.
-const MOVES: usize = 2;
+const MOVES: u8 = 2;
 
 /// A rule of the protocol that a check can leave out.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -65,7 +65,11 @@ struct Node {
 /// The state of the cluster.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct State {
+    /// From the oldest one that a node still uses.
     views: Vec<View>,
+    /// The moves that were started, and those that were switched.
+    started: u8,
+    switched: u8,
     nodes: [Node; NODES],
     committed: u8,
     durable: u8,
@@ -118,6 +122,20 @@ impl State {
         self.views[self.views.len() - 1]
     }
 
+    /// Discards what can no longer affect anything, so that equivalent states are explored once.
+    fn forget_history(&mut self) {
+        let latest = self.latest();
+        if let Some(dropped) = latest.dropped
+            && self.has_expired
+            && latest.members().all(|node| self.view_of(node).dropped.is_some())
+        {
+            self.nodes[dropped] = Node { view: self.views.len() - 1, ..Node::default() };
+        }
+        let oldest = self.nodes.iter().map(|node| node.view).min().unwrap_or(0);
+        self.views.drain(..oldest);
+        self.nodes.iter_mut().for_each(|node| node.view -= oldest);
+    }
+
     fn view_of(&self, node: usize) -> View {
         self.views[self.nodes[node].view]
     }
@@ -156,10 +174,7 @@ impl PartitionMove {
         let destination_has =
             |has: &dyn Fn(&Node) -> bool| view.group(false).all(|node| has(&state.nodes[node]));
         let (is_ready, phase) = match view.phase {
-            Phase::Idle => (
-                state.views.iter().filter(|view| view.phase == Phase::Copying).count() < MOVES,
-                Phase::Copying,
-            ),
+            Phase::Idle => (state.started < MOVES, Phase::Copying),
             Phase::Copying => (destination_has(&|node| node.memory.is_some()), Phase::Joint),
             Phase::Joint => {
                 let is_durable =
@@ -212,7 +227,12 @@ impl Model for PartitionMove {
     fn next_state(&self, state: &State, step: Step) -> Option<State> {
         let (mut next, latest) = (state.clone(), state.latest());
         match step {
-            Step::Advance => next.views.push(self.next_view(state)?),
+            Step::Advance => {
+                let view = self.next_view(state)?;
+                next.started += u8::from(view.phase == Phase::Copying);
+                next.switched += u8::from(view.phase == Phase::Switched);
+                next.views.push(view);
+            }
             Step::Drop(node) if latest.dropped.is_none() => {
                 let is_cancelled = latest.phase < Phase::Switched && self.obeys(Rule::CancelOnFailure);
                 next.views.push(View {
@@ -264,6 +284,7 @@ impl Model for PartitionMove {
             }
             _ => return None,
         }
+        next.forget_history();
         Some(next)
     }
 
@@ -281,11 +302,9 @@ impl Model for PartitionMove {
             Property::sometimes(
                 "the partition returns despite a failure and a power loss",
                 |model: &Self, state: &State| {
-                    let has_left = state.views.iter().any(|view| view.owner == 1);
-                    has_left
+                    state.switched == MOVES
                         && state.has_lost_power
                         && state.committed == WRITES
-                        && state.latest().owner == 0
                         && state.view_of(1) == state.latest()
                         && model.serves(state, 1)
                 },
