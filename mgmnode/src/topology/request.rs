@@ -110,6 +110,11 @@ impl Situation<'_> {
                 added.len()
             ));
         }
+        if let Some(node) =
+            added.iter().find(|node| added.iter().filter(|other| other.id == node.id).count() > 1)
+        {
+            return Err(format!("node ID {} is listed twice", node.id));
+        }
         let config = nodes::add_data_nodes(self.config, added)?;
         let (id, mut nodes) =
             (topology.next_group, added.iter().map(|node| node.id).collect::<Vec<NodeId>>());
@@ -157,7 +162,7 @@ impl Situation<'_> {
         let partitions = self.config.partitions;
         if topology.group(group).is_none() {
             let ids: Vec<String> = topology.groups.iter().map(|group| group.id.to_string()).collect();
-            return Err(format!("there is no node group {group}; the cluster has {}", ids.join(", ")));
+            return Err(format!("there is no node group {group}; valid groups: {}", ids.join(", ")));
         }
         match goal {
             Goal::Move { partition, .. } => match topology.slots().get(usize::from(partition.0)) {
@@ -182,7 +187,7 @@ impl Situation<'_> {
         if !moves.is_empty() && self.sizes.len() < self.config.partitions.into() {
             let (known, all) = (self.sizes.len(), self.config.partitions);
             return Err(format!(
-                "the data nodes have reported the sizes of only {known} of {all} partitions"
+                "the data nodes have reported the sizes of only {known} of {all} partitions; try again once they have loaded their rows"
             ));
         }
         let (after, usable) = (

@@ -116,7 +116,7 @@ impl Situation<'_> {
         }
         let nodes = self.names(up().filter(|&node| awaiting(node) == least));
         Err(match least {
-            Awaiting::View | Awaiting::Nothing => format!("waiting for {nodes}"),
+            Awaiting::View | Awaiting::Nothing => format!("waiting for {nodes} to confirm the last step"),
             Awaiting::Snapshots => {
                 format!("waiting for open snapshots that need the former partitions of {nodes}")
             }

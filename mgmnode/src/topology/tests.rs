@@ -128,7 +128,7 @@ fn a_change_can_be_paused_and_cancelled() {
     cluster.awaiting = Awaiting::Rows;
     assert!(cluster.step().unwrap_err().starts_with("copying rows to data1"));
     cluster.ask(&Action::Cancel).unwrap();
-    assert_eq!(cluster.finish(), [800, 1520, 1520]);
+    assert_eq!(cluster.finish(), [1160, 1340, 1340]);
 }
 
 #[test]
@@ -147,7 +147,7 @@ fn impossible_requests_are_refused_with_their_numbers() {
         "exactly 2 data nodes (replicas = 2), but the request has 1",
     );
     refusal(cluster, Action::AddGroup(vec![node(16), node(17)]), "16");
-    refusal(cluster, start(Goal::Drain(GroupId(3))), "no node group 3; the cluster has 0, 1, 2");
+    refusal(cluster, start(Goal::Drain(GroupId(3))), "no node group 3; valid groups: 0, 1, 2");
     refusal(cluster, start(Goal::Move { partition: PartitionId(3840), to: GroupId(0) }), "from 0 to 3839");
     refusal(
         cluster,

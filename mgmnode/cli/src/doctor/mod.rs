@@ -1,6 +1,7 @@
 //! `twofold doctor`: whether this machine and the cluster are as they should be, and what to change if not.
 
 mod cluster;
+mod groups;
 mod machine;
 
 use std::{
@@ -147,7 +148,8 @@ async fn examine(management: &[Address], file: Option<&Path>, dir: Option<&Path>
     let own = given
         .as_ref()
         .map(|config| config.management_nodes.iter().map(|node| node.address.clone()).collect());
-    let running = ask(&own.unwrap_or_else(|| management.to_vec())).await;
+    let management = own.unwrap_or_else(|| management.to_vec());
+    let running = ask(&management).await;
     let (config, shown) = match (given, running) {
         (None, Err(Failure(text))) => {
             let change = "start the management nodes, or specify --config FILE to check before startup";
@@ -184,6 +186,12 @@ async fn examine(management: &[Address], file: Option<&Path>, dir: Option<&Path>
         findings.extend([cluster::clocks(&all), cluster::versions(&all)]);
         let own = credentials().dir().and_then(certs::expiry);
         findings.extend(cluster::certificates(&all, own, OffsetDateTime::now_utc()));
+    }
+    // A missing leader has been reported above, and would be waited for.
+    if shown.is_some_and(|shown| shown.leader != 0)
+        && let Ok(status) = crate::topology::status(&management).await
+    {
+        findings.extend(groups::findings(&status));
     }
     findings
 }

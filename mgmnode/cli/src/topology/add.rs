@@ -103,6 +103,7 @@ impl Add {
                 "  - run `systemctl start twofold-data@{id}` there, or `twofold-datanode --id {id} --mgm ADDRESS --dir DIR`"
             );
         }
+        println!("In a local cluster, run `twofold cluster restart NAME` for each instead.");
         println!("Then run `twofold rebalance`.");
         Ok(())
     }
