@@ -27,7 +27,7 @@ const PULLED_AT_ONCE: usize = 4;
 const CHUNK_BYTES: usize = 64 << 10;
 /// Unacknowledged bytes on the link past which copying pauses.
 const WINDOW_BYTES: usize = 1 << 20;
-/// The same for a move. Its link also carries transactions, which wait behind the rows.
+/// The same for a move at a busy worker. Its link also carries transactions, which wait behind the rows.
 const MOVE_WINDOW_BYTES: usize = 256 << 10;
 
 /// A partition on its way to a joining node.
@@ -179,8 +179,9 @@ impl Worker {
             let disks_lag = is_move && self.disks_lag();
             let Some(out) = self.links.get_mut(link) else { return };
             let copy = &mut self.copies[place];
-            let is_full =
-                disks_lag || out.kept_bytes() > if is_move { MOVE_WINDOW_BYTES } else { WINDOW_BYTES };
+            let is_full = disks_lag
+                || out.kept_bytes()
+                    > if is_move && self.moves.is_busy(self.now) { MOVE_WINDOW_BYTES } else { WINDOW_BYTES };
             let is_throttled = is_move && self.moves.allowance <= 0;
             // Within a tag it goes on at once: the tag's rows may have changed when it comes back.
             if (is_throttled || sent >= least && is_full) && copy.cursor.skip == 0 {

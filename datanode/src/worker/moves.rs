@@ -17,7 +17,7 @@ use twofold_proto::{
 use super::Worker;
 
 /// Partitions that a worker requests at once.
-const PULLED_AT_ONCE: usize = 16;
+const PULLED_AT_ONCE: usize = 64;
 /// A worker that handles more requests per second is busy.
 const BUSY_REQUESTS: u64 = 1000;
 /// It stays so for this long, which bridges the pauses of a handover.
@@ -58,6 +58,10 @@ impl Moves {
         let is_listed =
             |transit: &Transit| transit.leaving.contains(partition) || transit.arriving.contains(partition);
         self.transit.as_ref().is_some_and(|transit| transit.phase == Phase::Copying && is_listed(transit))
+    }
+
+    pub fn is_busy(&self, now: Time) -> bool {
+        now < self.busy_until
     }
 
     /// Whether this worker's group is a source of the batch.
@@ -127,7 +131,7 @@ impl Worker {
 
     /// Whether the background work of a change should give way to requests.
     pub(super) fn yields_to_requests(&self) -> bool {
-        self.now < self.moves.busy_until && self.rate() != Rate::Unlimited
+        self.moves.is_busy(self.now) && self.rate() != Rate::Unlimited
     }
 
     fn rate(&self) -> Rate {

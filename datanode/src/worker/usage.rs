@@ -21,7 +21,9 @@ pub(super) struct Measurement {
 
 impl Worker {
     pub(super) fn continue_measurement(&mut self) {
-        let Some(Measurement { mut next, mut sizes }) = self.measurement.take() else { return };
+        let Some(Measurement { mut next, mut sizes }) = self.measurement.take_if(|_| self.redo.loaded) else {
+            return;
+        };
         let mut visited = 0;
         while next < self.config.partitions {
             if visited >= VISITED_MAX {
@@ -30,9 +32,7 @@ impl Worker {
             }
             let partition = PartitionId(next);
             let mut replicas = self.map.replicas(partition).iter();
-            if self.redo.loaded
-                && replicas.any(|replica| replica.endpoint == self.own && replica.state >= MemberState::Ready)
-            {
+            if replicas.any(|replica| replica.endpoint == self.own && replica.state >= MemberState::Ready) {
                 let fragments = self.store.unsorted_fragments(partition).inspect(|_| visited += 1);
                 sizes
                     .push((partition, fragments.map(|of| DataSize { rows: of.rows, bytes: of.bytes }).sum()));

@@ -10,7 +10,7 @@ use std::{
 
 use clap::Parser;
 use serde_json::Value;
-use twofold_cluster_tests::{Cluster, Journal, Load, binary, eventually, filled, median_and_worst, run};
+use twofold_cluster_tests::{Cluster, Journal, Load, binary, filled, median_and_worst, run};
 
 /// Grows a cluster from one node group to two and shrinks it again, first idle and then under load.
 ///
@@ -86,19 +86,13 @@ fn seconds(span: &Range<u64>) -> f64 {
 /// Moves half of the rows to an empty group, and has one of its nodes copy the same rows. Returns the ratio of the speeds.
 fn idle_round(cluster: &Cluster, rows: u64) -> f64 {
     twofold(cluster, "group drain 1 --rate unlimited");
-    let moved = seconds(&timed(|| {
-        twofold(cluster, "rebalance --rate unlimited --no-wait");
-        eventually(|| {
-            let change = &status(cluster)["change"];
-            (change["moved_partitions"] != change["total_partitions"]).then(|| change.to_string())
-        });
-    }));
-    let freed = seconds(&timed(|| twofold(cluster, "rebalance wait")));
+    sleep(STEADY);
+    let moved = seconds(&timed(|| twofold(cluster, "rebalance --rate unlimited")));
     cluster.done(&["kill", "data3", "--host"]);
     sleep(STEADY);
     let copied = seconds(&timed(|| cluster.done(&["restart", "data3", "--initial"])));
     println!(
-        "{} rows: moved to two nodes in {moved:.2} s and freed in {freed:.2} s more, copied by a rejoining node in {copied:.2} s",
+        "{} rows: moved to two nodes in {moved:.2} s, copied by a rejoining node in {copied:.2} s",
         rows / 2
     );
     copied / moved
@@ -122,14 +116,20 @@ fn loaded_round(cluster: &Cluster, arguments: &Arguments) {
         let waits = gaps.iter().filter(|gap| span.contains(&gap.end)).map(|gap| gap.millis());
         (waits.clone().count() as f64 / seconds(span), waits.fold(0.0, f64::max))
     });
-    for (name, index) in [("shrinking", 1), ("growing", 3)] {
-        let [(before, usual), (during, longest), (after, _)] =
-            [index - 1, index, index + 1].map(|index| figures[index]);
+    // On one machine, a second group lowers throughput by itself, because more processes share the cores.
+    let [(first, usual), shrinking, (single, _), growing, (last, _)] = figures;
+    let both = f64::midpoint(first, last);
+    println!(
+        "writes/s without moves: {single:.0} on one group, {both:.0} on two; longest wait of a key: {usual:.0} ms"
+    );
+    for (name, span, (rate, longest)) in
+        [("shrinking", &spans[1], shrinking), ("growing", &spans[3], growing)]
+    {
         println!(
-            "{name} took {:.1} s; writes/s: {before:.0} before, {during:.0} during, {after:.0} after ({:.0}% of their mean); \
-             longest wait of a key: {longest:.0} ms ({usual:.0} ms before)",
-            seconds(&spans[index]),
-            200.0 * during / (before + after)
+            "{name} took {:.1} s, at {:.0}% of the throughput of two groups and {:.0}% of one; longest wait: {longest:.0} ms",
+            seconds(span),
+            100.0 * rate / both,
+            100.0 * rate / single
         );
     }
     println!("failed requests: {}", journaled.failed());
