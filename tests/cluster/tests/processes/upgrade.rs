@@ -223,6 +223,19 @@ fn a_stream_of_cluster_version_10_resumes() {
     assert!(refusal.contains("active-active"), "{refusal}");
 }
 
+/// The fixture has fixed ports, so only this test may open it.
+#[test]
+fn a_paused_move_of_cluster_version_11_resumes() {
+    let cluster = open("version-11");
+    assert_eq!(versions(&cluster), [11, NEWEST]);
+    assert!(cluster.twofold(&["rebalance", "resume"]).status.success());
+    assert!(cluster.twofold(&["rebalance", "rate", "auto"]).status.success());
+    assert!(cluster.twofold(&["rebalance", "wait"]).status.success());
+    assert_eq!(sql(&cluster, "SELECT DISTINCT group_id FROM twofold.partitions"), "group_id\n1\n");
+    assert_eq!(sql(&cluster, "SELECT v, COUNT(*) AS n FROM twofold.moved GROUP BY v"), "v\tn\n100\t50\n");
+    check(&cluster, "version-11");
+}
+
 fn contents(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     match fs::read_dir(path) {
         Ok(entries) => entries.flat_map(|entry| contents(&entry.unwrap().path())).collect(),

@@ -128,6 +128,18 @@ fn an_autocommit_statement_that_loses_its_locks_is_repeated() {
 }
 
 #[test]
+fn rows_deleted_while_their_partition_was_away_stay_deleted_after_a_restart() {
+    let cluster = Cluster::start(&["--data-nodes", "2", "--replicas", "1"]);
+    sql(&cluster, &format!("CREATE TABLE t (id INT PRIMARY KEY); INSERT INTO t {NUMBERS} SELECT i FROM n"));
+    expect(&cluster, "group drain 0", 0, "finished");
+    sql(&cluster, "DELETE FROM t WHERE id > 100");
+    expect(&cluster, "group drain 1", 0, "finished");
+    cluster.done(&["stop"]);
+    cluster.done(&["start"]);
+    assert_eq!(rows(&cluster, "SELECT COUNT(*) FROM t"), "100");
+}
+
+#[test]
 fn bad_requests_are_refused_and_a_change_can_be_controlled() {
     let cluster = Cluster::start(ONE_NODE);
     let total = partitions(&cluster)[0][1];
