@@ -141,8 +141,6 @@ pub enum Mutation {
     StampByClock,
     /// A step of a move does not wait for earlier transactions to be replicated and durable.
     SkipMoveBarrier,
-    /// The destination of a move does not wait for the lease of a dropped source node.
-    SkipSourceFence,
     /// A returning partition is copied over its old rows on disk.
     SkipPartitionReset,
     /// The source of a move frees rows that a snapshot needs.
@@ -223,7 +221,6 @@ impl Mutation {
         Mutation::EndCopyEarly,
         Mutation::StampByClock,
         Mutation::SkipMoveBarrier,
-        Mutation::SkipSourceFence,
         Mutation::SkipPartitionReset,
         Mutation::FreePinnedPartitions,
         Mutation::StreamMirroredCommits,

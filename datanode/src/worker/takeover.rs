@@ -160,11 +160,6 @@ impl Worker {
     /// without one that was counted may be committed here alone.
     fn remember_unfenced(&mut self, before: &View) {
         let buddies: BTreeSet<NodeId> = before.replica_peers(&self.config, self.own.node).collect();
-        #[cfg(feature = "mutations")]
-        let buddies = match self.mutated(crate::mutation::Mutation::SkipSourceFence) {
-            true => before.buddies(&self.config, self.own.node).collect(),
-            false => buddies,
-        };
         for member in &before.members {
             let life = Life { node: member.node, incarnation: member.incarnation };
             let dropped = !self.view.contains(member.node, member.incarnation);

@@ -593,8 +593,9 @@ impl Run<'_> {
             let over = run.faults.tried > 4 * wanted || run.world.now().since(run.begun) >= FAULTS_MAX;
             // Where few can happen, or no more do, there have to be some.
             let enough = happened >= wanted || (happened >= wanted.min(FAULTS_MIN) && over);
-            let has_moved = run.resizer.as_ref().is_none_or(|resizer| resizer.changes >= CHANGES_MIN)
-                || run.world.now().since(run.begun) >= CHANGES_WITHIN;
+            let has_moved =
+                run.resizer.as_ref().is_none_or(|resizer| is_shortened && resizer.changes >= CHANGES_MIN)
+                    || run.world.now().since(run.begun) >= CHANGES_WITHIN;
             run.finished() >= TRANSACTIONS_MIN && enough && has_moved
         });
         self.transactions += self.finished();

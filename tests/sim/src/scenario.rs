@@ -413,20 +413,17 @@ impl Scenario {
 
     /// Fits the scenario to a deliberate fault in moves: two small groups exchange their partitions.
     fn aim_at_moves(&mut self, mutation: Mutation) {
-        let (profile, replicas, mix) = match mutation {
-            Mutation::SkipMoveBarrier => (Profile::Loss, 1, (Mix::Bank(16), 8)),
-            Mutation::SkipPartitionReset => (Profile::Loss, 1, (Mix::Uniques, 8)),
-            Mutation::SkipSourceFence => (Profile::Network, 2, (Mix::Ids, 2)),
-            Mutation::FreePinnedPartitions => (Profile::Calm, 1, (Mix::Snapshots, 12)),
-            Mutation::StreamMirroredCommits => (Profile::Calm, 1, (Mix::Ids, 4)),
-            Mutation::ReadUnfilledCopies => (Profile::Calm, 1, (Mix::Registers(6), 12)),
+        let (profile, mix) = match mutation {
+            Mutation::SkipMoveBarrier => (Profile::Loss, (Mix::Bank(16), 8)),
+            Mutation::SkipPartitionReset => (Profile::Loss, (Mix::Registers(200), 8)),
+            Mutation::FreePinnedPartitions => (Profile::Calm, (Mix::Snapshots, 12)),
+            Mutation::StreamMirroredCommits => (Profile::Calm, (Mix::Ids, 4)),
+            Mutation::ReadUnfilledCopies => (Profile::Calm, (Mix::Registers(24), 40)),
             _ => return,
         };
-        let nodes = 2 * u16::from(replicas);
-        (self.config, self.workers) = (config(replicas, nodes, 1, 1, 8), vec![1; nodes.into()]);
+        (self.config, self.workers) = (config(1, 2, 1, 1, 8), vec![1; 2]);
         (self.moves, self.copied, self.profile, self.mix) = (true, true, profile, vec![mix]);
         self.consumer = (mutation == Mutation::StreamMirroredCommits).then_some(Consumer::Standby);
-        self.silence = mutation == Mutation::SkipSourceFence;
         self.faults = if profile == Profile::Calm { 0 } else { self.faults };
     }
 

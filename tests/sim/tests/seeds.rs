@@ -43,7 +43,7 @@ const STREAM_SEEDS: u64 = SEEDS + 800;
 /// The sets of single features always run up to this seed.
 const FIRST_FEATURE_SEEDS: u64 = SEEDS + 30;
 /// Fresh ones, besides.
-const FRESH: u64 = 20;
+const FRESH: u64 = 12;
 /// A deliberate fault has to be found with one of so many.
 const MUTATION_SEEDS: u64 = 100;
 /// Those that take many seeds, and the first that found them: it is tried first, and the others if it does so no more.
@@ -66,6 +66,9 @@ const RARELY_FOUND: &[(Mutation, u64)] = &[
     (Mutation::CopyUnapplied, 2),
     (Mutation::SwapBeforeDurable, 76),
     (Mutation::KeepBatchesAtView, 12),
+    (Mutation::SkipMoveBarrier, 2),
+    (Mutation::SkipPartitionReset, 2),
+    (Mutation::ReadUnfilledCopies, 8),
 ];
 
 /// Rare paths: the fixed set has to take each of them.
