@@ -174,6 +174,8 @@ const RARE_IN_ISOLATION: &[&str] = &[
     "a node died before it had applied a committed write set",
 ];
 
+const MOVE_PHASES: [&str; 4] = ["Copying", "Joint", "Switched", "Relayout"];
+
 fn threads() -> usize {
     thread::available_parallelism().map_or(1, Into::into)
 }
@@ -321,10 +323,8 @@ fn the_fixed_set_of_seeds_with_moves() {
     let mut rare = vec!["a data node was added".to_string(), "the first node group was removed".into()];
     // Covering every pair takes too long for the default run.
     if env::var_os("SIM_ALL_SEEDS").is_some() {
-        for phase in ["Copying", "Joint", "Switched", "Relayout"] {
-            rare.extend(
-                ["a kill", "a split", "a system restart"].map(|fault| format!("{fault} in phase {phase}")),
-            );
+        for phase in MOVE_PHASES {
+            rare.extend(["a kill", "a split"].map(|fault| format!("{fault} in phase {phase}")));
         }
         rare.push("a single partition was moved".into());
     }
@@ -332,6 +332,23 @@ fn the_fixed_set_of_seeds_with_moves() {
     let seeds = (FIRST_MOVE_SEED..FIRST_MOVE_SEED + 2000).filter(|&seed| has_moves(seed));
     run_until(seeds, |seed, covered| seed >= FIRST_MOVE_SEED + 20 && covered.missed(&rare).is_empty())
         .assert_passed_through(&rare);
+}
+
+/// General seeds have too few system restarts for this, so it uses a mutation's scenario without the mutation.
+#[test]
+fn a_system_restart_is_survived_in_every_phase_of_a_move() {
+    let mut missed = BTreeSet::from(MOVE_PHASES.map(|phase| format!("a system restart in phase {phase}")));
+    for seed in 2..=MUTATION_SEEDS {
+        let scenario =
+            Scenario { control: true, ..Scenario::for_mutation(seed, Mutation::SkipPartitionReset) };
+        for (mark, _) in try_run(&scenario, None).expect("it passes").marks {
+            missed.remove(&mark);
+        }
+        if missed.is_empty() {
+            return;
+        }
+    }
+    panic!("never happened: {missed:?}");
 }
 
 /// `SIM_SEEDS` says how many, else there are some.
