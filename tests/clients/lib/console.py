@@ -1,6 +1,5 @@
 """The web console in Chromium, while nodes of its cluster are killed and started anew."""
 
-import contextlib
 import json
 import os
 import re
@@ -266,9 +265,7 @@ def test_a_follower_controls_a_rebalance():
     expect(page.locator("#groups-list .state")).to_have_text(["2 of 2 up", "0 of 2 up"])
     expect(row(overview, "data4").locator(".state")).to_have_text("down")
     picture(page, "groups-refused")
-    # The first node of a new group does not serve until the second has started.
-    with contextlib.suppress(subprocess.CalledProcessError):
-        cluster("restart", "data3", "--timeout=1")
+    cluster("restart", "data3")
     cluster("restart", "data4")
 
     click("Rebalance…")
