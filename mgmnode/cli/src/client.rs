@@ -70,6 +70,11 @@ pub async fn show(management: &[Address]) -> Result<ShowResponse, Failure> {
     Client::connect(management, LOOK_PATIENCE).await?.show().await
 }
 
+/// The cluster's configuration, from the first of these management nodes to respond.
+pub async fn cluster_config(management: &[Address]) -> Result<ClusterConfig, Failure> {
+    Client::connect(management, CALL_TIMEOUT).await?.cluster_config().await
+}
+
 /// Sends a request to the leader. Repeats it only while it is refused for lack of a leader, which means that nothing was changed.
 pub async fn at_leader<T>(
     management: &[Address],

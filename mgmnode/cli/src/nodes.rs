@@ -18,8 +18,7 @@ use twofold_proto::{
 };
 
 use crate::{
-    CALL_TIMEOUT,
-    client::{Client, Failure, at_leader},
+    client::{Failure, at_leader, cluster_config},
     connect::{Channel, credentials},
 };
 
@@ -109,7 +108,7 @@ impl Location {
 impl Command {
     pub async fn run(self, management: &[Address]) -> Result<(), Failure> {
         // The given addresses may all belong to the node that is removed.
-        let before = config(management).await?;
+        let before = cluster_config(management).await?;
         let changed =
             at_leader(management, async |channel| self.send(NodesClient::new(channel)).await).await?;
         match &self {
@@ -151,10 +150,6 @@ impl Command {
     }
 }
 
-async fn config(management: &[Address]) -> Result<ClusterConfig, Failure> {
-    Client::connect(management, CALL_TIMEOUT).await?.cluster_config().await
-}
-
 async fn await_removal(
     before: &ClusterConfig,
     removed: &NodeChangeResponse,
@@ -164,7 +159,7 @@ async fn await_removal(
     let others: Vec<Address> = others.map(|node| node.address.clone()).collect();
     let deadline = Instant::now() + PATIENCE;
     while Instant::now() < deadline {
-        match config(&others).await {
+        match cluster_config(&others).await {
             Ok(config) if config.was_removed(id) => return Ok(config),
             _ => sleep(RETRY).await,
         }

@@ -14,8 +14,8 @@ use twofold_runtime::{
 };
 
 use crate::{
-    CALL_TIMEOUT, Management,
-    client::{Client, Failure},
+    Management,
+    client::{Failure, cluster_config},
     connect::credentials,
     data::{
         self, Login,
@@ -190,7 +190,7 @@ impl Tables {
 /// # Errors
 /// If no management node says where the nodes are.
 pub async fn run(Top { at, login, once, json }: Top) -> Result<(), Failure> {
-    let config = Client::connect(&at.mgm, CALL_TIMEOUT).await?.cluster_config().await?;
+    let config = cluster_config(&at.mgm).await?;
     let nodes = status::web_addresses(&config).filter(|(kind, ..)| *kind != NodeKind::Management);
     let node = |(place, (kind, name, address))| Node::new(place, name, kind, address);
     let grpc = |node: &ApiNodeConfig| Address { host: node.host.clone(), port: node.grpc_port };

@@ -16,8 +16,7 @@ use twofold_runtime::memory::{limit, sizing::MIB};
 
 use super::{commands, directory::Directory, memory, ports, start, sync};
 use crate::{
-    CALL_TIMEOUT,
-    client::{Client, Failure},
+    client::{Failure, cluster_config},
     topology::{self, MoveOptions, add},
 };
 
@@ -41,7 +40,7 @@ pub async fn add_group(path: &Path, rate: Option<String>, patience: Duration) ->
         dry_run: true,
     };
     topology::change(&management, check).await?;
-    let nodes = new_nodes(Client::connect(&management, CALL_TIMEOUT).await?.cluster_config().await?)?;
+    let nodes = new_nodes(cluster_config(&management).await?)?;
     let group = add::send(&management, &nodes, false).await?;
     println!(
         "starting node group {}: {}",

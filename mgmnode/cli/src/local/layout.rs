@@ -18,7 +18,7 @@ const API_ID: u16 = 21;
 /// The usual ports of the first node of each kind; those of the next ones follow. Management nodes have two each.
 const WEB_PORT: u16 = 1188;
 const MANAGEMENT_STEP: u16 = 4;
-const DATA_PORT: u16 = 2202;
+pub const DATA_PORT: u16 = 2202;
 const MEMCACHED_PORT: u16 = 11211;
 const SQL_PORT: u16 = 3306;
 const METRICS_PORT: u16 = 9464;

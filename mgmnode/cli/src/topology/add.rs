@@ -13,12 +13,10 @@ use twofold_proto::{
 };
 
 use crate::{
-    CALL_TIMEOUT,
-    client::{Client, Failure},
+    client::{Failure, cluster_config},
     connect::credentials,
+    local::DATA_PORT,
 };
-
-const DATA_PORT: u16 = 2202;
 
 #[derive(Args)]
 pub struct Add {
@@ -68,7 +66,7 @@ pub async fn send(management: &[Address], nodes: &[DataNodeConfig], dry_run: boo
 
 impl Add {
     pub async fn run(self, management: &[Address]) -> Result<(), Failure> {
-        let config = Client::connect(management, CALL_TIMEOUT).await?.cluster_config().await?;
+        let config = cluster_config(management).await?;
         let mut free =
             free_ids(&config).into_iter().filter(|&free| self.nodes.iter().all(|(id, _)| *id != Some(free)));
         let mut nodes = Vec::new();

@@ -8,10 +8,7 @@ use twofold_grpc::management::TopologyStatus;
 use twofold_proto::config::Address;
 
 use super::report;
-use crate::{
-    CALL_TIMEOUT,
-    client::{Client, Failure},
-};
+use crate::client::{Failure, cluster_config};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval between lines, when standard error is not a terminal.
@@ -26,9 +23,7 @@ pub async fn until_done(management: &[Address], first: TopologyStatus) -> Result
         return Ok(());
     };
     let mut management = management.to_vec();
-    if let Ok(config) =
-        async { Client::connect(&management, CALL_TIMEOUT).await?.cluster_config().await }.await
-    {
+    if let Ok(config) = cluster_config(&management).await {
         let others = config.management_nodes.into_iter().map(|node| node.address);
         management.extend(others.filter(|other| !management.contains(other)).collect::<Vec<_>>());
     }
