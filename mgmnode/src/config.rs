@@ -83,6 +83,8 @@ settings! {
     "api": "grpc_port" = "50051", "gRPC port";
     "api": "memcached_port" = "11211", "port of the memcached protocol";
     "api": "sql_port" = "3306", "SQL port (MySQL protocol)";
+    "api": "redis_port" = "", "port of the Redis protocol, usually 6379; disabled if omitted";
+    "api": "http_port" = "", "port of the HTTP/JSON API, usually 4406; disabled if omitted";
     "api": "metrics_port" = "9464", "port of the Prometheus metrics";
     "api": "threads" = "0", "number of threads, up to 64; 0: one per core";
     "memcached": "prefix" = "", "memcached keys with this prefix, 1 to 100 printable characters, are stored in a separate table";
@@ -174,9 +176,27 @@ pub(crate) fn check_supported(key: &str, version: ClusterVersion) -> Result<(), 
     let since = match key {
         "transaction_memory" | "snapshot_memory" | "repeatable_read" => ClusterVersion::V6,
         "change_retention" => ClusterVersion::V10,
+        "redis_port" | "http_port" => ClusterVersion::V12,
         _ => ClusterVersion::OLDEST,
     };
     if version < since { Err(version.unsupported(&format!("the setting `{key}`"), since)) } else { Ok(()) }
+}
+
+/// Checks that every node of a cluster at `version` knows the ports that `config` enables.
+pub(crate) fn check_ports_supported(config: &ClusterConfig, version: ClusterVersion) -> Result<(), Error> {
+    let mut ports = config.api_nodes.iter().flat_map(ApiNodeConfig::optional_ports);
+    ports.try_for_each(|(key, _)| check_supported(key, version))
+}
+
+/// The oldest cluster version that can store the node lists of `config`.
+pub(crate) fn version_of_nodes(config: &ClusterConfig) -> ClusterVersion {
+    if check_ports_supported(config, ClusterVersion::V11).is_err() {
+        ClusterVersion::V12
+    } else if config.roster.is_initial() {
+        ClusterVersion::OLDEST
+    } else {
+        ClusterVersion::V11
+    }
 }
 
 /// Returns `config` with defaults in place of the settings that `version` lacks.
@@ -364,15 +384,9 @@ pub fn write(config: &ClusterConfig, source: impl Fn(&str) -> String) -> String 
         section("[[data]]", &settings);
     }
     for node in &config.api_nodes {
-        let settings = [
-            ("id", node.id.to_string()),
-            ("host", quoted(&node.host)),
-            ("grpc_port", node.grpc_port.to_string()),
-            ("memcached_port", node.memcached_port.to_string()),
-            ("sql_port", node.sql_port.to_string()),
-            ("metrics_port", node.metrics_port.to_string()),
-            ("threads", node.threads.to_string()),
-        ];
+        let mut settings = vec![("id", node.id.to_string()), ("host", quoted(&node.host))];
+        settings.extend(node.ports().map(|(key, port)| (key, port.to_string())));
+        settings.push(("threads", node.threads.to_string()));
         section("[[api]]", &settings);
     }
     for mapping in &config.memcached {
@@ -626,6 +640,11 @@ impl<'a> Reader<'a> {
         self.integer(section, key, 1..=u16::MAX.into(), Some(default)) as u16
     }
 
+    fn optional_port(&mut self, section: &Section<'a>, key: &str) -> Option<u16> {
+        self.value(section, key, true)?;
+        Some(self.integer(section, key, 1..=u16::MAX.into(), None) as u16)
+    }
+
     fn string(&mut self, section: &Section<'a>, key: &str, default: Option<&str>) -> Option<(String, usize)> {
         let Some((value, line)) = self.value(section, key, default.is_some()) else {
             return default.map(|text| (text.into(), section.line));
@@ -745,6 +764,8 @@ impl<'a> Reader<'a> {
                 memcached_port: self.port(section, "memcached_port", 11211),
                 sql_port: self.port(section, "sql_port", 3306),
                 metrics_port: self.port(section, "metrics_port", 9464),
+                redis_port: self.optional_port(section, "redis_port"),
+                http_port: self.optional_port(section, "http_port"),
                 threads: self.integer(section, "threads", 0..=WORKERS_MAX.into(), Some(0)) as u16,
             })
             .collect();
@@ -866,10 +887,7 @@ impl<'a> Reader<'a> {
             listen(node.id, &node.address.host, "port", node.address.port);
         }
         for node in &config.api_nodes {
-            listen(node.id, &node.host, "grpc_port", node.grpc_port);
-            listen(node.id, &node.host, "memcached_port", node.memcached_port);
-            listen(node.id, &node.host, "sql_port", node.sql_port);
-            listen(node.id, &node.host, "metrics_port", node.metrics_port);
+            node.ports().for_each(|(key, port)| listen(node.id, &node.host, key, port));
         }
     }
 }

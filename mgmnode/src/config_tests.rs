@@ -56,6 +56,8 @@ fn the_example_is_complete_with_defaults() {
             memcached_port: 11211,
             sql_port: 3306,
             metrics_port: 9464,
+            redis_port: None,
+            http_port: None,
             threads: 0,
         }],
     };
@@ -66,7 +68,8 @@ fn the_example_is_complete_with_defaults() {
 #[test]
 fn the_defaults_that_are_explained_are_those_that_are_taken() {
     let section = |name: &str| {
-        let of_section = SETTINGS.iter().filter(|setting| setting.section == name);
+        let of_section =
+            SETTINGS.iter().filter(|setting| setting.section == name && !setting.default.is_empty());
         of_section.map(|setting| format!("{} = {}\n", setting.key, setting.default)).collect::<String>()
     };
     let (cluster, mgm, api) = (section("cluster"), section("mgm"), section("api"));

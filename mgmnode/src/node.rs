@@ -29,7 +29,7 @@ use twofold_proto::{
     config::ClusterConfig,
     error::{Error, ErrorCode},
     figure::Figure,
-    format::{self, ClusterVersion},
+    format,
     ids::{Endpoint, Epoch, GroupId, Incarnation, NodeId, ViewNumber},
     link::{FrameHeader, Message, Messages, Received},
     links::{LinkEffect, LinkId, LinkInput, Linked, Links},
@@ -486,7 +486,8 @@ impl ManagementNode {
         if upgraded {
             self.version_raised(effects);
             // Settings of the file that the previous version lacked can now be applied, or must be refused.
-            self.config_settled &= config::supported_part(&self.file, version) == self.file;
+            self.config_settled &= config::supported_part(&self.file, version) == self.file
+                && config::version_of_nodes(&self.file) <= version;
         }
         let (config, view, catalog) = before;
         if self.register.config() != config.as_ref() {
@@ -591,8 +592,8 @@ impl ManagementNode {
                     let file = ClusterConfig { version: self.next_version(), ..file };
                     let event = self.config_event(&next);
                     // A store that is about to be rebuilt has no version yet, and older encodings omit the roster.
-                    let version =
-                        if file.roster.is_initial() { ClusterVersion::OLDEST } else { ClusterVersion::V11 };
+                    // Optional ports cannot wait for the first view either: API nodes read them only when they start.
+                    let version = config::version_of_nodes(&file);
                     self.config_settled =
                         self.propose_at(version, Some(Command::Config(Box::new(file))), vec![event]);
                     return self.config_settled;

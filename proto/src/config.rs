@@ -15,6 +15,10 @@ use crate::{
 pub const MANAGEMENT_PORT: u16 = 1186;
 /// The port of an API node's gRPC, where none is said.
 pub const GRPC_PORT: u16 = 50051;
+/// The conventional value of [`ApiNodeConfig::redis_port`].
+pub const REDIS_PORT: u16 = 6379;
+/// The conventional value of [`ApiNodeConfig::http_port`].
+pub const HTTP_PORT: u16 = 4406;
 /// The default of [`ClusterConfig::transaction_memory`].
 pub const DEFAULT_TRANSACTION_MEMORY: u64 = 512 << 20;
 /// The default of [`ClusterConfig::snapshot_memory`].
@@ -131,6 +135,32 @@ pub struct ApiNodeConfig {
     /// Its threads; 0 means one for each core of its machine.
     #[n(6)]
     pub threads: u16,
+    /// The Redis protocol, if it is enabled. Requires cluster version 12.
+    #[n(7)]
+    #[serde(skip)]
+    pub redis_port: Option<u16>,
+    /// The HTTP/JSON API, if it is enabled. Requires cluster version 12.
+    #[n(8)]
+    #[serde(skip)]
+    pub http_port: Option<u16>,
+}
+
+impl ApiNodeConfig {
+    /// The optional ports that are enabled, with their keys in `twofold.toml`.
+    pub fn optional_ports(&self) -> impl Iterator<Item = (&'static str, u16)> + use<> {
+        let ports = [("redis_port", self.redis_port), ("http_port", self.http_port)];
+        ports.into_iter().filter_map(|(key, port)| Some((key, port?)))
+    }
+
+    /// All ports that the node listens on, with their keys in `twofold.toml`.
+    pub fn ports(&self) -> impl Iterator<Item = (&'static str, u16)> + use<> {
+        let clients = [
+            ("grpc_port", self.grpc_port),
+            ("memcached_port", self.memcached_port),
+            ("sql_port", self.sql_port),
+        ];
+        clients.into_iter().chain([("metrics_port", self.metrics_port)]).chain(self.optional_ports())
+    }
 }
 
 /// Where items live whose keys have a prefix, instead of in the table `memcached`.

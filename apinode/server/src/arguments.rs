@@ -7,7 +7,7 @@ use twofold_apinode::sql::{budget::STATEMENT_MIN, session::QUERY_MEMORY_MAX};
 use twofold_proto::config::Address;
 use twofold_runtime::logging::Format;
 
-/// Twofold API node: serves gRPC, memcached and SQL clients. It is stateless; run as many as you need.
+/// Twofold API node: serves SQL, gRPC, HTTP, Redis and memcached clients. It is stateless; run as many as you need.
 ///
 /// The node fetches the cluster config, including its listen addresses, from the management nodes. It opens
 /// its ports once the cluster is available.
@@ -39,13 +39,21 @@ pub struct Arguments {
     #[arg(long, env = "TWOFOLD_SQL_PORT", value_name = "PORT")]
     pub sql_port: Option<u16>,
 
+    /// Redis protocol port, or 0 to disable it; overrides the config
+    #[arg(long, env = "TWOFOLD_REDIS_PORT", value_name = "PORT")]
+    pub redis_port: Option<u16>,
+
+    /// HTTP/JSON port, or 0 to disable it; overrides the config
+    #[arg(long, env = "TWOFOLD_HTTP_PORT", value_name = "PORT")]
+    pub http_port: Option<u16>,
+
     /// This node's certificate directory, created by `twofold certs`. Use it on all nodes of a cluster or on
     /// none
     #[arg(long, env = "TWOFOLD_TLS", value_name = "DIR")]
     pub tls: Option<PathBuf>,
 
-    /// Allow listening on non-loopback addresses without a certificate, and give unauthenticated gRPC and
-    /// memcached clients full access
+    /// Allow listening on non-loopback addresses without a certificate, and give unauthenticated gRPC, HTTP,
+    /// Redis and memcached clients full access
     #[arg(long, env = "TWOFOLD_INSECURE")]
     pub insecure: bool,
 
@@ -74,7 +82,7 @@ pub struct Arguments {
     #[arg(long, env = "TWOFOLD_THREADS")]
     pub threads: Option<u16>,
 
-    /// Maximum number of connections, applied separately to memcached and SQL
+    /// Maximum number of connections, applied separately to SQL, HTTP, Redis and memcached
     #[arg(long, env = "TWOFOLD_MAX_CONNECTIONS", default_value_t = 10_000, value_name = "NUMBER")]
     pub max_connections: usize,
 
@@ -97,7 +105,7 @@ pub struct Arguments {
     #[arg(long, env = "TWOFOLD_SPILL_LIMIT", default_value = "8GiB", value_name = "SIZE", value_parser = size)]
     pub spill_limit: u64,
 
-    /// Log SQL statements, gRPC requests and memcached command batches that take longer than this many
+    /// Log SQL statements, gRPC and HTTP requests and memcached command batches that take longer than this many
     /// milliseconds; 0 disables the slow log
     #[arg(long, env = "TWOFOLD_SLOW_MS", default_value_t = 1000, value_name = "MS")]
     pub slow_ms: u64,

@@ -120,6 +120,8 @@ struct Sockets {
     grpc: TcpSocket,
     memcached: TcpSocket,
     sql: TcpSocket,
+    redis: Option<TcpSocket>,
+    http: Option<TcpSocket>,
 }
 
 /// What all threads serve with.
@@ -172,9 +174,7 @@ async fn live(
                 Report::Serves => {
                     serving += 1;
                     if serving == threads {
-                        let ApiNodeConfig { id, host, grpc_port, memcached_port, sql_port, .. } = section;
-                        let ports =
-                            format!("gRPC on {host}:{grpc_port}, memcached on {host}:{memcached_port}, SQL on {host}:{sql_port}");
+                        let (id, ports) = (section.id, describe_ports(section));
                         tracing::info!("node {id} of cluster '{}' serves {ports}, with {threads} threads", config.name);
                     }
                 }
@@ -200,6 +200,18 @@ async fn live(
     Ok(())
 }
 
+fn describe_ports(section: &ApiNodeConfig) -> String {
+    let ports = [
+        ("gRPC", Some(section.grpc_port)),
+        ("memcached", Some(section.memcached_port)),
+        ("SQL", Some(section.sql_port)),
+        ("Redis", section.redis_port),
+        ("HTTP", section.http_port),
+    ];
+    let describe = |(name, port): (&str, Option<u16>)| Some(format!("{name} on {}:{}", section.host, port?));
+    ports.into_iter().filter_map(describe).collect::<Vec<_>>().join(", ")
+}
+
 type Started = (Vec<Mailbox<Message>>, mpsc::UnboundedReceiver<Report>);
 
 /// Starts the threads.
@@ -215,8 +227,10 @@ fn start(
     let threads = sockets.len() as u16;
     let bounds = apply_memory_limit(threads)?;
     let of = |protocols: u64| protocols * arguments.max_connections as u64 + OTHER_DESCRIPTORS;
-    // Hardly ever has either protocol all of its connections: half of them will do where there cannot be more.
-    if let Err(error) = descriptors::allow(of(2)).or_else(|_| descriptors::allow(of(1))) {
+    let protocols = 2 + section.optional_ports().count() as u64;
+    // The protocols rarely reach their limits together, so enough for one will do where there cannot be more.
+    let allowed = (2..=protocols).rev().find_map(|count| descriptors::allow(of(count)).ok());
+    if let Err(error) = allowed.map_or_else(|| descriptors::allow(of(1)), Ok) {
         let needed = of(1);
         tracing::warn!(
             "cannot raise the open file limit to {needed} ({error}); see ulimit -n and --max-connections"
@@ -314,8 +328,21 @@ async fn bind_frontends(section: &ApiNodeConfig) -> Result<Vec<Sockets>, Failure
     let grpc = bind(section.grpc_port).await?;
     let memcached = bind(section.memcached_port).await?;
     let sql = bind(section.sql_port).await?;
+    let optional = async |port| match port {
+        Some(port) => bind(port).await,
+        None => Ok(Vec::new()),
+    };
+    let (mut redis, mut http) = (optional(section.redis_port).await?, optional(section.http_port).await?);
     let all = grpc.into_iter().zip(memcached).zip(sql);
-    Ok(all.map(|((grpc, memcached), sql)| Sockets { grpc, memcached, sql }).collect())
+    Ok(all
+        .map(|((grpc, memcached), sql)| Sockets {
+            grpc,
+            memcached,
+            sql,
+            redis: redis.pop(),
+            http: http.pop(),
+        })
+        .collect())
 }
 
 fn bind_shared(address: SocketAddr) -> io::Result<TcpSocket> {
@@ -446,8 +473,18 @@ impl Arguments {
         section.grpc_port = self.grpc_port.unwrap_or(section.grpc_port);
         section.memcached_port = self.memcached_port.unwrap_or(section.memcached_port);
         section.sql_port = self.sql_port.unwrap_or(section.sql_port);
+        section.redis_port = self.redis_port.or(section.redis_port).filter(|&port| port != 0);
+        section.http_port = self.http_port.or(section.http_port).filter(|&port| port != 0);
         section.metrics_port = self.metrics_port.unwrap_or(section.metrics_port);
         section.threads = self.threads.unwrap_or(section.threads);
+        // The listeners use SO_REUSEPORT, so two protocols on one port would each get some of its connections.
+        for (index, (key, port)) in section.ports().enumerate().filter(|(_, (_, port))| *port != 0) {
+            if let Some((other, _)) = section.ports().take(index).find(|(_, other)| *other == port) {
+                return Err(Failure::Setting(format!(
+                    "{key} and {other} are both {port}; change one of them"
+                )));
+            }
+        }
         Ok(section)
     }
 }

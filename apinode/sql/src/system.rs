@@ -613,6 +613,8 @@ mod tests {
                 memcached_port: 4,
                 sql_port: 5,
                 metrics_port: 6,
+                redis_port: None,
+                http_port: None,
                 threads: 1,
             }],
             ..ClusterConfig::default()
@@ -658,6 +660,7 @@ mod tests {
                 operations: 2,
                 partitions: 1,
             }],
+            ..Report::default()
         };
         let first = report(vec![fragment(0, id, 30), fragment(1, id, 10), fragment(2, id + 9, 5)]);
         let second = report(vec![fragment(0, id, 30), fragment(1, id, 10)]);

@@ -86,6 +86,12 @@ pub struct Location {
     /// SQL port of an API node.
     #[arg(long, value_name = "PORT")]
     sql_port: Option<u16>,
+    /// Redis port of an API node; 0 disables it.
+    #[arg(long, value_name = "PORT")]
+    redis_port: Option<u16>,
+    /// HTTP/JSON port of an API node; 0 disables it.
+    #[arg(long, value_name = "PORT")]
+    http_port: Option<u16>,
     /// Metrics port of an API node.
     #[arg(long, value_name = "PORT")]
     metrics_port: Option<u16>,
@@ -99,6 +105,8 @@ impl Location {
             ("grpc_port", self.grpc_port),
             ("memcached_port", self.memcached_port),
             ("sql_port", self.sql_port),
+            ("redis_port", self.redis_port),
+            ("http_port", self.http_port),
             ("metrics_port", self.metrics_port),
         ];
         ports.into_iter().filter_map(|(key, port)| Some((key.into(), port?.into()))).collect()

@@ -52,6 +52,8 @@ fn config() -> ClusterConfig {
             memcached_port: 11211,
             sql_port: 3306,
             metrics_port: 9186,
+            redis_port: None,
+            http_port: None,
             threads: 4,
         }],
         memcached: vec![MemcachedPrefix {

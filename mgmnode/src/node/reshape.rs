@@ -12,6 +12,7 @@ use twofold_proto::{
 
 use super::{AdminReply, Effect, ManagementNode};
 use crate::{
+    config::check_ports_supported,
     events::Event,
     nodes::{NodeChange, Revision, promote},
     register::Command,
@@ -49,6 +50,7 @@ impl ManagementNode {
             return Err(error);
         }
         let revision = change.apply(self.config()).map_err(|text| Error::new(ErrorCode::BadConfig, text))?;
+        check_ports_supported(&revision.config, self.register.version())?;
         match (change, revision.kind) {
             (NodeChange::AddApi { .. }, _) => {}
             (NodeChange::AddManagement { .. }, _) => self.check_all_respond(now)?,

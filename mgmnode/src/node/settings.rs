@@ -91,6 +91,7 @@ impl ManagementNode {
             }
             config::differences(&usable, &self.file)
                 .try_for_each(|(key, ..)| config::check_supported(key, version))
+                .and_then(|()| config::check_ports_supported(&usable, version))
                 .map_err(|error| error.text.to_string())?;
         }
         Ok(usable)

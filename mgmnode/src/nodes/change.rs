@@ -18,7 +18,7 @@ use crate::{
 pub struct Location {
     /// Host name or IP address.
     pub host: String,
-    /// The ports that the operator chose, by their keys in `twofold.toml`.
+    /// The ports that the operator chose, by their keys in `twofold.toml`. 0 disables an optional port.
     pub ports: BTreeMap<String, u16>,
 }
 
@@ -188,12 +188,16 @@ fn listeners(config: &mut ClusterConfig) -> impl Iterator<Item = Listeners<'_>> 
     let api = config.api_nodes.iter_mut().map(|node| Listeners {
         id: node.id,
         host: &mut node.host,
-        ports: vec![
+        ports: [
             ("grpc_port", &mut node.grpc_port),
             ("memcached_port", &mut node.memcached_port),
             ("sql_port", &mut node.sql_port),
             ("metrics_port", &mut node.metrics_port),
-        ],
+        ]
+        .into_iter()
+        .chain(node.redis_port.as_mut().map(|port| ("redis_port", port)))
+        .chain(node.http_port.as_mut().map(|port| ("http_port", port)))
+        .collect(),
     });
     management.chain(data).chain(api)
 }
@@ -213,10 +217,18 @@ fn place(
     location: &Location,
     mut avoided: Vec<u16>,
 ) -> Result<Address, String> {
+    let mut chosen = location.ports.clone();
+    if let Some(node) = config.api_nodes.iter_mut().find(|node| node.id == id) {
+        for (key, port) in [("redis_port", &mut node.redis_port), ("http_port", &mut node.http_port)] {
+            if let Some(number) = chosen.remove(key) {
+                *port = (number != 0).then_some(number);
+            }
+        }
+    }
     let mut node =
         listeners(config).find(|node| node.id == id).ok_or_else(|| format!("there is no node {id}"))?;
     let keys: Vec<&str> = node.ports.iter().map(|(key, _)| *key).collect();
-    if let Some(key) = location.ports.keys().find(|key| !keys.contains(&key.as_str())) {
+    if let Some(key) = chosen.keys().find(|key| !keys.contains(&key.as_str())) {
         return Err(format!("this kind of node has no `{key}`; it has {}", keys.join(", ")));
     }
     node.host.clone_from(&location.host);

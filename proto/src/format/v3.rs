@@ -108,7 +108,9 @@ v3_structs! {
     Address { host, port };
     ManagementNodeConfig { id, address, web_port };
     DataNodeConfig { id, address, workers };
-    ApiNodeConfig { id, host, grpc_port, memcached_port, sql_port, metrics_port, threads };
+    ApiNodeConfig { id, host, grpc_port, memcached_port, sql_port, metrics_port, threads } later {
+        redis_port, http_port
+    };
     MemcachedPrefix { prefix, table, key, values, flags };
     ClusterConfig {
         name, replicas, partitions, data_memory, redo_bytes, flush_ms, heartbeat_ms, lease_ms, failure_ms,

@@ -33,7 +33,7 @@ pub struct Cluster {
 /// Reserves an offset until the file is closed. Probing alone would hand out the ports of a cluster that is restarting.
 fn reserve_offset() -> (u16, File) {
     let is_free = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
-    let first_ports = [1186, 2202, 3306, 9464, 11_211, 50_051];
+    let first_ports = [1186, 2202, 3306, 4406, 6379, 9464, 11_211, 50_051];
     let mut reserved = None;
     eventually(|| {
         reserved = (OFFSET_MIN..OFFSET_MAX).step_by(OFFSET_STEP.into()).find_map(|offset| {

@@ -799,6 +799,8 @@ fn config(replicas: u8, nodes: u16, management: u16, clients: u16, partitions: u
                 memcached_port: 2,
                 sql_port: 3,
                 metrics_port: 4,
+                redis_port: None,
+                http_port: None,
                 threads: 1,
             })
             .collect(),

@@ -5,7 +5,7 @@ use std::{fmt::Write, thread::available_parallelism};
 use clap::Args;
 use twofold_mgmnode::config;
 use twofold_proto::{
-    config::{ClusterConfig, GRPC_PORT, MANAGEMENT_PORT},
+    config::{ClusterConfig, GRPC_PORT, HTTP_PORT, MANAGEMENT_PORT, REDIS_PORT},
     limits::WORKERS_MAX,
 };
 
@@ -95,6 +95,7 @@ impl Shape {
                 SQL_PORT + step,
                 METRICS_PORT + step,
             ));
+            put(format!("redis_port = {}\nhttp_port = {}\n", REDIS_PORT + step, HTTP_PORT + step));
         }
         text
     }
@@ -124,16 +125,37 @@ impl Shape {
         compare("workers", self.workers, workers);
         compare("mgm-nodes", self.mgm_nodes, config.management_nodes.len());
         compare("api-nodes", self.api_nodes, config.api_nodes.len());
-        let offset = config.api_nodes.first().map_or(0, |node| node.grpc_port.saturating_sub(GRPC_PORT));
-        // Online changes may have removed or moved the node whose port shows the offset.
-        compare("offset", self.offset.filter(|_| config.roster.is_initial()), usize::from(offset));
+        compare("offset", self.offset, offset_of(config).into());
         found
     }
 }
 
+/// The offset that explains the most ports. Any single node may have been removed or moved since the first start.
+fn offset_of(config: &ClusterConfig) -> u16 {
+    let management = config.management_nodes.iter().map(|node| {
+        (node.address.port, MANAGEMENT_PORT + node.id.0.saturating_sub(MANAGEMENT_ID) * MANAGEMENT_STEP)
+    });
+    let data = config.data_nodes.iter().map(|node| (node.address.port, DATA_PORT + node.id.0 - DATA_ID));
+    let api = config.api_nodes.iter().flat_map(|node| {
+        [(node.grpc_port, GRPC_PORT), (node.memcached_port, MEMCACHED_PORT), (node.sql_port, SQL_PORT)]
+            .map(|(port, first)| (port, first + node.id.0 - API_ID))
+    });
+    let offsets: Vec<u16> =
+        api.chain(management).chain(data).filter_map(|(port, usual)| port.checked_sub(usual)).collect();
+    offsets
+        .iter()
+        .copied()
+        .max_by_key(|offset| offsets.iter().filter(|other| *other == offset).count())
+        .unwrap_or(0)
+}
+
 #[cfg(test)]
 mod tests {
-    use twofold_mgmnode::status;
+    use twofold_mgmnode::{
+        nodes::{Location, NodeChange},
+        status,
+    };
+    use twofold_proto::ids::NodeId;
 
     use super::*;
 
@@ -164,6 +186,26 @@ mod tests {
             (api.grpc_port, api.memcached_port, api.sql_port, api.metrics_port),
             (50051, 11211, 3306, 9464)
         );
+        assert_eq!((api.redis_port, api.http_port), (Some(6379), Some(4406)));
+    }
+
+    #[test]
+    fn another_offset_is_refused_after_node_changes() {
+        let shape = Shape { offset: Some(100), ..USUAL };
+        let here = Location { host: "127.0.0.1".into(), ..Location::default() };
+        let moved = |key: &str, port| Location { ports: [(key.into(), port)].into(), ..here.clone() };
+        let mut config = read(&shape).unwrap();
+        for change in [
+            NodeChange::AddApi { id: None, location: moved("grpc_port", 60_000), threads: 0 },
+            NodeChange::Remove(NodeId(API_ID)),
+            NodeChange::Replace(NodeId(DATA_ID), moved("port", 7000)),
+            NodeChange::AddManagement { id: None, location: here.clone() },
+        ] {
+            config = change.apply(&config).unwrap().config;
+            assert_eq!(shape.contradictions(&config), [] as [&str; 0]);
+            let refused = Shape { offset: Some(200), ..USUAL }.contradictions(&config);
+            assert_eq!(refused, ["--offset 200 requested, but the cluster has 100"]);
+        }
     }
 
     #[test]

@@ -39,6 +39,11 @@ impl Port {
         format!("{}:{}", self.host, self.number)
     }
 
+    /// Whether the node can run without this port.
+    pub fn is_optional(&self) -> bool {
+        matches!(self.key, "redis_port" | "http_port")
+    }
+
     /// Binds the port without listening. A node can still listen there, but no outgoing connection is given the port.
     pub fn bind(&self) -> io::Result<TcpSocket> {
         let bind = |address: SocketAddr| {
@@ -63,15 +68,12 @@ pub fn of_node(config: &ClusterConfig, id: NodeId) -> Vec<(&'static str, u16)> {
     if let Some(node) = config.data_nodes.iter().find(|node| node.id == id) {
         return vec![("port", node.address.port)];
     }
-    let node = config.api_nodes.iter().find(|node| node.id == id);
-    node.map_or(vec![], |node| {
-        vec![
-            ("grpc_port", node.grpc_port),
-            ("memcached_port", node.memcached_port),
-            ("sql_port", node.sql_port),
-            ("metrics_port", node.metrics_port),
-        ]
-    })
+    config.api_node(id).map_or(vec![], |node| node.ports().collect())
+}
+
+/// The API node's option that overrides the port with this key.
+pub fn option(key: &str) -> String {
+    format!("--{}", key.replace('_', "-"))
 }
 
 fn host(config: &ClusterConfig, id: NodeId) -> &str {

@@ -104,7 +104,11 @@ pub fn nodes(directory: &Directory, config: &ClusterConfig, shown: Option<&ShowR
             Some(Activity::Gone) | None if angel.is_some() => "starting",
             Some(Activity::Gone) | None => "stopped",
         };
-        let ports = ports::of_node(config, id);
+        let mut ports = ports::of_node(config, id);
+        // The node was started without the ports that other programs had.
+        ports.retain(|(key, _)| {
+            process.and_then(|own| own.option(&ports::option(key))).as_deref() != Some("0")
+        });
         Node { name, id, kind, group: said.and_then(|said| said.group), state, process, angel, ports }
     };
     status::nodes(config).map(node).collect()

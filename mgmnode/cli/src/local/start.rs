@@ -23,7 +23,8 @@ use super::{
     directory::Directory,
     health,
     layout::Shape,
-    memory, ports,
+    memory,
+    ports::{self, Port},
     process::Process,
     report::{self, Node},
 };
@@ -77,15 +78,15 @@ pub async fn start(path: &Path, shape: &Shape, options: Options) -> Result<(), F
              with `cluster restart NODE`"
         )));
     }
-    let _reserved = reserve_ports(&config, &ids(&config), patience).await?;
+    let reserved = reserve_ports(&config, &ids(&config), patience).await?;
     if with_tls || directory.certificate(certs::CLIENT).is_some() {
         directory.certify(&config)?;
     }
     let mut nodes = Vec::new();
     let started = async {
-        for (id, kind, name) in status::nodes(&config) {
+        for (id, kind, _) in status::nodes(&config) {
             let initial = initial && kind == NodeKind::Data;
-            nodes.push(launch(&mut directory, &config, id, kind, &name, initial)?);
+            nodes.push(launch(&mut directory, &config, id, kind, &reserved, initial)?);
         }
         wait(&directory, &config, &mut nodes, patience).await
     };
@@ -122,7 +123,10 @@ async fn new_config(shape: &Shape, patience: Duration) -> Result<String, Failure
         eprintln!("using {setting} to fit the memory limit of {limit}");
         text = text.replacen("[cluster]\n", &format!("[cluster]\n{setting}\n"), 1);
     }
-    reserve_ports(&config, &ids(&config), patience).await?;
+    for Port { key, number, .. } in reserve_ports(&config, &ids(&config), patience).await?.skipped {
+        text =
+            text.replace(&format!("\n{key} = {number}\n"), &format!("\n# {key} = {number} # was in use\n"));
+    }
     Ok(text)
 }
 
@@ -149,8 +153,8 @@ pub async fn restart(path: &Path, node: &str, initial: bool, patience: Duration)
         commands::end(&config, &[(name.clone(), process)]).await?;
     }
     let id = status::find(&config, &name).map_err(|error| Failure(error.text))?;
-    let _reserved = reserve_ports(&config, &[id], patience).await?;
-    let launched = launch(&mut directory, &config, id, kind, &name, initial)?;
+    let reserved = reserve_ports(&config, &[id], patience).await?;
+    let launched = launch(&mut directory, &config, id, kind, &reserved, initial)?;
     wait(&directory, &config, &mut [launched], patience).await?;
     let nodes = current(&directory, &config).await;
     match nodes.iter().any(|node| node.id == id && awaits_new_buddy(node, &nodes)) {
@@ -164,10 +168,10 @@ pub async fn restart(path: &Path, node: &str, initial: bool, patience: Duration)
 pub async fn start_added(path: &Path, ids: &[NodeId], patience: Duration) -> Result<(), Failure> {
     let mut directory = Directory::open(path)?;
     let config = directory.config()?;
-    let _reserved = reserve_ports(&config, ids, patience).await?;
+    let reserved = reserve_ports(&config, ids, patience).await?;
     let mut nodes = Vec::new();
     for &id in ids {
-        nodes.push(launch(&mut directory, &config, id, NodeKind::Data, &status::name(&config, id), false)?);
+        nodes.push(launch(&mut directory, &config, id, NodeKind::Data, &reserved, false)?);
     }
     wait(&directory, &config, &mut nodes, patience).await
 }
@@ -202,15 +206,32 @@ async fn current(directory: &Directory, config: &ClusterConfig) -> Vec<Node> {
     report::nodes(directory, config, health::show(config).await.as_ref())
 }
 
+/// The ports of nodes that are about to start.
+struct Reserved {
+    _sockets: Vec<TcpSocket>,
+    /// Optional ports that other programs listen on.
+    skipped: Vec<Port>,
+}
+
 async fn reserve_ports(
     config: &ClusterConfig,
     ids: &[NodeId],
     patience: Duration,
-) -> Result<Vec<TcpSocket>, Failure> {
-    ports::reserve(ports::all(config, ids), patience).await.map_err(|faults| {
+) -> Result<Reserved, Failure> {
+    let mut wanted = ports::all(config, ids);
+    let mut taken = ports::faults(wanted.iter().filter(|port| port.is_optional()).cloned().collect());
+    taken.retain(|fault| !fault.is_temporary());
+    wanted.retain(|port| taken.iter().all(|fault| fault.port != *port));
+    let sockets = ports::reserve(wanted, patience).await.map_err(|faults| {
         let lines: String = faults.iter().map(|fault| format!("{fault}\n")).collect();
         Failure(format!("{lines}stop the processes using these ports, or shift all ports with --offset"))
-    })
+    })?;
+    for fault in &taken {
+        eprintln!(
+            "warning: {fault}; starting without it. To use another port, edit the cluster's twofold.toml"
+        );
+    }
+    Ok(Reserved { _sockets: sockets, skipped: taken.into_iter().map(|fault| fault.port).collect() })
 }
 
 /// A node that was started by this command.
@@ -242,9 +263,10 @@ fn launch(
     config: &ClusterConfig,
     id: NodeId,
     kind: NodeKind,
-    name: &str,
+    reserved: &Reserved,
     initial: bool,
 ) -> Result<Launched, Failure> {
+    let name = &status::name(config, id);
     let log = directory.log(name);
     let failed = |path: &Path, error| Failure(format!("{}: {error}", path.display()));
     let output =
@@ -263,6 +285,9 @@ fn launch(
         let own = directory.of_node(name);
         fs::create_dir_all(&own).map_err(|error| failed(&own, error))?;
         command.arg("--dir").arg(own);
+    }
+    for port in reserved.skipped.iter().filter(|port| port.node == *name) {
+        command.arg(ports::option(port.key)).arg("0");
     }
     if initial {
         command.arg("--initial");

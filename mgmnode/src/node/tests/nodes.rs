@@ -242,6 +242,33 @@ fn changes_require_cluster_version_11() {
 }
 
 #[test]
+fn optional_ports_require_cluster_version_12() {
+    let mut driver = Driver::new(&cluster(1));
+    for name in ["11a", "12a"] {
+        let node = driver.data_node(life(name), [1]);
+        driver.limit_version(node, ClusterVersion::V11);
+    }
+    let location = Location { ports: [("http_port".into(), 4406)].into(), ..at("b") };
+    refused(&mut driver, add_api(None, location), "`http_port` requires cluster version 12");
+}
+
+#[test]
+fn optional_ports_are_enabled_inherited_and_disabled() {
+    let set = |port| {
+        NodeChange::Replace(NodeId(21), Location { ports: [("redis_port".into(), port)].into(), ..at("a") })
+    };
+    let mut config = cluster(1);
+    for change in [set(6379), add_api(None, at("a")), set(0)] {
+        config = ClusterConfig { version: 0, ..change.apply(&config).unwrap().config };
+    }
+    let ports: Vec<_> = config.api_nodes.iter().map(|node| (node.redis_port, node.http_port)).collect();
+    assert_eq!(ports, [(None, None), (Some(6380), None)]);
+    assert!(set(6380).apply(&config).unwrap_err().contains("are both a:6380"));
+    assert_eq!(format::decode(&format::encode(ClusterVersion::V12, &config)), Ok(config.clone()));
+    assert_eq!(read("t", &write(&config, |_| String::new())), Ok(config));
+}
+
+#[test]
 fn invalid_changes_name_their_cause() {
     let port = |key: &str, port| Location { ports: [(key.into(), port)].into(), ..at("localhost") };
     for (change, expected) in [

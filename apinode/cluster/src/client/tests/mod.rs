@@ -83,6 +83,8 @@ pub(crate) fn config(workers: u16, data_nodes: &[u16]) -> ClusterConfig {
             memcached_port: 4,
             sql_port: 5,
             metrics_port: 6,
+            redis_port: None,
+            http_port: None,
             threads: 1,
         }],
         ..ClusterConfig::default()
