@@ -171,6 +171,7 @@ fn catalog_event(change: &CatalogChange) -> Option<Event> {
         }
         CatalogChange::SwapTable(swap) => format!("table `{}` was rebuilt", swap.name),
         CatalogChange::CloseTable { .. } | CatalogChange::Patch(_) => return None,
+        CatalogChange::ReplaceConstraints { old, new, .. } if old == new => return None,
         CatalogChange::ReplaceConstraints { table, .. } => {
             format!("the constraints of table number {table} were changed")
         }

@@ -4,6 +4,7 @@ import datetime
 import random
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pymysql
 
@@ -135,6 +136,54 @@ def test_what_cannot_be_added_says_so():
     ]:
         assert number(lambda: run(c, f"ALTER TABLE t ADD COLUMN {column}")) == expected, column
     assert len(run(c, "DESCRIBE t")) == 2
+
+
+def test_table_locks_wait_for_rebuilds():
+    c = fresh("id INT PRIMARY KEY")
+
+    def lock(c):
+        run(c, "LOCK TABLES t WRITE")
+        run(c, "UNLOCK TABLES")
+
+    with Others(lock) as others:
+        for _ in range(3):
+            others.wait_for(1)
+            run(c, "ALTER TABLE t FORCE")
+            run(c, "TRUNCATE t")
+    assert not others.failures, others.failures[:3]
+
+
+def test_truncate_follows_a_table_that_was_rebuilt_while_it_waited():
+    c = fresh("id INT PRIMARY KEY")
+    run(c, "LOCK TABLES t WRITE")
+    run(c, "INSERT INTO t VALUES (1)")
+    with Others(lambda c: run(c, "TRUNCATE t")) as others:
+        await_statement(c, "TRUNCATE t")
+        run(c, "ALTER TABLE t FORCE")
+        run(c, "UNLOCK TABLES")
+        others.wait_for(1)
+    assert not others.failures, others.failures[:3]
+    assert run(c, "SELECT * FROM t") == ()
+
+
+def test_a_statement_with_side_effects_is_not_repeated_after_a_rebuild():
+    c, writer = fresh("id INT PRIMARY KEY"), connect(database="py", autocommit=True)
+    run(c, "CREATE TRIGGER counts BEFORE INSERT ON t FOR EACH ROW SET @calls = IFNULL(@calls, 0) + 1")
+    run(c, "LOCK TABLES t WRITE")
+    with ThreadPoolExecutor() as pool:
+        insert = pool.submit(number, lambda: run(writer, "INSERT INTO t VALUES (1)"))
+        await_statement(c, "INSERT INTO t VALUES (1)")
+        run(c, "ALTER TABLE t FORCE")
+        run(c, "UNLOCK TABLES")
+    assert insert.result() == 1412
+    assert run(writer, "SELECT @calls = 1") == ((1,),)
+
+
+def await_statement(c, text):
+    deadline = time.monotonic() + 60
+    while not any(text in row for row in run(c, "SHOW PROCESSLIST")):
+        assert time.monotonic() < deadline, text
+        time.sleep(0.005)
 
 
 if __name__ == "__main__":

@@ -509,10 +509,14 @@ impl Client {
         Ok(())
     }
 
-    /// Whether all that the call uses is in the newest catalog that is known here.
+    /// Whether all that the call uses is in the newest catalog that is known here, or may be in one that is on its way.
     pub(super) fn fits_catalog(&self, call: &Call) -> bool {
+        /// The threads of a process share their catalogs, so a caller can be ahead of its client. The number of attempts is
+        /// limited, because the table may instead be one of a cluster that this one has replaced.
+        const AHEAD_ATTEMPTS: u32 = 24;
         let fits = |id: TableId, version: u32| {
             self.catalog.stored().any(|table| table.id == id && table.version >= version)
+                || id.0 >= self.catalog.next_table && call.attempts < AHEAD_ATTEMPTS
         };
         let count = match call.work {
             Work::Scan { table, schema_version, .. } => return fits(table, schema_version),

@@ -26,7 +26,7 @@ use twofold_proto::{
     schema::{Index, Schema, Table},
 };
 
-use super::{Stop, define::changed, run::Runner, user_locks::OwnerLease};
+use super::{Stop, define::changed, run::Runner, table_locks::is_stale, user_locks::OwnerLease};
 
 /// How often the wait for earlier writers starts again after it has lost a deadlock or a node.
 const DRAIN_ATTEMPTS: u32 = 10;
@@ -226,14 +226,19 @@ impl Runner {
     /// Waits for the end of the transactions that have written to a table, and returns an epoch after it.
     async fn drain(&mut self, table: &Schema) -> Result<Epoch, SqlError> {
         let handle = self.locking_handle(WhenLocked::Wait).unwrap_or_else(|| self.handle().clone());
-        let mut attempts = 0;
+        let (mut attempts, mut stale_since) = (0, None);
         loop {
-            attempts += 1;
             self.breathe().await?;
             match commit(&handle, &scan::locks(table, None)).await {
                 Err(error)
                     if matches!(error.code, ErrorCode::Deadlock | ErrorCode::PrimaryChanged)
-                        && attempts < DRAIN_ATTEMPTS => {}
+                        && attempts < DRAIN_ATTEMPTS =>
+                {
+                    attempts += 1
+                }
+                Err(error) if is_stale(&error) => {
+                    self.await_catalogs([table], &mut stale_since, error).await?
+                }
                 result => return Ok(result?),
             }
         }

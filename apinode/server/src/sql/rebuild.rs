@@ -18,12 +18,12 @@ use twofold_proto::{
     error::ErrorCode,
     format::ClusterVersion,
     ids::{TableId, TableSet},
-    message::Swap,
+    message::{CatalogChange, Swap},
     operation::LockMode,
     schema::{Schema, Table},
 };
 
-use super::{Stop, run::Runner, snapshot::OpenSnapshot};
+use super::{Stop, define::changed, run::Runner, snapshot::OpenSnapshot};
 
 /// Copying this many changed rows takes a few milliseconds, for which writers wait.
 const LAST_PASS_ROWS: usize = 2000;
@@ -97,9 +97,14 @@ impl Runner {
         let handle = self.handle().clone();
         loop {
             let tables = handle.tables().newest();
-            if tables.with_id(table).is_none_or(|schema| !schema.is_closed()) {
-                // A snapshot opens only once every worker has this node's catalog.
-                let _ = handle.open_snapshot(TableSet::EMPTY, false).await;
+            let Some(schema) = tables.with_id(table) else { return Ok(()) };
+            if !schema.is_closed() {
+                // Another thread may have published this catalog before the workers or this thread's client have it. This
+                // request changes nothing, and is answered once they all do.
+                let same = &schema.constraints().declared;
+                let barrier =
+                    CatalogChange::ReplaceConstraints { table, old: same.clone(), new: same.clone() };
+                _ = self.patiently(changed(&handle, barrier)).await;
                 return Ok(());
             }
             if self.patiently(handle.tables().wait_for(tables.version.next())).await.is_err() {

@@ -298,11 +298,12 @@ impl Runner {
         let is_over = attempt.in_transaction && self.open.is_none();
         let is_overtaken = matches!(**statement, Statement::Define(_)) && was_overtaken(error);
         attempt.left -= 1;
+        // A rollback does not undo changes of user variables and user locks.
+        if attempt.side_effects != self.programs.side_effects {
+            return false;
+        }
         if error.failure.as_ref().is_some_and(|failure| failure.error.code == ErrorCode::PrimaryChanged) {
-            let has_left_nothing = self.session.autocommit
-                && !attempt.in_transaction
-                && self.open.is_none()
-                && attempt.side_effects == self.programs.side_effects;
+            let has_left_nothing = self.session.autocommit && !attempt.in_transaction && self.open.is_none();
             return attempt.left > 0
                 && uses_rows(statement)
                 && has_left_nothing

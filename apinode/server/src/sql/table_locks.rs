@@ -19,7 +19,10 @@ use twofold_apinode::{
         error::{SqlError, codes},
     },
 };
-use twofold_client::{handle::Handle, scan};
+use twofold_client::{
+    handle::{Handle, Tables},
+    scan,
+};
 use twofold_proto::{
     error::{Error, ErrorCode},
     format::ClusterVersion,
@@ -29,7 +32,7 @@ use twofold_proto::{
     schema::Schema,
 };
 
-use super::{run::Runner, transaction::Open};
+use super::{alter::was_overtaken, run::Runner, transaction::Open};
 use crate::auth::SYSTEM_DATABASE;
 
 /// The longest time between two requests that keep the holder alive, and so notice its end.
@@ -39,6 +42,9 @@ const TABLES_AT_ONCE: usize = 512;
 /// The time that running transactions get to finish behind a gate, from the second attempt on.
 const DRAIN_MIN: Duration = Duration::from_millis(10);
 const DRAIN_MAX: Duration = Duration::from_secs(2);
+/// How often, and how long, a lock is requested again while its table is closed or catalogs differ.
+const CATALOG_RETRY: Duration = Duration::from_millis(10);
+const CATALOG_PATIENCE: Duration = Duration::from_secs(30);
 
 /// The table locks of a session. Dropping them releases them.
 pub(super) struct TableLocks {
@@ -107,6 +113,11 @@ fn lost() -> SqlError {
 pub(super) fn conflicting_read_lock() -> SqlError {
     let text = "Can't execute the query because you have a conflicting read lock";
     SqlError::new(codes::CONFLICTING_READ_LOCK, text)
+}
+
+/// Whether a data node has refused a request because a table is closed, or because its catalog differs from this node's.
+pub(super) fn is_stale(error: &Error) -> bool {
+    matches!(error.code, ErrorCode::StaleSchema | ErrorCode::NoSuchTable)
 }
 
 /// The operation that locks a whole table.
@@ -189,15 +200,32 @@ impl Runner {
         if self.has_global_lock() {
             return self.check_locks_held();
         }
-        let catalog = self.handle().tables().newest();
-        let names =
-            catalog.names().map(TableName::from_catalog).filter(|name| name.database != SYSTEM_DATABASE);
-        self.lock_tables(&names.map(|name| TableLock { name, is_write: false }).collect::<Vec<_>>()).await
+        self.lock_chosen(|catalog| {
+            let names =
+                catalog.names().map(TableName::from_catalog).filter(|name| name.database != SYSTEM_DATABASE);
+            names.map(|name| TableLock { name, is_write: false }).collect()
+        })
+        .await
     }
 
-    /// Locks tables in the order of their IDs. The session must hold no table locks.
+    /// LOCK TABLES. The session must hold no table locks.
     pub(super) async fn lock_tables(&mut self, wanted: &[TableLock]) -> Result<(), SqlError> {
-        let catalog = self.handle().tables().newest();
+        self.lock_chosen(|_| wanted.to_vec()).await
+    }
+
+    /// Locks tables by name, and starts again whenever one of them is replaced meanwhile.
+    async fn lock_chosen(&mut self, choose: impl Fn(&Tables) -> Vec<TableLock>) -> Result<(), SqlError> {
+        loop {
+            let catalog = self.handle().tables().newest();
+            match self.lock_in(&catalog, &choose(&catalog)).await {
+                Err(error) if was_overtaken(&error) => self.presence.check()?,
+                result => return result,
+            }
+        }
+    }
+
+    /// Locks tables in the order of their IDs.
+    async fn lock_in(&mut self, catalog: &Tables, wanted: &[TableLock]) -> Result<(), SqlError> {
         let mut tables: BTreeMap<TableId, (&Arc<Schema>, TableLock)> = BTreeMap::new();
         // No other session can use a temporary table.
         for lock in wanted.iter().filter(|lock| self.stored_name(&lock.name) == lock.name) {
@@ -228,14 +256,22 @@ impl Runner {
     /// A table is locked at each worker separately, so this can deadlock with a writer that has rows at one worker and needs
     /// another. It then gives way and starts again, until `lock_wait_timeout` has passed. So that writers cannot starve it,
     /// each attempt first keeps new transactions out, and gives the running ones more time to finish than the last did.
+    ///
+    /// # Errors
+    /// One for which [`was_overtaken`] holds if a table has been dropped or replaced.
     pub(super) async fn take_locks(&self, tables: &[(&Schema, LockMode)]) -> Result<Open, SqlError> {
         let (began, timeout) = (Instant::now(), self.session.table_lock_timeout());
-        let mut drain = Duration::ZERO;
+        let (mut drain, mut stale_since) = (Duration::ZERO, None);
         loop {
             let failure = match self.try_locks(tables, drain).await {
                 Ok(open) => return Ok(open),
                 Err(failure) => failure,
             };
+            if is_stale(&failure.error) {
+                let schemas = tables.iter().map(|(schema, _)| *schema);
+                self.await_catalogs(schemas, &mut stale_since, failure.error).await?;
+                continue;
+            }
             let Some(timeout) = timeout.filter(|_| failure.error.code == ErrorCode::Deadlock) else {
                 return Err(failure.into());
             };
@@ -246,6 +282,26 @@ impl Runner {
             self.presence.check()?;
             drain = (2 * drain).clamp(DRAIN_MIN, DRAIN_MAX);
         }
+    }
+
+    /// Pauses before another attempt to lock tables, after an error that [`is_stale`]. `since` keeps the time of the first.
+    pub(super) async fn await_catalogs(
+        &self,
+        tables: impl IntoIterator<Item = &Schema>,
+        since: &mut Option<Instant>,
+        error: Error,
+    ) -> Result<(), SqlError> {
+        let catalog = self.handle().tables().newest();
+        let is_replaced = |old: &&Schema| !catalog.table(&old.name).is_ok_and(|new| new.id == old.id);
+        if let Some(old) = tables.into_iter().find(is_replaced) {
+            let text = format!("table `{}` was dropped or replaced concurrently", old.name);
+            return Err(Error::new(ErrorCode::TableChanged, text).into());
+        }
+        if since.get_or_insert_with(Instant::now).elapsed() >= CATALOG_PATIENCE {
+            return Err(error.into());
+        }
+        tokio::time::sleep(CATALOG_RETRY).await;
+        self.presence.check()
     }
 
     async fn try_locks(&self, tables: &[(&Schema, LockMode)], drain: Duration) -> Result<Open, Failure> {

@@ -171,6 +171,20 @@ fn a_stale_schema_is_tried_again_only_while_the_table_is_known_here() {
 }
 
 #[test]
+fn a_table_of_a_later_catalog_is_tried_again() {
+    let mut net = Net::ready(1);
+    let earlier = Catalog { version: 1, next_table: 1, ..Catalog::default() };
+    net.tell(Endpoint::node(NodeId(1)), Kind::CatalogOrd, |out| put_control(out, &earlier));
+    net.operate(1, read(0));
+    for _ in 0..3 {
+        let request = net.one_read(11);
+        net.refuse(11, request, ErrorCode::StaleSchema);
+        assert!(net.effects.is_empty());
+        net.pass(50);
+    }
+}
+
+#[test]
 fn a_read_whose_worker_is_gone_is_sent_to_the_next() {
     let mut net = Net::ready(1);
     net.operate(1, read(0));
