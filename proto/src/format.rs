@@ -52,6 +52,8 @@ impl ClusterVersion {
     pub const V10: ClusterVersion = ClusterVersion(10);
     /// Adds online changes of nodes and node groups.
     pub const V11: ClusterVersion = ClusterVersion(11);
+    /// Adds Redis commands, the Redis and HTTP ports, and eviction.
+    pub const V12: ClusterVersion = ClusterVersion(12);
     /// The oldest version that this build supports.
     pub const OLDEST: ClusterVersion = ClusterVersion::V3;
     /// The newest version that this build supports. It announces this number in its handshakes.
@@ -76,6 +78,9 @@ impl ClusterVersion {
 
     /// The reason to refuse a valid table definition that a rolled-back node would take for invalid.
     pub fn objection_to_table(self, table: &Table) -> Option<Error> {
+        if self < ClusterVersion::V12 && table.is_cache() {
+            return Some(self.unsupported("eviction", ClusterVersion::V12));
+        }
         if self >= ClusterVersion::V9 {
             return None;
         }
@@ -109,6 +114,16 @@ impl ClusterVersion {
     /// Names a feature of `change` that this version lacks, with the version that introduced it.
     fn missing_feature(self, change: &CatalogChange) -> Option<(String, ClusterVersion)> {
         let columns = match change {
+            CatalogChange::CreateTable(table) | CatalogChange::CreateConstrained { table, .. }
+                if self < ClusterVersion::V12 && table.is_cache() =>
+            {
+                return Some(("eviction".into(), ClusterVersion::V12));
+            }
+            CatalogChange::Redefine { tables, .. }
+                if self < ClusterVersion::V12 && tables.iter().any(|change| change.new.is_cache()) =>
+            {
+                return Some(("eviction".into(), ClusterVersion::V12));
+            }
             CatalogChange::CreateTable(table) => &table.columns,
             CatalogChange::AddColumns { columns, .. } => columns,
             CatalogChange::CreateView { .. } | CatalogChange::DropView(_) => {

@@ -11,6 +11,7 @@ pub mod constraint;
 pub mod copies;
 pub mod error;
 pub mod evaluate;
+pub mod eviction;
 pub mod failure;
 pub mod figure;
 pub mod filter;

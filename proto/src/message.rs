@@ -168,6 +168,8 @@ kinds! {
     InspectReq = 52;
     /// The answer: a bincode [`InspectConf`].
     InspectConf = 53;
+    /// The answer to [`Subject::Evictions`], in bincode: the request's number and [`Report::evictions`].
+    EvictionsConf = 140;
 
     /// Client to primary, from cluster version 5: a [`QueryReq`].
     QueryReq = 54;

@@ -46,6 +46,10 @@ const HAS_EXPIRY: u32 = 1 << 24;
 const LOCKED: u32 = 1 << 25;
 /// For the store's own use.
 const MARKED: u32 = 1 << 26;
+/// The remaining bits of a cache table's row hold the generation of its last use.
+const GENERATION_SHIFT: u32 = 27;
+/// Generations are counted modulo this.
+pub(crate) const GENERATIONS: u8 = 1 << (u32::BITS - GENERATION_SHIFT);
 
 const NO_PAGE: u32 = u32::MAX;
 const NO_CELL: u16 = u16::MAX;
@@ -158,6 +162,10 @@ impl<'a> StoredRow<'a> {
         self.word & MARKED != 0
     }
 
+    pub(crate) fn generation(&self) -> u8 {
+        (self.word >> GENERATION_SHIFT) as u8
+    }
+
     /// The row, as [`Arena::store`] takes it.
     pub fn to_new(&self) -> NewRow<'a> {
         NewRow {
@@ -260,6 +268,8 @@ pub struct Arena {
     with_room: [u32; CLASSES],
     /// By class, the free cells of its pages.
     free_cells: [usize; CLASSES],
+    /// The same for retired pages.
+    retired_cells: [usize; CLASSES],
     data_memory: u64,
     /// [`PAGES_MAX`], but in tests.
     pages_max: usize,
@@ -276,6 +286,7 @@ impl Arena {
             infos: vec![],
             with_room: [NO_PAGE; CLASSES],
             free_cells: [0; CLASSES],
+            retired_cells: [0; CLASSES],
             data_memory,
             pages_max: PAGES_MAX,
             page_bytes: 0,
@@ -482,6 +493,12 @@ impl Arena {
         self.set_flag(id, MARKED, marked);
     }
 
+    pub(crate) fn set_generation(&mut self, id: RowId, generation: u8) {
+        let bytes = self.row_bytes(id);
+        let rest = read_u32(bytes, 0) & ((1 << GENERATION_SHIFT) - 1);
+        bytes[0..4].copy_from_slice(&(rest | u32::from(generation) << GENERATION_SHIFT).to_le_bytes());
+    }
+
     fn set_flag(&mut self, id: RowId, flag: u32, set: bool) {
         let bytes = self.row_bytes(id);
         let word = read_u32(bytes, 0);
@@ -519,7 +536,9 @@ impl Arena {
         info.free = (id.offset() / size) as u16;
         info.used -= 1;
         if info.is_retired {
+            self.retired_cells[usize::from(info.class)] += 1;
             if info.used == 0 {
+                self.retired_cells[usize::from(info.class)] -= info.cells();
                 self.release(page);
             }
             return;
@@ -544,6 +563,19 @@ impl Arena {
         (self.surplus_pages().iter().sum::<usize>() * PAGE_BYTES) as u64
     }
 
+    /// What [`Arena::used_bytes`] would be after a compaction.
+    pub(crate) fn live_bytes(&self) -> u64 {
+        let pages = |class: usize| {
+            (self.free_cells[class] + self.retired_cells[class]) / (PAGE_BYTES / class_bytes(class))
+        };
+        self.used_bytes() - ((0..CLASSES).map(pages).sum::<usize>() * PAGE_BYTES) as u64
+    }
+
+    /// The least size of the rows that take row IDs beyond this share of all.
+    pub(crate) fn bytes_beyond_ids(&self, percent: u64) -> u64 {
+        (self.pages.taken() as u64).saturating_sub(self.pages_max as u64 / 100 * percent) * CELL_MAX as u64
+    }
+
     /// Stops allocating in as many pages as the others can absorb. Choosing the last ones lets whole blocks return to the system.
     pub(crate) fn retire_surplus_pages(&mut self) {
         let mut surplus = self.surplus_pages();
@@ -556,6 +588,7 @@ impl Arena {
             if !info.is_full() {
                 self.unlist(page);
                 self.free_cells[class] -= info.cells() - usize::from(info.used);
+                self.retired_cells[class] += info.cells() - usize::from(info.used);
             }
             self.infos[page].is_retired = true;
         }
@@ -570,8 +603,9 @@ impl Arena {
         let StoredRow { bytes, word } = self.row(id);
         bytes.clone_into(scratch);
         let row = StoredRow { bytes: scratch, word };
-        let (version, schema_version, expiry) = (row.version(), row.schema_version(), row.expiry());
-        self.store_always(&NewRow { version, schema_version, expiry, key: row.key(), body: row.body() })
+        let copy = self.store_always(&row.to_new());
+        self.set_generation(copy, row.generation());
+        copy
     }
 
     /// Finds room; takes more memory only below `bound`.

@@ -24,10 +24,12 @@ use crate::{
 
 mod changes;
 mod export;
+mod recency;
 mod reclaim;
 mod steps;
 mod walk;
 
+pub use recency::Candidate;
 pub use reclaim::Compaction;
 pub use walk::{Stop, Visitor};
 
@@ -39,12 +41,17 @@ pub struct Store {
     partitions: Vec<Fragments>,
     indexes: Indexes,
     versions: Versions,
+    recency: recency::Recency,
     /// Rows that expire.
     expiring: u64,
     /// Of dropped tables and partitions: freed bit by bit, so that nobody waits for it.
     doomed: Vec<Fragment>,
     doomed_rows: u64,
+    /// See [`Store::latest_deletion`].
+    deletions: Box<[Epoch; DELETION_BUCKETS]>,
 }
+
+const DELETION_BUCKETS: usize = 2048;
 
 /// The fragments of a partition. The first is in place: one step less from pointer to pointer, and one cache line.
 #[derive(Debug, Default)]
@@ -226,9 +233,11 @@ impl Store {
             partitions: (0..partitions).map(|_| Fragments::default()).collect(),
             indexes: Indexes::default(),
             versions: Versions::default(),
+            recency: Default::default(),
             expiring: 0,
             doomed: Vec::new(),
             doomed_rows: 0,
+            deletions: Box::new([Epoch(0); DELETION_BUCKETS]),
         }
     }
 
@@ -265,6 +274,11 @@ impl Store {
     /// Whether a fragment has so many keys of this tag that no other may come.
     pub fn is_crowded(&self, table: TableId, partition: PartitionId, tag: u32) -> bool {
         self.fragment(table, partition).is_some_and(|fragment| fragment.count(tag) >= TAG_ROWS_MAX)
+    }
+
+    /// An epoch after which this store has applied no deletion of a row with this tag.
+    pub fn latest_deletion(&self, tag: u32) -> Epoch {
+        self.deletions[tag as usize % DELETION_BUCKETS]
     }
 
     /// Rows of a table in a partition.
@@ -331,7 +345,12 @@ impl Store {
     ) -> Option<StoredRow<'_>> {
         let of = self.of_table(table, partition)?;
         of.reads.set(of.reads.get() + 1);
-        Some(self.arena.row(of.fragment.find(tag, key, &self.arena)?))
+        let id = of.fragment.find(tag, key, &self.arena)?;
+        let row = self.arena.row(id);
+        if self.recency.covers(table) {
+            self.recency.read(Place { table, partition, tag }, id, row);
+        }
+        Some(row)
     }
 
     /// What there is to tell of a partition's fragments, by table.
@@ -413,6 +432,8 @@ impl Store {
         self.indexes.leave(table, old, row.as_ref(), &mut self.arena);
         let Some(row) = row else {
             if let Some(old) = old {
+                let latest = &mut self.deletions[tag as usize % DELETION_BUCKETS];
+                *latest = version.epoch.max(*latest);
                 fragment.remove(tag, old, &mut self.arena);
                 *units = units.wrapping_sub(self.arena.units(old));
                 self.arena.free(old);
@@ -421,9 +442,11 @@ impl Store {
         };
         self.expiring += u64::from(row.expiry.0 != 0);
         if let Some(old) = old.filter(|&old| self.arena.overwrite(old, &row)) {
+            self.recency.written(table, old, false, &mut self.arena);
             return self.indexes.enter(table, partition, old, Some(old), &mut self.arena);
         }
         let new = self.arena.store_always(&row);
+        self.recency.written(table, new, true, &mut self.arena);
         self.indexes.enter(table, partition, new, old, &mut self.arena);
         *units = units.wrapping_add(self.arena.units(new));
         match old {

@@ -6,7 +6,9 @@
 pub mod auth;
 pub mod cluster;
 pub mod durations;
+mod evictions;
 pub mod grpc;
+pub mod http;
 pub mod memcached;
 pub mod monitor;
 pub mod replication;

@@ -94,6 +94,9 @@ impl Worker {
         self.end_idle_transactions();
         self.drop_lost_clients();
         self.purge_expired();
+        self.patrol_pages();
+        self.release_waiters(false);
+        self.tick_eviction();
         // Whatever the users write meanwhile, a copy comes to its end.
         for link in self.copies.iter().map(|copy| copy.link).collect::<BTreeSet<_>>() {
             self.continue_copies(link, 1);
@@ -104,13 +107,13 @@ impl Worker {
         self.seal_all = true;
     }
 
-    /// Runs one slice of freeing dropped tables and building indexes, if this tick has one left.
+    /// Runs one slice of freeing dropped tables and unused pages, and of building indexes, if this tick has one left.
     pub(super) fn maintain(&mut self) {
         let Some(left) = self.pacing.maintenance_slices.checked_sub(1) else { return };
         self.store.free_doomed(FREED_ROWS);
         let has_more =
             self.build_indexes(INDEXED_ROWS) == BuildProgress::Unfinished || self.store.is_freeing();
-        self.pacing.maintenance_slices = if has_more { left } else { 0 };
+        self.pacing.maintenance_slices = if self.sweep_pages() || has_more { left } else { 0 };
     }
 
     /// Goes on building indexes, and tells the node how far that is.
@@ -244,7 +247,7 @@ impl Worker {
                 Default::default()
             };
             for expired in &found.rows {
-                self.purge_row(partition, expired);
+                self.counters.purged += u64::from(self.purge_row(partition, expired).is_some());
             }
             match found.next {
                 Some((table, cursor)) => {
@@ -266,8 +269,13 @@ impl Worker {
         TransactionId { session: self.life.incarnation, number }
     }
 
-    fn purge_row(&mut self, partition: PartitionId, expired: &Expired) {
-        let Some(schema) = self.schemas.get(&expired.table).cloned() else { return };
+    /// Begins to delete a row, unless it is locked. Returns the slot and the ID of that transaction.
+    pub(super) fn purge_row(
+        &mut self,
+        partition: PartitionId,
+        expired: &Expired,
+    ) -> Option<(u32, TransactionId)> {
+        let schema = self.schemas.get(&expired.table).cloned()?;
         let id = self.own_transaction();
         let slot = self.begin_local(id, u64::MAX, Origin::Housekeeping);
         self.locals.get_mut(slot).expect("just begun").count_operation(partition);
@@ -278,10 +286,14 @@ impl Worker {
             Acquired::Waits(lock) => {
                 // Somebody else is at it.
                 self.locks.cancel(lock, slot, &mut self.woken);
-                return self.end_local(slot);
+                self.end_local(slot);
+                return None;
             }
             // Ages are the clients' word: one may be as young. It goes first.
-            Acquired::Wound(_) => return self.end_local(slot),
+            Acquired::Wound(_) => {
+                self.end_local(slot);
+                return None;
+            }
         };
         self.locals.get_mut(slot).expect("just begun").hold(slot, lock, &mut self.locks);
         let row = self.store.row(expired.table, partition, expired.tag, &expired.key);
@@ -295,8 +307,8 @@ impl Worker {
             false,
         );
         pended.expect("a deletion needs no memory");
-        self.counters.purged += 1;
         self.independent_done(slot);
         self.run_tasks();
+        Some((slot, id))
     }
 }

@@ -31,6 +31,11 @@ impl Worker {
             Subject::Fragments(from) => self.report_fragments(from, &mut report),
             Subject::Locks(from) => self.report_locks(from, &mut report),
             Subject::Transactions(from) => self.report_transactions(from, &mut report),
+            Subject::Evictions => {
+                let evictions: Vec<_> =
+                    self.eviction.counts.iter().map(|(&table, &rows)| (table, rows)).collect();
+                return self.send_control(client, Kind::EvictionsConf, &(request, evictions));
+            }
         };
         if let Some(link) = self.client_link(client) {
             link.send_control(Kind::InspectConf, &InspectConf { request, rest, report });

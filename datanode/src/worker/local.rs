@@ -263,6 +263,8 @@ pub(super) enum Wait {
     Decision(u64),
     /// Its next slice of the worker's time.
     Turn,
+    /// The eviction of rows of cache tables.
+    Memory,
 }
 
 /// What a transaction has at this worker. Most have one of each, which is kept in place: many are under way at once.

@@ -108,6 +108,9 @@ impl Worker {
         if wait == Wait::Turn {
             return self.postpone(Job::Statement { slot, transaction });
         }
+        if wait == Wait::Memory {
+            return self.pacing.throttle(Job::Write { slot, transaction });
+        }
         self.counters.lock_waits += 1;
         self.lock_waits.deadlines.insert((deadline, slot));
         if local.is_independent() {
@@ -139,7 +142,7 @@ impl Worker {
         match self.take_wait(slot).map(|waiting| waiting.wait) {
             Some(Wait::Lock(lock)) => self.locks.cancel(lock, slot, &mut self.woken),
             Some(Wait::Decision(ticket)) => self.stop_observing(ticket),
-            Some(Wait::Turn) | None => {}
+            Some(Wait::Turn | Wait::Memory) | None => {}
         }
         self.locals.get_mut(slot)?.statement.take()
     }

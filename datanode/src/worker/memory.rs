@@ -90,6 +90,10 @@ impl Worker {
             return Ok(());
         }
         let node = self.own.node;
+        if self.request_eviction(bytes) {
+            let text = format!("node {node} is evicting rows to free data_memory");
+            return Err(Error::new(ErrorCode::Overloaded, text));
+        }
         let reserved_by =
             |local: &Local| local.partitions.iter().map(|here| here.reserved as usize).sum::<usize>();
         if !fits_beside(reserved_by(local)) {

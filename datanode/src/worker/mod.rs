@@ -21,6 +21,7 @@
 //! | `apply` | large write sets, applied in slices |
 //! | `snapshot` | pins, seals and reads of snapshots |
 //! | `memory` | whether a write fits in `data_memory` and `transaction_memory` |
+//! | `eviction` | deleting the least recently used rows of cache tables |
 //! | `ranges` | range locks |
 //! | `constraints` | CHECK constraints, and the key changes that concern foreign keys |
 //! | `foreign_keys` | the TC's queue of parent locks and referential actions |
@@ -34,6 +35,7 @@
 //! | `steps` | progress in a step of a topology change |
 //! | `reclaim` | freeing the partitions that have moved away |
 //! | `usage` | measuring partitions |
+//! | `redis` | Redis commands, watched keys, and the sweeper of unused pages |
 //! | `redo` | what it logs, its checkpoint, loading |
 //! | `stream` | catalog marks, and the requests of change streams |
 //! | `stamps` | the stamps of active-active tables |
@@ -55,6 +57,7 @@ mod deadlock;
 mod enter;
 mod entries;
 mod epoch;
+mod eviction;
 mod foreign_keys;
 mod inspect;
 mod key_requests;
@@ -74,6 +77,7 @@ mod query;
 mod query_scan;
 mod ranges;
 mod reclaim;
+mod redis;
 mod redo;
 mod replication;
 mod scan;
@@ -241,6 +245,10 @@ counters! {
     not_durable;
     /// Rows freed because they had expired.
     purged;
+    /// Pages of deleted Redis values that were freed.
+    pages_swept;
+    /// Unexpired rows of cache tables deleted to free memory.
+    evicted;
     /// Clients disconnected for not reading their responses.
     clients_dropped;
     /// Late acknowledgements for a decided write set whose slot and number another partition had reused.
@@ -379,6 +387,7 @@ pub struct Worker {
     steps: steps::Steps,
     reclaim: reclaim::Reclaim,
     measurement: Option<usage::Measurement>,
+    redis: redis::Redis,
     redo: redo::Redo,
     marks: stream::CatalogMarks,
     tasks: VecDeque<Task>,
@@ -400,6 +409,7 @@ pub struct Worker {
     seal_all: bool,
     scratch: Vec<u8>,
     purge: epoch::Purge,
+    eviction: eviction::Eviction,
     /// How many it has begun that no client has asked for.
     own_transactions: u64,
     entering: enter::Entering,
@@ -486,6 +496,7 @@ impl Worker {
             steps: Default::default(),
             reclaim: Default::default(),
             measurement: None,
+            redis: redis::Redis::new(incarnation, own.worker),
             redo: redo::Redo::default(),
             marks: Default::default(),
             tasks: VecDeque::new(),
@@ -503,6 +514,7 @@ impl Worker {
             seal_all: false,
             scratch: Vec::new(),
             purge: epoch::Purge::default(),
+            eviction: Default::default(),
             own_transactions: 0,
             entering: enter::Entering::default(),
             table_sums: RefCell::default(),
@@ -682,6 +694,7 @@ impl Worker {
             }
             ToWorker::Version(version) => {
                 self.version = version;
+                self.find_redis_databases();
                 // Older workers neither forward deadlock probes nor yield locks.
                 if version >= ClusterVersion::V6 {
                     self.locks.grant_in_arrival_order();
@@ -920,6 +933,7 @@ impl Linked for Worker {
         self.now = self.now.max(now);
         std::mem::swap(&mut self.effects, effects);
         self.query_scans.end_turn();
+        self.store.record_reads();
         self.pacing.end_turn();
         let all = std::mem::take(&mut self.seal_all);
         self.links.seal(self.epoch, all);

@@ -50,6 +50,11 @@ pub(super) enum Job {
         slot: u32,
         transaction: TransactionId,
     },
+    /// A statement that waits for evictions.
+    Write {
+        slot: u32,
+        transaction: TransactionId,
+    },
     Undo {
         slot: u32,
         transaction: TransactionId,
@@ -73,7 +78,7 @@ pub(super) struct Pacing {
     /// Jobs that wait for the replicas to acknowledge their last slice, by number.
     paused: BTreeMap<u64, Job>,
     next_pause: u64,
-    /// Jobs that wait for the redo to be flushed, but no longer than until the next tick.
+    /// Jobs that wait for the redo to be flushed or for evictions, but no longer than until the next tick.
     throttled: Vec<Job>,
     /// Whether a takeover has been postponed.
     pub has_takeovers: bool,
@@ -122,6 +127,10 @@ impl Pacing {
             self.jobs.retain(stays);
             self.paused.retain(|_, job| stays(job));
         }
+    }
+
+    pub fn throttle(&mut self, job: Job) {
+        self.throttled.push(job);
     }
 
     pub fn unthrottle(&mut self) {
@@ -176,6 +185,7 @@ impl Worker {
             || self.pacing.has_takeovers
             || self.pacing.maintenance_slices > 0
             || self.reclaims_eagerly()
+            || self.eviction.has_work.get()
             || !self.unapplied.is_empty()
             || !self.releasing.is_empty()
             || self.store.versions().has_garbage()
@@ -197,6 +207,9 @@ impl Worker {
         self.apply_slice();
         self.release_slice();
         self.maintain();
+        if self.eviction.has_work.get() {
+            self.evict();
+        }
         if self.reclaims_eagerly() {
             self.reclaim_memory();
         }
@@ -214,6 +227,7 @@ impl Worker {
     fn run_job(&mut self, job: Job) {
         match job {
             Job::Statement { slot, transaction } => self.resume(slot, transaction, Wait::Turn),
+            Job::Write { slot, transaction } => self.resume(slot, transaction, Wait::Memory),
             Job::Undo { slot, transaction } => {
                 if self.locals.get(slot).is_some_and(|local| local.id == transaction)
                     && !self.continue_undo(slot)

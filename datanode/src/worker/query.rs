@@ -29,7 +29,7 @@ use twofold_storage::{
     evaluate::{Action, CurrentRow, evaluate, evaluate_verbatim},
     fragment::row_tag,
     lock::{Acquired, LockId, LockKey, Mode},
-    store::TAG_ROWS_MAX,
+    store::{Place, TAG_ROWS_MAX},
 };
 
 use super::{
@@ -43,6 +43,7 @@ use super::{
     memory::may_grow,
     pacing::{BYTES_PER_UNIT, ROW_WORK},
     partition::Part,
+    redis::is_command,
     stamps::is_noop_update,
 };
 
@@ -240,6 +241,9 @@ impl Worker {
                     return Ran::Failed { operation: 0, open: true, error: malformed.into() };
                 }
             };
+            if !independent && self.awaits_eviction(&operation) {
+                return Ran::Waits { wait: Wait::Memory, operations: before };
+            }
             self.pacing.charge(ROW_WORK + (operation.body.len() / BYTES_PER_UNIT) as u64);
             let progress = match self.run_operation(slot, index, &operation) {
                 Ok(Progress::Conflict) => self.on_conflict(slot, index, &operation),
@@ -294,7 +298,7 @@ impl Worker {
 
     /// Refuses an operation on a closed table if it takes a lock. Its client repeats it when the catalog has changed.
     #[cold]
-    fn check_closed(&self, slot: u32, schema: &Schema, operation: &OperationRef<'_>) -> Result<(), Error> {
+    pub(super) fn check_closed(&self, slot: u32, schema: &Schema, operation: &OperationRef<'_>) -> Result<(), Error> {
         let statement = self.locals.get(slot).and_then(|local| local.statement.as_ref()).expect("it runs");
         if operation.kind == OperationKind::Read && lock_mode(operation, statement.serializable).is_none() {
             return Ok(());
@@ -360,6 +364,9 @@ impl Worker {
                 self.locks.find(&key).filter(|&lock| self.locks.exclusive(lock).map(|h| h.0) == Some(slot))
             }
         };
+        if is_command(operation) && !is_verbatim {
+            return self.run_command((slot, index), operation, &key, lock).map_err(|error| (true, error));
+        }
         let pending = lock.and_then(|lock| self.locks.pending(lock));
         #[cfg(feature = "mutations")]
         let forgets = self.mutated(crate::mutation::Mutation::ForgetOldEntries);
@@ -664,7 +671,13 @@ impl Worker {
             previous: self.locks.pending(lock),
             reserves: grows,
         });
+        let is_head = self.redis.has_heads(key.table);
         self.locks.set_pending(lock, Some(here.writes.len() as u32 - 1));
+        if is_head {
+            let LockKey { table, partition, tag, key } = self.locks.key(lock);
+            let key = SmallVec::<[u8; 64]>::from_slice(key);
+            self.note_head_write(Place { table, partition, tag }, &key, row.map(|(_, body)| body));
+        }
         Ok(())
     }
 

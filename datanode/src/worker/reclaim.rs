@@ -77,6 +77,13 @@ impl Worker {
             && (!self.moves.is_source() || self.store.used_bytes() > self.store.data_memory() / 2)
     }
 
+    /// Runs one slice of a compaction, which it begins if `may_begin`. Returns whether there was one.
+    pub(super) fn compact_slice(&mut self, may_begin: bool) -> bool {
+        let position = self.reclaim.compaction.or_else(|| may_begin.then(|| self.store.begin_compaction()));
+        self.reclaim.compaction = position.and_then(|at| self.store.compact(at, SLICE_ROWS));
+        position.is_some()
+    }
+
     /// Runs one slice of freeing or compaction.
     pub(super) fn reclaim_memory(&mut self) {
         if self.reclaim.is_idle() && !self.reclaim.wants_compaction {

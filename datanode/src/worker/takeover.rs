@@ -47,6 +47,7 @@ impl Worker {
         if view.number <= self.view.number {
             return;
         }
+        self.reset_redis_history();
         let is_member = self.state.is_some();
         let Some(missed) = view.since(self.view.number).filter(|_| is_member) else {
             if is_member {
@@ -676,6 +677,8 @@ impl Worker {
             self.store.drop_table(table);
         }
         self.find_unentered();
+        self.find_caches();
+        self.find_redis_databases();
         self.snapshots.parts.clone_from(&catalog.parts);
         self.note_readable();
         self.tell_node(Word::Catalog(catalog.version));

@@ -33,6 +33,7 @@ mod copies;
 mod dropped;
 mod durable;
 mod enter;
+mod eviction;
 mod inspect;
 mod joining;
 mod memory;

@@ -28,6 +28,9 @@ impl Register {
             if is_by_user {
                 check_standby(&before, &self.catalog, &undo)?;
             }
+            if self.version >= ClusterVersion::V12 {
+                self.catalog.check_caches()?;
+            }
             check_active(&before, &self.catalog).map(|()| undo)
         });
         let undo = checked.inspect_err(|_| self.catalog = before)?;

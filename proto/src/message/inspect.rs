@@ -15,6 +15,8 @@ pub enum Subject {
     Locks(u32),
     /// Transactions of which it is the TC, from this one on.
     Transactions(TransactionId),
+    /// The rows that it has evicted. Requires cluster version 12.
+    Evictions,
 }
 
 /// The question.
@@ -50,6 +52,9 @@ pub struct Report {
     pub locks: Vec<LockReport>,
     /// Transactions of which it is the TC.
     pub transactions: Vec<TransactionReport>,
+    /// For each cache table, the rows that it has evicted as primary since its start. They travel in a message of their own.
+    #[serde(skip)]
+    pub evictions: Vec<(TableId, u64)>,
 }
 
 impl Report {
@@ -60,6 +65,7 @@ impl Report {
         self.indexes.extend(more.indexes);
         self.locks.extend(more.locks);
         self.transactions.extend(more.transactions);
+        self.evictions.extend(more.evictions);
     }
 }
 

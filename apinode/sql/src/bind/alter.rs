@@ -226,6 +226,7 @@ impl Binder<'_> {
             Some(comment) => new.comment = comment,
             None => (new.comment, new.copies) = (split_comment(&old.schema).0.to_owned(), old.schema.copies),
         }
+        refuse([(new.is_cache() && self.has_temporary(&name), "eviction from a temporary table")])?;
         if is_binary {
             record_binary(&mut new);
         }

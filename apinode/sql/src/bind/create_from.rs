@@ -126,7 +126,8 @@ impl Binder<'_> {
             let text = "Cannot create temporary table with partitions";
             return Err(SqlError::new(codes::TEMPORARY_PARTITIONED, text));
         }
-        if let (true, Define::CreateTable { constraints, .. }) = (create.temporary, &define) {
+        if let (true, Define::CreateTable { table, constraints, .. }) = (create.temporary, &define) {
+            super::refuse([(table.is_cache(), "eviction from a temporary table")])?;
             check_temporary(constraints)?;
         }
         let (name, is_temporary, if_not_exists) =

@@ -4,6 +4,7 @@ use sqlparser::ast;
 use twofold_proto::{
     annotation::SPREAD,
     collation::Collation,
+    eviction::EVICT_LRU,
     format::ClusterVersion,
     redefine::{Redefinition, ViewRename},
     schema::{Column, Table},
@@ -480,7 +481,7 @@ fn check_option(option: &ast::SqlOption, clauses: &mut CharsetClauses) -> Result
 pub(super) fn is_fully_replicated(comment: &str) -> Result<bool, SqlError> {
     match comment {
         FULLY_REPLICATED | "NDB_TABLE=FULLY_REPLICATED=1" => Ok(true),
-        "NDB_TABLE=FULLY_REPLICATED=0" => Ok(false),
+        EVICT_LRU | "NDB_TABLE=FULLY_REPLICATED=0" => Ok(false),
         _ if comment.contains("NDB_TABLE=") || comment.contains("twofold=") => {
             Err(SqlError::not_supported(format_args!("table COMMENT '{comment}'")))
         }

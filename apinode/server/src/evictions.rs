@@ -1,0 +1,20 @@
+//! Collects the data nodes' eviction counts for a protocol's statistics.
+
+use twofold_apinode::request::{Answer, Request};
+use twofold_client::handle::Handle;
+use twofold_proto::{format::ClusterVersion, message::Subject};
+
+/// The rows that have been evicted from the tables with these names, by the workers that respond, since they started.
+pub(crate) async fn count(handle: &Handle, is_wanted: impl Fn(&str) -> bool) -> u64 {
+    let tables = handle.tables().newest();
+    let caches = tables.schemas().filter(|schema| schema.is_cache() && is_wanted(&schema.name));
+    let caches: Vec<_> = caches.map(|schema| schema.id).collect();
+    if caches.is_empty() || handle.cluster_version() < ClusterVersion::V12 {
+        return 0;
+    }
+    let Answer::Inspected(inspected) = handle.submit(Request::Inspect(Some(Subject::Evictions))).await else {
+        return 0;
+    };
+    let counts = inspected.reports.values().flatten().flat_map(|report| &report.evictions);
+    counts.filter(|(table, _)| caches.contains(table)).map(|(_, rows)| rows).sum()
+}
