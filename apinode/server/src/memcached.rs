@@ -24,6 +24,7 @@ use tokio::{
 use twofold_apinode::{
     memcached::{
         Connection, Counters, RESULT_BYTES_MAX, Step,
+        binary::{REQUEST_MAGIC, sasl},
         item::{self, Keyspace},
         login::{Said, login},
     },
@@ -52,6 +53,7 @@ use crate::{
     access::{Access, Permitted, Principal, Way, held, permit, require},
     auth::logins::AccountWatch,
     durations::{self, Slow},
+    evictions,
     limits::Seat,
     seats::{Frontend, Seats},
 };
@@ -160,7 +162,7 @@ impl Server {
         tell(counter("written_bytes", "Bytes written", load(&self.bytes_written)));
     }
 
-    fn general(&self) -> Vec<(&'static str, String)> {
+    fn general(&self, evictions: u64) -> Vec<(&'static str, String)> {
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed).to_string();
         let [accepted, refused] = self.seats.counted();
         let mut figures = vec![
@@ -181,21 +183,21 @@ impl Server {
             ("bytes_written", load(&self.bytes_written)),
             ("accepting_conns", "1".into()),
             ("threads", self.threads.to_string()),
-            ("evictions", "0".into()),
+            ("evictions", evictions.to_string()),
         ]);
         figures
     }
 
-    fn settings(&self) -> Vec<(&'static str, String)> {
+    fn settings(&self, evicts: bool) -> Vec<(&'static str, String)> {
         vec![
             ("maxconns", self.seats.most().to_string()),
             ("tcpport", self.port.to_string()),
             ("udpport", "0".into()),
-            ("evictions", "off".into()),
+            ("evictions", if evicts { "on" } else { "off" }.into()),
             ("num_threads", self.threads.to_string()),
             ("cas_enabled", "yes".into()),
-            ("binding_protocol", "ascii".into()),
-            ("auth_enabled_sasl", "no".into()),
+            ("binding_protocol", "auto-negotiate".into()),
+            ("auth_enabled_sasl", "yes".into()),
             ("item_size_max", twofold_apinode::memcached::command::VALUE_MAX.to_string()),
             ("flush_enabled", "yes".into()),
         ]
@@ -244,16 +246,38 @@ impl Frontend for Thread {
         let mut connection = Box::new(Connection::new());
         let entered = async {
             let mut stream = self.access.accept(stream, PROTOCOL).await?;
-            let known = self.log_in(&mut stream, connection.input()).await?;
+            if !read_more(&mut stream, connection.input()).await? {
+                return Ok(None);
+            }
+            let known = if connection.input().first() == Some(&REQUEST_MAGIC) {
+                connection = binary_connection(std::mem::take(connection.input()));
+                match self.access.authenticate(None, Way::of(&stream)?).await {
+                    Ok(known) => Some((known, Seat::default())),
+                    Err(_) => self.log_in_by_sasl(&mut stream, connection.input()).await?,
+                }
+            } else {
+                self.log_in(&mut stream, connection.input()).await?
+            };
             Ok::<_, io::Error>(known.map(|known| (stream, known)))
         };
-        let Some((mut stream, (known, _seat))) = time::timeout(LOGIN_TIME, entered).await?? else {
+        let Some((mut stream, mut session)) = time::timeout(LOGIN_TIME, entered).await?? else {
             return Ok(());
         };
-        tokio::select! {
-            biased;
-            result = self.serve(connection, &mut stream, &known) => result,
-            _ = known.watch.ended() => Ok(()),
+        loop {
+            let (known, seat) = session;
+            let login = tokio::select! {
+                biased;
+                result = self.serve(connection, &mut stream, &known) => result?,
+                _ = known.watch.ended() => None,
+            };
+            let Some(input) = login else { return Ok(()) };
+            // A login ends the previous session even if it fails.
+            drop((known, seat));
+            connection = binary_connection(input);
+            match time::timeout(LOGIN_TIME, self.log_in_by_sasl(&mut stream, connection.input())).await?? {
+                Some(next) => session = next,
+                None => return Ok(()),
+            }
         }
     }
 
@@ -264,13 +288,13 @@ impl Frontend for Thread {
 }
 
 impl Thread {
-    /// Runs the commands of an authenticated client.
+    /// Runs the commands of an authenticated client. Returns the remaining input if the client logs in again.
     async fn serve(
         self: &Rc<Thread>,
         mut connection: Box<Connection>,
         stream: &mut Stream,
         known: &Principal,
-    ) -> io::Result<()> {
+    ) -> io::Result<Option<Vec<u8>>> {
         let (mut identity, mut watch) = (known.identity.clone(), known.watch.clone());
         // Operations of the last batch, and the places for as many in the next.
         let (mut operations, mut places) = (1, None);
@@ -278,7 +302,7 @@ impl Thread {
         let mut ran = true;
         loop {
             if watch.update(&mut identity).is_err() {
-                return Ok(());
+                return Ok(None);
             }
             let tables = self.handle.tables().newest();
             let items = self.items_in(&tables, &identity);
@@ -297,7 +321,7 @@ impl Thread {
                     }
                     match self.read(connection, stream, operations).await? {
                         Some((read, admitted)) => (connection, places) = (read, Some(admitted)),
-                        None => return Ok(()),
+                        None => return Ok(None),
                     }
                 }
                 Step::Execute(batch) => {
@@ -336,8 +360,8 @@ impl Thread {
                     Ok(()) => connection.said(Ok("OK")),
                     Err(error) => connection.said(Err(&error)),
                 },
-                Step::Stats { kind } => self.stats(&mut connection, &kind),
-                Step::Close => return Ok(()),
+                Step::Stats { kind } => Box::pin(self.stats(&mut connection, &kind)).await,
+                Step::Close => return Ok(connection.take_login()),
             }
         }
     }
@@ -382,15 +406,11 @@ impl Thread {
                 return Ok(None);
             }
         };
-        let mut buffer = [0; 512];
         loop {
             let answer = match (login(input), &silent) {
-                (Said::Part, _) => match stream.read(&mut buffer).await? {
-                    0 => return Ok(None),
-                    bytes => {
-                        input.extend_from_slice(&buffer[..bytes]);
-                        continue;
-                    }
+                (Said::Part, _) => match read_more(stream, input).await? {
+                    true => continue,
+                    false => return Ok(None),
                 },
                 (Said::Login(bytes, name, password), _) => {
                     let known = self.access.authenticate(Some((name, password)), way).await;
@@ -423,6 +443,34 @@ impl Thread {
         }
     }
 
+    /// Like [`Thread::log_in`], for a binary connection that must present credentials.
+    async fn log_in_by_sasl(
+        &self,
+        stream: &mut Stream,
+        input: &mut Vec<u8>,
+    ) -> io::Result<Option<(Arc<Principal>, Seat)>> {
+        let way = Way::of(stream)?;
+        loop {
+            let (mut out, mut session) = (Vec::new(), None);
+            let next = sasl::negotiate(input, &mut out);
+            if let sasl::Next::Check(attempt) = &next {
+                let known = self.access.authenticate(Some(attempt.login.clone()), way).await;
+                let seated = known.and_then(|known| known.share.connect().map(|seat| (known, seat)));
+                attempt.answer(seated.as_ref().err(), &mut out);
+                session = seated.ok();
+            }
+            say(stream, &out).await?;
+            let goes_on = match next {
+                sasl::Next::Read => read_more(stream, input).await?,
+                sasl::Next::Check(_) => session.is_none(),
+                sasl::Next::Close => false,
+            };
+            if !goes_on {
+                return Ok(session);
+            }
+        }
+    }
+
     async fn send(&self, connection: &mut Connection, stream: &mut Stream) -> io::Result<()> {
         self.server.count(&connection.take_counters());
         let bytes = connection.output().len();
@@ -442,6 +490,7 @@ impl Thread {
         stream: &mut Stream,
         operations: usize,
     ) -> io::Result<Option<(Box<Connection>, Result<Places, Error>)>> {
+        let is_binary = connection.is_binary();
         let (mut connection, mut may_have_more) = (Some(connection), stream.is_encrypted());
         if let Some(idle) = connection.take_if(|connection| connection.is_at_rest()) {
             self.leave(idle);
@@ -459,7 +508,7 @@ impl Thread {
                 let Poll::Ready(result) = Pin::new(&mut *stream).poll_read(context, &mut read) else {
                     return Poll::Ready(Ok(None));
                 };
-                let mut connection = connection.take().unwrap_or_else(|| self.take_spare());
+                let mut connection = connection.take().unwrap_or_else(|| self.take_spare(is_binary));
                 connection.input().extend_from_slice(read.filled());
                 Poll::Ready(result.map(|()| Some((connection, read.filled().len()))))
             });
@@ -477,14 +526,20 @@ impl Thread {
         }
     }
 
-    fn take_spare(&self) -> Box<Connection> {
-        self.spare.borrow_mut().pop().unwrap_or_else(|| Box::new(Connection::at_rest()))
+    fn take_spare(&self, is_binary: bool) -> Box<Connection> {
+        let mut connection = self.spare.borrow_mut().pop().unwrap_or_else(|| Box::new(Connection::at_rest()));
+        connection.set_binary(is_binary);
+        connection
     }
 
-    fn stats(&self, connection: &mut Connection, kind: &[u8]) {
+    async fn stats(&self, connection: &mut Connection, kind: &[u8]) {
+        let tables = self.handle.tables().newest();
+        let has_items =
+            |name: &str| name == item::TABLE || tables.prefixes.iter().any(|prefix| prefix.table == name);
+        let evicts = tables.table(item::TABLE).is_ok_and(|table| table.is_cache());
         match kind {
-            b"" => connection.stats(self.server.general()),
-            b"settings" => connection.stats(self.server.settings()),
+            b"" => connection.stats(self.server.general(evictions::count(&self.handle, has_items).await)),
+            b"settings" => connection.stats(self.server.settings(evicts)),
             // Nothing is kept in classes of sizes.
             b"items" | b"conns" => connection.stats([("", ""); 0]),
             b"slabs" => connection.stats([("active_slabs", 0), ("total_malloced", 0)]),
@@ -541,6 +596,21 @@ impl Thread {
         }
         Ok(())
     }
+}
+
+fn binary_connection(input: Vec<u8>) -> Box<Connection> {
+    let mut connection = Box::new(Connection::at_rest());
+    connection.set_binary(true);
+    *connection.input() = input;
+    connection
+}
+
+/// Reads a little from a client that has not logged in. Returns false at the end of its input.
+async fn read_more(stream: &mut Stream, input: &mut Vec<u8>) -> io::Result<bool> {
+    let mut buffer = [0; 512];
+    let bytes = stream.read(&mut buffer).await?;
+    input.extend_from_slice(&buffer[..bytes]);
+    Ok(bytes > 0)
 }
 
 /// Sends all of it, by TLS too.

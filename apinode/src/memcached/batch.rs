@@ -27,7 +27,7 @@ const BYTES_FULL: usize = 1 << 20;
 /// Results of a batch should not be larger than this.
 const RESULT_BYTES: usize = 4 << 20;
 
-const VERSION: &str = concat!("VERSION 1.6.18-twofold-", env!("CARGO_PKG_VERSION"));
+pub(super) const VERSION: &str = concat!("VERSION 1.6.18-twofold-", env!("CARGO_PKG_VERSION"));
 
 /// A get of which some keys have been put into batches already.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -208,11 +208,22 @@ impl Batch {
         key: &[u8],
         build: impl FnOnce(&mut Builder, Row<'_>) -> Result<(), Box<str>>,
     ) -> Option<Result<(), Box<str>>> {
+        self.add(items, key, true, build)
+    }
+
+    /// The same for an operation that may only read.
+    pub(super) fn add(
+        &mut self,
+        items: &Keyspace,
+        key: &[u8],
+        writes: bool,
+        build: impl FnOnce(&mut Builder, Row<'_>) -> Result<(), Box<str>>,
+    ) -> Option<Result<(), Box<str>>> {
         let row = match find(items, key, &mut self.encoded) {
             Ok(row) => row,
             Err(text) => return Some(Err(text)),
         };
-        claim(&mut self.used, row.hash, true).then(|| build(&mut self.builder, row))
+        claim(&mut self.used, row.hash, writes).then(|| build(&mut self.builder, row))
     }
 
     fn meta(

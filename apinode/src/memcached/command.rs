@@ -204,7 +204,7 @@ impl Parser {
             *rest = &rest[skipped..];
         }
         if !self.started {
-            // The binary protocol begins with this byte, and is not spoken here.
+            // The binary protocol begins with this byte, and has its own parser.
             if *rest.first()? == 0x80 {
                 return Some(Command::Close(""));
             }

@@ -9,6 +9,7 @@ use twofold_proto::{error::Error, time::ClusterTime};
 use super::{
     answer::{Answers, Entry, Outcome},
     batch::{Batch, Taken},
+    binary::{Context, Pipeline, REQUEST_MAGIC},
     command::{Command, Parser},
     counters::Counters,
     item::{Keyspace, expiry},
@@ -63,6 +64,9 @@ pub struct Connection {
     /// So much of the input is read.
     read: usize,
     parser: Parser,
+    /// The client's first byte selects the protocol.
+    is_binary: bool,
+    pipeline: Pipeline,
     batch: Batch,
     answers: Answers,
     waiting: Waiting,
@@ -84,6 +88,8 @@ impl Connection {
             input: Vec::new(),
             read: 0,
             parser: Parser::default(),
+            is_binary: false,
+            pipeline: Pipeline::default(),
             batch: Batch::new(),
             answers: Answers::default(),
             waiting: Waiting::Nothing,
@@ -106,6 +112,23 @@ impl Connection {
             && !self.closing
             && self.waiting == Waiting::Nothing
             && self.batch.is_at_rest()
+            && self.pipeline.is_at_rest()
+    }
+
+    /// Whether the client speaks the binary protocol.
+    pub fn is_binary(&self) -> bool {
+        self.is_binary
+    }
+
+    /// Sets the protocol of a connection that [is at rest](Connection::is_at_rest), for use by another client.
+    pub fn set_binary(&mut self, is_binary: bool) {
+        self.is_binary = is_binary;
+    }
+
+    /// After [`Step::Close`]: the remaining input, if it begins with a [SASL login](super::binary::sasl). The client then
+    /// continues on a new `Connection`.
+    pub fn take_login(&mut self) -> Option<Vec<u8>> {
+        self.pipeline.has_login.then(|| std::mem::take(self.input()))
     }
 
     /// Where input goes, behind what is there. It never holds more than one value and one line, and what was last put
@@ -154,6 +177,12 @@ impl Connection {
         assert_eq!(self.waiting, Waiting::Nothing, "stepped while something is under way");
         if self.closing {
             return Step::Close;
+        }
+        if self.input.first() == Some(&REQUEST_MAGIC) && self.parser == Parser::default() {
+            (self.is_binary, self.parser) = (true, Parser::between_commands());
+        }
+        if self.is_binary {
+            return self.step_binary(now, items);
         }
         let items = match items {
             Ok(items) => items,
@@ -206,6 +235,18 @@ impl Connection {
         }
     }
 
+    fn step_binary(&mut self, now: ClusterTime, items: Result<&Keyspace, &Error>) -> Step {
+        let Connection { input, read, batch, answers, .. } = self;
+        let step = self.pipeline.step(Context { input, read, batch, answers, now, items });
+        match step {
+            Step::Read => self.batch.is_over(),
+            Step::Execute(_) => self.waiting = Waiting::Results,
+            Step::FlushAll { .. } | Step::Stats { .. } => self.waiting = Waiting::Server { noreply: false },
+            Step::Close => self.closing = true,
+        }
+        step
+    }
+
     /// The results of what [`Step::Execute`] asked for.
     ///
     /// # Panics
@@ -213,6 +254,10 @@ impl Connection {
     pub fn executed(&mut self, results: &Results) {
         assert_eq!(self.waiting, Waiting::Results, "results of nothing");
         self.waiting = Waiting::Nothing;
+        if self.is_binary {
+            self.pipeline.executed(results, &self.input, &mut self.answers);
+            return self.batch.ran(results.bytes());
+        }
         // If there were any, this batch has deleted them.
         self.answers.superseded.clear();
         let mut outcomes = results.iter();
@@ -288,6 +333,7 @@ impl Connection {
         let Waiting::Server { noreply } = self.waiting else { panic!("an answer to {:?}", self.waiting) };
         self.waiting = Waiting::Nothing;
         match said {
+            _ if self.is_binary => self.pipeline.said(said, &mut self.answers.out),
             _ if noreply => {}
             Ok(text) => self.answers.say(text),
             Err(error) => self.answers.server_error(error),
@@ -300,7 +346,10 @@ impl Connection {
     /// Panics if nothing was asked for.
     pub fn stats<N: AsRef<str>, V: std::fmt::Display>(&mut self, figures: impl IntoIterator<Item = (N, V)>) {
         for (name, value) in figures {
-            self.answers.say(&format!("STAT {} {value}", name.as_ref()));
+            match self.is_binary {
+                true => self.pipeline.statistic(name.as_ref(), &value.to_string(), &mut self.answers.out),
+                false => self.answers.say(&format!("STAT {} {value}", name.as_ref())),
+            }
         }
         self.said(Ok("END"));
     }

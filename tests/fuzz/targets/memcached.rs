@@ -10,6 +10,7 @@ use std::{
 use twofold_apinode::{
     memcached::{
         Connection, Step,
+        binary::sasl,
         item::{self, Keyspace},
         login::login,
     },
@@ -64,6 +65,7 @@ type Rows = BTreeMap<(TableId, Vec<u8>), Row>;
 fn run(input: &[u8]) -> Vec<u8> {
     let Some((&seed, mut stream)) = input.split_first() else { return Vec::new() };
     login(stream);
+    sasl::negotiate(&mut stream.to_vec(), &mut Vec::new());
     let (mut connection, mut random) = (Connection::new(), Random::new(seed.into()));
     let (mut rows, mut output) = (Rows::new(), Vec::new());
     loop {
@@ -131,6 +133,29 @@ fn seeds() -> Vec<Vec<u8>> {
     };
     ["a", "t:1", "n:1", "r:1", "fail"]
         .into_iter()
-        .flat_map(|key| conversations.map(|commands| seed(key, commands)))
+        .flat_map(|key| {
+            conversations.map(|commands| seed(key, commands)).into_iter().chain([binary_seed(key)])
+        })
         .collect()
+}
+
+/// Increment, set, append, get with key, get and touch, delete, stat and SASL.
+fn binary_seed(key: &str) -> Vec<u8> {
+    let mut seed = vec![7];
+    for (opcode, extras, value) in [
+        (5, 20, ""),
+        (1, 8, "7"),
+        (0x0e, 0, "1"),
+        (0x0d, 0, ""),
+        (0x1d, 4, ""),
+        (4, 0, ""),
+        (0x10, 0, ""),
+        (0x21, 0, "\0u\0p"),
+    ] {
+        let body = extras + (key.len() + value.len()) as u8;
+        seed.extend([0x80, opcode, 0, key.len() as u8, extras, 0, 0, 0, 0, 0, 0, body]);
+        seed.resize(seed.len() + 12 + usize::from(extras), 0);
+        seed.extend(key.bytes().chain(value.bytes()));
+    }
+    seed
 }
