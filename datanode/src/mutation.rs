@@ -149,6 +149,14 @@ pub enum Mutation {
     StreamMirroredCommits,
     /// The copies of a fully replicated table are read while they get a new layout.
     ReadUnfilledCopies,
+    /// The sweeper deletes the staged pages of a Redis key that is locked.
+    SweepLockedKeys,
+    /// An unlocked read reports an absent Redis key as never modified.
+    IgnoreDeletionEpochs,
+    /// An unlocked read reports an existing Redis key as never modified.
+    IgnoreModificationEpochs,
+    /// The WATCH token of an absent key survives a write of that key.
+    KeepWatchTokens,
 }
 
 impl Mutation {
@@ -225,5 +233,9 @@ impl Mutation {
         Mutation::FreePinnedPartitions,
         Mutation::StreamMirroredCommits,
         Mutation::ReadUnfilledCopies,
+        Mutation::SweepLockedKeys,
+        Mutation::IgnoreDeletionEpochs,
+        Mutation::IgnoreModificationEpochs,
+        Mutation::KeepWatchTokens,
     ];
 }

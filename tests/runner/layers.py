@@ -37,6 +37,7 @@ SOAK_PROCESS_TESTS = (
 PURE_CRATES = {
     "proto",
     "expr",
+    "redis",
     "storage",
     "datanode",
     "mgmnode",

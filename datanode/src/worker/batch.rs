@@ -33,6 +33,7 @@ use super::{
     memory::may_grow,
     pacing::{BYTES_PER_UNIT, ROW_WORK},
     partition::Part,
+    redis::is_command,
     replication::outstanding,
     slab::Slab,
     waits::Action,
@@ -137,6 +138,11 @@ impl Batches {
         self.all.is_empty()
     }
 
+    /// Whether a write to a key with this tag is batched.
+    pub fn has(&self, place: Place) -> bool {
+        self.find(place).is_some()
+    }
+
     #[inline]
     fn find(&self, place: Place) -> Option<Mark> {
         let key = mark_of(place);
@@ -211,6 +217,18 @@ impl Worker {
         }
         let Some(slot) = self.open_batch(client, backup) else { return false };
         let session = self.batches.all.get(slot).expect("it is open").session;
+        self.scratch.clear();
+        self.batches.result.clear();
+        let mut commanded = None;
+        if is_command(operation) {
+            let mut result = std::mem::take(&mut self.batches.result);
+            let is_short = operation.body.len() <= ROW_BYTES_MAX;
+            commanded = is_short.then(|| self.evaluate_for_batch(operation, &key, &mut result)).flatten();
+            if commanded.is_none() {
+                return false;
+            }
+            self.batches.result = result;
+        }
         let stored = self.store.row(table, partition, tag, operation.key);
         if operation.body.len() + stored.map_or(0, |row| row.body().len()) > ROW_BYTES_MAX
             || self.disowned.contains(TransactionId { session, number: write.number })
@@ -220,9 +238,9 @@ impl Worker {
 
         let current = stored.map(|row| CurrentRow::stored(schema, row));
         let (body, result) = (&mut self.scratch, &mut self.batches.result);
-        body.clear();
-        result.clear();
-        let row = match evaluate(schema, operation, current.as_ref(), self.time, body, result) {
+        let row = match commanded
+            .map_or_else(|| evaluate(schema, operation, current.as_ref(), self.time, body, result), Ok)
+        {
             // A replica keeps no longer result.
             _ if result.len() > LONG_RESULTS_BYTES_MAX => {
                 *result = Vec::new();
@@ -287,7 +305,13 @@ impl Worker {
         self.reserved_bytes += batched.reserved() as usize;
         batch.tables.insert(table);
         batch.writes.push(batched);
-        if batch.writes.len() >= BATCH_WRITES_MAX || batch.bytes.len() >= BATCH_BYTES_MAX {
+        let is_full = batch.writes.len() >= BATCH_WRITES_MAX || batch.bytes.len() >= BATCH_BYTES_MAX;
+        if self.redis.has_heads(table) {
+            let (is_put, body) = (row.is_some(), std::mem::take(&mut self.scratch));
+            self.note_head_write(place, operation.key, is_put.then_some(&body));
+            self.scratch = body;
+        }
+        if is_full {
             self.close_batches();
         }
         true

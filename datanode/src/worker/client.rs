@@ -25,6 +25,7 @@ use super::{
     Peer, Worker,
     local::{LocalPartition, Origin, Wait},
     lock_wait::{Blocker, Owner},
+    redis::is_command,
 };
 
 /// Requests and transactions that a worker has open at once; more get a temporary error.
@@ -266,6 +267,9 @@ impl Worker {
         schema: &Schema,
     ) {
         self.counters.reads += 1;
+        if is_command(operation) {
+            return self.answer_command(client, request, operation, Place { table, partition, tag });
+        }
         let row = self.store.read(table, partition, tag, operation.key);
         let current = row.map(|row| CurrentRow::stored(schema, row));
         let Some(link) = self.links.get_mut(client) else { return };

@@ -23,7 +23,7 @@ use twofold_storage::{
     store::{Candidate, Expired, Place},
 };
 
-use super::Worker;
+use super::{Worker, redis::cache::ValuePages};
 
 /// Rows are evicted while they and their indexes need more than this share of `data_memory`, give or take the bias.
 const TARGET_PERCENT: u64 = 85;
@@ -64,6 +64,10 @@ pub(super) struct Eviction {
     /// The slot, the transaction and the size of each deletion that may be undecided, and the sum of the sizes.
     in_flight: VecDeque<(u32, TransactionId, u64)>,
     in_flight_bytes: u64,
+    /// The pages of evicted Redis values, until they are swept.
+    orphans: Vec<ValuePages>,
+    /// The memory of the cache tables' rows at the last census.
+    pub cache_bytes: u64,
     /// Bytes that are added to the target.
     bias: i64,
     census: Census,
@@ -87,7 +91,12 @@ impl Worker {
         });
         let counts = &mut self.eviction.counts;
         *counts = caches.map(|schema| (schema.id, counts.get(&schema.id).copied().unwrap_or(0))).collect();
-        self.store.set_caches(counts.keys().copied().collect());
+        let tables: Vec<TableId> = counts.keys().copied().collect();
+        if tables.is_empty() {
+            self.eviction = Eviction::default();
+        }
+        let pages = tables.iter().filter_map(|&table| self.page_table(table)).collect();
+        self.store.set_caches(tables, pages);
         (self.eviction.is_exhausted, self.eviction.progressed) = (false, self.eviction.visits);
     }
 
@@ -155,11 +164,20 @@ impl Worker {
             self.eviction.census = Census { next: end, ..census };
             return;
         }
+        self.eviction.cache_bytes = census.bytes;
         let fair = census.bytes * census.served_partitions / census.partitions.max(1);
         let most = self.memory_share(BIAS_PERCENT_MAX) as i64;
         self.eviction.bias = ((fair as i64 - census.served_bytes as i64) / 4).clamp(-most, most);
         let free = self.memory_share(TARGET_PERCENT).saturating_sub(self.store.live_bytes());
         self.store.set_cache_capacity(census.bytes + free);
+    }
+
+    /// Records that a housekeeping transaction will free this much memory.
+    pub(super) fn expect_freed(&mut self, slot: u32, id: TransactionId, bytes: u64) {
+        if self.has_caches() {
+            self.eviction.in_flight.push_back((slot, id, bytes));
+            self.eviction.in_flight_bytes += bytes;
+        }
     }
 
     /// The bytes to evict, beyond the deletions in flight.
@@ -173,7 +191,8 @@ impl Worker {
         let target = self.memory_share(TARGET_PERCENT).saturating_add_signed(self.eviction.bias);
         let needed = self.store.live_bytes() + self.demand(self.eviction.wanted.get());
         let excess = needed.saturating_sub(target).max(self.store.bytes_beyond_ids(COMPACTION_PERCENT));
-        excess.saturating_sub(self.eviction.in_flight_bytes)
+        let orphaned: u64 = self.eviction.orphans.iter().map(|pages| pages.bytes).sum();
+        excess.saturating_sub(self.eviction.in_flight_bytes + orphaned)
     }
 
     /// Runs one slice of eviction and compaction.
@@ -190,11 +209,15 @@ impl Worker {
         let compacts = (is_fragmented || self.eviction.compacts) && self.compact_slice(is_fragmented);
         self.eviction.compacts = compacts;
 
+        let mut orphans = std::mem::take(&mut self.eviction.orphans);
+        orphans.retain(|&pages| self.awaits_sweep(pages));
+        self.eviction.orphans = orphans;
         self.store.record_reads();
         let (mut is_done, mut is_stuck) = (false, false);
         for _ in 0..if wanted > 0 { URGENT_SLICE_SAMPLES } else { SLICE_SAMPLES } {
             let excess = self.excess();
-            is_done = excess == 0 || self.eviction.in_flight.len() >= IN_FLIGHT_MAX;
+            is_done =
+                excess == 0 || self.eviction.in_flight.len() + self.eviction.orphans.len() >= IN_FLIGHT_MAX;
             if is_done || self.evict_sample(excess) {
                 self.eviction.progressed = self.eviction.visits;
             }
@@ -203,7 +226,8 @@ impl Worker {
                 break;
             }
         }
-        self.eviction.is_exhausted = is_stuck && !compacts && self.eviction.in_flight.is_empty();
+        self.eviction.is_exhausted =
+            is_stuck && !compacts && self.eviction.in_flight.is_empty() && self.eviction.orphans.is_empty();
         self.eviction.has_work.set(compacts || !(is_done || is_stuck));
         if self.eviction.is_exhausted || is_done && self.has_margin(wanted) {
             self.eviction.wanted.set(0);
@@ -220,7 +244,11 @@ impl Worker {
         };
         let mut ranked: Vec<_> = sample.iter().filter_map(age).collect();
         ranked.sort_by_key(|&(has_expired, age, _)| Reverse((has_expired, age)));
-        let sampled_bytes: u64 = ranked.iter().map(|&(.., candidate)| self.store.size_of(candidate)).sum();
+        let pages =
+            |candidate: Candidate| self.pages_of(candidate.place, self.store.examine(candidate).0.body());
+        let size =
+            |candidate| self.store.size_of(candidate) + pages(candidate).map_or(0, |pages| pages.bytes);
+        let sampled_bytes: u64 = ranked.iter().map(|&(.., candidate)| size(candidate)).sum();
         excess = excess.min(sampled_bytes / SAMPLED_PER_VICTIM as u64);
         ranked.truncate(ranked.len().div_ceil(SAMPLED_PER_VICTIM));
         // The first deletion can invalidate the candidates.
@@ -228,17 +256,17 @@ impl Worker {
         for (has_expired, _, candidate) in ranked {
             let (Place { table, partition, tag }, bytes) = (candidate.place, self.store.size_of(candidate));
             let key = self.store.examine(candidate).0.key().to_vec();
-            victims.push((partition, Expired { table, tag, key }, bytes, has_expired));
-            excess = excess.saturating_sub(bytes);
+            victims.push((partition, Expired { table, tag, key }, bytes, pages(candidate), has_expired));
+            excess = excess.saturating_sub(size(candidate));
             if excess == 0 {
                 break;
             }
         }
         let before = self.eviction.in_flight.len();
-        for (partition, row, bytes, has_expired) in victims {
+        for (partition, row, bytes, pages, has_expired) in victims {
             let Some((slot, id)) = self.purge_row(partition, &row) else { continue };
-            self.eviction.in_flight.push_back((slot, id, bytes));
-            self.eviction.in_flight_bytes += bytes;
+            self.expect_freed(slot, id, bytes);
+            self.eviction.orphans.extend(pages);
             if has_expired {
                 self.counters.purged += 1;
             } else {

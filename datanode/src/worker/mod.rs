@@ -695,6 +695,7 @@ impl Worker {
             ToWorker::Version(version) => {
                 self.version = version;
                 self.find_redis_databases();
+                self.find_caches();
                 // Older workers neither forward deadlock probes nor yield locks.
                 if version >= ClusterVersion::V6 {
                     self.locks.grant_in_arrival_order();
@@ -826,6 +827,7 @@ impl Machine for Worker {
         let longest = self.coordinated.values().map(|transaction| self.now.since(transaction.began)).max();
         gauge("rows", "Rows of all tables, as primary or replica", self.store.rows());
         gauge("used_bytes", "Memory used by rows and indexes", self.store.used_bytes());
+        gauge("cache_bytes", "Memory of the rows of cache tables", self.eviction.cache_bytes);
         gauge("data_memory_bytes", "Memory limit for rows and indexes", self.store.data_memory());
         gauge("pending_bytes", "Size of the pending writes of open transactions", self.pending_bytes as u64);
         gauge(

@@ -298,7 +298,12 @@ impl Worker {
 
     /// Refuses an operation on a closed table if it takes a lock. Its client repeats it when the catalog has changed.
     #[cold]
-    pub(super) fn check_closed(&self, slot: u32, schema: &Schema, operation: &OperationRef<'_>) -> Result<(), Error> {
+    pub(super) fn check_closed(
+        &self,
+        slot: u32,
+        schema: &Schema,
+        operation: &OperationRef<'_>,
+    ) -> Result<(), Error> {
         let statement = self.locals.get(slot).and_then(|local| local.statement.as_ref()).expect("it runs");
         if operation.kind == OperationKind::Read && lock_mode(operation, statement.serializable).is_none() {
             return Ok(());

@@ -677,8 +677,8 @@ impl Worker {
             self.store.drop_table(table);
         }
         self.find_unentered();
-        self.find_caches();
         self.find_redis_databases();
+        self.find_caches();
         self.snapshots.parts.clone_from(&catalog.parts);
         self.note_readable();
         self.tell_node(Word::Catalog(catalog.version));

@@ -1,0 +1,151 @@
+//! Redis commands at the primary of their key. See `docs/redis-storage.md`.
+//!
+//! Every change of a value writes its head row, so the head's lock and version cover the pages as well.
+
+pub(super) mod cache;
+mod evaluate;
+mod sweep;
+mod watch;
+mod write;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    format::ClusterVersion,
+    ids::{Epoch, Incarnation, TableId, WorkerId},
+    links::LinkId,
+    operation::OperationRef,
+    random::Random,
+    schema::Schema,
+};
+pub(super) use twofold_redis::operation::is_command;
+use twofold_redis::{
+    layout,
+    operation::{Program, Task},
+    resp::Output,
+};
+use twofold_storage::{lock::LockKey, store::Place};
+
+use super::{Worker, slab::spare};
+
+/// The tables of a database that commands can use.
+#[derive(Debug)]
+struct Database {
+    number: u8,
+    heads: Arc<Schema>,
+    pages: Arc<Schema>,
+}
+
+#[derive(Debug)]
+pub(super) struct Redis {
+    databases: Vec<Database>,
+    /// The epoch of the latest view change. This worker may have missed earlier deletions.
+    view_epoch: Epoch,
+    random: Random,
+    replies: Output,
+    result: Vec<u8>,
+    watches: watch::Watches,
+    sweeper: sweep::Sweeper,
+}
+
+impl Redis {
+    pub fn new(incarnation: Incarnation, worker: WorkerId) -> Redis {
+        Redis {
+            databases: Vec::new(),
+            view_epoch: Epoch::default(),
+            random: Random::new(incarnation.0 ^ u64::from(worker.0)),
+            replies: Output::default(),
+            result: Vec::new(),
+            watches: Default::default(),
+            sweeper: Default::default(),
+        }
+    }
+
+    #[inline]
+    fn database(&self, heads: TableId) -> Option<&Database> {
+        self.databases.iter().find(|database| database.heads.id == heads)
+    }
+
+    /// Whether writes to a table must be passed to [`Worker::note_head_write`].
+    #[inline]
+    pub fn has_heads(&self, table: TableId) -> bool {
+        self.database(table).is_some()
+    }
+}
+
+/// The API node has checked the tables, so one of the two catalogs is out of date.
+#[cold]
+fn no_database(table: TableId) -> Error {
+    Error::new(ErrorCode::StaleSchema, format!("table number {table} is not a Redis database on this node"))
+}
+
+impl Worker {
+    /// Finds the databases in a new catalog.
+    pub(super) fn find_redis_databases(&mut self) {
+        let named = self.schemas.values().filter(|schema| schema.name.starts_with("redis."));
+        let by_name: BTreeMap<&str, &Arc<Schema>> = named.map(|schema| (&schema.name[..], schema)).collect();
+        let found = by_name.values().filter_map(|&heads| {
+            let number = layout::database_of(&heads.name).filter(|_| self.version >= ClusterVersion::V12)?;
+            let pages = *by_name.get(&layout::pages_name(number)[..])?;
+            layout::check_tables(number, heads, pages).ok()?;
+            Some(Database { number, heads: heads.clone(), pages: pages.clone() })
+        });
+        let found = found.collect();
+        for old in std::mem::replace(&mut self.redis.databases, found) {
+            let Some(new) = self.redis.databases.iter().find(|new| new.number == old.number) else {
+                continue;
+            };
+            if new.heads.id != old.heads.id {
+                self.sweep_all(old.number, new.pages.id);
+                self.release_waiters(true);
+            }
+        }
+    }
+
+    /// Forgets what only holds while this worker sees every write of its partitions.
+    pub(super) fn reset_redis_history(&mut self) {
+        self.redis.view_epoch = self.epoch;
+        self.redis.watches.forget_absent_keys();
+        self.release_waiters(true);
+    }
+
+    /// Reacts to a write of a head row that is not committed yet. `body` is `None` for a deletion.
+    pub(super) fn note_head_write(&mut self, place: Place, key: &[u8], body: Option<&[u8]>) {
+        let Some(&Database { number, ref pages, .. }) = self.redis.database(place.table) else { return };
+        if self.store.rows_of(pages.id, place.partition) > 0 {
+            self.note_replaced_pages(number, place, key, body);
+        }
+        if body.is_some() {
+            self.signal(number, place);
+        }
+    }
+
+    /// Answers a command operation that takes no lock, or parks it.
+    pub(super) fn answer_command(
+        &mut self,
+        client: LinkId,
+        request: u32,
+        operation: &OperationRef<'_>,
+        place: Place,
+    ) {
+        let key =
+            LockKey { table: place.table, partition: place.partition, tag: place.tag, key: operation.key };
+        let mut result = std::mem::take(&mut self.redis.result);
+        result.clear();
+        let done =
+            Program::parse(operation.body).map_err(Error::from).and_then(|program| match program.task {
+                Task::Run => self.evaluate_commands(&program, &key, None, None, &mut result).map(drop),
+                Task::Watch => self.watch(&program, &key, &mut result),
+                Task::Fetch => self.fetch_head(&program, &key, None, &mut result),
+                Task::Await(kind) => self.await_type(&program, &key, kind, (client, request)),
+            });
+        match done {
+            Ok(()) if result.is_empty() => {}
+            Ok(()) => self.answer_operation(client, request, &result),
+            Err(error) => self.refuse_operation(client, request, &error),
+        }
+        spare(&mut result);
+        self.redis.result = result;
+    }
+}

@@ -1,0 +1,194 @@
+//! Turns the changes of commands into pending versions, or into a batched write.
+
+use smallvec::SmallVec;
+use twofold_proto::{
+    change::Notes,
+    error::{Error, ErrorCode},
+    operation::OperationRef,
+    row::RowRef,
+    schema::Schema,
+    time::ClusterTime,
+    wire::{Malformed, Writer, put_block_with},
+};
+use twofold_redis::{
+    layout,
+    operation::{Program, Task},
+    value::head::Head,
+};
+use twofold_storage::{
+    evaluate::Action,
+    fragment::row_tag,
+    lock::{LockId, LockKey, Mode},
+    range_lock::RangeId,
+    store::TAG_ROWS_MAX,
+};
+
+use super::{evaluate::Changes, no_database};
+use crate::worker::{
+    Worker,
+    memory::may_grow,
+    pacing::{BYTES_PER_UNIT, ROW_WORK},
+    query::Progress,
+};
+
+impl Worker {
+    /// Evaluates a command operation for a batch, leaving the new row in `scratch`. `None` if it needs a transaction.
+    pub(in crate::worker) fn evaluate_for_batch(
+        &mut self,
+        operation: &OperationRef<'_>,
+        key: &LockKey<'_>,
+        result: &mut Vec<u8>,
+    ) -> Option<Action> {
+        let program = Program::parse(operation.body).ok().filter(|program| program.task == Task::Run)?;
+        let stored = self.store.row(key.table, key.partition, key.tag, key.key);
+        if stored.is_some_and(|row| Head::of_body(row.body()).is_ok_and(|head| head.generation != 0)) {
+            return None;
+        }
+        let mut body = std::mem::take(&mut self.scratch);
+        let changes = self.evaluate_commands(&program, key, None, Some(&mut body), result);
+        self.scratch = body;
+        changes
+            .ok()?
+            .map_or(Some(Action::Nothing), |changes| changes.pages.is_empty().then_some(changes.head))
+    }
+
+    /// Runs a command operation of a statement, which has taken the head's lock. If it has to wait, it later runs again.
+    pub(in crate::worker) fn run_command(
+        &mut self,
+        (slot, index): (u32, u16),
+        operation: &OperationRef<'_>,
+        key: &LockKey<'_>,
+        lock: Option<LockId>,
+    ) -> Result<Progress, Error> {
+        let program = Program::parse(operation.body)?;
+        let mut body = std::mem::take(&mut self.scratch);
+        body.clear();
+        let mut results = std::mem::take(self.results_of(slot));
+        let start = results.len();
+        results.put_u16(index);
+        let changes = put_block_with(&mut results, |out| match program.task {
+            Task::Run => self.evaluate_commands(
+                &program,
+                key,
+                Some(slot),
+                operation.writes().then_some(&mut body),
+                out,
+            ),
+            Task::Watch => self.watch(&program, key, out).map(|()| None),
+            Task::Fetch => self.fetch_head(&program, key, Some(slot), out).map(|()| None),
+            Task::Await(_) => Err(Malformed("command operation: a transaction cannot wait for a key").into()),
+        })?;
+        let held_up = match changes.zip(lock) {
+            Some((changes, lock)) => {
+                self.pend_changes((slot, index), operation, (key, lock), &body, &changes)?
+            }
+            None => {
+                self.unbar(slot);
+                self.wake();
+                None
+            }
+        };
+        if held_up.is_some() {
+            results.truncate(start);
+        }
+        (*self.results_of(slot), self.scratch) = (results, body);
+        Ok(held_up.unwrap_or(Progress::Done))
+    }
+
+    fn results_of(&mut self, slot: u32) -> &mut Vec<u8> {
+        &mut self.locals.get_mut(slot).and_then(|local| local.statement.as_mut()).expect("it runs").results
+    }
+
+    /// Locks all changed pages, and only then adds the pending versions. Returns why the operation cannot go on yet, if so.
+    fn pend_changes(
+        &mut self,
+        (slot, index): (u32, u16),
+        operation: &OperationRef<'_>,
+        (key, lock): (&LockKey<'_>, LockId),
+        body: &[u8],
+        changes: &Changes,
+    ) -> Result<Option<Progress>, Error> {
+        let database = self.redis.database(key.table).ok_or_else(|| no_database(key.table))?;
+        let (heads, pages) = (database.heads.clone(), database.pages.clone());
+        if pages.is_closed() {
+            self.check_closed(slot, &pages, operation)?;
+        }
+        let head = if let Action::Put { expiry } = changes.head { Some((expiry, body)) } else { None };
+        let mut barring = Vec::new();
+        let replaced = self.inspect_write(slot, &heads, key, head.map(|(_, body)| body), &mut barring)?;
+        let (mut page_key, mut page_body, mut locks) =
+            (Vec::new(), Vec::new(), Vec::with_capacity(changes.pages.len()));
+        let (mut old_bytes, mut new_bytes) = (0, body.len());
+        for (&number, data) in &changes.pages {
+            page_key.clear();
+            layout::put_page_key(key.key, changes.generation, number, &mut page_key);
+            let page = LockKey {
+                table: pages.id,
+                tag: row_tag(&pages, &operation.hash, &page_key),
+                key: &page_key,
+                ..*key
+            };
+            match self.lock(slot, index, &page, Mode::Exclusive)? {
+                Ok(lock) => locks.push(lock),
+                Err(progress) => return Ok(Some(progress)),
+            }
+            let row = page_row(data.as_deref(), &mut page_body);
+            old_bytes +=
+                self.inspect_write(slot, &pages, &page, row, &mut barring)?.map_or(0, |(bytes, _)| bytes);
+            new_bytes += row.map_or(0, <[u8]>::len);
+        }
+        if (!self.ranges.is_empty() || !self.lock_waits.barred.is_empty())
+            && let Some(progress) = self.make_way(slot, &heads, &barring, (lock, head.map(|(_, body)| body)))
+        {
+            return Ok(Some(progress));
+        }
+        let local = self.locals.get_mut(slot).expect("it runs");
+        for table in [heads.id, pages.id] {
+            if !local.is_independent() && !local.tables.contains(&table) {
+                local.tables.push(table);
+            }
+        }
+        // Removing elements must work when memory is full, although merging two pages makes one of them larger.
+        let replaced = replaced.map(|(bytes, expiry)| (bytes + old_bytes, expiry));
+        let grows = head.is_some_and(|(expiry, _)| may_grow((new_bytes, expiry), replaced));
+        self.pacing.charge(locks.len() as u64 * ROW_WORK + (new_bytes / BYTES_PER_UNIT) as u64);
+        self.pend(slot, lock, 1, head, Notes::default(), grows)?;
+        for (lock, data) in locks.into_iter().zip(changes.pages.values()) {
+            let row = page_row(data.as_deref(), &mut page_body).map(|body| (ClusterTime(0), body));
+            self.pend(slot, lock, 1, row, Notes::default(), grows && row.is_some())?;
+        }
+        Ok(None)
+    }
+
+    /// Collects the range locks that bar a write. Returns the size and expiry time of the row that it replaces.
+    fn inspect_write(
+        &self,
+        slot: u32,
+        schema: &Schema,
+        key: &LockKey<'_>,
+        body: Option<&[u8]>,
+        barring: &mut Vec<RangeId>,
+    ) -> Result<Option<(usize, ClusterTime)>, Error> {
+        let old = self.rows_of_transaction(Some(slot), key).get(key);
+        if old.is_none() && self.store.is_crowded(key.table, key.partition, key.tag) {
+            let text = format!(
+                "{}: limit reached: {TAG_ROWS_MAX} other keys have the same hash",
+                self.row_text(key)
+            );
+            return Err(Error::new(ErrorCode::TooMany, text));
+        }
+        if !self.ranges.is_empty() && barring.is_empty() {
+            let bodies = old.map(|(_, body)| body).into_iter().chain(body);
+            let versions: Result<SmallVec<[_; 2]>, _> =
+                bodies.map(|body| RowRef::new(schema, 1, key.key, body)).collect();
+            *barring = self.barring(slot, schema, key.partition, &versions?);
+        }
+        Ok(old.map(|(expiry, body)| (body.len(), expiry)))
+    }
+}
+
+fn page_row<'b>(data: Option<&[u8]>, buffer: &'b mut Vec<u8>) -> Option<&'b [u8]> {
+    buffer.clear();
+    layout::put_page_body(data?, buffer);
+    Some(buffer)
+}

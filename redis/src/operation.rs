@@ -1,0 +1,265 @@
+//! Command operations: how an API node asks the primary of a key to run commands, and the results.
+//!
+//! A command operation is a Read or Write of a head row whose body starts with a zero byte, which no other body does.
+//!
+//! ```text
+//! body     u8 0, u8 task, u8 flags, u64 time, u32 limit of the replies in bytes, commands
+//! command  LEB128 (arguments but the key) * 2 + (1 if RESP3); each of those arguments as LEB128 length and bytes
+//! result   an ordinary result whose row is u8 tag and then
+//!          0  u64 epoch of the last change, u64 complete epoch, replies   nothing was written
+//!          1  LEB128 bytes written, replies
+//!          2  LEB128 number of commands that would have fit               nothing was written
+//!          3  a token
+//! reply    u32 bytes, RESP
+//! ```
+
+use twofold_proto::{
+    ids::{Epoch, TableId},
+    operation::{LockMode, OperationKind, OperationRef, ResultCode, ResultHead, ResultRef, ReturnedRow},
+    placement::KeyHash,
+    wire::{Malformed, Reader, Writer, put_block_with},
+};
+
+use crate::{
+    fault::Fault,
+    resp::{Output, Protocol},
+    spec::{Args, Command},
+    value::{Type, Value},
+};
+
+/// Bytes of a result beside its replies, at most.
+pub const RESULT_OVERHEAD: usize = 32;
+const IS_TIME_FIXED: u8 = 1;
+const MUST_FIT: u8 = 2;
+
+/// Whether an operation is a command operation.
+#[inline]
+pub fn is_command(operation: &OperationRef<'_>) -> bool {
+    matches!(operation.body, [0, _, ..])
+}
+
+/// What a command operation does.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Task {
+    /// Runs its commands in order.
+    Run,
+    /// Returns a token that stays the same for as long as the key is not modified.
+    Watch,
+    /// Returns the expiry time and the body of the head row as a token, which is empty for an absent key.
+    Fetch,
+    /// Waits for a while until the key may have this type. The token is empty if it does not.
+    Await(Type),
+}
+
+/// The body of a command operation.
+#[derive(Clone, Copy, Debug)]
+pub struct Program<'a> {
+    /// What it does.
+    pub task: Task,
+    /// The sender's cluster time.
+    pub now: u64,
+    /// Whether `now` holds even if the worker's time is later, so that no key expires in the middle of a transaction.
+    pub is_time_fixed: bool,
+    /// Whether exceeding a limit fails the whole statement, instead of giving [`Outcome::Overflow`].
+    pub must_fit: bool,
+    /// Bytes that the replies may have together.
+    pub reply_limit: usize,
+    /// See [`put_command`].
+    pub commands: &'a [u8],
+}
+
+/// Appends a single-key command to those of a [`Program`]. `args` are those after the key.
+#[inline]
+pub fn put_command(name: &str, args: &[&[u8]], protocol: Protocol, out: &mut Vec<u8>) {
+    out.put_varint((args.len() as u32 + 1) * 2 + u32::from(protocol == Protocol::Resp3));
+    for argument in [name.as_bytes()].iter().chain(args) {
+        out.put_varint(argument.len() as u32);
+        out.put(argument);
+    }
+}
+
+#[inline]
+fn parse_command<'a>(reader: &mut Reader<'a>, key: &'a [u8]) -> Result<(Command<'a>, Protocol), Malformed> {
+    let (header, mut args) = (reader.varint()?, Args::new());
+    for index in 0..header / 2 {
+        let length = reader.varint()?;
+        args.push(reader.bytes(length as usize)?);
+        if index == 0 {
+            args.push(key);
+        }
+    }
+    let command =
+        (!args.is_empty()).then(|| Command::new(args).ok()).flatten().ok_or(Malformed("Redis command"))?;
+    Ok((command, if header % 2 == 1 { Protocol::Resp3 } else { Protocol::Resp2 }))
+}
+
+impl<'a> Program<'a> {
+    /// A program without commands or flags.
+    pub fn new(task: Task, now: u64) -> Program<'a> {
+        let reply_limit = crate::value::Limits::WORKER.output;
+        Program { task, now, is_time_fixed: false, must_fit: false, reply_limit, commands: &[] }
+    }
+
+    /// Appends the operation on a key of a head table. Only one that runs commands under an exclusive lock may write.
+    #[inline]
+    pub fn encode(&self, table: TableId, (key, hash): (&[u8], KeyHash), lock: LockMode, out: &mut Vec<u8>) {
+        let writes = self.task == Task::Run && lock == LockMode::Exclusive;
+        let kind = if writes { OperationKind::Write } else { OperationKind::Read };
+        OperationRef { kind, lock, table, schema_version: 1, hash, key, body: &[] }.encode(out);
+        let start = out.len();
+        let task = match self.task {
+            Task::Run => 0,
+            Task::Watch => 1,
+            Task::Fetch => 2,
+            Task::Await(kind) => 3 + kind as u8,
+        };
+        out.put(&[
+            0,
+            task,
+            IS_TIME_FIXED * u8::from(self.is_time_fixed) + MUST_FIT * u8::from(self.must_fit),
+        ]);
+        out.put_u64(self.now);
+        out.put_u32(self.reply_limit as u32);
+        out.put(self.commands);
+        // The length of the body is the last field before the key.
+        let length = ((out.len() - start) as u32).to_le_bytes();
+        out[start - key.len() - length.len()..][..length.len()].copy_from_slice(&length);
+    }
+
+    /// Reads the body of a command operation.
+    #[inline]
+    pub fn parse(body: &'a [u8]) -> Result<Program<'a>, Malformed> {
+        let mut reader = Reader::new(body, "command operation");
+        let [_, task, flags] = reader.array()?;
+        let task = match task {
+            0 => Task::Run,
+            1 => Task::Watch,
+            2 => Task::Fetch,
+            _ => Task::Await(Type::of_kind(task - 3).ok_or(Malformed("command operation: unknown task"))?),
+        };
+        Ok(Program {
+            task,
+            now: reader.u64()?.min(i64::MAX as u64 / 2),
+            is_time_fixed: flags & IS_TIME_FIXED != 0,
+            must_fit: flags & MUST_FIT != 0,
+            reply_limit: (reader.u32()? as usize).min(crate::value::Limits::WORKER.output),
+            commands: reader.rest(),
+        })
+    }
+
+    /// Runs the commands, and puts their replies in the empty `out`.
+    ///
+    /// `Some(n)` means that the command after the first `n` exceeded a limit or failed halfway. The value must then be discarded.
+    #[inline]
+    pub fn run(&self, key: &[u8], value: &mut Value<'_>, out: &mut Output) -> Result<Option<u32>, Malformed> {
+        let (mut reader, mut done) = (Reader::new(self.commands, "Redis command"), 0);
+        while !reader.is_empty() {
+            let (command, protocol) = parse_command(&mut reader, key)?;
+            out.protocol = protocol;
+            out.bytes.put_u32(0);
+            let (start, changes) = (out.bytes.len(), value.changes());
+            match value.handle(&command, out) {
+                Ok(()) => {}
+                Err(fault) if fault == Fault::TooLarge || value.changes() != changes => {
+                    return Ok(Some(done));
+                }
+                Err(fault) => out.error(fault.text()),
+            }
+            if out.bytes.len() > self.reply_limit {
+                return Ok(Some(done));
+            }
+            let length = (out.bytes.len() - start) as u32;
+            out.bytes[start - 4..start].copy_from_slice(&length.to_le_bytes());
+            done += 1;
+        }
+        Ok(None)
+    }
+}
+
+/// The result of a command operation.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Outcome<'a> {
+    /// The commands ran and changed nothing.
+    Read {
+        /// The key has been as they saw it since this epoch at the latest.
+        modified: Epoch,
+        /// The latest epoch that the worker knows to be complete.
+        complete: Epoch,
+        /// One block for each command.
+        replies: &'a [u8],
+    },
+    /// The commands ran and changed the key.
+    Written {
+        /// The approximate size of the written rows.
+        bytes: u32,
+        /// One block for each command.
+        replies: &'a [u8],
+    },
+    /// Nothing was done. This many of the first commands would have stayed within the limits.
+    Overflow(u32),
+    /// The result of any task but [`Task::Run`].
+    Token(&'a [u8]),
+}
+
+impl<'a> Outcome<'a> {
+    /// Appends it as the result of an operation.
+    #[inline]
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        ResultHead { after: true, ..ResultHead::new(ResultCode::Ok) }.encode(out);
+        out.put_u16(0);
+        put_block_with(out, |out| match *self {
+            Outcome::Read { modified, complete, replies } => {
+                out.put_u8(0);
+                out.put_u64(modified.0);
+                out.put_u64(complete.0);
+                out.put(replies);
+            }
+            Outcome::Written { bytes, replies } => {
+                out.put_u8(1);
+                out.put_varint(bytes);
+                out.put(replies);
+            }
+            Outcome::Overflow(fit) => {
+                out.put_u8(2);
+                out.put_varint(fit);
+            }
+            Outcome::Token(token) => {
+                out.put_u8(3);
+                out.put(token);
+            }
+        });
+    }
+
+    /// Reads the result of a command operation.
+    #[inline]
+    pub fn parse(result: &'a [u8]) -> Result<Outcome<'a>, Malformed> {
+        const BAD: Malformed = Malformed("result of a command operation");
+        let Some(ReturnedRow::Values(bytes)) = ResultRef::parse(&mut Reader::new(result, BAD.0))?.after
+        else {
+            return Err(BAD);
+        };
+        let mut reader = Reader::new(bytes, BAD.0);
+        Ok(match reader.u8()? {
+            0 => Outcome::Read {
+                modified: Epoch(reader.u64()?),
+                complete: Epoch(reader.u64()?),
+                replies: reader.rest(),
+            },
+            1 => Outcome::Written { bytes: reader.varint()?, replies: reader.rest() },
+            2 => Outcome::Overflow(reader.varint()?),
+            3 => Outcome::Token(reader.rest()),
+            _ => return Err(BAD),
+        })
+    }
+
+    /// The replies, if the commands ran. [`Reader::block`] returns the next one.
+    #[inline]
+    pub fn replies(&self) -> Option<Reader<'a>> {
+        match *self {
+            Outcome::Read { replies, .. } | Outcome::Written { replies, .. } => {
+                Some(Reader::new(replies, "replies"))
+            }
+            Outcome::Overflow(_) | Outcome::Token(_) => None,
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! DUMP and RESTORE.
+
+use super::{Error, Item, Payload, PayloadWriter};
+use crate::{
+    fault::{Fault, Result},
+    number,
+    resp::Output,
+    value::{Type, Value},
+};
+
+/// The first allowance for decompression. A larger one is checked against the limits of the node that runs the command.
+const DECODED_BYTES: usize = 1 << 20;
+const BAD_FORMAT: &str = "ERR Bad data format";
+
+impl From<Error> for Fault {
+    fn from(error: Error) -> Fault {
+        if matches!(error, Error::TooLarge(_)) { Fault::TooLarge } else { Fault::reply(BAD_FORMAT) }
+    }
+}
+
+pub fn dump(value: &mut Value<'_>, _args: &[&[u8]], out: &mut Output) -> Result<()> {
+    let Some(kind) = value.kind() else {
+        out.null();
+        return Ok(());
+    };
+    let mut writer = PayloadWriter::default();
+    let mut push = |item: Item<'_>| {
+        writer.push(item);
+        Ok(true)
+    };
+    match kind {
+        Type::String => _ = push(Item::String(&value.string()?.read(0..u64::MAX)?))?,
+        Type::List => {
+            let list = value.list()?;
+            list.each(0..list.len(), false, |element| push(Item::Element(element)))?;
+        }
+        Type::Set => {
+            let set = value.set()?;
+            set.each(0..set.len(), |member, _| push(Item::Member(member)))?;
+        }
+        Type::SortedSet => {
+            let set = value.sorted_set()?;
+            set.each(0..set.len(), false, |member, score| push(Item::Scored(member, score)))?;
+        }
+        Type::Hash => {
+            let hash = value.hash()?;
+            hash.each(0..hash.len(), |field, content| push(Item::Field(field, content)))?;
+        }
+    }
+    value.check_output(writer.size())?;
+    out.bulk(&writer.finish());
+    Ok(())
+}
+
+pub fn restore(value: &mut Value<'_>, args: &[&[u8]], out: &mut Output) -> Result<()> {
+    let [_, _, ttl, payload, options @ ..] = args else { return Err(Fault::SYNTAX) };
+    let options = Options::parse(options)?;
+    if !options.replaces && value.kind().is_some() {
+        return Err(Fault::reply("BUSYKEY Target key name already exists."));
+    }
+    let ttl = number::integer(ttl)?;
+    if ttl < 0 {
+        return Err(Fault::reply("ERR Invalid TTL value, must be >= 0"));
+    }
+    let expiry = if options.is_absolute { ttl } else { ttl.saturating_add_unsigned(value.now()) };
+    let payload =
+        Payload::new(payload).ok_or(Fault::reply("ERR DUMP payload version or checksum are wrong"))?;
+    validate(value, &payload)?;
+    value.delete();
+    payload.read(usize::MAX, |item| match item {
+        Item::String(string) => value.set_string(string),
+        Item::Element(element) => value.list().and_then(|mut list| list.insert(list.len(), element)),
+        Item::Member(member) => value.set()?.insert(member, b"").map(drop),
+        Item::Scored(member, score) => value.sorted_set()?.insert(member, score).map(drop),
+        Item::Field(field, content) => value.hash()?.insert(field, content).map(drop),
+    })?;
+    value.set_expiry((ttl != 0).then_some(expiry as u64));
+    out.ok();
+    Ok(())
+}
+
+/// Reads the whole payload, so that a bad one leaves the old value alone.
+fn validate(value: &Value<'_>, payload: &Payload<'_>) -> Result<()> {
+    let mut allowance = DECODED_BYTES;
+    loop {
+        let mut is_empty = true;
+        let result = payload.read(allowance, |item| {
+            is_empty = false;
+            item.check_size()
+        });
+        match result {
+            Err(Fault::TooLarge) => allowance *= 2,
+            Ok(Some(feature)) => return Err(Fault::reply(format!("ERR Twofold does not support {feature}"))),
+            Ok(None) if is_empty => return Err(Fault::reply(BAD_FORMAT)),
+            result => return result.map(drop),
+        }
+        value.check_output(allowance)?;
+    }
+}
+
+#[derive(Default)]
+struct Options {
+    replaces: bool,
+    is_absolute: bool,
+}
+
+impl Options {
+    /// IDLETIME and FREQ are checked but have no effect, as in a Redis that never evicts.
+    fn parse(mut words: &[&[u8]]) -> Result<Options> {
+        let (mut options, mut has_idle_time, mut has_frequency) = (Options::default(), false, false);
+        while let Some(word) = words.split_off_first() {
+            let mut check_number = |max: i64, text: &'static str| {
+                let number = number::integer(words.split_off_first().ok_or(Fault::SYNTAX)?)?;
+                if (0..=max).contains(&number) { Ok(()) } else { Err(Fault::reply(text)) }
+            };
+            match &word.to_ascii_uppercase()[..] {
+                b"REPLACE" => options.replaces = true,
+                b"ABSTTL" => options.is_absolute = true,
+                b"IDLETIME" if !has_frequency => {
+                    check_number(i64::MAX, "ERR Invalid IDLETIME value, must be >= 0")?;
+                    has_idle_time = true;
+                }
+                b"FREQ" if !has_idle_time => {
+                    check_number(255, "ERR Invalid FREQ value, must be >= 0 and <= 255")?;
+                    has_frequency = true;
+                }
+                _ => return Err(Fault::SYNTAX),
+            }
+        }
+        Ok(options)
+    }
+}

@@ -1,0 +1,92 @@
+//! Redis's serialization format (RDB), as used by snapshots and by DUMP and RESTORE.
+
+mod checksum;
+mod commands;
+mod input;
+mod lzf;
+mod object;
+mod packed;
+mod payload;
+mod skip;
+mod snapshot;
+#[cfg(test)]
+mod tests;
+
+use std::{fmt, io};
+
+pub(crate) use self::commands::{dump, restore};
+pub use self::{
+    payload::{Payload, PayloadWriter},
+    snapshot::{Key, Record, Snapshot},
+};
+use crate::{
+    fault::{Fault, check_size},
+    layout::{ELEMENT_BYTES_MAX, MEMBER_BYTES_MAX, STRING_BYTES_MAX},
+};
+
+/// A string value, or one entry of a collection.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub enum Item<'a> {
+    /// A whole string.
+    String(&'a [u8]),
+    /// The next element of a list.
+    Element(&'a [u8]),
+    /// A member of a set.
+    Member(&'a [u8]),
+    /// A member of a sorted set, with its score.
+    Scored(&'a [u8], f64),
+    /// A field of a hash, with its value.
+    Field(&'a [u8], &'a [u8]),
+}
+
+impl Item<'_> {
+    /// Fails if the item is too large for Twofold.
+    pub fn check_size(&self) -> Result<(), Fault> {
+        match self {
+            Item::String(string) => check_size("a string", string.len(), STRING_BYTES_MAX as usize),
+            Item::Element(element) => check_size("a list element", element.len(), ELEMENT_BYTES_MAX),
+            Item::Member(member) | Item::Scored(member, _) => {
+                check_size("a member", member.len(), MEMBER_BYTES_MAX)
+            }
+            Item::Field(field, value) => {
+                check_size("a field", field.len(), MEMBER_BYTES_MAX)?;
+                check_size("a field with its value", field.len() + value.len(), ELEMENT_BYTES_MAX)
+            }
+        }
+    }
+}
+
+/// A feature that Twofold lacks, as a plural noun: "streams". The input remains readable after it.
+pub type Unsupported = &'static str;
+
+/// Why the input cannot be read any further.
+#[derive(Debug)]
+pub enum Error {
+    /// The underlying reader failed.
+    Io(io::Error),
+    /// The input violates the format in this way.
+    Damaged(&'static str),
+    /// A record has this unknown type, and thus an unknown length.
+    UnknownType(u8),
+    /// The decoded strings have at least this many bytes, which exceeds the caller's limit.
+    TooLarge(usize),
+}
+
+const TRUNCATED: Error = Error::Damaged("unexpected end of data");
+
+impl From<io::Error> for Error {
+    fn from(error: io::Error) -> Error {
+        if error.kind() == io::ErrorKind::UnexpectedEof { TRUNCATED } else { Error::Io(error) }
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Error::Io(error) => write!(f, "cannot read RDB data: {error}"),
+            Error::Damaged(problem) => write!(f, "invalid RDB data: {problem}"),
+            Error::UnknownType(code) => write!(f, "RDB type {code} is not supported and cannot be skipped"),
+            Error::TooLarge(bytes) => write!(f, "an RDB value of {bytes} bytes is too large"),
+        }
+    }
+}

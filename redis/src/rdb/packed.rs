@@ -1,0 +1,135 @@
+//! The compact encodings in which one string holds a sequence of entries.
+
+use std::borrow::Cow;
+
+use super::Error;
+
+const END: u8 = 0xFF;
+const DAMAGED: Error = Error::Damaged("invalid packed collection");
+
+#[derive(Clone, Copy)]
+pub enum Packing {
+    /// Before Redis 7.
+    Ziplist,
+    Listpack,
+    Intset,
+}
+
+/// A cursor over the entries. Integers are returned as decimal text.
+pub struct Packed<'a> {
+    packing: Packing,
+    rest: &'a [u8],
+    /// The bytes per entry of an intset.
+    width: usize,
+    /// The number of unread entries, if the header has a count.
+    unread: Option<usize>,
+}
+
+impl<'a> Packed<'a> {
+    pub fn new(packing: Packing, bytes: &'a [u8]) -> Result<Packed<'a>, Error> {
+        let mut packed = Packed { packing, rest: bytes, width: 0, unread: None };
+        packed.header().ok_or(DAMAGED)?;
+        Ok(packed)
+    }
+
+    fn header(&mut self) -> Option<()> {
+        let (total, first) = (self.rest.len(), u32::from_le_bytes(self.array()?) as usize);
+        match self.packing {
+            Packing::Intset => {
+                (self.width, self.unread) = (first, Some(u32::from_le_bytes(self.array()?) as usize));
+                return matches!(first, 2 | 4 | 8).then_some(());
+            }
+            // The offset of the last entry.
+            Packing::Ziplist => _ = self.take(4)?,
+            Packing::Listpack => {}
+        }
+        let count = u16::from_le_bytes(self.array()?);
+        self.unread = (count != u16::MAX).then_some(count.into());
+        (first == total && *self.rest.split_off_last()? == END).then_some(())
+    }
+
+    pub fn is_finished(&self) -> bool {
+        self.rest.is_empty() && self.unread.is_none_or(|count| count == 0)
+    }
+
+    pub fn entry(&mut self) -> Result<Cow<'a, [u8]>, Error> {
+        if let Some(count) = &mut self.unread {
+            *count = count.checked_sub(1).ok_or(DAMAGED)?;
+        }
+        let entry = match self.packing {
+            Packing::Ziplist => self.ziplist_entry(),
+            Packing::Listpack => self.listpack_entry(),
+            Packing::Intset => self.integer(self.width),
+        };
+        entry.ok_or(DAMAGED)
+    }
+
+    fn ziplist_entry(&mut self) -> Option<Cow<'a, [u8]>> {
+        // The length of the previous entry takes one byte or five.
+        if self.byte()? == 0xFE {
+            self.take(4)?;
+        }
+        let length = match self.byte()? {
+            first @ 0x00..0x40 => first.into(),
+            first @ 0x40..0x80 => u16::from_be_bytes([first & 0x3F, self.byte()?]).into(),
+            0x80 => u32::from_be_bytes(self.array()?) as usize,
+            0xFE => return self.integer(1),
+            0xC0 => return self.integer(2),
+            0xF0 => return self.integer(3),
+            0xD0 => return self.integer(4),
+            0xE0 => return self.integer(8),
+            first @ 0xF1..=0xFD => return Some(decimal((first - 0xF1).into())),
+            _ => return None,
+        };
+        self.take(length).map(Cow::from)
+    }
+
+    fn listpack_entry(&mut self) -> Option<Cow<'a, [u8]>> {
+        let before = self.rest.len();
+        let entry = match self.byte()? {
+            first @ 0x00..0x80 => decimal(first.into()),
+            first @ 0x80..0xC0 => self.take((first & 0x3F).into())?.into(),
+            first @ 0xC0..0xE0 => decimal(((i16::from_be_bytes([first, self.byte()?]) << 3) >> 3).into()),
+            first @ 0xE0..0xF0 => {
+                let length = u16::from_be_bytes([first & 0x0F, self.byte()?]);
+                self.take(length.into())?.into()
+            }
+            0xF0 => {
+                let length = u32::from_le_bytes(self.array()?);
+                self.take(length as usize)?.into()
+            }
+            0xF1 => self.integer(2)?,
+            0xF2 => self.integer(3)?,
+            0xF3 => self.integer(4)?,
+            0xF4 => self.integer(8)?,
+            _ => return None,
+        };
+        // The entry's length follows in groups of 7 bits. Some versions add a leading zero group at 2^14 - 1, 2^21 - 1 and 2^28 - 1.
+        let groups = (before - self.rest.len()).ilog2() as usize / 7 + 1;
+        self.take(groups + usize::from(self.rest.first() == Some(&0)))?;
+        Some(entry)
+    }
+
+    /// A signed little-endian integer of 1 to 8 bytes.
+    fn integer(&mut self, width: usize) -> Option<Cow<'a, [u8]>> {
+        let mut bytes = [0; 8];
+        bytes[8 - width..].copy_from_slice(self.take(width)?);
+        Some(decimal(i64::from_le_bytes(bytes) >> (64 - 8 * width)))
+    }
+
+    fn take(&mut self, length: usize) -> Option<&'a [u8]> {
+        self.rest.split_off(..length)
+    }
+
+    fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
+        self.take(N)?.try_into().ok()
+    }
+
+    fn byte(&mut self) -> Option<u8> {
+        self.rest.split_off_first().copied()
+    }
+}
+
+fn decimal(integer: i64) -> Cow<'static, [u8]> {
+    integer.to_string().into_bytes().into()
+}

@@ -1,0 +1,118 @@
+//! Reads a snapshot in one pass, holding one item at a time.
+
+use std::io::Read;
+
+use super::{Error, Item, Unsupported, input::Input, object, skip};
+
+/// Lower codes are the types of values.
+const OPCODE_MIN: u8 = 224;
+const SLOT_SIZES: u8 = 244;
+const FUNCTION: u8 = 245;
+const MODULE_STATE: u8 = 247;
+const IDLE_TIME: u8 = 248;
+const FREQUENCY: u8 = 249;
+const PROPERTY: u8 = 250;
+const DATABASE_SIZES: u8 = 251;
+const EXPIRY_MS: u8 = 252;
+const EXPIRY_SECONDS: u8 = 253;
+const SELECT: u8 = 254;
+const END: u8 = 255;
+
+/// An RDB file of Redis or Valkey.
+pub struct Snapshot<R> {
+    input: Input<R>,
+    database: u64,
+}
+
+/// An entry of a snapshot.
+#[derive(Debug)]
+pub enum Record {
+    /// A key. The next call must be [`Snapshot::value`].
+    Key(Key),
+    /// The name and value of a property, such as `redis-ver`.
+    Property(Vec<u8>, Vec<u8>),
+    /// The source code of a function library.
+    Function(Vec<u8>),
+}
+
+/// A key of a snapshot.
+#[derive(Debug)]
+pub struct Key {
+    /// The number of its database.
+    pub database: u64,
+    /// Its name.
+    pub name: Vec<u8>,
+    /// Its expiry time in Unix milliseconds, which may have passed.
+    pub expiry: Option<i64>,
+    code: u8,
+}
+
+impl<R: Read> Snapshot<R> {
+    /// Reads the header. Later format versions are accepted, since a changed encoding gets a new type code.
+    ///
+    /// # Errors
+    /// If the input is not an RDB file.
+    pub fn open(reader: R) -> Result<Snapshot<R>, Error> {
+        let mut input = Input::new(reader, 0, usize::MAX);
+        let header: [u8; 9] = input.array()?;
+        let digits = header.strip_prefix(b"REDIS").or_else(|| header.strip_prefix(b"VALKEY"));
+        let version = digits.and_then(|digits| str::from_utf8(digits).ok()?.parse().ok());
+        input.version = version.ok_or(Error::Damaged("unknown file signature"))?;
+        Ok(Snapshot { input, database: 0 })
+    }
+
+    /// The number of bytes read.
+    pub fn position(&self) -> u64 {
+        self.input.position
+    }
+
+    /// The next record, or `None` once the checksum at the end has been verified.
+    ///
+    /// # Errors
+    /// If the input is damaged or has an unknown record.
+    pub fn record(&mut self) -> Result<Option<Record>, Error> {
+        let (input, mut expiry) = (&mut self.input, None);
+        loop {
+            match input.byte()? {
+                code @ ..OPCODE_MIN => {
+                    return Ok(Some(Record::Key(Key {
+                        database: self.database,
+                        name: input.string()?,
+                        expiry,
+                        code,
+                    })));
+                }
+                PROPERTY => return Ok(Some(Record::Property(input.string()?, input.string()?))),
+                FUNCTION => return Ok(Some(Record::Function(input.string()?))),
+                SELECT => self.database = input.length()?,
+                EXPIRY_MS => expiry = Some(i64::from_le_bytes(input.array()?)),
+                EXPIRY_SECONDS => expiry = Some(i64::from(i32::from_le_bytes(input.array()?)) * 1000),
+                // Modules write this even if they have no keys.
+                MODULE_STATE => skip::module(input)?,
+                FREQUENCY => _ = input.byte()?,
+                IDLE_TIME => input.skip_lengths(1)?,
+                DATABASE_SIZES => input.skip_lengths(2)?,
+                SLOT_SIZES => input.skip_lengths(3)?,
+                END => {
+                    let (computed, stored) = (input.crc, u64::from_le_bytes(input.array()?));
+                    // A server with `rdbchecksum no` writes zero.
+                    let is_valid = stored == computed || stored == 0;
+                    return if is_valid { Ok(None) } else { Err(Error::Damaged("wrong checksum")) };
+                }
+                code => return Err(Error::UnknownType(code)),
+            }
+        }
+    }
+
+    /// Visits the items of the key that was just returned. If the value is unsupported, discard them.
+    ///
+    /// # Errors
+    /// Those of `visit` and of [`Snapshot::record`].
+    pub fn value<E: From<Error>>(
+        &mut self,
+        key: &Key,
+        mut visit: impl FnMut(Item<'_>) -> Result<(), E>,
+    ) -> Result<Option<Unsupported>, E> {
+        object::read(&mut self.input, key.code, &mut visit)
+    }
+}
