@@ -11,6 +11,7 @@ mod local;
 mod log;
 mod nodes;
 mod probe;
+mod redis;
 mod replication;
 mod rolling;
 mod screen;
@@ -174,6 +175,7 @@ enum Command {
     Restore(backup::Restore),
     Changes(changes::Changes),
     Replication(replication::Replication),
+    Redis(redis::Redis),
     /// Starts and manages a local cluster for evaluation, development and testing.
     Cluster(local::Cluster),
     /// Prints the version of this command.
@@ -399,6 +401,7 @@ fn run(arguments: Arguments) -> Result<ExitCode, Failure> {
         Command::Import(command) => return finish(command.run()),
         Command::Export(command) => return finish(command.run()),
         Command::Replication(command) => finish(command.run())?,
+        Command::Redis(command) => command.run()?,
         Command::Changes(command) => return finish(command.run()),
         Command::Backup(command) => finish(command.run(arguments.tls.as_deref()))?,
         Command::Restore(command) => finish(command.run(arguments.tls.as_deref()))?,

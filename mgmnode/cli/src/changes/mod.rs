@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// An API node sends a response at least every 5 s.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
+pub const SILENCE_MAX: Duration = Duration::from_secs(30);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(250);
 /// The exit code for TF-1026.
 const EXIT_GAP: u8 = 3;
@@ -55,7 +55,7 @@ pub struct Changes {
 }
 
 /// Why a call ended.
-enum Interruption {
+pub enum Interruption {
     Temporary(String),
     Permanent(String),
     Gap(String),

@@ -1,0 +1,70 @@
+//! Sends only what has changed in a value with pages.
+
+use std::collections::BTreeSet;
+
+use twofold_redis::value::Type;
+
+use super::{
+    list,
+    value::{Value, Writer, leaf_entries},
+};
+use crate::redis::stop::Result;
+
+/// If the changed pages of either version exceed this, the value is copied instead, which needs no memory.
+const COMPARED_BYTES_MAX: usize = 64 << 20;
+
+/// Changes the key from `old` to `new`, apart from its expiry time.
+pub fn update(old: &Value<'_>, new: &Value<'_>, out: &mut Writer<'_>) -> Result<()> {
+    let form = |value: &Value<'_>| (value.head.kind, value.head.generation, value.head.is_indexed);
+    if form(old) != form(new) {
+        return new.copy(out);
+    }
+    let changed = new.store.changed_pages(new.name, new.head.generation)?;
+    if new.head.kind == Type::String {
+        // Within a generation, a string and its chunks only grow.
+        if new.head.len > old.head.len {
+            out.extend_to(new.head.len)?;
+        }
+        return new.write_chunks(&changed, out);
+    }
+    let (Some(old_pages), Some(new_pages)) = (load(old, &changed)?, load(new, &changed)?) else {
+        return new.copy(out);
+    };
+    let removal = match new.head.kind {
+        Type::Hash => "HDEL",
+        Type::Set => "SREM",
+        Type::SortedSet => "ZREM",
+        Type::List | Type::String => return list::update(old, new, &changed, out),
+    };
+    // An entry that a split or merge has moved is in a changed page on both sides.
+    let (before, after) = (entries(new.head.kind, &old_pages)?, entries(new.head.kind, &new_pages)?);
+    let mut removed =
+        before.difference(&after).map(|(key, _)| old.member(key)).collect::<Result<BTreeSet<_>>>()?;
+    for (key, _) in after.difference(&before) {
+        removed.remove(new.member(key)?);
+    }
+    new.add(after.difference(&before).copied(), out)?;
+    out.send_all(removal, &removed.into_iter().map(Vec::from).collect::<Vec<_>>())
+}
+
+/// The root and those of the pages that exist, unless they are too large.
+fn load(value: &Value<'_>, numbers: &[u64]) -> Result<Option<Vec<Vec<u8>>>> {
+    let (mut pages, mut bytes) = (vec![value.head.root.to_vec()], 0);
+    for &number in numbers {
+        pages.extend(value.page(number)?.inspect(|page| bytes += page.len()));
+        if bytes > COMPARED_BYTES_MAX {
+            return Ok(None);
+        }
+    }
+    Ok(Some(pages))
+}
+
+/// The entries of the main tree. In a sorted set, only the entries of the member tree have values.
+fn entries(kind: Type, pages: &[Vec<u8>]) -> Result<BTreeSet<(&[u8], &[u8])>> {
+    let leaves = pages.iter().map(|page| leaf_entries(page)).collect::<Result<Vec<_>>>()?;
+    Ok(leaves
+        .into_iter()
+        .flatten()
+        .filter(|(_, value)| kind != Type::SortedSet || value.is_empty())
+        .collect())
+}
