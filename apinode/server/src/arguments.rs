@@ -47,6 +47,11 @@ pub struct Arguments {
     #[arg(long, env = "TWOFOLD_HTTP_PORT", value_name = "PORT")]
     pub http_port: Option<u16>,
 
+    /// Host names that HTTP clients may use, separated by commas, besides IP addresses, localhost and this
+    /// node's host in the config
+    #[arg(long, env = "TWOFOLD_HTTP_HOSTS", value_name = "NAME", value_delimiter = ',', value_parser = host_name)]
+    pub http_hosts: Vec<String>,
+
     /// This node's certificate directory, created by `twofold certs`. Use it on all nodes of a cluster or on
     /// none
     #[arg(long, env = "TWOFOLD_TLS", value_name = "DIR")]
@@ -125,6 +130,11 @@ fn size(text: &str) -> Result<u64, String> {
     let bytes =
         |(unit, shift)| text.strip_suffix(unit)?.trim().parse::<u64>().ok()?.checked_mul(1u64 << shift);
     units.into_iter().find_map(bytes).ok_or_else(|| "specify a size such as 512KiB, 64MiB or 8GiB".into())
+}
+
+fn host_name(text: &str) -> Result<String, String> {
+    let is_valid = !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
+    is_valid.then(|| text.into()).ok_or_else(|| "specify a host name without scheme, port or wildcard".into())
 }
 
 fn query_memory(text: &str) -> Result<usize, String> {

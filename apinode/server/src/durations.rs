@@ -14,9 +14,15 @@ use twofold_proto::figure::{Figure, FigureKind, Times};
 /// What gRPC's clients ask for, but for SQL.
 pub static GRPC: Durations =
     Durations::new("grpc", "request_duration_seconds", "Duration of gRPC requests, excluding SQL");
+/// HTTP requests, until their response begins.
+pub static HTTP: Durations =
+    Durations::new("http", "request_duration_seconds", "Time until an HTTP response begins");
 /// Commands of memcached's clients that ran together.
 pub static MEMCACHED: Durations =
     Durations::new("memcached", "batch_duration_seconds", "Duration of memcached command batches");
+/// Redis commands that ran together, excluding blocking ones.
+pub static REDIS: Durations =
+    Durations::new("redis", "batch_duration_seconds", "Duration of Redis command batches");
 /// SQL statements, however they have come.
 pub static SQL: Durations = Durations::new("sql", "statement_duration_seconds", "Duration of SQL statements");
 
@@ -38,7 +44,7 @@ pub fn log_slow(past: Duration) {
 
 /// Tells how long all took.
 pub fn figures(tell: &mut dyn FnMut(Figure)) {
-    [&GRPC, &MEMCACHED, &SQL].into_iter().for_each(|durations| tell(durations.figure()));
+    [&GRPC, &HTTP, &MEMCACHED, &REDIS, &SQL].into_iter().for_each(|durations| tell(durations.figure()));
 }
 
 /// A slow operation, as the log has it.

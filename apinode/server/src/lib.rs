@@ -11,6 +11,7 @@ pub mod grpc;
 pub mod http;
 pub mod memcached;
 pub mod monitor;
+pub mod redis;
 pub mod replication;
 pub mod seats;
 pub mod sql;

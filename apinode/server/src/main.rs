@@ -20,9 +20,11 @@ use twofold_apinode_server::{
     access::Access,
     auth::{self, Authenticator},
     certificate::Certificate,
-    cluster, durations, grpc, limits, memcached,
+    cluster, durations, grpc,
+    http::Server as HttpServer,
+    limits, memcached,
     monitor::Monitor,
-    replication, sql,
+    redis, replication, sql,
     web::Web,
 };
 use twofold_client::{
@@ -130,6 +132,8 @@ struct Servers {
     auth: Arc<Authenticator>,
     memcached: Arc<memcached::Server>,
     sql: Arc<sql::Server>,
+    redis: Arc<redis::Server>,
+    http: Arc<HttpServer>,
     monitor: Monitor,
     web: Arc<Web>,
 }
@@ -258,7 +262,17 @@ fn start(
         arguments.resources()?,
     );
     web.start(sql.clone(), threads.into());
-    let servers = Servers { auth, memcached, sql, monitor: Monitor::default(), web };
+    let mut hosts = arguments.http_hosts.clone();
+    hosts.extend(config.api_node(section.id).map(|node| node.host.clone()));
+    let request_bytes = bounds.bytes.saturating_mul(threads.into());
+    let http = HttpServer::new(threads.into(), arguments.max_connections, hosts, request_bytes);
+    let requests = http.clone();
+    metrics.ask(move |tell| requests.figures(tell));
+    let redis =
+        redis::Server::new(section.redis_port.unwrap_or(0), threads.into(), arguments.max_connections);
+    let commands = redis.clone();
+    metrics.ask(move |tell| commands.figures(tell));
+    let servers = Servers { auth, memcached, sql, redis, http, monitor: Monitor::default(), web };
     let (items, statements) = (servers.memcached.clone(), servers.sql.clone());
     metrics.ask(move |tell| items.figures(tell));
     metrics.ask(move |tell| statements.figures(tell));
@@ -388,6 +402,13 @@ async fn serve(
         spawn_local(servers.memcached.serve(place, items, handle.clone(), access.clone()));
         let statements = sockets.sql.listen(BACKLOG)?;
         spawn_local(servers.sql.clone().serve(place, statements, handle.clone()));
+        if let Some(socket) = sockets.redis {
+            spawn_local(servers.redis.serve(place, socket.listen(BACKLOG)?, handle.clone(), access.clone()));
+        }
+        if let Some(socket) = sockets.http {
+            let (requests, sql) = (socket.listen(BACKLOG)?, servers.sql.clone());
+            spawn_local(servers.http.serve(place, requests, handle.clone(), sql, access.clone()));
+        }
         let calls: TcpListener = sockets.grpc.listen(BACKLOG)?;
         let services = grpc::services(handle.clone(), servers.sql, access.clone()).await?;
         servers.web.add_thread(handle.clone());

@@ -1,6 +1,6 @@
 //! Who clients of gRPC and memcached are: users of SQL, who say their name and password, or whoever has a certificate of the cluster.
 
-use std::{net::SocketAddr, sync::Arc};
+use std::{borrow::Cow, net::SocketAddr, sync::Arc};
 
 use tokio::{
     net::TcpStream,
@@ -69,6 +69,17 @@ pub(crate) struct Principal {
     pub share: Share,
     pub watch: AccountWatch,
     pub signer: Signer,
+}
+
+impl Principal {
+    /// The identity as it is now. A client can delay a request's body for long after its headers were authenticated.
+    pub fn current_identity(&self) -> Result<Cow<'_, Identity>, Error> {
+        let mut identity = Cow::Borrowed(&self.identity);
+        if !self.watch.is_current() {
+            self.watch.clone().update(identity.to_mut())?;
+        }
+        Ok(identity)
+    }
 }
 
 /// The door for clients of one thread.

@@ -40,7 +40,7 @@ const ACCEPT_WAIT: Duration = Duration::from_millis(100);
 /// What calls know of the connection by which they come.
 #[derive(Clone, Debug)]
 pub struct Caller {
-    pub(super) way: Way,
+    pub(crate) way: Way,
     checked: Arc<Mutex<Option<Checked>>>,
 }
 
@@ -49,6 +49,33 @@ struct Checked {
     said: Option<HeaderValue>,
     until: Instant,
     known: Arc<Principal>,
+}
+
+impl Caller {
+    pub(crate) fn new(way: Way) -> Caller {
+        Caller { way, checked: Arc::default() }
+    }
+
+    /// The user of the connection's last login, if that had these credentials and is still valid.
+    pub(crate) fn recent_user(&self, credentials: Option<&HeaderValue>) -> Option<Arc<Principal>> {
+        let checked = self.checked.lock().unwrap_or_else(PoisonError::into_inner);
+        let Checked { said, until, known } = checked.as_ref()?;
+        (*until > Instant::now() && said.as_ref() == credentials && known.watch.is_current())
+            .then(|| known.clone())
+    }
+
+    /// Authenticates the value of an `authorization` header.
+    pub(crate) async fn log_in(
+        &self,
+        access: &Access,
+        said: Option<HeaderValue>,
+    ) -> Result<Arc<Principal>, Error> {
+        let until = Instant::now() + KNOWN_TIME;
+        let known = access.authenticate(said.as_ref().map(login).transpose()?, self.way).await?;
+        *self.checked.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some(Checked { said, until, known: known.clone() });
+        Ok(known)
+    }
 }
 
 /// The connections of a port, with TLS or without. To be called in a runtime for tasks that are not `Send`.
@@ -70,7 +97,7 @@ pub fn incoming(listener: TcpListener, access: Access) -> ReceiverStream<io::Res
                     // Without the delay of small writes, or HTTP/2 stalls for 40 ms at a time.
                     stream.set_nodelay(true)?;
                     let stream = access.accept(stream, GRPC).await?;
-                    let caller = Caller { way: Way::of(&stream)?, checked: Arc::default() };
+                    let caller = Caller::new(Way::of(&stream)?);
                     Ok::<_, io::Error>(Accepted::new(stream, caller))
                 };
                 match timeout(HANDSHAKE_TIME, arrived).await {
@@ -135,24 +162,17 @@ where
             let error = Error::new(ErrorCode::Malformed, "this port accepts only gRPC requests");
             return Box::pin(async { Ok(error_status(error).into_http()) });
         }
-        let (said, now) = (request.headers().get(AUTHORIZATION).cloned(), Instant::now());
-        let checked = caller.checked.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        if let Some(checked) = checked
-            .filter(|checked| checked.until > now && checked.said == said && checked.known.watch.is_current())
-        {
-            request.extensions_mut().insert(checked.known);
+        let said = request.headers().get(AUTHORIZATION).cloned();
+        if let Some(known) = caller.recent_user(said.as_ref()) {
+            request.extensions_mut().insert(known);
             return Box::pin(self.service.call(request));
         }
         let (mut service, access) = (self.service.clone(), self.access.clone());
         Box::pin(async move {
-            let identified =
-                async { access.authenticate(said.as_ref().map(login).transpose()?, caller.way).await };
-            let known = match identified.await {
+            let known = match caller.log_in(&access, said).await {
                 Ok(known) => known,
                 Err(error) => return Ok(error_status(error).into_http()),
             };
-            let checked = Checked { said, until: now + KNOWN_TIME, known: known.clone() };
-            *caller.checked.lock().unwrap_or_else(PoisonError::into_inner) = Some(checked);
             request.extensions_mut().insert(known);
             service.call(request).await
         })

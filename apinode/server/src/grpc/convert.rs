@@ -208,7 +208,11 @@ fn needed(tables: &Permitted<'_>, given: &pb::Operation) -> Privileges {
     }
 }
 
-fn operation(tables: &Permitted<'_>, now: ClusterTime, given: &pb::Operation) -> Result<Assembly, Error> {
+pub(super) fn operation(
+    tables: &Permitted<'_>,
+    now: ClusterTime,
+    given: &pb::Operation,
+) -> Result<Assembly, Error> {
     use pb::operation::Kind;
     let schema = tables.table_for(&given.table, needed(tables, given))?;
     let mut assembly;
@@ -296,13 +300,17 @@ pub fn independent(
     now: ClusterTime,
     given: &[pb::Operation],
 ) -> Result<(Assembled, Vec<Option<Error>>), Failure> {
-    let alone = |assembly: Assembly| match assembly.locks() {
+    Assembled::independent(given.iter().map(|given| operation(tables, now, given).and_then(alone)))
+}
+
+/// Checks that an operation can run outside a transaction.
+pub(super) fn alone(assembly: Assembly) -> Result<Assembly, Error> {
+    match assembly.locks() {
         true => {
             error(ErrorCode::Malformed, "an independent read cannot take a lock; run it in a TRANSACTION")
         }
         false => Ok(assembly),
-    };
-    Assembled::independent(given.iter().map(|given| operation(tables, now, given).and_then(alone)))
+    }
 }
 
 /// How a transaction is to be run. `call`: the call's own deadline.

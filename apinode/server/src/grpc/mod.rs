@@ -4,29 +4,28 @@ mod access;
 mod change_messages;
 pub mod changes;
 pub mod convert;
+pub(crate) mod execute;
 mod health;
-mod query;
-mod results;
-mod scan;
+pub(crate) mod query;
+pub(crate) mod results;
+pub(crate) mod scan;
 mod session;
 mod snapshot;
 pub mod status;
-mod unwritten;
+pub(crate) mod unwritten;
 
 use std::{borrow::Cow, collections::BTreeSet, net::SocketAddr, sync::Arc, time::Instant};
 
 use prost::bytes::Bytes;
-use tokio::{
-    spawn,
-    time::{Duration, sleep},
-};
+use tokio::{spawn, time::Duration};
+use tokio_stream::StreamExt;
 use tonic::{
     Request, Response, Status, Streaming,
     metadata::MetadataMap,
     service::{Routes, RoutesBuilder},
 };
 use twofold_apinode::{
-    request::{Answer, Begin, End, Failure, Isolation, Options, Request as Ask, Statement, TransactionToken},
+    request::{Answer, Failure, Request as Ask, TransactionToken},
     sql::{privilege::Privilege, session::Identity},
 };
 use twofold_grpc::v1::{self as pb, twofold_server};
@@ -42,18 +41,11 @@ use crate::{
 };
 use access::Guarded;
 pub use access::{Caller, incoming};
-use query::{Call, Queries, Requests};
+use execute::Batch;
+use query::{Call, Queries, Requests, Script};
 use status::{error_status, status};
-use twofold_client::{
-    admission::Places,
-    assemble::Assembled,
-    handle::{Handle, Held},
-};
+use twofold_client::handle::Handle;
 use unwritten::{Calls, Counted, Unwritten};
-
-/// How often, and how long apart, a request is made anew because the table has changed meanwhile.
-const STALE_TRIES: u32 = 5;
-const STALE_WAIT: Duration = Duration::from_millis(20);
 
 /// What is kept of a call's deadline, or a quarter of it: a client that has given a call up hears no answer.
 const RETURN_TIME: Duration = Duration::from_millis(50);
@@ -61,14 +53,12 @@ const RETURN_TIME: Duration = Duration::from_millis(50);
 const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
 type Reply<T> = Result<Response<T>, Status>;
-/// A response, and what is held until it is written.
-type Executed = (pb::ExecuteResponse, Option<Held>);
 
 /// The service of one thread.
 #[derive(Clone, Debug)]
 pub struct Twofold {
-    handle: Handle,
-    queries: Queries,
+    pub(crate) handle: Handle,
+    pub(crate) queries: Queries,
     calls: Calls,
 }
 
@@ -83,11 +73,11 @@ pub async fn services(
 ) -> Result<Routes, tonic_reflection::server::Error> {
     let (health, health_service) = tonic_health::server::health_reporter();
     spawn(health::report(health, handle.serving().subscribe()));
-    let (queries, calls) = (Queries::new(statements, handle.clone()), Calls::default());
-    let service =
-        twofold_server::TwofoldServer::new(Twofold { handle: handle.clone(), queries, calls: calls.clone() })
-            .max_decoding_message_size(twofold_grpc::codec::REQUEST_BYTES_MAX)
-            .max_encoding_message_size(usize::MAX);
+    let service = Twofold::new(handle.clone(), statements);
+    let calls = service.calls.clone();
+    let service = twofold_server::TwofoldServer::new(service)
+        .max_decoding_message_size(twofold_grpc::codec::REQUEST_BYTES_MAX)
+        .max_encoding_message_size(usize::MAX);
     let reflection = || {
         tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(twofold_grpc::DESCRIPTORS)
@@ -139,13 +129,8 @@ fn known<T>(request: &Request<T>) -> Arc<Principal> {
     request.extensions().get::<Arc<Principal>>().cloned().expect("calls are let in by who knows it")
 }
 
-/// The caller's present identity. A client can delay a call's message for long after its headers were authenticated.
 fn identity(known: &Principal) -> Result<Cow<'_, Identity>, Status> {
-    let mut identity = Cow::Borrowed(&known.identity);
-    if !known.watch.is_current() {
-        known.watch.clone().update(identity.to_mut()).map_err(error_status)?;
-    }
-    Ok(identity)
+    known.current_identity().map_err(error_status)
 }
 
 /// A call of SQL, with these requests.
@@ -163,7 +148,7 @@ fn state(state: TransactionState) -> pb::State {
     }
 }
 
-fn token_bytes(token: Option<TransactionToken>) -> Bytes {
+pub(crate) fn token_bytes(token: Option<TransactionToken>) -> Bytes {
     token.map(|token| Bytes::from(token.encode())).unwrap_or_default()
 }
 
@@ -180,90 +165,36 @@ fn unexpected(answer: &Answer) -> Failure {
 }
 
 impl Twofold {
-    async fn try_execute(
-        &self,
-        request: &pb::ExecuteRequest,
-        identity: &Identity,
-        call: Option<Duration>,
-    ) -> Result<Executed, Failure> {
-        let tables = self.handle.tables().newest();
-        let tables = Permitted { tables: &tables, identity };
-        let (options, isolation) = convert::options(&tables, request.options.as_ref(), call)?;
-        if request.operations.is_empty() {
-            return Err(Error::new(ErrorCode::Malformed, "the request has no operations").into());
-        }
-        let admitted = self.calls.admit(request.operations.len(), &self.handle).await?;
-        let now = self.handle.cluster_time();
-        match pb::Mode::try_from(request.mode) {
-            Ok(pb::Mode::Transaction) => {
-                let converted = convert::operations(&tables, now, &request.operations)?;
-                self.transaction(converted, options, isolation, admitted).await
-            }
-            Ok(pb::Mode::Independent) => {
-                let (converted, wrong) = convert::independent(&tables, now, &request.operations)?;
-                self.independent(converted, wrong, options, admitted).await
-            }
-            Err(_) => Err(Error::new(ErrorCode::Malformed, format!("unknown mode {}", request.mode)).into()),
-        }
+    /// The service for the calling thread, which needs a runtime for local tasks.
+    pub(crate) fn new(handle: Handle, statements: Arc<sql::Server>) -> Twofold {
+        Twofold { queries: Queries::new(statements, handle.clone()), handle, calls: Calls::default() }
     }
 
-    async fn transaction(
-        &self,
-        converted: Assembled,
-        options: Options,
-        isolation: Isolation,
-        admitted: Places,
-    ) -> Result<Executed, Failure> {
-        let transaction = self.handle.new_transaction();
-        let statement = Statement {
-            handle: transaction.handle(),
-            begin: Some(Begin { isolation, timestamp: None }),
-            number: 1,
-            undo: false,
-            operations: converted.operations,
-            end: End::Commit,
-            options,
-        };
-        // A client that is gone drops this future, and so gives the transaction up.
-        let pending = self.handle.begin_admitted(Ask::Statement(statement), Ok(admitted)).await;
-        let delivery = pending.delivery().await;
-        transaction.ended();
-        match delivery {
-            (Answer::Statement { epoch, token, results, .. }, held) => {
-                let results = results::each(&converted.shapes, &results);
-                Ok((pb::ExecuteResponse { results, epoch: epoch.0, token: token_bytes(token) }, held))
-            }
-            (Answer::Failed(failure), _) => {
-                let used = converted.shapes.iter().map(|shape| &shape.schema);
-                Err(self.handle.tables().newest().explain(failure, used))
-            }
-            (other, _) => Err(unexpected(&other)),
-        }
+    /// Fails if so many operations are queued that another request is not worth decoding.
+    pub(crate) fn check_load(&self) -> Result<(), Error> {
+        self.handle.check_calls(0, self.calls.waiting())
     }
 
-    /// `wrong`: for each operation of the request, why it is not among those that are converted.
-    async fn independent(
+    /// The outcome of the transaction with this signed token.
+    pub(crate) async fn outcome(
         &self,
-        converted: Assembled,
-        wrong: Vec<Option<Error>>,
-        options: Options,
-        admitted: Places,
-    ) -> Result<Executed, Failure> {
-        let (done, held) = match converted.shapes.is_empty() {
-            true => Default::default(),
-            false => {
-                let (shapes, results, held) =
-                    self.handle.execute_assembled(converted, options, Ok(admitted)).await;
-                (results::each(&shapes, &results), held)
+        known: &Principal,
+        token: &[u8],
+    ) -> Result<pb::TransactionStatusResponse, Failure> {
+        known.share.take(1).await?;
+        known.current_identity()?;
+        let token = known.signer.verify(token)?;
+        let (state, epoch) = match self.handle.submit(Ask::Status(token)).await {
+            Answer::Status(TransactionStatus::Decided(Outcome::Committed(epoch))) => {
+                (pb::State::Committed, epoch.0)
             }
+            Answer::Status(TransactionStatus::Decided(Outcome::Aborted)) => (pb::State::Aborted, 0),
+            Answer::Status(TransactionStatus::Pending) => (pb::State::Pending, 0),
+            Answer::Status(TransactionStatus::Finished) => (pb::State::Finished, 0),
+            Answer::Failed(failure) => return Err(failure),
+            other => return Err(unexpected(&other)),
         };
-        let mut done = done.into_iter();
-        let result = |wrong: Option<Error>| match wrong {
-            Some(error) => results::failed(&error.into()),
-            None => done.next().unwrap_or_default(),
-        };
-        let results = wrong.into_iter().map(result).collect();
-        Ok((pb::ExecuteResponse { results, ..Default::default() }, held))
+        Ok(pb::TransactionStatusResponse { state: state.into(), epoch })
     }
 
     /// `what` it is, where it is slow.
@@ -295,58 +226,39 @@ impl Twofold {
     }
 }
 
-/// Whether something was made for a version of a table that is not the newest.
-fn is_stale(response: &Result<Executed, Failure>) -> bool {
-    let stale = ErrorCode::StaleSchema.to_string();
-    match response {
-        Err(failure) => failure.error.code == ErrorCode::StaleSchema,
-        // Independent operations are made anew together: only if none of them was done.
-        Ok((response, _)) => {
-            !response.results.is_empty()
-                && response
-                    .results
-                    .iter()
-                    .all(|result| result.error.as_ref().is_some_and(|error| error.code == stale))
-        }
-    }
-}
-
 #[tonic::async_trait]
 impl twofold_server::Twofold for Twofold {
     async fn execute(&self, request: Request<pb::ExecuteRequest>) -> Reply<pb::ExecuteResponse> {
         let began = Instant::now();
         let (call, peer, known) = (call_deadline(request.metadata()), peer(&request), known(&request));
         let request = request.into_inner();
-        known.share.take(request.operations.len()).await.map_err(error_status)?;
-        let mut tries = 1;
-        loop {
-            let identity = identity(&known)?;
-            let response = self.try_execute(&request, &identity, call).await;
-            if tries == STALE_TRIES || !is_stale(&response) {
-                durations::GRPC.ended(began, || {
-                    let error = match &response {
-                        Ok((response, _)) => response
-                            .results
-                            .iter()
-                            .find_map(|result| result.error.as_ref())
-                            .map(|error| error.message.clone()),
-                        Err(failure) => Some(failure.error.to_string()),
-                    };
-                    Slow {
-                        peer,
-                        error,
-                        ..slow("Execute", request.operations.iter().map(|operation| &*operation.table))
-                    }
-                });
-                let (mut response, held) =
-                    response.map_err(|failure| known.signer.sign_status(status(&failure)))?;
-                known.signer.sign(&mut response.token);
-                response.results.iter_mut().for_each(|result| known.signer.sign(&mut result.token));
-                return Ok(unwritten::response(response, held));
+        let mode = pb::Mode::try_from(request.mode).map_err(|_| {
+            error_status(Error::new(ErrorCode::Malformed, format!("unknown mode {}", request.mode)))
+        })?;
+        let batch = Batch {
+            operations: &request.operations,
+            mode,
+            options: request.options.as_ref(),
+            deadline: call,
+        };
+        let executed = self.run(&batch, &known).await;
+        durations::GRPC.ended(began, || {
+            let failure = match &executed {
+                Ok(executed) => (0..executed.count()).find_map(|index| executed.result(index).err()),
+                Err(failure) => Some(failure.clone()),
+            };
+            let error = failure.map(|failure| failure.error.to_string());
+            Slow {
+                peer,
+                error,
+                ..slow("Execute", request.operations.iter().map(|operation| &*operation.table))
             }
-            tries += 1;
-            sleep(STALE_WAIT).await;
-        }
+        });
+        let executed = executed.map_err(|failure| known.signer.sign_status(status(&failure)))?;
+        let (mut results, mut token) = (results::all(&executed), token_bytes(executed.token));
+        known.signer.sign(&mut token);
+        results.iter_mut().for_each(|result| known.signer.sign(&mut result.token));
+        Ok(unwritten::response(pb::ExecuteResponse { results, epoch: executed.epoch, token }, executed.held))
     }
 
     type SessionStream = Unwritten<pb::SessionResponse>;
@@ -378,7 +290,7 @@ impl twofold_server::Twofold for Twofold {
     type QueryStream = Unwritten<pb::SqlResponse>;
 
     async fn query(&self, request: Request<pb::SqlRequest>) -> Reply<Self::QueryStream> {
-        let one = |request| -> Requests { Box::pin(tokio_stream::once(Ok(request))) };
+        let one = |request| -> Requests { Box::pin(tokio_stream::once(Ok(Script::new(request)))) };
         Ok(Response::new(self.queries.run(call(request, one, false))))
     }
 
@@ -388,7 +300,8 @@ impl twofold_server::Twofold for Twofold {
         &self,
         request: Request<Streaming<pb::SqlRequest>>,
     ) -> Reply<Self::QuerySessionStream> {
-        let many = |requests| -> Requests { Box::pin(requests) };
+        let many =
+            |requests: Streaming<_>| -> Requests { Box::pin(requests.map(|next| next.map(Script::new))) };
         Ok(Response::new(self.queries.run(call(request, many, true))))
     }
 
@@ -437,20 +350,8 @@ impl twofold_server::Twofold for Twofold {
         request: Request<pb::TransactionStatusRequest>,
     ) -> Reply<pb::TransactionStatusResponse> {
         let known = known(&request);
-        known.share.take(1).await.map_err(error_status)?;
-        identity(&known)?;
-        let token = known.signer.verify(&request.get_ref().token).map_err(error_status)?;
-        let (state, epoch) = match self.handle.submit(Ask::Status(token)).await {
-            Answer::Status(TransactionStatus::Decided(Outcome::Committed(epoch))) => {
-                (pb::State::Committed, epoch.0)
-            }
-            Answer::Status(TransactionStatus::Decided(Outcome::Aborted)) => (pb::State::Aborted, 0),
-            Answer::Status(TransactionStatus::Pending) => (pb::State::Pending, 0),
-            Answer::Status(TransactionStatus::Finished) => (pb::State::Finished, 0),
-            Answer::Failed(failure) => return Err(known.signer.sign_status(status(&failure))),
-            other => return Err(status(&unexpected(&other))),
-        };
-        Ok(Response::new(pb::TransactionStatusResponse { state: state.into(), epoch }))
+        let outcome = self.outcome(&known, &request.get_ref().token).await;
+        outcome.map(Response::new).map_err(|failure| known.signer.sign_status(status(&failure)))
     }
 }
 

@@ -45,10 +45,25 @@ const RESPONSES: usize = 2;
 
 type Responses = mpsc::Sender<Item<pb::SqlResponse>>;
 /// What a client asks, one after the other.
-pub(super) type Requests = Pin<Box<dyn Stream<Item = Result<pb::SqlRequest, Status>> + Send>>;
+pub(crate) type Requests = Pin<Box<dyn Stream<Item = Result<Script, Status>> + Send>>;
+
+/// The statements of one request.
+pub(crate) struct Script {
+    pub sql: String,
+    /// The new default database, or empty.
+    pub database: String,
+    /// The values of the placeholders. An invalid one fails the request, but not its session.
+    pub values: Result<Vec<Datum>, Error>,
+}
+
+impl Script {
+    pub(super) fn new(pb::SqlRequest { sql, parameters, database }: pb::SqlRequest) -> Script {
+        Script { sql, database, values: parameters.iter().map(datum).collect() }
+    }
+}
 
 /// A call.
-pub(super) struct Call {
+pub(crate) struct Call {
     pub requests: Requests,
     pub peer: Option<SocketAddr>,
     pub known: Arc<Principal>,
@@ -60,7 +75,7 @@ pub(super) struct Call {
 
 /// The way to where statements run. What they need does not leave its thread, and gRPC's library asks for what could.
 #[derive(Clone, Debug)]
-pub(super) struct Queries(mpsc::UnboundedSender<(Call, Responses)>);
+pub(crate) struct Queries(mpsc::UnboundedSender<(Call, Responses)>);
 
 impl Queries {
     /// Runs the statements of calls in tasks of this thread.
@@ -144,7 +159,7 @@ impl Session<'_> {
             // An error of theirs is that the call was cancelled, or that its connection broke.
             let Some(Ok(request)) = next else { break };
             self.statement = 0;
-            match self.request(&request).await {
+            match self.request(request).await {
                 Ok(()) => {}
                 Err(Stop::Gone(_)) => break,
                 Err(Stop::Failed(error)) if goes_on => {
@@ -173,7 +188,7 @@ impl Session<'_> {
         Ok(())
     }
 
-    async fn request(&mut self, request: &pb::SqlRequest) -> Result<(), Stop> {
+    async fn request(&mut self, request: Script) -> Result<(), Stop> {
         if !request.database.is_empty() {
             self.runner.use_database(&request.database).await?;
         }
@@ -182,13 +197,13 @@ impl Session<'_> {
         if statements.is_empty() {
             return Err(SqlError::new(codes::EMPTY_QUERY, "Query was empty").into());
         }
-        let values = request.parameters.iter().map(datum).collect::<Result<Vec<_>, Error>>()?;
+        let values = request.values?;
         let mut rest = &values[..];
         for (text, count) in statements.iter().zip(sql::shares(&statements, values.len())?) {
             // The values were divided among the statements as they read in the first mode.
             if Quoting::from(self.runner.session.sql_mode) != mode.into() {
                 return Err(SqlError::not_supported(
-                    "statements after a change of quoting modes in the same gRPC request",
+                    "statements after a change of quoting modes in the same request",
                 )
                 .into());
             }

@@ -16,7 +16,7 @@ use twofold_proto::{
     wire::{Malformed, Reader},
 };
 
-use super::{convert, status::error_message};
+use super::{convert, execute::Executed, status::error_message};
 
 /// The value.
 pub fn value(value: &ValueRef<'_>) -> pb::Value {
@@ -48,14 +48,22 @@ fn row(schema: &Schema, columns: &[u16], returned: &ReturnedRow<'_>) -> Result<p
 /// # Errors
 /// Why it was not done.
 pub fn result(shape: &Shape, bytes: &[u8]) -> Result<pb::Result, Error> {
+    message(parse(shape, bytes)?.map(|result| (shape, result)))
+}
+
+/// Decodes the result of an operation that succeeded; `None` for a read that found no row.
+pub(super) fn parse<'b>(shape: &Shape, bytes: &'b [u8]) -> Result<Option<ResultRef<'b>>, Error> {
     let result = ResultRef::parse(&mut Reader::new(bytes, "result"))?;
-    let head = &result.head;
-    match head.code {
-        ResultCode::Ok => {}
-        // That a row is not there is what the read was to find out.
-        ResultCode::NotFound if shape.kind == OperationKind::Read => return Ok(pb::Result::default()),
-        code => return Err(Refusal { code, column: head.column }.error(&shape.schema, None)),
+    match result.head.code {
+        ResultCode::Ok => Ok(Some(result)),
+        ResultCode::NotFound if shape.kind == OperationKind::Read => Ok(None),
+        code => Err(Refusal { code, column: result.head.column }.error(&shape.schema, None)),
     }
+}
+
+fn message(result: Option<(&Shape, ResultRef<'_>)>) -> Result<pb::Result, Error> {
+    let Some((shape, result)) = result else { return Ok(pb::Result::default()) };
+    let head = &result.head;
     let before = result.before.map(|before| row(&shape.schema, &shape.before, &before)).transpose()?;
     let after = result.after.map(|after| row(&shape.schema, &shape.after, &after)).transpose()?;
     let (old_row, row) = if shape.kind == OperationKind::Read { (None, before) } else { (before, after) };
@@ -91,20 +99,35 @@ pub fn each(shapes: &[Shape], results: &Results) -> Vec<pb::Result> {
     shapes.iter().zip(results.iter()).map(one).collect()
 }
 
+/// The results of a batch, including its failures.
+pub(super) fn all(executed: &Executed) -> Vec<pb::Result> {
+    let one = |index| Ok(message(executed.result(index)?)?);
+    (0..executed.count())
+        .map(|index| one(index).unwrap_or_else(|failure: Failure| failed(&failure)))
+        .collect()
+}
+
+fn malformed_row() -> Error {
+    Error::new(ErrorCode::Internal, "a scanned row is malformed")
+}
+
+/// Decodes one row of a scan.
+pub(crate) fn scanned_row<'r>(row: Result<&'r [u8], &Failure>) -> Result<ReturnedRow<'r>, Error> {
+    let bytes = row.map_err(|failure| failure.error.clone())?;
+    ResultRef::parse(&mut Reader::new(bytes, "scanned row"))?.before.ok_or_else(malformed_row)
+}
+
 /// The rows of a scan that returns these columns.
 ///
 /// # Errors
 /// If they make no sense.
 pub fn scanned(columns: usize, rows: &Results) -> Result<Vec<pb::scan_response::ScannedRow>, Error> {
-    let nonsense = || Error::new(ErrorCode::Internal, "a scanned row is malformed");
     let one = |row: Result<&[u8], &Failure>| {
-        let bytes = row.map_err(|failure| failure.error.clone())?;
-        let result = ResultRef::parse(&mut Reader::new(bytes, "scanned row"))?;
-        let returned = result.before.ok_or_else(nonsense)?;
+        let returned = scanned_row(row)?;
         let values = returned.values().map(|found| found.map(|found| value(&found)));
         let values: Vec<pb::Value> = values.collect::<Result<_, Malformed>>()?;
         if values.len() != columns {
-            return Err(nonsense());
+            return Err(malformed_row());
         }
         Ok(pb::scan_response::ScannedRow { values })
     };

@@ -8,9 +8,12 @@ use tokio::{
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
-use twofold_apinode::sql::{privilege::Privilege, session::Identity};
+use twofold_apinode::{
+    request::Failure,
+    sql::{privilege::Privilege, session::Identity},
+};
 use twofold_client::{
-    handle::Handle,
+    handle::{Handle, Tables},
     scan::{ByIndex, Step, Steps, program},
 };
 use twofold_grpc::v1 as pb;
@@ -41,9 +44,11 @@ pub(super) async fn within(
     scan: impl Future<Output = Result<(), Status>>,
 ) -> Result<(), Status> {
     let Some(limit) = limit else { return scan.await };
-    timeout(limit, scan).await.unwrap_or_else(|_| {
-        Err(error_status(Error::new(ErrorCode::Timeout, "the scan exceeded its deadline")))
-    })
+    timeout(limit, scan).await.unwrap_or_else(|_| Err(error_status(too_late())))
+}
+
+pub(crate) fn too_late() -> Error {
+    Error::new(ErrorCode::Timeout, "the scan exceeded its deadline")
 }
 
 /// What is to be gone through.
@@ -60,9 +65,9 @@ fn by_index(range: &pb::IndexRange) -> Result<ByIndex, Error> {
 }
 
 /// A scan that has been checked.
-pub(super) struct Scan {
-    schema: Arc<Schema>,
-    columns: Vec<u16>,
+pub(crate) struct Scan {
+    pub schema: Arc<Schema>,
+    pub columns: Vec<u16>,
     steps: Steps,
     identity: Identity,
     watch: AccountWatch,
@@ -70,12 +75,20 @@ pub(super) struct Scan {
 
 impl Scan {
     pub(super) fn new(handle: &Handle, known: &Principal, request: &pb::ScanRequest) -> Result<Scan, Error> {
+        Scan::with_tables(handle, &handle.tables().newest(), known, request)
+    }
+
+    /// For a request whose values were converted for these table definitions.
+    pub(crate) fn with_tables(
+        handle: &Handle,
+        tables: &Tables,
+        known: &Principal,
+        request: &pb::ScanRequest,
+    ) -> Result<Scan, Error> {
         let (mut identity, mut watch) = (known.identity.clone(), known.watch.clone());
         watch.update(&mut identity)?;
-        let tables = handle.tables().newest();
-        let schema = Permitted { tables: &tables, identity: &identity }
-            .table_for(&request.table, Privilege::Select)?
-            .clone();
+        let schema =
+            Permitted { tables, identity: &identity }.table_for(&request.table, Privilege::Select)?.clone();
         let columns = columns(&schema, request.columns.as_ref())?;
         let filter = conditions(&schema, &request.filter)?;
         let program = program(&columns, &filter, None);
@@ -84,6 +97,15 @@ impl Scan {
             steps = steps.by_index(by_index(range)?.ranges(&schema, tables.partitions)?);
         }
         Ok(Scan { schema, columns, steps, identity, watch })
+    }
+
+    /// The next rows, if the user may still read them.
+    pub(crate) async fn step(&mut self) -> Result<Option<Step>, Failure> {
+        let step = self.steps.next_following().await?;
+        if step.is_some() && self.watch.update(&mut self.identity)? {
+            require(&self.identity, &self.schema.name, Privilege::Select)?;
+        }
+        Ok(step)
     }
 
     /// Runs it until it is through, nobody reads it, or its time is up.
@@ -126,14 +148,9 @@ impl Scan {
         if sender.send((Ok(wrap(head)), None)).await.is_err() {
             return Ok(());
         }
-        while let Some(Step { rows, count, held }) =
-            self.steps.next_following().await.map_err(|failure| status(&failure))?
-        {
+        while let Some(Step { rows, count, held }) = self.step().await.map_err(|failure| status(&failure))? {
             if sender.is_closed() {
                 break;
-            }
-            if self.watch.update(&mut self.identity).map_err(error_status)? {
-                require(&self.identity, &self.schema.name, Privilege::Select).map_err(error_status)?;
             }
             if rows.is_empty() {
                 continue;

@@ -12,7 +12,9 @@ use twofold_proto::{
 };
 
 use super::{
-    Twofold, identity,
+    Twofold,
+    execute::Batch,
+    identity, results,
     scan::{RESPONSES, Scan, within},
     status::{error_status, status},
     unwritten::{Item, Unwritten},
@@ -60,11 +62,15 @@ async fn serve(
         (response, held) = match request.read {
             Some(Read::Rows(pb::snapshot_request::Rows { operations })) => {
                 known.share.take(operations.len()).await.map_err(error_status)?;
-                let request =
-                    pb::ExecuteRequest { operations, mode: pb::Mode::Independent.into(), options: None };
-                let executed = service.try_execute(&request, &*identity(known)?, None).await;
-                let (executed, held) = executed.map_err(|failure| status(&failure))?;
-                (pb::SnapshotResponse { results: executed.results, ..last.clone() }, held)
+                let batch = Batch {
+                    operations: &operations,
+                    mode: pb::Mode::Independent,
+                    options: None,
+                    deadline: None,
+                };
+                let executed = service.run_once(&batch, &*identity(known)?).await;
+                let executed = executed.map_err(|failure| status(&failure))?;
+                (pb::SnapshotResponse { results: results::all(&executed), ..last.clone() }, executed.held)
             }
             Some(Read::Scan(request)) => {
                 known.share.take(1).await.map_err(error_status)?;

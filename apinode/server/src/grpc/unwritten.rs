@@ -97,6 +97,11 @@ pub(super) struct Calls {
 }
 
 impl Calls {
+    /// Operations that wait to be admitted.
+    pub fn waiting(&self) -> usize {
+        self.waiting.0.load(Ordering::Relaxed)
+    }
+
     /// Waits until so many operations of a call are admitted.
     ///
     /// # Errors
@@ -158,7 +163,7 @@ where
 
     fn call(&mut self, request: http::Request<B>) -> Self::Future {
         let open_call = self.calls.open.add(1);
-        let waiting = self.calls.waiting.0.load(Ordering::Relaxed);
+        let waiting = self.calls.waiting();
         if let Err(error) = self.handle.check_calls(open_call.before, waiting) {
             return Box::pin(async { Ok(error_status(error).into_http()) });
         }

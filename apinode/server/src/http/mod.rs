@@ -1,0 +1,221 @@
+//! The HTTP/JSON frontend. See `docs/http.md`; `openapi.json` specifies it.
+//!
+//! It translates between JSON and the gRPC frontend's service, which checks privileges and quotas and runs the requests.
+
+mod call;
+mod json;
+mod operation;
+mod origin;
+mod output;
+mod problem;
+mod rows;
+mod scan;
+mod sql;
+mod tables;
+mod value;
+
+use std::{
+    convert::Infallible,
+    io,
+    rc::Rc,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+use axum::{
+    Router,
+    http::{
+        HeaderValue, Request, StatusCode,
+        header::{CACHE_CONTROL, X_CONTENT_TYPE_OPTIONS},
+    },
+    response::{IntoResponse, Response},
+    routing::{get, post},
+};
+use hyper::{body::Incoming, server::conn::http1, service::service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::{
+    net::{TcpListener, TcpStream},
+    sync::Semaphore,
+    time::timeout,
+};
+use tonic::codegen::Service;
+use twofold_client::handle::Handle;
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    figure::{Figure, FigureKind},
+};
+use twofold_runtime::http::{HTTP, JSON};
+
+use self::{call::Connection, problem::Problem};
+use crate::{
+    access::{Access, Way},
+    durations::{self, Slow},
+    grpc::{Caller, Twofold},
+    seats::{Frontend, Seats},
+};
+
+const OPENAPI: &str = include_str!("openapi.json");
+
+/// Bytes of the request line and the headers.
+const HEAD_BYTES_MAX: usize = 64 << 10;
+/// Bytes of all request bodies in this process.
+const BODIES_BYTES_MAX: usize = 256 << 20;
+/// How long a client may stay idle, take to send its headers, or leave a response unread. Load balancers commonly close idle
+/// connections after 60 s, and should be the first to do so.
+const IDLE_TIME: Duration = Duration::from_secs(75);
+/// How long input is discarded before a connection closes. Unread input would reset it, and could destroy the response.
+const LINGER_TIME: Duration = Duration::from_secs(2);
+
+/// The state that all threads share.
+#[derive(Debug)]
+pub struct Server {
+    seats: Arc<Seats>,
+    hosts: Vec<String>,
+    /// One permit for each byte that request bodies may take.
+    memory: Arc<Semaphore>,
+    /// Responses by the first digit of their status.
+    responses: [AtomicU64; 10],
+}
+
+impl Server {
+    /// A server that answers to `hosts`, besides IP addresses and `localhost`. `memory` can lower the bytes that request
+    /// bodies may take together.
+    pub fn new(threads: usize, max_connections: usize, hosts: Vec<String>, memory: usize) -> Arc<Server> {
+        Arc::new(Server {
+            seats: Seats::new(threads, max_connections),
+            hosts,
+            memory: Arc::new(Semaphore::new(memory.min(BODIES_BYTES_MAX))),
+            responses: Default::default(),
+        })
+    }
+
+    /// Serves the connections of the thread at `place` until it is dropped. Needs a runtime for local tasks.
+    pub async fn serve(
+        self: Arc<Server>,
+        place: usize,
+        listener: TcpListener,
+        handle: Handle,
+        statements: Arc<crate::sql::Server>,
+        access: Access,
+    ) {
+        let service = Twofold::new(handle, statements);
+        let thread = Thread { server: self.clone(), router: router(), service, access };
+        self.seats.clone().serve(place, listener, Rc::new(thread)).await;
+    }
+
+    /// Reports the metrics.
+    pub fn figures(&self, tell: &mut dyn FnMut(Figure)) {
+        self.seats.figures("http", tell);
+        for class in [2, 4, 5] {
+            let count = self.responses[class].load(Ordering::Relaxed);
+            tell(Figure {
+                kind: FigureKind::Counter,
+                label: Some(("status", format!("{class}xx").into())),
+                ..Figure::gauge("http", "responses", "HTTP responses by status class", count)
+            });
+        }
+    }
+}
+
+fn router() -> Router {
+    let unknown =
+        |status, what| Problem::with_status(status, format!("{what}; /openapi.json describes the API"));
+    Router::new()
+        .route("/openapi.json", get(async || output::json(OPENAPI)))
+        .route("/v1/sql", post(sql::run))
+        .route("/v1/batch", post(rows::batch))
+        .route("/v1/transaction", post(rows::transaction))
+        .route("/v1/transaction/{token}", get(rows::transaction_status))
+        .route("/v1/tables", get(tables::list))
+        .route("/v1/tables/{table}", get(tables::describe))
+        .route("/v1/tables/{table}/scan", post(scan::search))
+        .route("/v1/tables/{table}/rows", get(scan::all).post(rows::insert))
+        .route(
+            "/v1/tables/{table}/rows/{*key}",
+            get(rows::read).put(rows::write).patch(rows::update).delete(rows::delete),
+        )
+        .method_not_allowed_fallback(move || async move {
+            unknown(StatusCode::METHOD_NOT_ALLOWED, "this path does not support the method")
+        })
+        .fallback(move || async move { unknown(StatusCode::NOT_FOUND, "unknown path") })
+}
+
+struct Thread {
+    server: Arc<Server>,
+    router: Router,
+    service: Twofold,
+    access: Access,
+}
+
+impl Thread {
+    async fn answer(&self, connection: Arc<Connection>, mut request: Request<Incoming>) -> Response {
+        let (began, way) = (Instant::now(), connection.caller.way);
+        let (method, uri) = (request.method().clone(), request.uri().clone());
+        request.extensions_mut().insert(connection);
+        let Ok(mut response) = match origin::check(request.headers(), &self.server.hosts, way.is_encrypted) {
+            Ok(()) => self.router.clone().call(request).await,
+            Err(problem) => Ok(problem.into_response()),
+        };
+        response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+        response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+        let status = response.status();
+        self.server.responses[usize::from(status.as_u16() / 100)].fetch_add(1, Ordering::Relaxed);
+        durations::HTTP.ended(began, || {
+            // Keys and tokens stay out of the log.
+            let shown = if uri.path().starts_with("/v1/tables/") { 5 } else { 3 };
+            let path: Vec<&str> = uri.path().split('/').take(shown).collect();
+            let error = (!status.is_success()).then(|| status.to_string());
+            Slow {
+                peer: Some(way.peer),
+                what: format!("{method} {}", path.join("/")),
+                error,
+                ..Slow::default()
+            }
+        });
+        response
+    }
+}
+
+impl Frontend for Thread {
+    const NAME: &'static str = "HTTP";
+
+    async fn converse(self: Rc<Self>, stream: TcpStream) -> io::Result<()> {
+        stream.set_nodelay(true)?;
+        rustix::net::sockopt::set_tcp_user_timeout(&stream, IDLE_TIME.as_millis() as u32)?;
+        let mut stream = timeout(IDLE_TIME, self.access.accept(stream, HTTP)).await??;
+        let connection = Arc::new(Connection {
+            service: self.service.clone(),
+            access: self.access.clone(),
+            memory: self.server.memory.clone(),
+            caller: Caller::new(Way::of(&stream)?),
+            seat: Default::default(),
+        });
+        let thread = &*self;
+        let service = service_fn(move |request| {
+            let response = thread.answer(connection.clone(), request);
+            async { Ok::<_, Infallible>(response.await) }
+        });
+        let served = http1::Builder::new()
+            .timer(TokioTimer::new())
+            .header_read_timeout(IDLE_TIME)
+            .max_buf_size(HEAD_BYTES_MAX)
+            .serve_connection(TokioIo::new(&mut stream), service)
+            .await;
+        if !served.as_ref().is_err_and(hyper::Error::is_timeout) {
+            // The connection is over, however this ends.
+            let _ = timeout(LINGER_TIME, tokio::io::copy(&mut stream, &mut tokio::io::sink())).await;
+        }
+        served.map_err(io::Error::other)
+    }
+
+    fn refusal() -> Vec<u8> {
+        let body =
+            Problem::from(Error::new(ErrorCode::Overloaded, "this API node has too many HTTP connections"))
+                .body();
+        let head = "HTTP/1.1 503 Service Unavailable\r\nconnection: close\r\nretry-after: 1";
+        format!("{head}\r\ncontent-type: {JSON}\r\ncontent-length: {}\r\n\r\n{body}", body.len()).into()
+    }
+}
