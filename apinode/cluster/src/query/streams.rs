@@ -4,6 +4,8 @@
 //! The streams' partition sets are disjoint, and a stream advances only by an answer that covers its whole set. Every row
 //! that exists throughout is therefore read exactly once, however often streams are split.
 
+mod hash_order;
+
 use std::collections::{BTreeMap, VecDeque};
 
 use twofold_proto::{
