@@ -17,6 +17,7 @@ pub mod parse;
 pub mod plan;
 pub mod privilege;
 pub mod program;
+pub mod redis;
 pub mod session;
 pub mod system;
 pub mod wire;

@@ -4,7 +4,7 @@
 
 use twofold_proto::hidden::is_hidden;
 
-use super::{Apply, Binder, BoundTable, Order, Source, TableName, constraint::Declaration};
+use super::{Apply, Binder, BoundTable, Made, Order, Rows, Source, TableName, What, constraint::Declaration};
 use crate::{
     error::{SqlError, codes},
     expression::Expr,
@@ -23,6 +23,11 @@ impl Binder<'_> {
         if name.database.eq_ignore_ascii_case(information::DATABASE) || self.is_public(name) {
             return Privilege::Select.into();
         }
+        self.granted(name) | self.implied_by_redis(name)
+    }
+
+    /// The privileges that were granted on an object of the catalog.
+    pub(super) fn granted(&self, name: &TableName) -> Privileges {
         let own = self.session.identity.grants.on_table(&name.database, &name.table);
         match self.within {
             Some(_) => own | self.user_grants().on_table(&name.database, &name.table),
@@ -97,6 +102,9 @@ impl Binder<'_> {
 
     /// Checks that FOR UPDATE may lock the rows of a source.
     pub(super) fn require_locking(&self, source: &Source) -> Result<(), SqlError> {
+        if let Rows::Made(Made { what: What::Redis(source), .. }) = &source.rows {
+            return self.require_redis_locking(source);
+        }
         match source.view.as_ref().or(source.table().map(|table| &table.name)) {
             Some(name) => self.require_any(Privileges::LOCKING, "SELECT with locking clause", name),
             None => Ok(()),

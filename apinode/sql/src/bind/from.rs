@@ -23,6 +23,7 @@ use crate::{
         performance::{self, Performance},
     },
     privilege::Privilege,
+    redis::RedisSource,
     session::OWN_DATABASE,
     system::System,
     types::SqlType,
@@ -151,6 +152,8 @@ pub enum What {
     Previous(usize),
     /// JSON_TABLE of this document. It is the first source of its query.
     Json(Box<Expr>, Arc<JsonTable>),
+    /// Redis data.
+    Redis(RedisSource),
 }
 
 /// What a source's rows are.
@@ -203,6 +206,9 @@ impl Source {
         self.lock = self.lock.max(lock);
         if when_locked != WhenLocked::Wait {
             self.when_locked = when_locked;
+        }
+        if let Rows::Made(Made { what: What::Redis(source), .. }) = &mut self.rows {
+            source.locking = (self.lock, self.when_locked);
         }
         if self.view.is_some()
             && let Rows::Made(Made { what: What::Parts(parts), .. }) = &mut self.rows
@@ -285,7 +291,7 @@ impl Source {
             _ if let Some(view) = &self.view => &view.database,
             Rows::Table(table) => &table.name.database,
             Rows::Made(Made { what: What::View(View::Performance(_)), .. }) => performance::DATABASE,
-            Rows::Made(Made { what: What::View(_), .. }) => DATABASE,
+            Rows::Made(Made { what: What::View(_) | What::Redis(_), .. }) => DATABASE,
             Rows::Made(Made { what: What::System(_), .. }) => OWN_DATABASE,
             Rows::Made(_) => "",
         }
@@ -576,6 +582,9 @@ impl Binder<'_> {
         if !name.database.eq_ignore_ascii_case(DATABASE) {
             let view = Performance::named(name).map(View::Performance);
             return Ok(view.map(|view| Made { columns: view.columns(), what: What::View(view) }));
+        }
+        if let Some(made) = self.redis_source(&name.table)? {
+            return Ok(Some(made));
         }
         let unknown =
             || SqlError::new(codes::UNKNOWN_TABLE, format!("Unknown table '{}' in {DATABASE}", name.table));

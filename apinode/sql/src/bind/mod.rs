@@ -53,6 +53,7 @@ mod program_call;
 mod program_statement;
 #[cfg(test)]
 mod query_tests;
+mod redis;
 mod rename;
 mod row;
 mod select;

@@ -198,6 +198,7 @@ impl Explainer<'_> {
             }
             Node::System { .. } => "System table".into(),
             Node::Json { document, .. } => format!("JSON table: {}", self.show([document], &[])),
+            Node::Redis { decoding, .. } => format!("Decode Redis {}", decoding.relation.name),
             Node::Previous { .. } => "Rows of the previous iteration".into(),
             Node::Filter { input, conditions } => {
                 format!("Filter: {}", self.show(conditions, &input.columns))

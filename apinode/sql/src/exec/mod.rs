@@ -30,6 +30,7 @@ mod point;
 mod read;
 mod rebuild;
 mod recursive;
+mod redis;
 mod rows;
 mod sample;
 mod scan;
@@ -262,6 +263,10 @@ fn open<'a, 'e>(
             }
             Node::Project { input, exprs } => rows::project(open(input, env, demand).await?, exprs, env),
             Node::Repeat { input, count, .. } => rows::repeat(open(input, env, demand).await?, count),
+            Node::Redis { input, decoding } => {
+                let demand = Demand { visible: false, pushes: false, ..demand };
+                redis::open(plan, open(input, env, demand).await?, decoding)
+            }
             Node::Limit { input, bounds } => Box::pin(rows::limit(input, bounds, env, demand)).await?,
             Node::Union { inputs } => rows::union(plan, inputs, demand),
             Node::Sort(sort) => Box::pin(sort::open(plan, sort, env, demand)).await?,

@@ -173,7 +173,7 @@ pub(super) fn decode(
 }
 
 /// Whether a read has failed only because its rows are too large for one reply. `in_transaction` is the state before it.
-fn needs_fewer_rows(error: &SqlError, in_transaction: bool, env: &Env<'_>) -> bool {
+pub(super) fn needs_fewer_rows(error: &SqlError, in_transaction: bool, env: &Env<'_>) -> bool {
     error.code == codes::TRANSACTION_TOO_LARGE && env.in_transaction() == in_transaction
 }
 

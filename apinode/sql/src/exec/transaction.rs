@@ -186,7 +186,7 @@ impl Env<'_> {
     }
 
     /// Reads rows from a snapshot, except those that the transaction has written.
-    async fn read_snapshot(
+    pub(super) async fn read_snapshot(
         &mut self,
         snapshot: &dyn Snapshot,
         table: &Schema,

@@ -58,6 +58,7 @@ impl Lowering<'_> {
             What::System(system) => {
                 leaf(Node::System { source: SystemSource::Cluster(*system), filter: Vec::new() })?
             }
+            What::Redis(source) => self.redis(source)?,
             What::Previous(id) => leaf(Node::Previous { id: *id })?,
             What::Json(document, table) => {
                 let node = Node::Json { document: self.expr(document, scope, block)?, table: table.clone() };

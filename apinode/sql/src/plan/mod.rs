@@ -20,6 +20,7 @@ pub mod optimize;
 pub(crate) mod point;
 pub mod query;
 pub mod range;
+mod redis;
 mod resolve;
 pub mod rows;
 pub mod statistics;

@@ -143,6 +143,13 @@ impl<'o> Optimizer<'o> {
                     .collect();
                 self.input(input, below, &Want::default()).unordered()
             }
+            Node::Redis { input, decoding } => {
+                let is_key = |id: ColumnId| decoding.ids().all(|own| own != id);
+                let below = conditions.extract_if(.., |condition| all_columns(condition, is_key)).collect();
+                let keys = self.input(input, below, &Want { keys: want.keys.clone(), ..Want::default() });
+                let rows_per_key = if decoding.relation.has_elements() { 10.0 } else { 1.0 };
+                Estimate { cost: keys.cost + keys.rows * SHIP_ROW, ..Estimate::of(keys.rows * rows_per_key) }
+            }
             Node::Limit { input, bounds } => {
                 let rows = self.last_row(bounds);
                 let input = self.input(input, Vec::new(), &Want { rows, ..Want::default() });

@@ -162,8 +162,16 @@ impl Query {
             let schema = &scan.table.schema;
             schema.indexes.iter().filter_map(|index| index.entries).chain([schema.id])
         });
+        let mut pages = Vec::new();
+        for plan in query.plans() {
+            plan.each_node(&mut |plan| {
+                if let Node::Redis { decoding, .. } = &plan.node {
+                    pages.push(decoding.pages.id);
+                }
+            });
+        }
         query.footprint = Footprint {
-            tables: tables.collect(),
+            tables: tables.chain(pages).collect(),
             is_write: !matches!(statement, Statement::Select(_)),
             has_locking_reads: scans.iter().filter(|scan| scan.lock != LockMode::None).count()
                 > query.targets.len(),
@@ -214,7 +222,7 @@ impl Query {
         let (mut scans, mut repeats, mut discards) = (0, false, false);
         self.root.each_node(&mut |plan| match plan.node {
             Node::Scan(_) => scans += 1,
-            Node::Join(_) | Node::Apply(_) | Node::Recursive(_) => repeats = true,
+            Node::Join(_) | Node::Apply(_) | Node::Recursive(_) | Node::Redis { .. } => repeats = true,
             Node::Filter { .. } | Node::Distinct { .. } => discards = true,
             Node::Aggregate(_) => self.footprint.has_aggregate = true,
             _ => {}

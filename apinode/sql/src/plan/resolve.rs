@@ -73,7 +73,11 @@ fn resolve(mut plan: Plan, wanted: &[ColumnId]) -> Result<Plan, SqlError> {
             return resolve(std::mem::replace(input, Node::Single.into()), wanted);
         }
     }
+    if let Node::Redis { decoding, .. } = &mut plan.node {
+        decoding.fields.retain(|(id, _)| wanted.contains(id));
+    }
     let own: Vec<ColumnId> = match &plan.node {
+        Node::Redis { decoding, .. } => decoding.ids().collect(),
         Node::Project { exprs, .. } => exprs.iter().map(|(id, _)| *id).collect(),
         Node::Repeat { ordinal, .. } => vec![*ordinal],
         Node::Window { ids, .. } => ids.clone(),

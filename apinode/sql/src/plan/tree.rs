@@ -14,6 +14,7 @@ use crate::{
     expression::Expr,
     expression::json::JsonTable,
     information::View,
+    redis::Decoding,
     system::System,
 };
 
@@ -120,6 +121,13 @@ pub enum Node {
     Apply(Box<Apply>),
     /// WITH RECURSIVE.
     Recursive(Box<Recursive>),
+    /// The rows that Redis keys hold.
+    Redis {
+        /// A scan of a head table, which returns only the keys.
+        input: Box<Plan>,
+        /// The columns to append.
+        decoding: Box<Decoding>,
+    },
 }
 
 /// A table whose rows the API node produces.
@@ -402,6 +410,7 @@ macro_rules! inputs {
             Node::Filter { input, .. }
             | Node::Project { input, .. }
             | Node::Repeat { input, .. }
+            | Node::Redis { input, .. }
             | Node::Limit { input, .. }
             | Node::Distinct { input, .. }
             | Node::Window { input, .. } => vec![&$($mut)? **input],
@@ -453,6 +462,7 @@ impl Plan {
             Node::Project { exprs, .. } => exprs.iter_mut().for_each(|(_, expr)| visit(expr)),
             Node::Repeat { count, .. } => visit(count),
             Node::Json { document, .. } => visit(document),
+            Node::Redis { decoding, .. } => visit(&mut decoding.key),
             Node::Sort(sort) => sort.order.iter_mut().for_each(|order| visit(&mut order.expr)),
             Node::Distinct { keys, .. } => keys.iter_mut().for_each(|(key, _)| visit(key)),
             Node::Aggregate(aggregation) => {
@@ -500,6 +510,7 @@ impl Plan {
                 Node::Project { exprs, .. } => defined.extend(exprs.iter().map(|(id, _)| id)),
                 Node::Repeat { ordinal, .. } => defined.extend([ordinal]),
                 Node::Aggregate(aggregation) => defined.extend(&aggregation.ids),
+                Node::Redis { decoding, .. } => defined.extend(decoding.ids()),
                 Node::Window { ids, .. } => defined.extend(ids),
                 Node::Join(join) => defined.extend(join.kind.result()),
                 Node::Apply(apply) => defined.extend(apply.kind.result()),

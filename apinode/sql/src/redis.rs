@@ -1,0 +1,146 @@
+//! The read-only relations that show Redis data. See `docs/redis-sql.md`.
+//!
+//! Each is a table of `information_schema`, with an ordinary view of it in the database `redis`. Dump tools therefore treat
+//! them as they treat any view.
+
+use std::sync::Arc;
+
+use twofold_proto::{message::WhenLocked, operation::LockMode, schema::Schema, sql_view::SqlView};
+use twofold_redis::{layout::KEY_BYTES_MAX, value::Type};
+
+use crate::{
+    account::{LOCALHOST, ROOT},
+    bind::BoundTable,
+    expression::Expr,
+    information,
+    parse::text::quoted,
+    plan::tree::ColumnId,
+    types::SqlType,
+};
+
+/// The database of the Redis tables and views.
+pub(crate) const DATABASE: &str = "redis";
+/// Precedes a relation's name in `information_schema`.
+pub(crate) const PREFIX: &str = "redis_";
+
+/// A column that is decoded from a key's rows.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Field {
+    Type,
+    Length,
+    Position,
+    /// A field of a hash, or a member.
+    Member,
+    Value,
+    Score,
+    Expiry,
+}
+
+/// The definition of a relation.
+#[derive(PartialEq, Debug)]
+pub(crate) struct Relation {
+    pub name: &'static str,
+    /// The type of the keys that it shows; `None` for all.
+    pub kind: Option<Type>,
+    /// The columns after `db` and `key`.
+    pub fields: &'static [(&'static str, Field)],
+}
+
+const POSITION: (&str, Field) = ("position", Field::Position);
+const MEMBER: (&str, Field) = ("member", Field::Member);
+const VALUE: (&str, Field) = ("value", Field::Value);
+const EXPIRY: (&str, Field) = ("expiry_ms", Field::Expiry);
+
+const RELATIONS: &[Relation] = &[
+    Relation {
+        name: "keys",
+        kind: None,
+        fields: &[("type", Field::Type), ("length", Field::Length), EXPIRY],
+    },
+    Relation { name: "strings", kind: Some(Type::String), fields: &[VALUE, EXPIRY] },
+    Relation { name: "hashes", kind: Some(Type::Hash), fields: &[("field", Field::Member), VALUE, EXPIRY] },
+    Relation { name: "lists", kind: Some(Type::List), fields: &[POSITION, VALUE, EXPIRY] },
+    Relation { name: "sets", kind: Some(Type::Set), fields: &[MEMBER, EXPIRY] },
+    Relation {
+        name: "sorted_sets",
+        kind: Some(Type::SortedSet),
+        fields: &[POSITION, MEMBER, ("score", Field::Score), EXPIRY],
+    },
+];
+
+impl Relation {
+    pub fn named(name: &str) -> Option<&'static Relation> {
+        RELATIONS.iter().find(|relation| relation.name == name)
+    }
+
+    /// Whether it has a row for each element of a collection, rather than for each key.
+    pub fn has_elements(&self) -> bool {
+        !matches!(self.kind, None | Some(Type::String))
+    }
+
+    pub fn columns(&self) -> Vec<(String, SqlType)> {
+        let sql_type = |field| match field {
+            Field::Type => SqlType::Varchar(6),
+            Field::Length | Field::Position | Field::Expiry => SqlType::BIGINT,
+            Field::Member | Field::Value => SqlType::Blob(u32::MAX),
+            Field::Score => SqlType::Double,
+        };
+        let key = [("db", SqlType::BIGINT), ("key", SqlType::Varbinary(KEY_BYTES_MAX as u32))];
+        let all = key.into_iter().chain(self.fields.iter().map(|&(name, field)| (name, sql_type(field))));
+        all.map(|(name, sql_type)| (name.to_owned(), sql_type)).collect()
+    }
+}
+
+/// The views to create together with the tables of a Redis database.
+pub fn views() -> impl Iterator<Item = SqlView> {
+    RELATIONS.iter().map(|relation| {
+        let columns: Vec<String> = relation.columns().into_iter().map(|(name, _)| name).collect();
+        let list = columns.iter().map(|name| quoted(name)).collect::<Vec<_>>().join(", ");
+        SqlView {
+            name: format!("{DATABASE}.{}", relation.name),
+            query: format!("SELECT {list} FROM {}.{PREFIX}{}", information::DATABASE, relation.name),
+            columns,
+            lists_columns: false,
+            collation: "utf8mb4_0900_ai_ci".into(),
+            algorithm: "UNDEFINED".into(),
+            definer_user: ROOT.into(),
+            definer_host: LOCALHOST.into(),
+            invoker: true,
+        }
+    })
+}
+
+/// The tables of one Redis database.
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct Database {
+    pub number: u8,
+    pub heads: BoundTable,
+    pub pages: Arc<Schema>,
+}
+
+/// A relation in a FROM clause.
+#[derive(Clone, PartialEq, Debug)]
+pub struct RedisSource {
+    pub(crate) relation: &'static Relation,
+    /// Those that the user may read.
+    pub(crate) databases: Vec<Database>,
+    /// The locking clause, which applies to head rows.
+    pub(crate) locking: (LockMode, WhenLocked),
+}
+
+/// The work of a plan node that turns the keys of one database into rows of a relation.
+#[derive(Clone, Debug)]
+pub struct Decoding {
+    pub(crate) relation: &'static Relation,
+    pub(crate) pages: Arc<Schema>,
+    /// The key in the input's rows.
+    pub(crate) key: Expr,
+    /// The columns to append. `resolve` removes those that nothing reads.
+    pub(crate) fields: Vec<(ColumnId, Field)>,
+}
+
+impl Decoding {
+    pub(crate) fn ids(&self) -> impl Iterator<Item = ColumnId> {
+        self.fields.iter().map(|(id, _)| *id)
+    }
+}
