@@ -5,6 +5,7 @@
 //! | `native` | the native client with a workload inside: one machine a thread |
 //! | `lookup` | single rows by key: NDB's flexAsynch |
 //! | `memcached` | get and set at any memcached server, or at Redis |
+//! | `batches` | batched reads over gRPC or HTTP |
 //! | `overload` | more than an API node can bear |
 //! | `compare` | both, and the same at memcached and Redis by turns |
 //! | `dbt2` | TPC-C's transactions, by SQL or through the native client |
@@ -14,6 +15,7 @@
 //! | `journal` | notes every acknowledged write while nodes fail, and looks for all of them afterwards |
 //! | `keys`, `measure`, `cpu`, `report`, `page` | which keys; the window that counts; CPU time; what is printed; pages with plots |
 
+mod batches;
 mod changes;
 mod compare;
 mod cpu;
@@ -65,6 +67,7 @@ enum Command {
     Memcached(memcached::Arguments),
     // A doc comment here would replace the longer help text of the arguments.
     Compare(compare::Arguments),
+    Batches(batches::Arguments),
     /// Loads an API node at several times its capacity and reports its goodput
     Overload(overload::Arguments),
     /// Runs the DBT2 variant of TPC-C: load, run, check
@@ -130,6 +133,7 @@ fn main() -> ExitCode {
     let result = match &arguments.command {
         Command::Lookup(arguments) => lookup::run(arguments),
         Command::Memcached(arguments) => memcached::run(arguments),
+        Command::Batches(arguments) => batches::run(arguments),
         Command::Overload(arguments) => overload::run(arguments),
         Command::Compare(arguments) => compare::run(arguments),
         Command::Dbt2(arguments) => dbt2::run(arguments),

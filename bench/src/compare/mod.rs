@@ -5,6 +5,7 @@
 //! | `works` | what is compared, and what is to be reached |
 //! | `servers` | those that it is compared with: starts them, ends them |
 //! | `sysbench` | runs it, and reads what it prints |
+//! | `redis_benchmark` | the same for `redis-benchmark`, with its workloads |
 //! | `query_suites` | the `queries` part, which has its own MariaDB and report |
 //! | `outcome` | ratios, which rounds count, the table |
 //! | `reference` | reads the other servers' speeds from an earlier run |
@@ -15,6 +16,7 @@
 
 mod outcome;
 mod query_suites;
+mod redis_benchmark;
 mod reference;
 mod servers;
 mod steal;
@@ -111,7 +113,7 @@ pub struct Arguments {
     #[arg(long, env = "TWOFOLD_BENCH_THREADS", default_value_t = 1)]
     threads: u16,
 
-    /// Offset added to the ports of memcached (11311), Redis (6379; 6380 and 6381 when replicated), Valkey
+    /// Offset added to the ports of memcached (11311), Redis (6383; 6380 and 6381 when replicated), Valkey
     /// (6382), MariaDB (3406) and PostgreSQL (5532)
     #[arg(long, env = "TWOFOLD_BENCH_OFFSET", default_value_t = 0, value_parser = clap::value_parser!(u16).range(..40_000))]
     offset: u16,
@@ -162,6 +164,9 @@ struct Comparison<'a> {
     has_unix_sockets: bool,
     /// The SQL port of the cluster's API node.
     sql_port: u16,
+    redis_port: u16,
+    grpc_port: u16,
+    http_port: u16,
     /// The cluster's processes.
     nodes: Vec<Process>,
     files: tempfile::TempDir,
@@ -201,6 +206,7 @@ fn write_json(arguments: &Arguments, outcomes: &[Outcome], suites: &[SuiteResult
 fn compare_workloads(arguments: &Arguments) -> Result<Vec<Outcome>, Failure> {
     let mut works: Vec<Work> = WORKS
         .into_iter()
+        .chain(redis_benchmark::WORKS)
         .filter(|work| arguments.parts.contains(&work.part))
         .filter(|work| work.name.contains(&arguments.only) || work.versus.contains(&arguments.only))
         .collect();
@@ -265,6 +271,14 @@ impl Comparison<'_> {
             .config;
         let api_node = config.api_nodes.first().ok_or("the cluster has no API node")?;
         let sql = Address { host: "127.0.0.1".into(), port: api_node.sql_port };
+        let redis_port = api_node.redis_port.unwrap_or(0);
+        if redis_port == 0 && arguments.parts.contains(&Part::Redis) {
+            return Err("the cluster's first API node has no redis_port".into());
+        }
+        let (grpc_port, http_port) = (api_node.grpc_port, api_node.http_port.unwrap_or(0));
+        if http_port == 0 && arguments.parts.contains(&Part::Http) {
+            return Err("the cluster's first API node has no http_port".into());
+        }
         let addresses = config.data_nodes.iter().map(|node| &node.address).chain([&sql]);
         let nodes = Processes::find(&[], addresses)?.servers;
         let cannot = |error| format!("cannot create a directory for the servers: {error}");
@@ -294,7 +308,7 @@ impl Comparison<'_> {
                         .chain(local)
                         .collect::<Result<_, _>>()?
                 }
-                Server::Redis => vec![Competitor::volatile("redis-server", port(6379), &dir("redis")?)?],
+                Server::Redis => vec![Competitor::volatile("redis-server", port(6383), &dir("redis")?)?],
                 Server::Valkey => vec![Competitor::volatile(VALKEY, port(6382), &dir("valkey")?)?],
                 Server::ReplicatedRedis => {
                     let first = Competitor::redis(port(6380), &dir("first")?, None)?;
@@ -307,7 +321,17 @@ impl Comparison<'_> {
             };
             competitors.insert(server, started);
         }
-        Ok(Comparison { arguments, competitors, has_unix_sockets, sql_port: sql.port, nodes, files })
+        Ok(Comparison {
+            arguments,
+            competitors,
+            has_unix_sockets,
+            sql_port: sql.port,
+            grpc_port,
+            http_port,
+            redis_port,
+            nodes,
+            files,
+        })
     }
 
     fn tell_setup(&self) {
@@ -345,6 +369,11 @@ impl Comparison<'_> {
             let run = |words| Run { side: Side { server, client, words }, is_local, rate: None };
             match client {
                 Client::Memcached => drop(self.measure(run(FILL))?),
+                Client::RedisBenchmark => drop(self.measure(run(redis_benchmark::FILL))?),
+                Client::Batches => {
+                    let side = Side { server, client: Client::Memcached, words: FILL };
+                    self.measure(Run { side, ..run(FILL) })?;
+                }
                 Client::Lookup => drop(self.measure(run("--phases insert"))?),
                 Client::Sysbench => sysbench::prepare(server, self.port(server))?,
                 Client::Load => sysbench::create_database(self.port(server), sysbench::LOAD_DATABASE)?,
@@ -383,6 +412,8 @@ impl Comparison<'_> {
             works.iter().zip(rounds).map(|(work, rounds)| Outcome::new(work, rounds)).collect();
         // The operations per second that one unit of the compared quantity stands for.
         let unit = match works[0].quantity {
+            // redis-benchmark cannot limit its rate.
+            _ if works[0].part == Part::Redis => return Ok(outcomes),
             _ if self.arguments.no_half_load => return Ok(outcomes),
             Quantity::PerSecond => 1.0,
             Quantity::PerMinute => 100.0 / Kind::NewOrder.share() as f64 / 60.0,
@@ -464,6 +495,16 @@ impl Comparison<'_> {
                     "dbt2 run {what} {address} --mgm {mgm} --server-pids {pids} {DBT2_TERMINALS} {times}"
                 );
             }
+            (Client::RedisBenchmark, server) => {
+                let port = if server == Server::Twofold { self.redis_port } else { port };
+                return redis_benchmark::words(port, &what, *measure);
+            }
+            (Client::Batches, _) => {
+                let port = if side.words == "http" { self.http_port } else { self.grpc_port };
+                return format!(
+                    "batches {what} --server 127.0.0.1:{port} --server-pids {pids} --items {rows} --measure {measure}"
+                );
+            }
             (Client::Sysbench, _) => return format!("{} {what}", sysbench::target(side.server, port)),
             (Client::Load, _) => return format!("{} {what}", sysbench::load_target(port)),
         };
@@ -471,10 +512,10 @@ impl Comparison<'_> {
     }
 
     fn line(&self, run: Run) -> String {
-        let program = if matches!(run.side.client, Client::Sysbench | Client::Load) {
-            "sysbench"
-        } else {
-            "twofold-bench"
+        let program = match run.side.client {
+            Client::Sysbench | Client::Load => "sysbench",
+            Client::RedisBenchmark => redis_benchmark::PROGRAM,
+            _ => "twofold-bench",
         };
         format!("{program} {}", self.words(run))
     }
@@ -488,8 +529,9 @@ impl Comparison<'_> {
             Client::Sysbench => {
                 return sysbench::measure(&self.words(run), servers()?, SQL_TIMES * self.arguments.measure);
             }
+            Client::RedisBenchmark => return redis_benchmark::measure(&self.words(run), &servers()?),
             Client::Load => return sysbench::load(&self.words(run), &servers()?),
-            Client::Lookup | Client::Memcached | Client::Dbt2 => {}
+            Client::Lookup | Client::Memcached | Client::Dbt2 | Client::Batches => {}
         }
         let json = self.files.path().join("measured.json");
         let words = format!("{} --json {}", self.words(run), json.display());

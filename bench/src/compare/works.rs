@@ -32,6 +32,10 @@ pub enum Client {
     Sysbench,
     /// `sysbench prepare`, which loads a table with INSERT statements.
     Load,
+    /// `redis-benchmark`.
+    RedisBenchmark,
+    /// `twofold-bench batches`.
+    Batches,
 }
 
 /// One side of a comparison.
@@ -71,6 +75,10 @@ pub enum Part {
     Dbt2,
     /// TPC-H-derived and reporting queries, checked against MariaDB; runs only when named
     Queries,
+    /// The Redis frontend, with redis-benchmark; runs only when named
+    Redis,
+    /// Batched reads over HTTP, against gRPC; runs only when named
+    Http,
 }
 
 /// The same work on two servers, and what is to be reached.
@@ -239,7 +247,7 @@ const LOAD: Work = {
 
 /// All of them, in an order in which each finds the rows and items that it needs. Consecutive ones with the same side of
 /// Twofold share its measurements.
-pub const WORKS: [Work; 35] = [
+pub const WORKS: [Work; 36] = [
     INSERTS,
     valkey(INSERTS, "Valkey SET, new keys, pipelined"),
     UPDATES,
@@ -329,6 +337,15 @@ pub const WORKS: [Work; 35] = [
         versus: "its own 64",
         target: Some(0.8),
         ..MEMCACHED
+    },
+    Work {
+        part: Part::Http,
+        name: "HTTP reads in batches of 100",
+        ours: Side { client: Client::Batches, ..frontend("http") },
+        theirs: Side { client: Client::Batches, ..frontend("grpc") },
+        versus: "its own gRPC",
+        target: Some(0.7),
+        ..LOOKUP
     },
     sysbench("oltp_point_select", 1.3),
     postgresql("oltp_point_select"),

@@ -23,7 +23,7 @@ struct Client {
 }
 
 /// Connects so many clients.
-pub async fn connect(server: SocketAddr, count: usize) -> Result<Vec<Make>, String> {
+pub(super) async fn connect(server: SocketAddr, count: usize) -> Result<Vec<Make>, String> {
     let mut made: Vec<Make> = Vec::with_capacity(count);
     for _ in 0..count {
         let endpoint = Endpoint::try_from(format!("http://{server}")).map_err(|error| error.to_string())?;
@@ -34,7 +34,8 @@ pub async fn connect(server: SocketAddr, count: usize) -> Result<Vec<Make>, Stri
     Ok(made)
 }
 
-fn read(key: u64) -> pb::Operation {
+/// The operation that reads an item.
+pub fn read(key: u64) -> pb::Operation {
     let mut name = Vec::new();
     put_key(key, &mut name);
     let key = pb::Value { kind: Some(ValueKind::BytesValue(name.into())) };

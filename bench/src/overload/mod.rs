@@ -8,7 +8,7 @@
 //! The overload is an open loop: messages are sent when they are due, whatever became of those before. The time that an
 //! answer takes counts from when its message was due.
 
-mod grpc;
+pub mod grpc;
 mod memcached;
 
 use std::{
