@@ -58,7 +58,8 @@ services:
     <<: *node
     depends_on: [data1, data2]
     command: twofold-apinode --id 21
-    # gRPC, memcached, SQL, metrics.
+    # gRPC, memcached, SQL, metrics. For Redis and HTTP, enable their ports in twofold.toml, and add "127.0.0.1:6379:6379" and
+    # "127.0.0.1:4406:4406". Their clients need no login either.
     ports: ["127.0.0.1:50051:50051", "127.0.0.1:11211:11211", "127.0.0.1:3306:3306", "127.0.0.1:9464:9464"]
     healthcheck:
       <<: *often

@@ -24,6 +24,7 @@ UPGRADE = ("upgrade", "db", CHART, "--reset-then-reuse-values")
 GOOD_VALUES = [
     "logLevel=info",
     "mgm.count=1,data.replicas=1,api.count=1,api.requireTls=false",
+    "api.redis=true,api.http=true,api.httpHosts={db.example.com}",
     "mgm.count=5,data.groups=24,data.replicas=4,api.count=55,data.dataMemory=1Ti,data.memory=2Ti,data.storage=4Ti",
     (
         "service.type=LoadBalancer,service.annotations.a=b,imagePullSecrets={pull},priorityClassName=high,"

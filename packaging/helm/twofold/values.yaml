@@ -70,10 +70,15 @@ api:
   spillLimit: 8Gi
   # Reject clients that connect without TLS.
   requireTls: true
+  # Serve the Redis protocol on port 6379, and the HTTP/JSON API on port 4406.
+  redis: false
+  http: false
+  # Host names that HTTP clients use, besides those of the Service.
+  httpHosts: []
   nodeSelector: {}
   tolerations: []
 
-# The Service for SQL, gRPC and memcached clients.
+# The Service for clients of all protocols.
 service:
   type: ClusterIP
   annotations: {}

@@ -55,7 +55,7 @@ so IDs 11 to 200 are reserved for data nodes: appending a group renumbers no nod
 {{- define "twofold.ports" -}}
 mgm: {mgm: 1186, metrics: 1188}
 data: {metrics: 2202}
-api: {sql: 3306, grpc: 50051, memcached: 11211, metrics: 9464}
+api: {sql: 3306, grpc: 50051, memcached: 11211, metrics: 9464{{ if .Values.api.redis }}, redis: 6379{{ end }}{{ if .Values.api.http }}, http: 4406{{ end }}}
 {{- end }}
 
 {{- define "twofold.mgmHosts" -}}

@@ -114,6 +114,17 @@ spec:
             {{- if $values.requireTls }}
             - --require-tls
             {{- end }}
+            {{- if $values.redis }}
+            - --redis-port=6379
+            {{- end }}
+            {{- if $values.http }}
+            {{- $service := printf "%s.%s" $.Release.Name $.Release.Namespace }}
+            - --http-port=4406
+            - --http-hosts={{ $.Release.Name }},{{ $service }},{{ $service }}.svc,{{ $.Release.Name }}.{{ include "twofold.domain" $ }}
+            {{- range $values.httpHosts }}
+            - --http-hosts={{ . }}
+            {{- end }}
+            {{- end }}
             {{- end }}
           env:
             - name: POD_INDEX
