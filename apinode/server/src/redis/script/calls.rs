@@ -1,0 +1,136 @@
+//! Runs the commands of `redis.call` in the script's transaction.
+
+use std::slice;
+
+use twofold_apinode::redis::{INTERNAL, Stop, Transaction};
+use twofold_redis::fault::Fault;
+use twofold_redis::number;
+use twofold_redis::resp::{Output, Protocol};
+use twofold_redis::spec::{self, Class, Command};
+
+use super::Caller;
+use super::limits::{Abort, BUFFER_BYTES};
+
+/// Bytes charged for a published message in addition to its arguments.
+const MESSAGE_OVERHEAD: usize = 128;
+
+pub(super) struct Calls<'a, C> {
+    pub caller: &'a mut C,
+    /// A script's SELECT does not affect its connection.
+    db: u8,
+    read_only: bool,
+    /// A script that may write locks exclusively even to read, because concurrent upgrades of a lock deadlock.
+    exclusive: bool,
+    /// Bytes of messages that wait for the commit.
+    published: usize,
+}
+
+enum Route {
+    Transaction,
+    Caller,
+    Select(u8),
+}
+
+impl<'a, C: Caller> Calls<'a, C> {
+    pub fn new(caller: &'a mut C, db: u8, read_only: bool) -> Self {
+        let exclusive = !read_only && may_write(caller, db);
+        Calls { caller, db, read_only, exclusive, published: 0 }
+    }
+
+    pub async fn lock(&self, tx: &mut Transaction<'_>, keys: &[&[u8]]) -> Result<(), Stop> {
+        tx.lock(keys.iter().map(|key| (self.db, *key, self.exclusive))).await
+    }
+
+    /// Returns the command's RESP reply, which may be an error.
+    pub async fn call(
+        &mut self,
+        tx: &mut Transaction<'_>,
+        args: &[Vec<u8>],
+        protocol: Protocol,
+    ) -> Result<Vec<u8>, Stop> {
+        let mut out = Output::new(protocol);
+        match parse(args).and_then(|command| Ok((self.route(&command)?, command))) {
+            Err(fault) => out.error(fault.text()),
+            Ok((Route::Transaction, command)) => {
+                self.lock(tx, &command.keys()).await?;
+                tx.execute(self.db, slice::from_ref(&command), &mut out).await?
+            }
+            Ok((Route::Caller, command)) => {
+                if publishes(&command) {
+                    self.published += MESSAGE_OVERHEAD + args.iter().map(Vec::len).sum::<usize>();
+                }
+                match self.caller.other(tx, self.db, &command, &mut out).await {
+                    Err(Stop::Fault(fault)) => out.error(fault.text()),
+                    result => result?,
+                }
+            }
+            Ok((Route::Select(db), _)) => {
+                self.db = db;
+                self.exclusive = !self.read_only && may_write(self.caller, db);
+                out.ok();
+            }
+        }
+        if out.bytes.len().max(self.published) > BUFFER_BYTES {
+            return Err(Abort::Buffer.fault().into());
+        }
+        Ok(out.bytes)
+    }
+
+    /// Returns the RESP reply for `redis.acl_check_cmd`: 1, 0 or an error.
+    pub fn may_call(&self, args: &[Vec<u8>]) -> Vec<u8> {
+        let mut out = Output::default();
+        match parse(args) {
+            Ok(command) => out.integer(self.caller.permit(self.db, &command).is_ok().into()),
+            Err(_) => out.error("ERR Invalid command passed to redis.acl_check_cmd()"),
+        }
+        out.bytes
+    }
+
+    fn route(&self, command: &Command<'_>) -> Result<Route, Fault> {
+        let not_allowed = Fault::reply("ERR This Redis command is not allowed from script");
+        let route = match (&command.spec.class, command.spec.name) {
+            (Class::Refused(feature), name) => {
+                return Err(Fault::reply(format!(
+                    "ERR {} is not supported: Twofold does not implement {feature}",
+                    name.to_ascii_uppercase()
+                )));
+            }
+            _ if command.spec.has(spec::NOSCRIPT) => return Err(not_allowed),
+            (Class::Data | Class::Blocking | Class::Flush, _) => Route::Transaction,
+            (
+                _,
+                "publish" | "spublish" | "pubsub" | "ping" | "echo" | "time" | "info" | "command"
+                | "lastsave",
+            ) => Route::Caller,
+            (_, "select") => match u8::try_from(number::integer(command.args[1])?) {
+                Ok(db) if db < INTERNAL => Route::Select(db),
+                _ => return Err(Fault::reply("ERR DB index is out of range")),
+            },
+            _ => return Err(not_allowed),
+        };
+        self.caller.permit(self.db, command)?;
+        if self.read_only && (command.spec.writes() || publishes(command)) {
+            return Err(Fault::reply("ERR Write commands are not allowed from read-only scripts."));
+        }
+        Ok(route)
+    }
+}
+
+fn may_write(caller: &impl Caller, db: u8) -> bool {
+    let write = Command::new([b"INCR".as_slice(), b""].into_iter().collect());
+    write.is_ok_and(|write| caller.permit(db, &write).is_ok())
+}
+
+fn publishes(command: &Command<'_>) -> bool {
+    matches!(command.spec.name, "publish" | "spublish")
+}
+
+fn parse(args: &[Vec<u8>]) -> Result<Command<'_>, Fault> {
+    match args.first().and_then(|name| spec::find(name)) {
+        None => Err(Fault::reply("ERR Unknown Redis command called from script")),
+        Some(spec) if !spec.accepts(args.len()) => {
+            Err(Fault::reply("ERR Wrong number of args calling Redis command from script"))
+        }
+        Some(_) => Command::new(args.iter().map(Vec::as_slice).collect()),
+    }
+}

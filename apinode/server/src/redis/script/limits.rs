@@ -1,0 +1,52 @@
+//! The limits of a script, and the signal that stops one.
+
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use twofold_redis::fault::Fault;
+
+/// Scripts that run at once on an API node.
+pub(super) const INTERPRETERS: usize = 16;
+/// Also bounds the time of compilation, which cannot be interrupted.
+pub(super) const SOURCE_BYTES: usize = 512 << 10;
+/// One interpreter's Lua heap, including garbage.
+pub(super) const HEAP_BYTES: usize = 64 << 20;
+/// Data outside the Lua heap: arguments, a reply, an encoded document or all published messages.
+pub(super) const BUFFER_BYTES: usize = 32 << 20;
+/// Levels of recursion in replies, documents and patterns.
+pub(super) const NESTING: usize = 1000;
+/// Time in the interpreter. Waits for locks and failovers do not count.
+pub(super) const LUA_TIME: Duration = Duration::from_secs(5);
+/// Time in the interpreter and in commands.
+pub(super) const TOTAL_TIME: Duration = Duration::from_secs(30);
+
+/// Why a script was stopped. The script cannot catch this, and its transaction rolls back.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Abort {
+    LuaTime,
+    TotalTime,
+    Heap,
+    Buffer,
+    Killed,
+    /// The transaction or the interpreter went away.
+    Abandoned,
+}
+
+/// Shared by a transaction and its interpreter. The first reason stays.
+pub(super) type Signal = OnceLock<Abort>;
+
+impl Abort {
+    pub fn fault(self) -> Fault {
+        let cause = match self {
+            Abort::LuaTime => format!("exceeded the time limit of {} s in Lua", LUA_TIME.as_secs()),
+            Abort::TotalTime => format!("exceeded the time limit of {} s in total", TOTAL_TIME.as_secs()),
+            Abort::Heap => format!("exceeded the memory limit of {} MiB", HEAP_BYTES >> 20),
+            Abort::Buffer => {
+                format!("exceeded the memory limit of {} MiB for arguments or a result", BUFFER_BYTES >> 20)
+            }
+            Abort::Killed => "killed by user with SCRIPT KILL".into(),
+            Abort::Abandoned => "lost its interpreter".into(),
+        };
+        Fault::reply(format!("ERR Script {cause}; the transaction was rolled back"))
+    }
+}

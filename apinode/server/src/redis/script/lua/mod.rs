@@ -1,0 +1,145 @@
+//! A sandboxed Lua 5.1 interpreter with Redis's libraries. `sandbox.lua` states the rules of the sandbox.
+
+mod api;
+mod bit;
+mod errors;
+mod json;
+mod json_parser;
+mod msgpack;
+mod native;
+mod numbers;
+mod pattern;
+mod replies;
+mod strings;
+mod structs;
+
+use std::rc::Rc;
+
+use mlua::chunk::ChunkMode;
+use mlua::debug::HookTriggers;
+use mlua::{Error, Function, Lua, LuaOptions, Result, StdLib, Table, Value, VmState};
+use twofold_redis::resp::Output;
+
+use self::native::{Call, Library, Run};
+use super::limits::{Abort, HEAP_BYTES};
+use super::pool::{Input, Job};
+use super::source::{self, Script};
+
+/// Instructions between checks of the signal. They are few because one can copy or compare megabytes.
+const HOOK_INSTRUCTIONS: u32 = 200;
+/// An interpreter with a larger heap is discarded after its run. This also bounds the compiled scripts.
+const REUSABLE_BYTES: usize = 8 << 20;
+const SCRIPT_NAME: &str = "@user_script";
+
+pub(super) struct Interpreter {
+    environment: Table,
+    enter: Function,
+    /// Functions by digest.
+    compiled: Table,
+    json: json::SharedSettings,
+    lua: Lua,
+}
+
+impl Interpreter {
+    pub fn new() -> Result<Interpreter> {
+        let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::new())?;
+        let json = json::SharedSettings::default();
+        api::install(&Library::global(&lua, "redis")?)?;
+        bit::install(&Library::global(&lua, "bit")?)?;
+        json::install(&Library::global(&lua, "cjson")?, &json)?;
+        msgpack::install(&Library::global(&lua, "cmsgpack")?)?;
+        numbers::install(&Library::global(&lua, "math")?)?;
+        strings::install(&Library::global(&lua, "string")?)?;
+        structs::install(&Library::global(&lua, "struct")?)?;
+
+        let native = Library::new(&lua)?;
+        native.add("check", |call| call.run.check())?;
+        native.add("caught", errors::caught)?;
+        native.add("describe", errors::describe)?;
+        native.add("find_pattern", |call| strings::find(call, false))?;
+        native.add("compile", load_string)?;
+        let sandbox = compile(&lua, include_bytes!("sandbox.lua"), "=sandbox", lua.globals())?;
+        let (environment, enter) = sandbox.call(native.table)?;
+
+        lua.set_memory_limit(HEAP_BYTES)?;
+        // Coroutines inherit only the global hook.
+        lua.set_global_hook(HookTriggers::new().every_nth_instruction(HOOK_INSTRUCTIONS), |lua, _| {
+            Run::current(lua)?.check().map(|()| VmState::Continue)
+        })?;
+        Ok(Interpreter { environment, enter, compiled: lua.create_table()?, json, lua })
+    }
+
+    pub fn is_small(&self) -> bool {
+        self.lua.used_memory() <= REUSABLE_BYTES
+    }
+
+    /// Returns the content of `Event::Finished`.
+    pub fn run(&self, job: Job) -> std::result::Result<Vec<u8>, String> {
+        let run = Rc::new(Run::new(job.link, job.script.clone()));
+        self.lua.set_app_data(run.clone());
+        self.json.take();
+        let result = self.function(&job.script).and_then(|function| match job.input {
+            Some(input) => self.call(&run, function, input),
+            None => Ok(Vec::new()),
+        });
+        self.lua.remove_app_data::<Rc<Run>>();
+        result.map_err(|error| match run.note(error) {
+            Error::SyntaxError { message, .. } => {
+                format!("ERR Error compiling script (new function): {message}")
+            }
+            error => format!("ERR {}", errors::message(&error)),
+        })
+    }
+
+    fn function(&self, script: &Script) -> Result<Function> {
+        if let Some(function) = self.compiled.raw_get(script.sha.as_str())? {
+            return Ok(function);
+        }
+        let function = compile(&self.lua, script.code(), SCRIPT_NAME, self.environment.clone())?;
+        self.compiled.raw_set(script.sha.as_str(), &function)?;
+        Ok(function)
+    }
+
+    fn call(&self, run: &Run, function: Function, input: Input) -> Result<Vec<u8>> {
+        let list = |items: Vec<Vec<u8>>| -> Result<Table> {
+            let table = self.lua.create_table_with_capacity(items.len(), 0)?;
+            for item in items {
+                run.check()?;
+                table.raw_push(self.lua.create_string(item)?)?;
+            }
+            Ok(table)
+        };
+        let (ok, result): (bool, Value) =
+            self.enter.call((function, list(input.keys)?, list(input.arguments)?))?;
+        let mut out = Output::new(input.protocol);
+        match result {
+            // Lua skips the error handler when it is out of memory or stack.
+            _ if !ok && errors::is_out_of_memory(&result) => return Err(run.abort(Abort::Heap)),
+            _ if !ok && !result.is_table() => out.error("ERR stack overflow in script"),
+            _ => replies::write(run, &result, 0, &mut out)?,
+        }
+        Ok(out.bytes)
+    }
+}
+
+/// Compiles text. Bytecode is refused, because Lua does not verify it.
+fn compile(lua: &Lua, code: &[u8], name: &str, environment: Table) -> Result<Function> {
+    // The parser of Lua 5.1.5 does not protect the name from the collector (CVE-2025-49844). Strings are interned,
+    // so this reference does.
+    let _name = lua.create_string(name)?;
+    lua.load(code).set_name(name).set_mode(ChunkMode::Text).set_environment(environment).into_function()
+}
+
+/// `loadstring`, with the environment as a third argument.
+fn load_string(call: &Call<'_>) -> Result<mlua::MultiValue> {
+    let (code, name) = (call.bytes(1)?, call.bytes(2)?);
+    let name = errors::excerpt(&name).replace('\0', " ");
+    if let Err(fault) = source::check_length(&code) {
+        return call.lua.pack_multi((Value::Nil, fault.text()));
+    }
+    match compile(call.lua, &code, &name, call.lua.convert(call.value(3))?) {
+        Ok(function) => call.lua.pack_multi(function),
+        Err(Error::SyntaxError { message, .. }) => call.lua.pack_multi((Value::Nil, message)),
+        Err(error) => Err(error),
+    }
+}

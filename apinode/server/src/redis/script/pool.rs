@@ -1,0 +1,83 @@
+//! The interpreter threads, which start on demand, and the messages exchanged with them.
+
+use std::io;
+use std::sync::{Arc, Mutex, mpsc};
+use std::thread;
+
+use tokio::sync::mpsc::UnboundedSender;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use twofold_redis::resp::Protocol;
+
+use super::limits::{INTERPRETERS, Signal};
+use super::lock;
+use super::lua::Interpreter;
+use super::source::Script;
+
+/// Enough for Lua's 200 nested C calls and `NESTING` levels of ours, even without optimization.
+const STACK_BYTES: usize = 32 << 20;
+
+pub(super) static PERMITS: Semaphore = Semaphore::const_new(INTERPRETERS);
+/// A stack, so that light traffic keeps using the threads that have its scripts compiled.
+static IDLE: Mutex<Vec<mpsc::Sender<(Job, Permit)>>> = Mutex::new(Vec::new());
+
+type Permit = SemaphorePermit<'static>;
+
+pub(super) struct Job {
+    pub script: Arc<Script>,
+    /// Without input, the script is only compiled.
+    pub input: Option<Input>,
+    pub link: Link,
+}
+
+pub(super) struct Input {
+    pub keys: Vec<Vec<u8>>,
+    pub arguments: Vec<Vec<u8>>,
+    /// The client's protocol, in which the result is encoded.
+    pub protocol: Protocol,
+}
+
+/// The interpreter's connection to the transaction. At most one message is in flight.
+pub(super) struct Link {
+    pub events: UnboundedSender<Event>,
+    /// One RESP reply for each `Call` or `MayCall`.
+    pub replies: mpsc::Receiver<Vec<u8>>,
+    pub signal: Arc<Signal>,
+}
+
+pub(super) enum Event {
+    Call(Vec<Vec<u8>>, Protocol),
+    /// Asks whether the user has the privileges for a command.
+    MayCall(Vec<Vec<u8>>),
+    /// The script's RESP reply, or the error of a script that could not start. A raised signal overrides both.
+    Finished(Result<Vec<u8>, String>),
+}
+
+pub(super) fn start(job: Job, permit: Permit) -> io::Result<()> {
+    let idle = lock(&IDLE).pop();
+    let thread = idle.map_or_else(spawn, Ok)?;
+    thread.send((job, permit)).map_err(|_| io::ErrorKind::BrokenPipe.into())
+}
+
+fn spawn() -> io::Result<mpsc::Sender<(Job, Permit)>> {
+    let (sender, jobs) = mpsc::channel::<(Job, Permit)>();
+    let this_thread = sender.clone();
+    thread::Builder::new().name("lua".into()).stack_size(STACK_BYTES).spawn(move || {
+        let mut reusable = None;
+        for (job, permit) in jobs {
+            let (events, signal) = (job.link.events.clone(), job.link.signal.clone());
+            let result = match reusable.take().map_or_else(Interpreter::new, Ok) {
+                Ok(interpreter) => {
+                    let result = interpreter.run(job);
+                    reusable = (signal.get().is_none() && interpreter.is_small()).then_some(interpreter);
+                    result
+                }
+                Err(error) => Err(format!("ERR cannot create a Lua interpreter: {error}")),
+            };
+            // In this order, there are never more threads than permits.
+            lock(&IDLE).push(this_thread.clone());
+            drop(permit);
+            let _ = events.send(Event::Finished(result));
+        }
+    })?;
+    Ok(sender)
+}

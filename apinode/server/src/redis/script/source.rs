@@ -1,0 +1,69 @@
+//! A script's text, digest and shebang line.
+
+use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+use twofold_redis::fault::{Fault, Result};
+
+use super::limits::SOURCE_BYTES;
+
+/// A script with a valid shebang line, or none. It may still fail to compile.
+pub(super) struct Script {
+    /// The SHA-1 digest of `text`, in lower-case hexadecimal.
+    pub sha: String,
+    pub text: Vec<u8>,
+    /// Whether the shebang line allows writes, if there is one.
+    pub declares_writes: Option<bool>,
+    code_start: usize,
+}
+
+impl Script {
+    pub fn parse(text: &[u8]) -> Result<Script> {
+        check_length(text)?;
+        let (mut code_start, mut declares_writes) = (0, None);
+        if text.starts_with(b"#!") {
+            code_start = memchr::memchr(b'\n', text).ok_or(Fault::reply("ERR Invalid script shebang"))?;
+            declares_writes = Some(allows_writes(&String::from_utf8_lossy(&text[..code_start]))?);
+        }
+        Ok(Script { sha: sha1_hex(text), text: text.to_vec(), declares_writes, code_start })
+    }
+
+    /// The Lua code. It keeps the shebang's line break, so that line numbers are those of the text.
+    pub fn code(&self) -> &[u8] {
+        &self.text[self.code_start..]
+    }
+}
+
+pub(super) fn check_length(text: &[u8]) -> Result<()> {
+    if text.len() > SOURCE_BYTES {
+        return Err(Fault::reply(format!("ERR script exceeds the limit of {} KiB", SOURCE_BYTES >> 10)));
+    }
+    Ok(())
+}
+
+pub(super) fn sha1_hex(bytes: &[u8]) -> String {
+    let digest = digest(&SHA1_FOR_LEGACY_USE_ONLY, bytes);
+    let digits = digest.as_ref().iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
+}
+
+fn allows_writes(shebang: &str) -> Result<bool> {
+    let refuse = |problem: &str, word: &str| Err(Fault::reply(format!("ERR {problem}: {word:.128}")));
+    let mut words = shebang.split_ascii_whitespace();
+    if let Some(engine) = words.next().filter(|engine| *engine != "#!lua") {
+        return refuse("Unexpected engine in script shebang", engine);
+    }
+    let mut writes = true;
+    for option in words {
+        let Some(flags) = option.strip_prefix("flags=") else {
+            return refuse("Unknown lua shebang option", option);
+        };
+        for flag in flags.split_terminator(',') {
+            match flag {
+                "no-writes" => writes = false,
+                // These concern checks that Redis makes before a script starts and Twofold does not.
+                "allow-oom" | "allow-stale" | "no-cluster" | "allow-cross-slot-keys" => {}
+                _ => return refuse("Unexpected flag in script shebang", flag),
+            }
+        }
+    }
+    Ok(writes)
+}
