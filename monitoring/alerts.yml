@@ -74,7 +74,12 @@ groups:
           action: Reduce the write load or use a faster disk. For bursty loads, increase redo_bytes.
 
       - alert: TwofoldMemoryNearlyFull
-        expr: max by (cluster, instance) (twofold_worker_used_bytes / twofold_worker_data_memory_bytes) > 0.85
+        # Cache tables fill the free memory by design. Earlier releases do not report them.
+        expr: >
+          max by (cluster, instance) (
+            (twofold_worker_used_bytes - twofold_worker_cache_bytes or twofold_worker_used_bytes)
+            / twofold_worker_data_memory_bytes
+          ) > 0.85
         for: 5m
         labels:
           severity: warning

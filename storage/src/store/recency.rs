@@ -18,8 +18,10 @@ const GENERATIONS_PER_FILL: u64 = 12;
 
 #[derive(Debug, Default)]
 pub(super) struct Recency {
-    /// The cache tables, ascending.
+    /// The cache tables and their dependents, ascending.
     tables: Vec<TableId>,
+    /// Tables whose rows count towards the cache, but only go with a row of a cache table.
+    dependents: Vec<TableId>,
     generation: u8,
     /// Bytes of new rows in this generation.
     added: u64,
@@ -68,9 +70,11 @@ pub struct Candidate {
 }
 
 impl Store {
-    /// Sets the tables whose key reads and writes are recorded. They must be ascending.
-    pub fn set_caches(&mut self, tables: Vec<TableId>) {
-        self.recency.tables = tables;
+    /// Sets the tables whose key reads and writes are recorded. The rows of `dependents` are never sampled.
+    pub fn set_caches(&mut self, mut tables: Vec<TableId>, dependents: Vec<TableId>) {
+        tables.extend(&dependents);
+        tables.sort_unstable();
+        (self.recency.tables, self.recency.dependents) = (tables, dependents);
     }
 
     /// Sets the bytes that the rows of cache tables can grow to, which determines the length of a generation.
@@ -111,7 +115,8 @@ impl Store {
 
     /// Appends about `rows` distinct rows of a partition's cache tables, in proportion to their row counts, from a tag on.
     pub fn sample(&self, partition: PartitionId, tag: u32, rows: usize, sample: &mut Vec<Candidate>) {
-        let fragments = self.cache_fragments(partition);
+        let fragments =
+            self.cache_fragments(partition).filter(|of| !self.recency.dependents.contains(&of.table));
         let total: usize = fragments.clone().map(|of| of.fragment.len()).sum();
         // Carrying the remainders gives small tables their chance without favoring them.
         let mut carry = tag as usize % total.max(1);

@@ -6,6 +6,7 @@ import socket
 import struct
 import sys
 from collections import namedtuple
+from functools import partial
 
 import suite
 from sql_client import connect, fresh, number, run
@@ -155,7 +156,7 @@ def test_eviction_is_refused_where_other_rows_depend_on_a_row():
         "INSERT INTO t VALUES (1, 1, REPEAT('x', 2000000))",
         f"CREATE TEMPORARY TABLE scratch (id INT PRIMARY KEY) {EVICT}",
     ]:
-        assert number(lambda: run(c, statement)) == 1235, statement
+        assert number(partial(run, c, statement)) == 1235, statement
     assert run(c, "SHOW CREATE TABLE t")[0][1].endswith(EVICT)
 
 
