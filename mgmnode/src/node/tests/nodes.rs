@@ -234,6 +234,8 @@ fn a_removed_api_node_is_refused() {
 #[test]
 fn changes_require_cluster_version_11() {
     let mut driver = Driver::new(&cluster(1));
+    // Only the next release accepts programs of version 10.
+    driver.limit_version(driver.find(NodeId(1)).unwrap(), ClusterVersion::V11);
     for name in ["11a", "12a"] {
         let node = driver.data_node(life(name), [1]);
         driver.limit_version(node, ClusterVersion::V10);

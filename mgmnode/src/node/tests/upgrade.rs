@@ -242,3 +242,26 @@ fn new_settings_wait_for_the_cluster_version() {
     assert_eq!(published, ClusterConfig { version: published.version, ..file });
     assert!(matches!(set(&mut driver), AdminReply::Text(_)));
 }
+
+#[test]
+fn optional_ports_are_published_before_the_first_view() {
+    let mut file = cluster(3);
+    file.api_nodes[0].http_port = Some(4406);
+    let mut driver = Driver::new(&file);
+    let api = connect(&mut driver, "21a", WorkerId(0), NEW);
+    driver.until("a config", |driver| driver.probe_ref(api).config().is_some());
+    assert_eq!(driver.probe_ref(api).config().unwrap().api_nodes, file.api_nodes);
+}
+
+#[test]
+fn optional_ports_in_a_file_wait_for_the_cluster_version() {
+    let (mut driver, mut file, api) = upgraded_from(ClusterVersion::V11);
+    file.api_nodes[0].redis_port = Some(6379);
+    (1..=3).for_each(|id| restart(&mut driver, &file, id, NEW));
+    driver.run(4000);
+    let log = driver.ask(1, AdminCommand::Log { after_ms: 0, most: usize::MAX });
+    assert!(format!("{log:?}").contains("`redis_port` requires cluster version 12"), "{log:?}");
+    assert_eq!(versions(&driver), [ClusterVersion::V11; 3]);
+    assert_eq!(finalize(&mut driver), Ok(NEW));
+    assert_eq!(driver.probe_ref(api).config().unwrap().api_nodes, file.api_nodes);
+}
