@@ -1,0 +1,104 @@
+//! The engine's access to the cluster through a thread's client.
+
+use std::{
+    any::Any,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
+
+use twofold_apinode::{
+    redis::{Cluster, Engine, Pending},
+    request::{Answer, CatalogVersion, Request},
+    sql::budget::Allowance,
+};
+use twofold_client::handle::Handle;
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    format::ClusterVersion,
+    schema::Schema,
+    time::ClusterTime,
+};
+
+use crate::{limits::Share, tokens::random};
+
+/// Bytes of values that the transactions of all threads may hold. They also count as memory of statements.
+const RESERVED_MAX: usize = 2 << 30;
+static RESERVED: AtomicUsize = AtomicUsize::new(0);
+
+/// The engine of the thread that has this handle.
+pub(crate) fn engine(handle: Handle) -> Engine {
+    Engine::new(Box::new(Client(handle)), u64::from_le_bytes(random()))
+}
+
+struct Client(Handle);
+
+struct Reservation(usize);
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        RESERVED.fetch_sub(self.0, Ordering::Relaxed);
+        Share::default().give_back(self.0);
+    }
+}
+
+impl Cluster for Client {
+    fn submit(&self, request: Request) -> Pending<'_, Answer> {
+        if !matches!(request, Request::Change(_)) {
+            return Box::pin(self.0.submit(request));
+        }
+        Box::pin(async move {
+            let answer = self.0.submit(request).await;
+            if let Answer::Catalog(version) = answer {
+                self.0.tables().wait_for(version).await;
+            }
+            answer
+        })
+    }
+
+    fn submit_unmetered(&self, request: Request) -> Pending<'_, Answer> {
+        Box::pin(async move { self.0.begin_admitted(request, Ok(None)).await.answer().await })
+    }
+
+    fn new_transaction(&self) -> (u64, Box<dyn Any>) {
+        let transaction = self.0.new_transaction();
+        (transaction.handle(), Box::new(transaction))
+    }
+
+    fn reserve(&self, bytes: usize) -> Result<Box<dyn Any>, Error> {
+        Share::default().grant(bytes).map_err(|error| Error::new(ErrorCode::TooLarge, error.text))?;
+        let reservation = Reservation(bytes);
+        if RESERVED.fetch_add(bytes, Ordering::Relaxed) + bytes > RESERVED_MAX {
+            let text =
+                format!("Redis transactions hold more than {} MiB on this API node", RESERVED_MAX >> 20);
+            return Err(Error::new(ErrorCode::TooLarge, text));
+        }
+        Ok(Box::new(reservation))
+    }
+
+    fn sleep(&self, duration: Duration) -> Pending<'_, ()> {
+        Box::pin(tokio::time::sleep(duration))
+    }
+
+    fn time(&self) -> ClusterTime {
+        self.0.cluster_time()
+    }
+
+    fn version(&self) -> ClusterVersion {
+        self.0.cluster_version()
+    }
+
+    fn catalog_version(&self) -> CatalogVersion {
+        self.0.tables().newest().version
+    }
+
+    fn table(&self, name: &str) -> Option<Arc<Schema>> {
+        self.0.tables().newest().table(name).ok().cloned()
+    }
+
+    fn partitions(&self) -> u16 {
+        self.0.tables().newest().partitions
+    }
+}
