@@ -1,0 +1,235 @@
+"""Sends the same random commands to Twofold and to Redis 7.0, and compares the replies and the resulting data."""
+
+import argparse
+import os
+import socket
+import sys
+import time
+from collections import Counter
+from contextlib import closing
+from random import Random
+
+import suite
+from redis_grammar import Grammar
+
+UNORDERED = {"KEYS", "HKEYS", "HVALS", "SMEMBERS", "SINTER", "SUNION", "SDIFF", "SPOP"}
+# Each server reads its own clock.
+TIME_TOLERANCE = {"TTL": 300, "EXPIRETIME": 300, "PTTL": 300_000, "PEXPIRETIME": 300_000}
+READ_ALL = {
+    "string": ["GET"],
+    "list": ["LRANGE", "0", "-1"],
+    "hash": ["HGETALL"],
+    "set": ["SMEMBERS"],
+    "zset": ["ZRANGE", "0", "-1", "WITHSCORES"],
+}
+
+
+class Server:
+    """A connection whose replies are (type marker, content) pairs, so that no difference in type is lost."""
+
+    def __init__(self, family, address):
+        self.socket = socket.socket(family)
+        self.socket.settimeout(300)
+        deadline = time.monotonic() + 60
+        while self.socket.connect_ex(address):
+            assert time.monotonic() < deadline, f"cannot connect to {address}"
+            time.sleep(0.05)
+        self.input = self.socket.makefile("rb")
+
+    def pipeline(self, commands):
+        requests = (f"*{len(words)}\r\n" + "".join(f"${len(w)}\r\n{w}\r\n" for w in words) for words in commands)
+        self.socket.sendall("".join(requests).encode("latin-1"))
+        return [self.read() for _ in commands]
+
+    def call(self, *command):
+        marker, content = self.pipeline([command])[0]
+        assert marker != "-", content
+        return content
+
+    def read(self):
+        line = self.input.readline().decode("latin-1")
+        assert line, "the server closed the connection"
+        marker, text = line[0], line[1:-2]
+        if marker not in "$*~%":
+            return marker, text
+        if text == "-1":
+            return marker + text, ""
+        if marker == "$":
+            return marker, self.input.read(int(text) + 2)[:-2].decode("latin-1")
+        return marker, [self.read() for _ in range(int(text) * (2 if marker == "%" else 1))]
+
+
+def pairs(items):
+    return list(zip(items[::2], items[1::2], strict=True))
+
+
+def map_leaves(reply, change):
+    marker, content = reply
+    return marker, [map_leaves(item, change) for item in content] if isinstance(content, list) else change(content)
+
+
+def normalize(name, reply):
+    """Removes what Redis leaves to chance or to a value's internal encoding."""
+    marker, content = reply
+    if marker == "-":
+        return reply
+    if name in UNORDERED and isinstance(content, list):
+        return marker, sorted(content)
+    if name == "HGETALL":
+        return marker, sorted(pairs(content))
+    if name.endswith("SCAN"):
+        return content[0], normalize("SMEMBERS" if name == "SSCAN" else "HGETALL", content[1])
+    if "RAND" in name:
+        return map_leaves(reply, lambda _: "")
+    if name.startswith(("Z", "BZ")):
+        return map_leaves(reply, lambda text: "0" if text == "-0" else text)
+    return reply
+
+
+def compare(command, expected, actual):
+    name = command[0]
+    if expected == actual:
+        return
+    if name in TIME_TOLERANCE and expected[0] == actual[0] == ":" and int(expected[1]) > 0:
+        agrees = abs(int(expected[1]) - int(actual[1])) <= TIME_TOLERANCE[name]
+    else:
+        agrees = normalize(name, expected) == normalize(name, actual)
+    assert agrees, f"{command!r:.500}\n  Redis:   {expected!r:.500}\n  Twofold: {actual!r:.500}"
+
+
+class Comparison:
+    """Both servers, emptied."""
+
+    def __init__(self, protocol):
+        self.redis = Server(socket.AF_UNIX, os.environ["REFERENCE_SOCKET"])
+        self.twofold = Server(socket.AF_INET, ("127.0.0.1", int(os.environ["REDIS_PORT"])))
+        for server in (self.redis, self.twofold):
+            server.call("HELLO", str(protocol))
+        for keys in self.databases():
+            for server in (self.redis, self.twofold):
+                server.pipeline([["DEL", key] for key in keys])
+
+    def close(self):
+        for server in (self.redis, self.twofold):
+            server.input.close()
+            server.socket.close()
+
+    def databases(self):
+        """Selects each database that the grammar can reach, ending with 0, and yields the keys of both servers."""
+        for number in "210":
+            self.run([["SELECT", number]])
+            yield sorted({key for s in (self.redis, self.twofold) for _, key in s.call("KEYS", "*")})
+
+    def run(self, commands):
+        """Compares a pipeline, which may be one transaction. Returns the contents of Redis's replies."""
+        if options.verbose:
+            print(*(f"{command!r:.200}" for command in commands), sep="\n")
+        replies = self.redis.pipeline(commands)
+        for command, expected, actual in zip(commands, replies, self.twofold.pipeline(commands)):
+            if command == ["EXEC"] and expected[0] == actual[0] == "*":
+                for queued in zip(commands[1:-1], expected[1], actual[1], strict=True):
+                    compare(*queued)
+            else:
+                compare(command, expected, actual)
+        return [content for _, content in replies]
+
+    def step(self, grammar):
+        """Runs one pipeline or transaction, and returns the number of generated commands."""
+        choice = grammar.random.choice
+        in_transaction = choice([False, False, True])
+        commands = [grammar.command(in_transaction) for _ in range(choice([1, 2, 5, 12]))]
+        if in_transaction and choice([False, True]):
+            self.run([["WATCH", "watched"], choice([["GET", "watched"]] * 4 + [["INCR", "watched"]])])
+        self.run([["MULTI"], *commands, [choice(["EXEC"] * 19 + ["DISCARD"])]] if in_transaction else commands)
+        return len(commands)
+
+    def scan(self, *command, count):
+        items, cursor = [], "0"
+        while True:
+            (_, cursor), (_, found) = self.twofold.call(*command, cursor, "COUNT", str(count))
+            items += [item for _, item in found]
+            if cursor == "0":
+                return items
+
+    def compare_data(self):
+        for keys in self.databases():
+            commands = []
+            for key, kind in zip(keys, self.run([["TYPE", key] for key in keys])):
+                name, *arguments = READ_ALL[kind]
+                commands += [[name, key, *arguments], ["PEXPIRETIME", key]]
+            self.run([*commands, ["KEYS", "*"]])
+            assert sorted(set(self.scan("SCAN", count=100))) == keys
+            assert int(self.twofold.call("DBSIZE")) == len(keys)
+
+
+def run_seed(seed, size, padding, commands):
+    grammar = Grammar(Random(f"{seed} {size} {padding}"), size, padding)
+    with closing(Comparison(protocol=2 + seed % 2)) as both:
+        for command in grammar.fill():
+            both.run([command])
+        while commands > 0:
+            commands -= both.step(grammar)
+        both.compare_data()
+
+
+def run_seeds(count, size, padding=0, commands=200):
+    for seed in range(options.seed, options.seed + count):
+        try:
+            run_seed(seed, size, padding, commands)
+        except (AssertionError, OSError) as error:
+            raise AssertionError(f"repeat with --seed {seed} --verbose: {error}") from error
+
+
+def test_small_values():
+    run_seeds(12 * options.scale, size=10)
+
+
+def test_values_near_the_size_of_a_head_row():
+    run_seeds(2 * options.scale, size=24, padding=1600)
+
+
+def test_trees_of_several_levels():
+    run_seeds(options.scale, size=4000)
+    # These exceed what one operation at a data node may read or write.
+    run_seeds(options.scale // 50, size=250_000)
+    run_seeds(options.scale // 20, size=400, padding=250_000)
+
+
+def test_small_collections_have_the_order_of_redis():
+    members = [str(number) for number in Random(options.seed).sample(range(-(10**9), 10**9), 512)]
+    with closing(Comparison(protocol=2)) as both:
+        both.run([["SADD", "set", *members], ["HSET", "hash", *members[:100]]])
+        reads = [["SMEMBERS", "set"], ["SSCAN", "set", "0"], ["HGETALL", "hash"], ["HSCAN", "hash", "0"]]
+        assert both.twofold.pipeline(reads) == both.redis.pipeline(reads)
+
+
+def test_scans_and_samples_return_real_members():
+    scores = {f"member{number}": str(number) for number in range(600)}
+    flat = [word for pair in scores.items() for word in pair]
+    with closing(Comparison(protocol=2)) as both:
+
+        def texts(*command):
+            return [text for _, text in both.twofold.call(*command)]
+
+        both.run([["SADD", "set", *scores], ["HSET", "hash", *flat], ["ZADD", "zset", *reversed(flat)]])
+        assert set(both.scan("SSCAN", "set", count=50)) == set(scores)
+        for key, scan, sample, option in [
+            ("hash", "HSCAN", "HRANDFIELD", "WITHVALUES"),
+            ("zset", "ZSCAN", "ZRANDMEMBER", "WITHSCORES"),
+        ]:
+            assert dict(pairs(both.scan(scan, key, count=50))) == scores
+            assert len(scores.items() & pairs(texts(sample, key, "500", option))) == 500
+        popped = texts("SPOP", "set", "595") + [both.twofold.call("SPOP", "set")]
+        counts = Counter(texts("SRANDMEMBER", "set", "-4000"))
+        assert sorted([*popped, *counts]) == sorted(scores)
+        assert min(counts.values()) > 750, counts
+
+
+parser = argparse.ArgumentParser(description=__doc__)
+parser.add_argument("--seed", type=int, default=1, help="the first seed")
+parser.add_argument("--scale", type=int, default=1, help="multiplies the number of seeds; 50 adds the largest values")
+parser.add_argument("--verbose", action="store_true", help="print every command")
+options = parser.parse_args()
+
+if __name__ == "__main__":
+    suite.run(sys.modules[__name__])
