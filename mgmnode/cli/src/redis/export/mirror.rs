@@ -34,6 +34,8 @@ pub struct Mirror {
     /// Database numbers by the names of their head tables.
     databases: BTreeMap<String, usize>,
     sees_database: bool,
+    /// The databases whose page tables the user may read.
+    sees_pages: BTreeSet<usize>,
     batch: Batch,
     progress: Progress,
     rows: usize,
@@ -48,6 +50,7 @@ impl Mirror {
             patience,
             databases: (0..DATABASES).map(|db| (heads_name(db), db.into())).collect(),
             sees_database: false,
+            sees_pages: BTreeSet::new(),
             batch: Batch {
                 store,
                 databases: server.databases,
@@ -84,11 +87,12 @@ impl Mirror {
         }
     }
 
-    /// Page tables need no handling: they are renamed with their head tables, and pages without a head are ignored.
+    /// Page tables are renamed with their head tables, and pages without a head are ignored.
     fn change_table(&mut self, change: &SchemaChange) -> Result<()> {
         let [db, old_db] =
             [&change.name, &change.old_name].map(|name| self.databases.get(name).copied().unwrap_or(SPARE));
         self.sees_database |= db != SPARE;
+        self.sees_pages.extend(change.name.strip_suffix("_pages").and_then(|name| self.databases.get(name)));
         match change.action() {
             Action::Renamed => self.batch.slots.swap(old_db, db),
             Action::Truncated | Action::Replaced | Action::Dropped if db != SPARE => {
@@ -104,6 +108,10 @@ impl Mirror {
         let Some(&db) = self.databases.get(row.table.strip_suffix("_pages").unwrap_or(&row.table)) else {
             return Ok(());
         };
+        // Without its pages, a chunked string would read as zeros.
+        if !self.sees_pages.contains(&db) {
+            return fail(format!("the export needs SELECT on table `{}_pages`", row.table));
+        }
         let (store, name) = (&self.batch.store, |key: &[u8]| Name::new(self.batch.slots[db], key));
         let [key, values] = [&row.key, &row.values]
             .map(|values| values.iter().filter_map(|value| value.kind.as_ref()).collect::<Vec<_>>());

@@ -62,6 +62,7 @@ impl Rewriter<'_> {
             [name, ..] if is_control(name) => Ok(()),
             [b"FLUSHALL" | b"FLUSHDB" | b"SWAPDB", ..] => self.databases(args),
             [b"DEL" | b"UNLINK", ref keys @ ..] => keys.iter().try_for_each(|key| self.delete(key)),
+            [b"DELEX" | b"DELIFEQ", key, ..] => self.delete(key),
             [b"SET" | b"SETNX" | b"GETSET", key, value, ref options @ ..] => self.set(key, value, options),
             [b"SETEX", key, time, value] => self.set(key, value, &[b"EX", time]),
             [b"PSETEX", key, time, value] => self.set(key, value, &[b"PX", time]),
