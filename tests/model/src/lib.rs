@@ -16,6 +16,7 @@ pub mod partition_move;
 mod properties;
 pub mod query_scan;
 pub mod rebuild;
+pub mod redis;
 mod register;
 pub mod snapshot;
 pub mod state;

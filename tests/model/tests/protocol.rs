@@ -309,3 +309,49 @@ fn batched_writes_behave_like_write_sets_and_need_every_rule() {
         assert!(check(Some(rule)).discovery(property).is_some(), "{rule:?}");
     }
 }
+
+#[test]
+fn unlocked_redis_reads_show_one_instant_and_need_every_rule() {
+    use stateright::{Checker, Model};
+    use twofold_model::redis::reads::{Reads, Rule::*};
+
+    let check =
+        |rule| Reads(rule).checker().finish_when(stateright::HasDiscoveries::AnyFailures).spawn_bfs().join();
+    check(None).assert_properties();
+    for rule in [ReportModification, ReportDeletion, ReportView, HorizonBeforeSending, AwaitPrepared] {
+        assert!(check(Some(rule)).discovery("an accepted read shows one instant").is_some(), "{rule:?}");
+    }
+}
+
+#[test]
+fn staged_redis_pages_survive_the_sweeper_and_need_every_rule() {
+    use stateright::{Checker, Model};
+    use twofold_model::redis::staging::{Rule::*, Staging};
+
+    let check = |rule| Staging(rule).checker().spawn_bfs().join();
+    check(None).assert_properties();
+    for rule in [SpareLockedKeys, AwaitApplied, VerifyLock, RelockPrepared, NewGeneration, CompareWithHead] {
+        assert!(check(Some(rule)).discovery("the head has all of its pages").is_some(), "{rule:?}");
+    }
+    assert!(check(Some(Patrol)).discovery("other pages of an idle key get swept").is_some());
+}
+
+#[test]
+fn a_redis_watch_misses_no_write_and_needs_every_rule() {
+    use stateright::{Checker, Model};
+    use twofold_model::redis::watch::{Rule::*, Watch};
+
+    let check = |rule| Watch(rule).checker().spawn_bfs().join();
+    check(None).assert_properties();
+    for rule in [
+        UseVersion,
+        DiscardAtWrite,
+        DiscardAtDeletion,
+        ForgetWhilePending,
+        DiscardAtView,
+        UniqueTokens,
+        HoldLock,
+    ] {
+        assert!(check(Some(rule)).discovery("EXEC fails after a modification").is_some(), "{rule:?}");
+    }
+}

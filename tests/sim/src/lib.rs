@@ -9,6 +9,7 @@
 //! | [`fault`] | what goes wrong |
 //! | [`inquiry`] | who asks what became of commits, and hears it one way |
 //! | [`streams`] | change streams, and the clusters that consume them |
+//! | [`redis`] | Redis connections on the real engine |
 //! | [`run`] | one seed from start to verdict |
 //! | [`many`] | many seeds, on all cores |
 //! | [`history`], [`checkers`] | what clients saw, and the judges of it |
@@ -18,6 +19,7 @@ pub mod fault;
 pub mod history;
 pub mod inquiry;
 pub mod many;
+pub mod redis;
 mod resize;
 pub mod run;
 pub mod scenario;

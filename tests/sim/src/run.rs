@@ -24,6 +24,7 @@ use crate::{
     fault::{Faults, are_all_up, newest_view},
     history::SystemRestart,
     inquiry::{self, Inquiry},
+    redis::{self, Redis},
     resize::Resizer,
     scenario::{CLOCKS_AHEAD, FAULTS_MIN, Profile, Scenario, TRANSACTIONS_MIN},
     streams::{self, Streams},
@@ -113,6 +114,7 @@ struct Run<'a> {
     inquiry: Inquiry,
     client_marks: BTreeMap<String, u64>,
     streams: Option<Streams>,
+    redis: Option<Redis>,
     resizer: Option<Resizer>,
 }
 
@@ -139,6 +141,7 @@ pub fn run(scenario: &Scenario, sink: Option<Sink>) -> Result<Report, Violation>
     world.redo_is_slow = scenario.leave_alone || scenario.strand;
     world.has_large_values =
         scenario.mix.iter().any(|(mix, _)| matches!(mix, crate::scenario::Mix::Large(_)));
+    world.has_large_values |= scenario.redis.contains(&redis::Style::Paged);
     world.speed = scenario.speed;
     if scenario.starts_with_old_release() {
         world.install_old_release(scenario.upgraded_version());
@@ -164,13 +167,16 @@ pub fn run(scenario: &Scenario, sink: Option<Sink>) -> Result<Report, Violation>
         transactions: 0,
         client_marks: BTreeMap::new(),
         streams: None,
+        redis: None,
         resizer: None,
     };
     run.start();
     run.start_streams();
     run.resizer = scenario.moves.then(|| Resizer::new(scenario.seed, scenario.mutation.is_none()));
     let mix = scenario.mix.clone();
+    run.redis = (!scenario.redis.is_empty()).then(|| Redis::start(scenario, &mut run.world));
     run.round(&mix)?;
+    run.finish_redis()?;
     run.finish_streams()?;
     run.finish()?;
     Ok(run.report())
@@ -229,6 +235,23 @@ impl Run<'_> {
         }
         let marks = self.streams.take().expect("they run").judge(&mut self.world, &self.faults);
         self.world.marks.extend(marks);
+        Ok(())
+    }
+
+    /// Ends the work and the faults, checks the histories, and waits until only reachable pages are left.
+    fn finish_redis(&mut self) -> Result<(), Violation> {
+        let Some(redis) = &self.redis else { return Ok(()) };
+        redis.end();
+        self.settle();
+        self.redis.as_mut().expect("it runs").read_all(&mut self.world);
+        self.until("all Redis keys are read", PATIENCE, |run| run.is_settled());
+        self.redis.take().expect("it runs").judge(&mut self.world, self.scenario.profile == Profile::Calm)?;
+        let deadline = self.world.now() + PATIENCE;
+        while let pages @ 1.. = Redis::garbage(&self.world) {
+            assert!(self.world.now() < deadline, "the sweeper leaves {pages} unreachable pages");
+            self.pass(Duration::from_millis(250));
+            self.until("the sweeper pauses", PATIENCE, |run| run.is_settled());
+        }
         Ok(())
     }
 
@@ -339,6 +362,7 @@ impl Run<'_> {
         let restart = SystemRestart { crashed, back: now, number: view.restart, cut };
         self.world.trace.say(now, || format!("users learn of {restart:?}"));
         self.inquiry.begin_anew();
+        self.redis.iter().for_each(Redis::restarted);
         for workload in &mut self.workloads {
             workload.restarted(restart);
         }
@@ -369,6 +393,12 @@ impl Run<'_> {
                     }
                     return;
                 }
+                if token & OWN == redis::TOKENS {
+                    if let Some(redis) = &mut self.redis {
+                        redis.answered(&mut self.world, process, token, answer);
+                    }
+                    return;
+                }
                 if token & OWN == inquiry::REQUESTS {
                     if self.inquiry.answered(token, &answer, self.world.now()) {
                         self.world.wake_me(self.world.now() + ASK_AGAIN, QUESTION);
@@ -387,6 +417,7 @@ impl Run<'_> {
                 self.go_on(place, step);
             }
             Output::Died { process, session } => {
+                self.redis.iter_mut().for_each(|redis| redis.step(&mut self.world));
                 self.inquiry.died(process, session, self.world.now());
                 for place in 0..self.users.len() {
                     if self.users[place].client == process {
@@ -408,6 +439,9 @@ impl Run<'_> {
                 }
             }
             Output::Wake(name @ (FAULT | STEP_FAULT)) => self.strike(name == FAULT),
+            Output::Wake(redis::TOKENS) => {
+                self.redis.iter_mut().for_each(|redis| redis.step(&mut self.world))
+            }
             Output::Wake(QUESTION) => self.inquire(),
             Output::Wake(name) => {
                 let (place, serial) = ((name >> 32) as usize, name as u32);
@@ -573,7 +607,11 @@ impl Run<'_> {
     }
 
     fn finished(&self) -> u64 {
-        self.workloads.iter().map(|workload| workload.finished()).sum()
+        self.workloads
+            .iter()
+            .map(|workload| workload.finished())
+            .chain(self.redis.iter().map(Redis::finished))
+            .sum()
     }
 
     /// Work and faults until there was enough of both.
@@ -707,6 +745,7 @@ impl Run<'_> {
             && newest_view(&self.world).topology.is_none_or(|topology| topology.is_settled())
             && self.is_idle()
             && self.inquiry.is_settled()
+            && self.redis.iter().all(Redis::is_idle)
             && self.client_is_ready(self.world.places(Kind::Client)[0], &self.tables)
             && self.are_indexes_built()
     }
@@ -850,6 +889,7 @@ impl Run<'_> {
             ("a refusal was planted", totals.planted),
             ("a request came to a worker that did not serve", totals.not_serving),
             ("an expired row was purged", totals.purged),
+            ("a page was swept", totals.pages_swept),
             ("a write was batched", totals.batched_writes),
             ("a batched write was promoted", totals.promoted_writes),
             ("an index was built", totals.index_builds),

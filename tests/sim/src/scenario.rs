@@ -11,6 +11,7 @@ use twofold_proto::{
 
 use crate::{
     history::Isolation,
+    redis::Style,
     streams::Consumer,
     workload::{
         Workload,
@@ -82,6 +83,9 @@ pub const FIRST_MOVE_SEED: u64 = 100_000;
 pub fn has_moves(seed: u64) -> bool {
     seed >= FIRST_MOVE_SEED && seed % 7 < 2 && seed % 8 != 5
 }
+
+/// The seeds that run Redis connections instead of the other workloads.
+pub const REDIS_SEEDS: std::ops::Range<u64> = 1_000_000..2_000_000;
 
 /// Which faults there are.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, clap::ValueEnum)]
@@ -190,6 +194,8 @@ pub struct Scenario {
     pub consumer: Option<Consumer>,
     /// Whether partitions keep moving between node groups.
     pub moves: bool,
+    /// The styles of its Redis connections.
+    pub redis: Vec<Style>,
 }
 
 impl Scenario {
@@ -249,6 +255,17 @@ impl Scenario {
                 Pace { slice: if slice.is_multiple_of(3) { slice } else { 100 + slice / 20 }, least };
         }
         self.shorten_retention();
+        if REDIS_SEEDS.contains(&self.seed) {
+            let mut styles = Style::ALL;
+            random.shuffle(&mut styles);
+            self.use_redis(&styles[..3]);
+            // Without pauses, most faults meet a combined write in flight.
+            if matches!(self.seed % 10, 8 | 9) {
+                self.use_redis(&[Style::Counters, Style::Queues]);
+                (self.rest, self.fault_every) = (Duration::from_millis(1), Duration::from_millis(150));
+            }
+            return self;
+        }
         // These settings need the new cluster version.
         if !self.is_upgrade() && random.one_in(3) {
             self.config.transaction_memory = random.between(96, 256) << 10;
@@ -271,6 +288,25 @@ impl Scenario {
             self.mix.extend((!self.is_upgrade()).then_some((Mix::RangeUpdates, 3)));
         }
         self
+    }
+
+    fn use_redis(&mut self, styles: &[Style]) {
+        (self.mix, self.redis) = (Vec::new(), styles.to_vec());
+        self.config.redo_bytes = self.config.redo_bytes.max(8 << 20);
+    }
+
+    /// Fits the scenario to a deliberate fault in Redis commands: one pair of nodes, with short epochs and slow links.
+    fn aim_at_redis(&mut self, mutation: Mutation) {
+        let style = match mutation {
+            Mutation::SweepLockedKeys => Style::Paged,
+            Mutation::IgnoreDeletionEpochs | Mutation::IgnoreModificationEpochs => Style::Quiet,
+            Mutation::KeepWatchTokens => Style::Watched,
+            _ => return,
+        };
+        (self.config, self.workers) = (ClusterConfig { epoch_ms: 5, ..config(2, 2, 1, 2, 8) }, vec![2; 2]);
+        (self.profile, self.rest, self.fault_every) =
+            (Profile::Slow, Duration::from_millis(10), Duration::from_millis(400));
+        self.use_redis(&[style]);
     }
 
     fn add_large_values(&mut self, copied: bool) {
@@ -574,6 +610,7 @@ impl Scenario {
             scenario.faults += 6;
         }
         scenario.aim_at_moves(mutation);
+        scenario.aim_at_redis(mutation);
         scenario
     }
 
@@ -655,6 +692,7 @@ impl Scenario {
             speed: Speed::default(),
             consumer: None,
             moves: false,
+            redis: Vec::new(),
         };
         if profile == Profile::Loss && random.one_in(4) {
             scenario.lag();
@@ -679,7 +717,7 @@ impl Scenario {
     pub fn is_upgrade(&self) -> bool {
         match self.mutation {
             Some(mutation) => mutation == Mutation::MigrateBeforeFinalize,
-            None => self.seed % 8 == 5 && self.config.replicas > 1,
+            None => self.seed % 8 == 5 && self.config.replicas > 1 && !REDIS_SEEDS.contains(&self.seed),
         }
     }
 

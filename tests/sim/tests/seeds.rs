@@ -19,8 +19,9 @@ use twofold_datanode::mutation::Mutation;
 use twofold_sim::{
     many::{find, run_many, spread, try_run},
     scenario::{
-        FAULTS_MIN, FIRST_MOVE_SEED, Profile, STABLE_SEEDS, Scenario, TRANSACTIONS_MIN, has_foreign_keys,
-        has_isolation_checks, has_large_values, has_moves, has_queries, has_rebuilds, has_streams,
+        FAULTS_MIN, FIRST_MOVE_SEED, Profile, REDIS_SEEDS, STABLE_SEEDS, Scenario, TRANSACTIONS_MIN,
+        has_foreign_keys, has_isolation_checks, has_large_values, has_moves, has_queries, has_rebuilds,
+        has_streams,
     },
 };
 
@@ -332,6 +333,38 @@ fn the_fixed_set_of_seeds_with_moves() {
     let seeds = (FIRST_MOVE_SEED..FIRST_MOVE_SEED + 2000).filter(|&seed| has_moves(seed));
     run_until(seeds, |seed, covered| seed >= FIRST_MOVE_SEED + 20 && covered.missed(&rare).is_empty())
         .assert_passed_through(&rare);
+}
+
+#[test]
+fn the_fixed_set_of_seeds_with_redis() {
+    let mut rare = vec![
+        "a Redis history was checked",
+        "a write was combined with another connection's",
+        "several keys were read without locks",
+        "an unlocked read was repeated with locks",
+        "a Redis transaction ran again",
+        "a watched key was modified",
+        "a watched key stayed absent",
+        "a wait found its list",
+        "pages were staged",
+        "a page was swept",
+        "a database was flushed",
+    ];
+    let mut least = REDIS_SEEDS.start;
+    if env::var_os("SIM_ALL_SEEDS").is_some() {
+        least += 60;
+        rare.extend([
+            "a wait for a list timed out",
+            "a Redis write was in doubt",
+            "a reply was recovered with its outcome",
+            "Redis keys went through a system restart",
+            "a row was moved to another node group",
+        ]);
+    }
+    run_until(REDIS_SEEDS.skip(1).take(200), |seed, covered| {
+        seed >= least && covered.missed(&rare).is_empty()
+    })
+    .assert_passed_through(&rare);
 }
 
 /// General seeds have too few system restarts for this, so it uses a mutation's scenario without the mutation.

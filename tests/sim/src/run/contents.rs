@@ -45,7 +45,10 @@ impl Run<'_> {
         let mut all = Rows::new();
         for table in self.definitions(client) {
             let schema = Schema::new(table.clone()).expect("the register checks tables");
-            if table.primary_key.len() > 1 || is_cluster_local(&table.name) {
+            if table.primary_key.len() > 1
+                || is_cluster_local(&table.name)
+                || table.name.starts_with("redis.")
+            {
                 // `Rows` cannot name such rows. `check_stores` has compared their indexes.
                 continue;
             }

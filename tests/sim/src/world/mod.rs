@@ -171,6 +171,7 @@ impl Totals {
         sum.in_doubt += counters.in_doubt;
         sum.planted += counters.planted;
         sum.not_serving += counters.not_serving;
+        sum.pages_swept += counters.pages_swept;
         sum.purged += counters.purged;
         sum.batched_writes += counters.batched_writes;
         sum.promoted_writes += counters.promoted_writes;

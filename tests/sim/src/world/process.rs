@@ -79,7 +79,7 @@ pub struct Process {
     /// Since when it has been as it is.
     pub since: Time,
     /// Of its host.
-    pub(super) clock: Clock,
+    pub(crate) clock: Clock,
     pub(super) host: usize,
     pub(super) machines: Vec<Option<Box<Driver>>>,
     /// It has asked to end.

@@ -1,0 +1,211 @@
+//! Redis connections on the real engine, of which each client has one. See `docs/simulation.md`.
+
+mod connection;
+mod history;
+mod oracle;
+mod pages;
+mod port;
+mod record;
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    rc::Rc,
+    task::{Context, Waker},
+};
+
+pub(crate) use port::TOKENS;
+use twofold_apinode::{
+    redis::{Engine, Pending},
+    request::Answer,
+};
+use twofold_proto::{random::Random, time::Duration};
+
+use self::{
+    connection::{Connection, read_group},
+    port::{Port, Scheduler},
+    record::Record,
+};
+use crate::{
+    checkers::Verdict,
+    scenario::Scenario,
+    world::{World, process::Kind},
+};
+
+/// The connections of each style.
+const CONNECTIONS: usize = 5;
+
+/// What some connections do with the keys that they share.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Style {
+    /// INCR, MSET, MGET and DEL.
+    Counters,
+    /// One writes rarely, so that the others can often read without locks.
+    Quiet,
+    /// Create, delete and watch them.
+    Watched,
+    /// Push, pop, move and wait for elements.
+    Queues,
+    /// Rename and copy lists that are large enough to be staged.
+    Paged,
+    /// Use lists in a second database, which one of them flushes.
+    Flushed,
+}
+
+impl Style {
+    /// All styles.
+    pub const ALL: [Style; 6] =
+        [Style::Counters, Style::Quiet, Style::Watched, Style::Queues, Style::Paged, Style::Flushed];
+
+    fn db(self) -> u8 {
+        u8::from(self == Style::Flushed)
+    }
+}
+
+#[derive(Default)]
+struct Shared {
+    scheduler: Rc<Scheduler>,
+    /// By the place of each client that is ready.
+    engines: RefCell<BTreeMap<usize, (Port, Rc<Engine>)>>,
+    record: RefCell<Record>,
+    rest: Duration,
+    is_ending: Cell<bool>,
+}
+
+impl Shared {
+    async fn engine(&self, client: usize) -> Rc<Engine> {
+        loop {
+            if let Some((_, engine)) = self.engines.borrow().get(&client) {
+                return engine.clone();
+            }
+            self.scheduler.sleep(Duration::from_millis(10)).await;
+        }
+    }
+
+    fn mark(&self, name: &'static str) {
+        *self.record.borrow_mut().marks.entry(name).or_default() += 1;
+    }
+}
+
+struct Task {
+    future: Pending<'static, ()>,
+    /// See [`Scheduler::requests`].
+    requests: Cell<(u64, u64)>,
+}
+
+/// The workload.
+pub(crate) struct Redis {
+    random: Random,
+    shared: Rc<Shared>,
+    clients: Vec<usize>,
+    /// Also those of dead clients, whose commands may still be ending.
+    ports: Vec<Port>,
+    tasks: Vec<Task>,
+}
+
+impl Redis {
+    pub fn start(scenario: &Scenario, world: &mut World) -> Redis {
+        let shared = Rc::new(Shared { rest: scenario.rest, ..Shared::default() });
+        let (random, clients) = (Random::new(scenario.seed ^ 0x4ed1), world.places(Kind::Client));
+        let mut redis = Redis { random, shared, clients, ports: Vec::new(), tasks: Vec::new() };
+        for &style in &scenario.redis {
+            for number in 0..CONNECTIONS {
+                let (client, random) = (*redis.random.pick(&redis.clients), redis.random.fork());
+                redis
+                    .spawn(Connection { shared: redis.shared.clone(), random, client, style, number }.work());
+            }
+        }
+        redis.step(world);
+        redis
+    }
+
+    fn spawn(&mut self, future: impl Future<Output = ()> + 'static) {
+        self.tasks.push(Task { future: Box::pin(future), requests: Cell::default() });
+    }
+
+    pub fn answered(&mut self, world: &mut World, client: usize, token: u64, answer: Answer) {
+        if let Some((port, _)) = self.shared.engines.borrow().get(&client) {
+            port.answered(token, answer);
+        }
+        self.step(world);
+    }
+
+    /// Runs the tasks until all of them wait.
+    pub fn step(&mut self, world: &mut World) {
+        self.update_engines(world);
+        let scheduler = &self.shared.scheduler;
+        scheduler.now.set(world.now());
+        loop {
+            // The second pass runs the tasks to which another has passed a combined write or its result.
+            for _ in 0..2 {
+                self.tasks.retain_mut(|task| {
+                    scheduler.requests.swap(&task.requests);
+                    let poll = task.future.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+                    scheduler.requests.swap(&task.requests);
+                    poll.is_pending()
+                });
+            }
+            if !self.ports.iter().any(|port| port.flush(world)) {
+                break;
+            }
+        }
+        scheduler.alarms.borrow_mut().drain(..).for_each(|at| world.wake_me(at, TOKENS));
+    }
+
+    fn update_engines(&mut self, world: &World) {
+        let mut engines = self.shared.engines.borrow_mut();
+        engines.retain(|_, (port, _)| port.is_alive(world));
+        for &place in &self.clients {
+            if world.processes()[place].client_machine().is_some_and(|client| client.is_ready()) {
+                engines.entry(place).or_insert_with(|| {
+                    let port = Port::new(world, place, self.shared.scheduler.clone());
+                    self.ports.push(port.clone());
+                    (port.clone(), Rc::new(Engine::new(Box::new(port), self.random.next_u64())))
+                });
+            }
+        }
+        engines.values().for_each(|(port, _)| port.observe(world));
+    }
+
+    pub fn restarted(&self) {
+        self.shared.mark("Redis keys went through a system restart");
+        self.shared.record.borrow_mut().groups.iter_mut().for_each(|group| group.is_closed = true);
+    }
+
+    pub fn finished(&self) -> u64 {
+        self.shared.record.borrow().finished
+    }
+
+    pub fn end(&self) {
+        self.shared.is_ending.set(true);
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.tasks.is_empty()
+    }
+
+    /// Starts the final read of all keys.
+    pub fn read_all(&mut self, world: &mut World) {
+        let (shared, client) = (self.shared.clone(), self.clients[0]);
+        let databases: Vec<u8> = shared.record.borrow().groups.iter().map(|group| group.style.db()).collect();
+        self.spawn(async move {
+            for (group, db) in databases.into_iter().enumerate() {
+                read_group(&shared, client, db, group).await;
+            }
+        });
+        self.step(world);
+    }
+
+    /// Checks the stored values of an idle cluster, and returns how many pages the sweeper has yet to free.
+    pub fn garbage(world: &World) -> usize {
+        (0..=Style::Flushed.db()).map(|db| pages::garbage(world, db)).sum()
+    }
+
+    pub fn judge(self, world: &mut World, is_calm: bool) -> Verdict {
+        let mut record = self.shared.record.take();
+        record.judge(is_calm)?;
+        world.marks.append(&mut record.marks);
+        world.marks.insert("pages were staged", self.shared.scheduler.stagings.get());
+        Ok(())
+    }
+}

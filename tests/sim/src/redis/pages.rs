@@ -1,0 +1,58 @@
+//! Compares the stored pages with those that the head rows refer to.
+
+use std::collections::BTreeMap;
+
+use twofold_proto::ids::PartitionId;
+use twofold_redis::{
+    layout,
+    tree::page,
+    value::{Type, head::Head},
+};
+
+use crate::world::{World, process::Process};
+
+/// The keys and bodies of a table's rows at their primaries.
+fn rows(world: &World, name: &str) -> BTreeMap<Vec<u8>, Vec<u8>> {
+    let client = world.processes().iter().find_map(Process::client_machine).expect("a client runs");
+    let (table, mut rows) = (client.catalog().table(name).map(|table| table.id), BTreeMap::new());
+    for worker in world.processes().iter().flat_map(Process::worker_machines) {
+        for partition in (0..world.config().partitions).map(PartitionId).filter(|&at| worker.serves(at)) {
+            let own = worker.store().contents(partition).into_iter().filter(|row| Some(row.table) == table);
+            rows.extend(own.map(|row| (row.key, row.body)));
+        }
+    }
+    rows
+}
+
+/// Returns how many pages of an idle cluster are unreachable, or will be once their keys are purged.
+///
+/// # Panics
+/// Panics if a page is missing, or a length differs from the number of elements.
+pub fn garbage(world: &World, db: u8) -> usize {
+    let mut pages = rows(world, &layout::pages_name(db));
+    for (key, body) in rows(world, &layout::heads_name(db)) {
+        let (head, name) = (Head::of_body(&body).expect("heads are intact"), String::from_utf8_lossy(&key));
+        if head.kind == Type::String || name == super::connection::EXPIRING_KEY {
+            continue;
+        }
+        let mut open = vec![(head.root.to_vec(), head.len)];
+        while let Some((data, expected)) = open.pop() {
+            let children = page::children(&data).expect("pages are intact");
+            let below = children.iter().map(|child| u64::from(child.count)).sum();
+            let found = if children.is_empty() { page::entries(&data).count() as u64 } else { below };
+            assert_eq!(found, expected, "a count in key {name} of database {db} is wrong");
+            for child in children {
+                let mut page_key = Vec::new();
+                layout::put_page_key(&key, head.generation, child.page, &mut page_key);
+                let body = pages
+                    .remove(&page_key)
+                    .unwrap_or_else(|| panic!("key {name} of database {db} has lost {child:?}"));
+                open.push((
+                    layout::parse_page_body(&body).expect("pages are intact").to_vec(),
+                    child.count.into(),
+                ));
+            }
+        }
+    }
+    pages.len()
+}
