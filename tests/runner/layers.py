@@ -30,6 +30,7 @@ SOAK_PROCESS_TESTS = (
     "changes::a_stalled_subscriber",
     "changes::a_stream_resumes",
     "moves::under_load::",
+    "redis::soak_",
     "replication::standby::a_link_needs",
     "replication::standby::a_standby_applies",
 )

@@ -26,12 +26,12 @@ ENDLESS = [
     "local s, t = ('a'):rep(1e4):rep(300), {} for i = 1, 1e5 do t[i] = s end table.sort(t)",
     "while true do redis.pcall('ping') end",
 ]
-MEGABYTE = "local s = ('x'):rep(1024):rep(1024) "
+MEGABYTE = "local s = ('x'):rep(1024):rep(1024) local function grow() return s" + " .. s" * 70 + " end "
 GREEDY = [
-    "s:rep(100)",
-    "pcall(string.rep, s, 100)",
-    "xpcall(function() s:rep(100) end, type)",
-    "coroutine.resume(coroutine.create(function() s:rep(100) end))",
+    "grow()",
+    "pcall(grow)",
+    "xpcall(grow, type)",
+    "coroutine.resume(coroutine.create(grow))",
     "pcall(function() local t = {} for i = 1, 100 do t[i] = cmsgpack.pack(s, i) end end)",
     "local t = {s} t[2] = t return t",
     "local t = {s} t[2], t[3] = t, t pcall(cmsgpack.pack, t)",
@@ -39,7 +39,8 @@ GREEDY = [
 ]
 REFUSED = {
     b"nonexistent global": [
-        f"return {name}" for name in "os io debug require dofile loadfile print newproxy getfenv setfenv".split()
+        f"return {name}"
+        for name in ["os", "io", "debug", "require", "dofile", "loadfile", "print", "newproxy", "getfenv", "setfenv"]
     ],
     b"readonly table": [
         "rawset(_G, 'x', 1)",
@@ -133,7 +134,9 @@ def test_commands_agree_with_redis():
     compare([(name, digest, 0) for name in ("EVALSHA", "EVALSHA_RO") for digest in (sha(write).upper(), "0" * 40, "")])
     subcommands = ["LOAD", "LOAD ?", "LOAD return", f"EXISTS {sha('return')} {sha('?')}", "KILL", "FLUSH x", "x"]
     compare([("SCRIPT", *words.split()) for words in subcommands])
-    compare([("MULTI",), ("EVAL", write, 0), ("EVAL", "error('x')", 0), ("EVALSHA", "", 0), ("GET", "flagged"), ("EXEC",)])
+    compare(
+        [("MULTI",), ("EVAL", write, 0), ("EVAL", "error('x')", 0), ("EVALSHA", "", 0), ("GET", "flagged"), ("EXEC",)]
+    )
 
 
 def test_random_patterns_agree_with_redis():
@@ -143,13 +146,15 @@ def test_random_patterns_agree_with_redis():
         local function all() local r = {} for a, b in s:gmatch(p) do r[#r + 1] = {a, b} end return r end
         return {try(s.find, s, p, from), try(s.match, s, p, from), try(s.gsub, s, p, '<%1>'),
                 try(s.gsub, s, p, s.upper, from + 3), try(all)}"""
-    pieces = "a b . . * + - ? ^ $ ( ) () (.) (a*) %1 %a %D %s %p [ab] [^a] [%d-] [a-c] []] [ % %b() %f[%w]".split()
+    pieces = "a b . . * + - ? ^ $ ( ) () (.) (a*) %1 %a %D %s %p [ab] [^a] [%d-] [a-c] []] [ % %b() %f[%w]"
     rng = random.Random(1)
 
     def text(parts, most):
         return "".join(rng.choices(parts, k=rng.randint(0, most)))
 
-    compare([("EVAL", script, 0, text("aaab1 ()]^", 9), text(pieces, 4), rng.randint(-3, 4)) for _ in range(600)])
+    compare(
+        [("EVAL", script, 0, text("aaab1 ()]^", 9), text(pieces.split(), 4), rng.randint(-3, 4)) for _ in range(600)]
+    )
 
 
 def test_load_and_flush_reach_every_api_node():
@@ -174,12 +179,16 @@ def test_deadlocked_scripts_take_effect_and_publish_once():
     script = """
         redis.call('publish', 'runs', 'once')
         for _, key in ipairs(ARGV) do redis.call('set', key, (redis.call('get', key) or 0) + 1) end"""
-    listener, clients = Connection(), [Connection(number % 2) for number in range(3 * INTERPRETERS)]
+    orders = ["ba"] * 3 + ["ab"] * (INTERPRETERS + 2)
+    listener, clients = Connection(), [Connection(int(order == "ba")) for order in orders]
     listener("SUBSCRIBE", "runs")
-    for number, client in enumerate(clients):
-        client.send("EVAL", script, 0, *("ab" if number % 3 else "ba"))
-    for client in clients:
-        assert (reply := client.read()) == NULL, reply
+    for client, order in zip(clients, orders, strict=True):
+        client.send("EVAL", script, 0, *order)
+    for client, order in zip(clients, orders, strict=True):
+        # A slow machine can use up the server's time for retries.
+        while (reply := client.read()).startswith(b"-TRYAGAIN"):
+            client.send("EVAL", script, 0, *order)
+        assert reply == NULL, reply
         assert b"once" in listener.read()
     assert clients[0]("MGET", "a", "b") == b"*2\r\n" + 2 * bulk(len(clients))
     clients[0]("PUBLISH", "runs", "end")

@@ -25,6 +25,7 @@ mod moves;
 mod network;
 mod nodes;
 mod operate;
+mod redis;
 mod register;
 mod replication;
 mod replies;

@@ -129,13 +129,14 @@ end
 -- Tables
 
 -- The range check of Lua 5.1.5 overflows (CVE-2025-46817).
-function globals.unpack(t, first, last)
+function globals.unpack(t, ...)
+  local first, last = ...
   expect(t, "table", 1, "unpack")
   first, last = integer(first or 1, 2, "unpack"), integer(last or #t, 3, "unpack")
   if last - first >= MAX_RESULTS or (last >= 2 ^ 31 - 1 and first <= last) then
     error("too many results to unpack")
   end
-  return unpack(t, first, last)
+  return unpack(t, ...)
 end
 
 local function check_shift(t, position, name)
