@@ -1,5 +1,5 @@
 <?php
-// PHP's memcached session handler, with the settings of the command line. Its defaults use the binary protocol and locks.
+// PHP sessions, with the handler and the settings of the command line: memcached or Redis.
 require __DIR__ . '/suite.php';
 
 test("php_sessions_$argv[1]", function () {

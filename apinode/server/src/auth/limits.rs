@@ -136,6 +136,11 @@ impl Share {
         Some((taken, taken.most_operations.load(Ordering::Relaxed))).filter(|(_, most)| *most > 0)
     }
 
+    /// The operations per second, if they are limited.
+    pub(crate) fn rate(&self) -> Option<u32> {
+        self.limited().map(|(_, most)| most)
+    }
+
     /// Whether operations may have to wait.
     pub fn is_limited(&self) -> bool {
         self.limited().is_some()

@@ -1,0 +1,150 @@
+//! `CONFIG`: the Redis settings that describe this server's behavior.
+
+use std::{collections::BTreeMap, sync::Mutex};
+
+use twofold_apinode::sql::privilege::Privilege;
+use twofold_redis::{
+    fault::{Fault, Result, check_size},
+    glob,
+    layout::{DATABASES, heads_name},
+    number,
+    request::BULK_MAX,
+    resp::Output,
+    spec::Command,
+};
+
+use crate::{
+    auth::lock,
+    redis::{
+        Thread,
+        user::User,
+        words::{keyword, other_subcommand},
+    },
+};
+
+const USAGE: &[&str] =
+    &["GET <pattern> [<pattern> ...]", "SET <name> <value> [<name> <value> ...]", "RESETSTAT"];
+const PATTERN_BYTES_MAX: usize = 4096;
+
+const FIXED: &[(&str, &str)] = &[
+    ("appendonly", "no"),
+    ("busy-reply-threshold", "5000"),
+    ("client-query-buffer-limit", "1073741824"),
+    ("cluster-enabled", "no"),
+    ("lua-time-limit", "5000"),
+    ("maxmemory", "0"),
+    ("min-replicas-to-write", "0"),
+    ("notify-keyspace-events", ""),
+    ("replica-read-only", "yes"),
+    ("save", ""),
+    ("slave-read-only", "yes"),
+    ("timeout", "0"),
+];
+
+/// The settings that tune Redis's memory layout. Applications set them at startup, so they are stored, without effect.
+pub(in crate::redis) struct Thresholds(Mutex<BTreeMap<String, i64>>);
+
+impl Default for Thresholds {
+    fn default() -> Thresholds {
+        let defaults = [
+            ("hash-max-listpack-entries", 512),
+            ("hash-max-listpack-value", 64),
+            ("list-compress-depth", 0),
+            ("list-max-listpack-size", -2),
+            ("set-max-intset-entries", 512),
+            ("zset-max-listpack-entries", 128),
+            ("zset-max-listpack-value", 64),
+        ];
+        Thresholds(Mutex::new(defaults.map(|(name, value)| (name.to_owned(), value)).into()))
+    }
+}
+
+pub(super) fn eviction_policy(thread: &Thread) -> &'static str {
+    let tables = thread.handle.tables().newest();
+    let is_cache = |db| tables.table(&heads_name(db)).is_ok_and(|heads| heads.is_cache());
+    if (0..DATABASES).any(is_cache) { "allkeys-lru" } else { "noeviction" }
+}
+
+fn settings(thread: &Thread) -> BTreeMap<String, String> {
+    let derived = [
+        ("databases", DATABASES.to_string()),
+        ("maxclients", thread.server.seats.most().to_string()),
+        ("maxmemory-policy", eviction_policy(thread).into()),
+        ("port", thread.server.port.to_string()),
+        ("proto-max-bulk-len", BULK_MAX.to_string()),
+    ];
+    let fixed = FIXED.iter().map(|&(name, value)| (name, value.to_owned()));
+    let mut settings: BTreeMap<_, _> =
+        fixed.chain(derived).map(|(name, value)| (name.to_owned(), value)).collect();
+    for (name, value) in lock(&thread.server.thresholds.0).iter() {
+        settings.extend(
+            [name.clone(), name.replace("listpack", "ziplist")].map(|name| (name, value.to_string())),
+        );
+    }
+    settings
+}
+
+pub(super) fn run(thread: &Thread, user: &User, command: &Command<'_>, out: &mut Output) -> Result<()> {
+    match (keyword(command.args[1]).as_str(), &command.args[2..]) {
+        ("get", patterns @ [_, ..]) => {
+            check_size(
+                "a list of patterns",
+                patterns.iter().map(|pattern| pattern.len() + 1).sum(),
+                PATTERN_BYTES_MAX,
+            )?;
+            let mut settings = settings(thread);
+            settings.retain(|name, _| {
+                patterns.iter().any(|pattern| glob::matches(&pattern.to_ascii_lowercase(), name.as_bytes()))
+            });
+            out.map(settings.len() as u64);
+            settings
+                .iter()
+                .flat_map(|(name, value)| [name, value])
+                .for_each(|word| out.bulk(word.as_bytes()));
+        }
+        ("set", pairs @ [_, _, ..]) => {
+            user.require_global(Privilege::Super)?;
+            set(thread, pairs)?;
+            out.ok();
+        }
+        ("resetstat", []) => {
+            user.require_global(Privilege::Super)?;
+            thread.server.seats.reset();
+            thread.server.stats.iter().for_each(|stats| stats.reset());
+            out.ok();
+        }
+        _ => other_subcommand(command, USAGE, out)?,
+    }
+    Ok(())
+}
+
+/// Applies all pairs or none.
+fn set(thread: &Thread, pairs: &[&[u8]]) -> Result<()> {
+    let settings = settings(thread);
+    let mut thresholds = lock(&thread.server.thresholds.0);
+    let mut changed = thresholds.clone();
+    for pair in pairs.chunks(2) {
+        let [name, value] = pair else { return Err(Fault::SYNTAX) };
+        let name = keyword(name);
+        let failed = |reason: &str| {
+            Fault::reply(format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {reason}"))
+        };
+        match (changed.get_mut(&name.replace("ziplist", "listpack")), settings.get(&name)) {
+            (Some(threshold), _) => {
+                *threshold = number::integer(value)
+                    .map_err(|_| failed("argument couldn't be parsed into an integer"))?
+            }
+            (None, Some(current)) if *current == keyword(value) => {}
+            (None, Some(current)) => {
+                return Err(failed(&format!("CONFIG cannot change it from '{current}' in Twofold")));
+            }
+            (None, None) => {
+                return Err(Fault::reply(format!(
+                    "ERR Unknown option or number of arguments for CONFIG SET - '{name}'"
+                )));
+            }
+        }
+    }
+    *thresholds = changed;
+    Ok(())
+}

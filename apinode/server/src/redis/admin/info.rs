@@ -1,0 +1,162 @@
+//! `INFO`. Memory and keys are the cluster's; the rest describes this API node.
+
+use std::{
+    fmt::Display,
+    time::{Duration, Instant},
+};
+
+use tokio::sync::Mutex;
+use twofold_apinode::sql::{
+    bind::TableName,
+    system::{System, table_usage},
+};
+use twofold_redis::layout::{DATABASES, heads_name, pages_name};
+
+use super::{config::eviction_policy, inspect};
+use crate::{
+    evictions,
+    redis::{
+        REDIS_VERSION, Server, Thread, memory,
+        stats::{Counter, total},
+        user::User,
+    },
+};
+
+const SECTIONS: [&str; 8] =
+    ["Server", "Clients", "Memory", "Persistence", "Stats", "Replication", "Cluster", "Keyspace"];
+/// Some libraries send a plain `INFO` on every connection, which must not query every worker each time.
+const USAGE_AGE_MAX: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, Default)]
+struct Usage {
+    keys: [u64; DATABASES as usize],
+    bytes: u64,
+    evicted: u64,
+}
+
+/// The latest usage, and when it was requested.
+#[derive(Default)]
+pub(in crate::redis) struct UsageCache(Mutex<Option<(Instant, Option<Usage>)>>);
+
+/// The usage as of at most `age` before `now`, or `None` if the cluster does not respond.
+async fn usage(thread: &Thread, now: Instant, age: Duration) -> Option<Usage> {
+    let mut cached = thread.server.usage.0.lock().await;
+    if cached.is_none_or(|(requested, _)| requested + age < now) {
+        *cached = Some((Instant::now(), measure(thread).await));
+    }
+    cached.and_then(|(_, usage)| usage)
+}
+
+async fn measure(thread: &Thread) -> Option<Usage> {
+    let (catalog, mut usage) = (thread.handle.tables().newest(), Usage::default());
+    let names = (0..DATABASES).flat_map(|db| [(Some(db), heads_name(db)), (None, pages_name(db))]);
+    let (databases, tables): (Vec<_>, Vec<_>) = names
+        .filter_map(|(db, name)| {
+            Some((db, (TableName::from_catalog(&name), catalog.table(&name).ok()?.clone())))
+        })
+        .unzip();
+    let inspected = inspect(thread, System::Tables.subject()).await.ok()?;
+    for (db, table) in databases.into_iter().zip(table_usage(&inspected, &tables)) {
+        usage.bytes += table.row_bytes + table.index_bytes;
+        if let Some(db) = db {
+            usage.keys[usize::from(db)] = table.rows;
+        }
+    }
+    usage.evicted = evictions::count(&thread.handle, |name| name.starts_with("redis.")).await;
+    Some(usage)
+}
+
+pub(super) async fn report(thread: &Thread, user: &User, requested: &[&[u8]]) -> String {
+    let is_named = |name: &str| requested.iter().any(|word| word.eq_ignore_ascii_case(name.as_bytes()));
+    let wants_all = requested.is_empty() || ["default", "all", "everything"].into_iter().any(is_named);
+    let usage = match ["memory", "stats", "keyspace"].into_iter().any(is_named) {
+        true => usage(thread, Instant::now(), Duration::ZERO).await,
+        false if wants_all => usage(thread, Instant::now(), USAGE_AGE_MAX).await,
+        false => None,
+    };
+    let sections = SECTIONS.into_iter().filter(|name| wants_all || is_named(name)).map(|name| {
+        let mut section = Section(format!("# {name}\r\n"));
+        match name {
+            "Server" => section.server(thread),
+            "Clients" => section.clients(&thread.server),
+            "Memory" => section.memory(thread, usage),
+            "Persistence" => section.zeros(&[
+                "loading",
+                "rdb_bgsave_in_progress",
+                "aof_enabled",
+                "aof_rewrite_in_progress",
+            ]),
+            "Stats" => section.stats(&thread.server, usage),
+            "Replication" => {
+                section.field("role", "master");
+                section.zeros(&["connected_slaves", "master_repl_offset"]);
+            }
+            "Cluster" => section.zeros(&["cluster_enabled"]),
+            _ => section.keyspace(user, &usage.unwrap_or_default()),
+        }
+        section.0
+    });
+    sections.collect::<Vec<_>>().join("\r\n")
+}
+
+struct Section(String);
+
+impl Section {
+    fn field(&mut self, name: &str, value: impl Display) {
+        self.0 += &format!("{name}:{value}\r\n");
+    }
+
+    fn zeros(&mut self, names: &[&str]) {
+        names.iter().for_each(|name| self.field(name, 0));
+    }
+
+    fn server(&mut self, thread: &Thread) {
+        let uptime = thread.server.started.elapsed().as_secs();
+        self.field("redis_version", REDIS_VERSION);
+        self.field("twofold_version", env!("CARGO_PKG_VERSION"));
+        self.field("redis_mode", "standalone");
+        self.field("os", std::env::consts::OS);
+        self.field("arch_bits", usize::BITS);
+        self.field("process_id", std::process::id());
+        self.field("tcp_port", thread.server.port);
+        self.field("server_time_usec", thread.handle.cluster_time().0 * 1000);
+        self.field("uptime_in_seconds", uptime);
+        self.field("uptime_in_days", uptime / 86_400);
+    }
+
+    fn clients(&mut self, server: &Server) {
+        self.field("connected_clients", server.seats.taken());
+        self.field("maxclients", server.seats.most());
+        self.field("blocked_clients", server.clients.blocked());
+    }
+
+    fn memory(&mut self, thread: &Thread, usage: Option<Usage>) {
+        if let Some(Usage { bytes, .. }) = usage {
+            self.field("used_memory", bytes);
+            self.field("used_memory_human", format!("{:.2}M", bytes as f64 / f64::from(1 << 20)));
+        }
+        self.field("maxmemory", 0);
+        self.field("maxmemory_policy", eviction_policy(thread));
+        self.field("mem_clients_normal", memory::reserved());
+    }
+
+    fn stats(&mut self, server: &Server, usage: Option<Usage>) {
+        let [accepted, refused] = server.seats.counted();
+        self.field("total_connections_received", accepted);
+        self.field("total_commands_processed", total(&server.stats, Counter::Commands));
+        self.field("total_net_input_bytes", total(&server.stats, Counter::ReadBytes));
+        self.field("total_net_output_bytes", total(&server.stats, Counter::WrittenBytes));
+        self.field("rejected_connections", refused);
+        self.field("evicted_clients", total(&server.stats, Counter::Overflows));
+        if let Some(usage) = usage {
+            self.field("evicted_keys", usage.evicted);
+        }
+    }
+
+    fn keyspace(&mut self, user: &User, usage: &Usage) {
+        for (db, keys) in (0..DATABASES).zip(usage.keys).filter(|&(db, keys)| keys > 0 && user.may_read(db)) {
+            // Expiry times are not counted, but parsers of this line require all three fields.
+            self.field(&format!("db{db}"), format!("keys={keys},expires=0,avg_ttl=0"));
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! Commands about the server and its connections. After an error, the output has no part of the reply.
+
+mod client;
+mod command;
+mod config;
+mod info;
+
+use twofold_apinode::{
+    redis::Stop,
+    request::{Answer, Inspected, Request},
+};
+use twofold_proto::{ids::PartitionId, message::Subject, placement::PartitionMap};
+use twofold_redis::{fault::Fault, number, resp::Output, spec::Command};
+
+pub(super) use self::{client::client_name, config::Thresholds, info::UsageCache};
+use super::{
+    Thread,
+    session::Session,
+    user::User,
+    words::{keyword, unsupported},
+};
+
+impl Session {
+    pub async fn server_command(&mut self, command: &Command<'_>) -> Result<(), Stop> {
+        match &self.user {
+            Some(user) if command.spec.name != "client" => {
+                run(&self.thread, user, command, &mut self.output).await
+            }
+            _ => Ok(self.client_command(command)?),
+        }
+    }
+}
+
+/// Runs a command that does not depend on the connection.
+pub(super) async fn run(
+    thread: &Thread,
+    user: &User,
+    command: &Command<'_>,
+    out: &mut Output,
+) -> Result<(), Stop> {
+    match (command.spec.name, &command.args[1..]) {
+        ("ping", []) => out.simple("PONG"),
+        ("ping" | "echo", [text]) => out.bulk(text),
+        ("ping", _) => return Err(command.spec.arity_error().into()),
+        ("time", _) => {
+            let milliseconds = thread.handle.cluster_time().0;
+            out.bulks(&[milliseconds / 1000, milliseconds % 1000 * 1000].map(|part| part.to_string()));
+        }
+        ("role", _) => {
+            out.array(3);
+            out.bulk(b"master");
+            out.count(0);
+            out.array(0);
+        }
+        ("wait", [replicas, timeout]) => out.count(Box::pin(wait(thread, replicas, timeout)).await?),
+        ("info", sections) => out.verbatim(&Box::pin(info::report(thread, user, sections)).await),
+        ("command", _) => command::run(command, out)?,
+        ("config", _) => config::run(thread, user, command, out)?,
+        ("acl", [subcommand]) if keyword(subcommand) == "whoami" => {
+            out.bulk(user.identity.account.user.as_bytes())
+        }
+        ("lolwut", _) => out.verbatim(concat!("Twofold ver. ", env!("CARGO_PKG_VERSION"), "\n")),
+        (name, _) => return Err(refusal(name).into()),
+    }
+    Ok(())
+}
+
+fn refusal(name: &str) -> Fault {
+    let reason = match name {
+        // Libraries recognize a standalone server by this text.
+        "cluster" | "asking" | "readonly" | "readwrite" => {
+            return Fault::reply("ERR This instance has cluster support disabled");
+        }
+        "acl" => "only ACL WHOAMI is available; manage users with CREATE USER and GRANT in SQL",
+        "save" | "bgsave" | "bgrewriteaof" | "lastsave" => {
+            "data nodes write to disk continuously; see `twofold backup`"
+        }
+        "shutdown" => "stop nodes with the `twofold` command",
+        "slowlog" | "latency" | "monitor" => "see the API node's slow log and metrics",
+        "memory" => "see INFO memory",
+        _ => "it depends on the internals of Redis",
+    };
+    unsupported(name, reason)
+}
+
+/// Acknowledged writes are already on every live replica, so this only counts the backups of the weakest partition.
+async fn wait(thread: &Thread, replicas: &[u8], timeout: &[u8]) -> Result<u64, Stop> {
+    number::integer(replicas)?;
+    if number::integer(timeout).map_err(|_| Fault::reply("ERR timeout is not an integer or out of range"))?
+        < 0
+    {
+        return Err(Fault::reply("ERR timeout is negative").into());
+    }
+    let inspected = inspect(thread, None).await?;
+    let map = PartitionMap::new(&inspected.config, &inspected.view);
+    let live = |partition| {
+        map.replicas(PartitionId(partition))
+            .iter()
+            .filter(|replica| inspected.view.is_up(replica.endpoint.node))
+            .count()
+    };
+    Ok((0..map.partitions()).map(live).min().unwrap_or(0).saturating_sub(1) as u64)
+}
+
+async fn inspect(thread: &Thread, subject: Option<Subject>) -> Result<Box<Inspected>, Stop> {
+    match thread.handle.submit(Request::Inspect(subject)).await {
+        Answer::Inspected(inspected) => Ok(inspected),
+        Answer::Failed(failure) => Err(failure.error.into()),
+        _ => Err(Fault::reply("ERR unexpected response to a cluster status request").into()),
+    }
+}

@@ -1,0 +1,135 @@
+//! Commands that run one at a time, because they depend on the connection's state or change it.
+
+use std::time::Instant;
+
+use tokio::task::coop::consume_budget;
+use twofold_apinode::redis::{Stop, keyspace};
+use twofold_redis::{
+    fault::Fault,
+    spec::{Class, Command, NO_AUTH},
+};
+
+use super::{
+    clients::Signal,
+    multi::Multi,
+    pubsub,
+    session::{Replies, Session},
+    stats::Counter,
+    words::{database, unsupported},
+};
+
+impl Session {
+    /// Executes or queues one command.
+    pub async fn execute(&mut self, command: Result<Command<'_>, Fault>) {
+        consume_budget().await;
+        self.thread.stats.add(Counter::Commands, 1);
+        if self.replies != Replies::On {
+            self.flush().await;
+        }
+        self.refresh_user();
+        if self.is_closing() {
+            return;
+        }
+        if self.replies == Replies::SkipNext {
+            self.replies = Replies::SkipThis;
+        }
+        // Confirmations of subscriptions are push messages, which `CLIENT REPLY` does not suppress.
+        let is_push = command.as_ref().is_ok_and(pubsub::changes_subscriptions);
+        let was_muted = self.is_muted();
+        let result = match command.and_then(|command| self.admit(command)) {
+            Ok(None) => Ok(()),
+            Ok(Some(command)) => Box::pin(self.dispatch(&command)).await,
+            Err(fault) => {
+                self.multi.iter_mut().for_each(Multi::abort);
+                Err(fault.into())
+            }
+        };
+        result.unwrap_or_else(|stop| self.fail(&stop));
+        if was_muted && !is_push {
+            self.discard_if_muted();
+        }
+        if self.replies == Replies::SkipThis {
+            self.replies = Replies::On;
+        }
+        self.update_details();
+        self.flush_if_large().await;
+    }
+
+    /// Checks that the command is allowed now. Returns it unless it was queued for `EXEC`.
+    fn admit<'a>(&mut self, command: Command<'a>) -> Result<Option<Command<'a>>, Fault> {
+        let (name, class) = (command.spec.name, command.spec.class);
+        if !command.spec.has(NO_AUTH) {
+            self.user()?.permit(self.multi.as_ref().map_or(self.db, Multi::db), &command)?;
+        }
+        if let Class::Refused(feature) = class {
+            return Err(unsupported(name, &format!("Twofold does not implement {feature}")));
+        }
+        if self.is_subscriber_only()
+            && !pubsub::changes_subscriptions(&command)
+            && !matches!(name, "ping" | "quit" | "reset")
+        {
+            let allowed = "(P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET";
+            return Err(Fault::reply(format!(
+                "ERR Can't execute '{name}': only {allowed} are allowed in this context"
+            )));
+        }
+        match (&mut self.multi, &self.user) {
+            (Some(multi), Some(user))
+                if !matches!(name, "exec" | "discard" | "multi" | "watch" | "quit" | "reset") =>
+            {
+                multi.queue(&command, &user.share)?;
+                self.output.simple("QUEUED");
+                Ok(None)
+            }
+            _ => Ok(Some(command)),
+        }
+    }
+
+    /// Runs an admitted command. After an error, the output has no part of its reply.
+    async fn dispatch(&mut self, command: &Command<'_>) -> Result<(), Stop> {
+        let (began, args, alone) = (Instant::now(), &command.args[1..], std::slice::from_ref(command));
+        self.client.record(command.spec, began);
+        if command.spec.class != Class::Server && !pubsub::changes_subscriptions(command) {
+            self.await_subscriptions().await;
+        }
+        // If MULTI were refused, the commands pipelined after it would run outside the transaction.
+        if !matches!(command.spec.class, Class::Transaction | Class::Server) {
+            self.charge(1).await?;
+        }
+        let result = match (command.spec.class, command.spec.name) {
+            (Class::Blocking, _) => return Box::pin(self.block(command)).await,
+            (Class::Data, _) => Box::pin(self.run_alone(command)).await,
+            (Class::Flush, _) => {
+                Box::pin(keyspace::flush(&self.thread.engine, self.db, command, &mut self.output)).await
+            }
+            (Class::Script, _) => Box::pin(self.transact(alone, &[], false)).await,
+            (Class::PubSub, _) => Box::pin(self.pubsub(command)).await,
+            (Class::Transaction, _) => Box::pin(self.transaction_command(command)).await,
+            (_, "ping") if self.is_subscriber_only() && args.len() < 2 => self.subscriber_ping(args).await,
+            (_, "auth") => self.auth(args).await,
+            (_, "hello") => self.hello(args).await,
+            (_, "reset") => self.reset().await,
+            (_, "select") => {
+                self.db = database(args[0])?;
+                self.output.ok();
+                Ok(())
+            }
+            (_, "quit") => {
+                self.output.ok();
+                self.discard_if_muted();
+                self.flush().await;
+                self.client.signal(Signal::Close);
+                Ok(())
+            }
+            _ => self.server_command(command).await,
+        };
+        self.record_duration(began, alone);
+        result
+    }
+
+    async fn run_alone(&mut self, command: &Command<'_>) -> Result<(), Stop> {
+        let start = self.output.bytes.len();
+        let result = self.thread.engine.run(self.db, std::slice::from_ref(command), &mut self.output).await;
+        result.map(drop).inspect_err(|_| self.output.bytes.truncate(start))
+    }
+}

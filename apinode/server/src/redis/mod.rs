@@ -1,0 +1,142 @@
+//! The Redis frontend: connections, and the commands that do not operate on keys. See `docs/redis.md`.
+
+mod admin;
+mod blocking;
+mod clients;
+mod cluster;
+mod dispatch;
+mod login;
+mod memory;
+mod multi;
+mod pubsub;
+mod script;
+mod session;
+mod socket;
+mod stats;
+mod user;
+mod words;
+
+use std::{
+    future::poll_fn,
+    io,
+    rc::Rc,
+    sync::Arc,
+    task::Poll,
+    time::{Duration, Instant},
+};
+
+use tokio::{
+    net::{TcpListener, TcpStream},
+    time::timeout,
+};
+use twofold_apinode::redis::Engine;
+use twofold_client::handle::Handle;
+use twofold_proto::figure::Figure;
+
+use self::{
+    blocking::Queues, clients::Clients, pubsub::Broker, session::Session, socket::Socket, stats::Stats,
+};
+use crate::{
+    access::{Access, Way},
+    seats::{Frontend, Seats},
+};
+
+/// The Redis release whose behavior this frontend follows. Libraries select features by it.
+const REDIS_VERSION: &str = "7.0.15";
+const HANDSHAKE_TIME: Duration = Duration::from_secs(10);
+
+/// The state that the connections of all threads share.
+pub struct Server {
+    port: u16,
+    started: Instant,
+    seats: Arc<Seats>,
+    /// One for each thread.
+    stats: Vec<Arc<Stats>>,
+    clients: Clients,
+    queues: Queues,
+    broker: Broker,
+    barrier: pubsub::Barrier,
+    thresholds: admin::Thresholds,
+    usage: admin::UsageCache,
+}
+
+impl Server {
+    /// A server for at most `connections_max` connections. `INFO` reports the port.
+    pub fn new(port: u16, threads: usize, connections_max: usize) -> Arc<Server> {
+        Arc::new(Server {
+            port,
+            started: Instant::now(),
+            seats: Seats::new(threads, connections_max),
+            stats: (0..threads).map(|_| Arc::default()).collect(),
+            clients: Clients::default(),
+            queues: Queues::default(),
+            broker: Broker::default(),
+            barrier: pubsub::Barrier::default(),
+            thresholds: admin::Thresholds::default(),
+            usage: admin::UsageCache::default(),
+        })
+    }
+
+    /// Serves the connections of thread number `place`. See [`Seats::serve`].
+    pub async fn serve(
+        self: Arc<Server>,
+        place: usize,
+        listener: TcpListener,
+        handle: Handle,
+        access: Access,
+    ) {
+        let (seats, stats) = (self.seats.clone(), self.stats[place].clone());
+        let engine = cluster::engine(handle.clone());
+        let thread = Rc::new(Thread { server: self, stats, engine, handle, access });
+        if place == 0 {
+            let thread = thread.clone();
+            tokio::task::spawn_local(
+                async move { thread.server.broker.run(&thread.engine, &thread.stats).await },
+            );
+        }
+        seats.serve(place, listener, thread).await;
+    }
+
+    /// Reports the metrics.
+    pub fn figures(&self, report: &mut dyn FnMut(Figure)) {
+        self.seats.figures("redis", report);
+        stats::figures(&self.stats, report);
+        let gauge = |name, help, value: usize| Figure::gauge("redis", name, help, value as u64);
+        report(gauge("blocked_clients", "Connections waiting in a blocking command", self.clients.blocked()));
+        report(gauge(
+            "buffer_bytes",
+            "Memory of large buffers, queued commands and subscriptions",
+            memory::reserved(),
+        ));
+    }
+}
+
+/// The state that the connections of one thread share.
+struct Thread {
+    server: Arc<Server>,
+    stats: Arc<Stats>,
+    engine: Engine,
+    handle: Handle,
+    access: Access,
+}
+
+impl Frontend for Thread {
+    const NAME: &'static str = "Redis";
+
+    async fn converse(self: Rc<Thread>, stream: TcpStream) -> io::Result<()> {
+        stream.set_nodelay(true)?;
+        // Pools open connections long before they use them.
+        stream.readable().await?;
+        let stream = timeout(HANDSHAKE_TIME, self.access.accept(stream, b"redis")).await??;
+        let way = Way::of(&stream)?;
+        let task = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
+        let client = self.server.clients.add(way, stream.socket().local_addr()?, task);
+        let socket = Socket::new(stream, self.stats.clone());
+        Session::new(self, client, socket).serve().await;
+        Ok(())
+    }
+
+    fn refusal() -> Vec<u8> {
+        b"-ERR max number of clients reached\r\n".to_vec()
+    }
+}

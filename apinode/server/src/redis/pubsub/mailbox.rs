@@ -1,0 +1,85 @@
+//! Published messages on their way to one connection.
+
+use std::{
+    collections::VecDeque,
+    sync::{Arc, Mutex},
+};
+
+use twofold_redis::resp::Output;
+
+use crate::{
+    auth::lock,
+    limits::Share,
+    redis::memory::{Reservation, SMALL_BUFFER},
+};
+
+/// Redis's default hard limit on a subscriber's output buffer.
+const MAILBOX_BYTES_MAX: usize = 32 << 20;
+/// The bytes that a message takes besides its content.
+const OVERHEAD: usize = 64;
+
+/// An encoded message, shared by its receivers.
+pub(super) struct Message {
+    /// A RESP2 array.
+    bytes: Box<[u8]>,
+    /// `None` if memory is short. Then only subscribers that keep up may receive it.
+    memory: Option<Reservation>,
+}
+
+impl Message {
+    pub fn new(words: &[&[u8]], receivers: usize) -> Arc<Message> {
+        let (mut output, mut memory) = (Output::default(), Reservation::default());
+        output.bulks(words);
+        let size = output.bytes.len() + OVERHEAD + receivers * size_of::<Arc<Message>>();
+        let memory = memory.grow(&Share::default(), size).is_ok().then_some(memory);
+        Arc::new(Message { bytes: output.bytes.into(), memory })
+    }
+}
+
+#[derive(Default)]
+struct Queue {
+    messages: VecDeque<Arc<Message>>,
+    bytes: usize,
+}
+
+#[derive(Default)]
+pub(in crate::redis) struct Mailbox(Mutex<Queue>);
+
+impl Mailbox {
+    /// Returns false if the subscriber is too far behind.
+    pub(super) fn push(&self, message: &Arc<Message>) -> bool {
+        let mut queue = lock(&self.0);
+        let bytes = queue.bytes + message.bytes.len() + OVERHEAD;
+        let fits = bytes <= if message.memory.is_some() { MAILBOX_BYTES_MAX } else { SMALL_BUFFER };
+        if fits {
+            queue.messages.push_back(message.clone());
+            queue.bytes = bytes;
+        }
+        fits
+    }
+
+    /// Moves messages to `out` until it is worth a write. Returns their number.
+    pub(super) fn pop_into(&self, out: &mut Output) -> usize {
+        let (mut queue, mut moved) = (lock(&self.0), 0);
+        while out.bytes.len() < SMALL_BUFFER
+            && let Some(message) = queue.messages.pop_front()
+        {
+            queue.bytes -= message.bytes.len() + OVERHEAD;
+            out.bytes.push(if out.is_resp3() { b'>' } else { b'*' });
+            out.bytes.extend_from_slice(&message.bytes[1..]);
+            moved += 1;
+        }
+        if queue.messages.is_empty() {
+            queue.messages.shrink_to(16);
+        }
+        moved
+    }
+
+    pub(super) fn waiting(&self) -> usize {
+        lock(&self.0).messages.len()
+    }
+
+    pub(super) fn clear(&self) {
+        *lock(&self.0) = Queue::default();
+    }
+}

@@ -1,0 +1,155 @@
+//! A connection's subscriptions.
+
+use std::collections::BTreeSet;
+
+use twofold_apinode::redis::Stop;
+use twofold_redis::{fault::Fault, spec::Command};
+
+use super::{Kind, Store, broker::Change, changes_subscriptions, check_names, run};
+use crate::redis::{clients::Signal, memory::Reservation, session::Session, user::User};
+
+#[derive(Default)]
+pub(in crate::redis) struct Subscriptions {
+    /// Indexed by [`Kind`].
+    names: [BTreeSet<Vec<u8>>; 3],
+    memory: Reservation,
+}
+
+impl Subscriptions {
+    pub fn counts(&self) -> [usize; 3] {
+        self.names.each_ref().map(BTreeSet::len)
+    }
+}
+
+/// An estimate of the bytes that a subscription takes here and in the broker.
+fn cost(name: &[u8]) -> usize {
+    2 * name.len() + 384
+}
+
+impl Session {
+    /// A RESP2 subscriber cannot tell replies from messages, so it may send only a few commands.
+    #[inline]
+    pub fn is_subscriber_only(&self) -> bool {
+        self.subscriptions.counts() != [0; 3] && !self.output.is_resp3()
+    }
+
+    pub async fn pubsub(&mut self, command: &Command<'_>) -> Result<(), Stop> {
+        if !changes_subscriptions(command) {
+            return run(&mut Store::Autocommit(&self.thread.engine), command, &mut self.output).await;
+        }
+        let (verb, names) = (command.spec.name, &command.args[1..]);
+        check_names(names)?;
+        let names = names.iter().map(|name| name.to_vec()).collect();
+        Ok(if verb.ends_with("unsubscribe") {
+            self.unsubscribe(verb, names).await
+        } else {
+            self.subscribe(verb, names).await
+        }?)
+    }
+
+    async fn subscribe(&mut self, verb: &str, names: Vec<Vec<u8>>) -> Result<(), Fault> {
+        let (kind, share) = (Kind::of(verb), self.user()?.share.clone());
+        let bytes = names.iter().map(|name| cost(name)).sum();
+        self.subscriptions.memory.grow(&share, bytes)?;
+        let change = self.change(kind, names.clone(), true);
+        let result = self.thread.server.barrier.during(self.client.way.peer.ip(), change).await;
+        result.inspect_err(|_| self.subscriptions.memory.shrink(bytes))?;
+        for name in names {
+            if !self.subscriptions.names[kind as usize].insert(name.clone()) {
+                self.subscriptions.memory.shrink(cost(&name));
+            }
+            self.confirm(verb, Some(&name));
+        }
+        Ok(())
+    }
+
+    async fn unsubscribe(&mut self, verb: &str, mut names: Vec<Vec<u8>>) -> Result<(), Fault> {
+        let kind = Kind::of(verb);
+        let subscribed = &self.subscriptions.names[kind as usize];
+        if names.is_empty() {
+            names.extend(subscribed.iter().cloned());
+        }
+        if !subscribed.is_empty() {
+            self.change(
+                kind,
+                names.iter().filter(|&name| subscribed.contains(name)).cloned().collect(),
+                false,
+            )
+            .await?;
+            self.receive_backlog().await;
+        }
+        if names.is_empty() {
+            self.confirm(verb, None);
+        }
+        for name in names {
+            if self.subscriptions.names[kind as usize].remove(&name) {
+                self.subscriptions.memory.shrink(cost(&name));
+            }
+            self.confirm(verb, Some(&name));
+        }
+        Ok(())
+    }
+
+    /// Replies after the messages that were published before the `PING`.
+    pub async fn subscriber_ping(&mut self, args: &[&[u8]]) -> Result<(), Stop> {
+        if !self.is_muted() {
+            self.change(Kind::Channel, Vec::new(), false).await?;
+            self.receive_backlog().await;
+            self.output.bulks(&[b"pong", args.first().copied().unwrap_or_default()]);
+        }
+        Ok(())
+    }
+
+    /// Ends all subscriptions without confirmations.
+    pub async fn drop_subscriptions(&mut self) {
+        let subscriptions = std::mem::take(&mut self.subscriptions);
+        for (kind, names) in
+            Kind::ALL.into_iter().zip(subscriptions.names).filter(|(_, names)| !names.is_empty())
+        {
+            // A broker that fails has dropped every subscription.
+            let _ = self.change(kind, names.into_iter().collect(), false).await;
+        }
+        self.client.mailbox.clear();
+    }
+
+    async fn change(&self, kind: Kind, names: Vec<Vec<u8>>, subscribes: bool) -> Result<(), Fault> {
+        self.thread.server.broker.apply(Change { client: self.client.clone(), kind, names, subscribes }).await
+    }
+
+    fn confirm(&mut self, verb: &str, name: Option<&[u8]>) {
+        let [channels, patterns, shards] = self.subscriptions.counts();
+        self.output.push(3);
+        self.output.bulk(verb.as_bytes());
+        self.output.optional(name);
+        self.output.count(if Kind::of(verb) == Kind::Shard { shards } else { channels + patterns } as u64);
+    }
+
+    /// Moves some waiting messages to the output. Returns whether there were any.
+    #[inline]
+    pub fn receive_messages(&mut self) -> bool {
+        self.client.take(Signal::Mail) && self.move_messages() > 0
+    }
+
+    async fn receive_backlog(&mut self) {
+        let mut backlog = self.client.mailbox.waiting();
+        while backlog > 0 && !self.is_closing() {
+            backlog = backlog.saturating_sub(self.move_messages());
+            self.flush_if_large().await;
+        }
+    }
+
+    fn move_messages(&mut self) -> usize {
+        self.refresh_user();
+        if self.client.mailbox.waiting() > 0 && !self.user().is_ok_and(User::may_subscribe) {
+            self.client.signal(Signal::Close);
+        }
+        if self.is_closing() {
+            return 0;
+        }
+        let moved = self.client.mailbox.pop_into(&mut self.output);
+        if self.client.mailbox.waiting() > 0 {
+            self.client.signal(Signal::Mail);
+        }
+        moved
+    }
+}

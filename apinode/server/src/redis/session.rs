@@ -1,0 +1,323 @@
+//! The loop of one connection: read, execute, reply.
+
+use std::{future::poll_fn, rc::Rc, sync::Arc, task::Poll, time::Instant};
+
+use smallvec::SmallVec;
+use tokio::task::JoinHandle;
+use twofold_apinode::redis::Stop;
+use twofold_proto::format::ClusterVersion;
+use twofold_redis::{
+    fault::Fault,
+    request::{Parser, ProtocolError, Request},
+    resp::Output,
+    spec::{Class, Command},
+};
+
+use super::{
+    Thread,
+    clients::{Client, Signal},
+    memory::SMALL_BUFFER,
+    multi::{Multi, Watches},
+    pubsub::{self, Store, Subscriptions},
+    socket::{Broken, Input, Socket},
+    stats::Counter,
+    user::User,
+};
+use crate::durations::{self, Slow};
+
+/// The most commands that are executed together.
+const BATCH_MAX: usize = 1024;
+/// A batch takes at most this fraction of a second's rate limit, because a user who gets far ahead of it is refused.
+const BATCHES_PER_SECOND: usize = 100;
+
+/// The mode set by `CLIENT REPLY`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Replies {
+    On,
+    Off,
+    SkipNext,
+    SkipThis,
+}
+
+pub(super) struct Session {
+    pub thread: Rc<Thread>,
+    pub client: Arc<Client>,
+    pub socket: Socket,
+    pub output: Output,
+    /// `None` until the client authenticates.
+    pub user: Option<User>,
+    /// Closes the connection when its login is revoked or overdue.
+    pub watchdog: Option<JoinHandle<()>>,
+    pub db: u8,
+    pub multi: Option<Multi>,
+    pub watches: Watches,
+    pub subscriptions: Subscriptions,
+    pub replies: Replies,
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.thread.server.clients.remove(&self.client);
+        self.watchdog.iter().for_each(JoinHandle::abort);
+    }
+}
+
+impl Session {
+    pub fn new(thread: Rc<Thread>, client: Arc<Client>, socket: Socket) -> Session {
+        Session {
+            thread,
+            client,
+            socket,
+            output: Output::default(),
+            user: None,
+            watchdog: None,
+            db: 0,
+            multi: None,
+            watches: Watches::default(),
+            subscriptions: Subscriptions::default(),
+            replies: Replies::On,
+        }
+    }
+
+    pub async fn serve(&mut self) {
+        if self.thread.handle.cluster_version() < ClusterVersion::V12 {
+            self.close_with("ERR the Redis protocol requires cluster version 12; finish the upgrade first");
+        } else if let Err(stop) = Box::pin(self.log_in_anonymously()).await {
+            self.close_with(&stop.text());
+        }
+        let (mut input, mut parser) = (Input::default(), Parser::default());
+        while !self.is_closing() {
+            let received = poll_fn(|context| match self.socket.poll_receive(context, &mut input) {
+                Poll::Pending if self.is_closing() || self.client.has(Signal::Mail) => Poll::Ready(Ok(())),
+                other => other,
+            });
+            if let Err(broken) = received.await {
+                self.disconnect(broken);
+            }
+            let length = self.answer(input.bytes(), &mut parser).await;
+            input.consume(length);
+            self.receive_messages();
+            self.flush().await;
+        }
+        drop((input, self.user.take()));
+        Box::pin(self.drop_subscriptions()).await;
+        Box::pin(self.socket.close(&self.output.bytes)).await;
+    }
+
+    /// Executes the complete requests in `input`, and returns their length.
+    async fn answer(&mut self, input: &[u8], parser: &mut Parser) -> usize {
+        let mut batch = SmallVec::<[Command<'_>; 16]>::new();
+        let rate = self.user.as_ref().and_then(|user| user.share.rate());
+        let batch_max =
+            rate.map_or(BATCH_MAX, |rate| (rate as usize / BATCHES_PER_SECOND).clamp(1, BATCH_MAX));
+        let (mut consumed, mut error) = (0, None);
+        while !self.is_closing() {
+            let parsed = parser.parse(&input[consumed..], self.user.is_some());
+            let Ok(Some((request, length))) = parsed else {
+                error = parsed.err();
+                break;
+            };
+            consumed += length;
+            let words;
+            let command = match request {
+                Request::Borrowed(args) if args.is_empty() => continue,
+                Request::Borrowed(args) => match Command::new(args) {
+                    Ok(command) if self.can_batch(&command) => {
+                        if batch.len() == batch_max
+                            || batch.first().is_some_and(|first| first.spec.class != command.spec.class)
+                        {
+                            self.execute_batch(&batch).await;
+                            batch.clear();
+                        }
+                        batch.push(command);
+                        continue;
+                    }
+                    other => other
+                        .map(|Command { spec, args }| Command { spec, args: SmallVec::from_slice(&args) }),
+                },
+                Request::Quoted(quoted) => {
+                    words = quoted;
+                    Command::new(words.iter().map(Vec::as_slice).collect())
+                }
+            };
+            self.execute_batch(&batch).await;
+            batch.clear();
+            self.execute(command).await;
+        }
+        if error != Some(ProtocolError::Http) {
+            self.execute_batch(&batch).await;
+        }
+        if let Some(error) = error {
+            self.refuse_input(error).await;
+        }
+        consumed
+    }
+
+    async fn refuse_input(&mut self, error: ProtocolError) {
+        self.thread.stats.add(Counter::ProtocolErrors, 1);
+        tracing::debug!("Redis: closing the connection from {}: {error}", self.client.way.peer);
+        self.flush().await;
+        match error {
+            ProtocolError::Http => self.client.signal(Signal::Close),
+            _ => self.close_with(&format!("ERR {error}")),
+        }
+    }
+
+    /// Whether the command needs none of the special cases of [`Session::execute`].
+    #[inline]
+    fn can_batch(&self, command: &Command<'_>) -> bool {
+        (command.spec.class == Class::Data || pubsub::is_publish(command))
+            && self.multi.is_none()
+            && self.replies == Replies::On
+            && !self.is_subscriber_only()
+            && self
+                .user
+                .as_ref()
+                .is_some_and(|user| user.is_current() && user.permit(self.db, command).is_ok())
+    }
+
+    /// Executes permitted commands, which either all operate on data or all publish.
+    async fn execute_batch(&mut self, batch: &[Command<'_>]) {
+        let (mut rest, mut unpaid) = (batch, batch.len());
+        while let Some(last) = rest.last()
+            && !self.is_closing()
+        {
+            let (began, start) = (Instant::now(), self.output.bytes.len());
+            self.client.record(last.spec, began);
+            self.await_subscriptions().await;
+            let result = match self.charge(unpaid).await.map(|()| unpaid = 0) {
+                Ok(()) if last.spec.class == Class::Data => {
+                    self.thread.engine.run(self.db, rest, &mut self.output).await
+                }
+                Ok(()) => {
+                    Box::pin(pubsub::publish(
+                        &mut Store::Autocommit(&self.thread.engine),
+                        rest,
+                        &mut self.output,
+                    ))
+                    .await
+                }
+                Err(stop) => Err(stop),
+            };
+            let answered = result.unwrap_or_else(|stop| {
+                self.output.bytes.truncate(start);
+                self.fail(&stop);
+                1
+            });
+            self.thread.stats.add(Counter::Commands, answered);
+            self.record_duration(began, &rest[..answered]);
+            rest = &rest[answered..];
+            self.flush_if_large().await;
+        }
+    }
+
+    pub fn user(&self) -> Result<&User, Fault> {
+        self.user.as_ref().ok_or_else(|| Fault::reply("NOAUTH Authentication required."))
+    }
+
+    /// Applies changes to the account, and closes the connection if its login is no longer valid.
+    pub fn refresh_user(&mut self) {
+        if self.user.as_mut().is_some_and(|user| !user.is_current() && user.refresh().is_err()) {
+            self.client.signal(Signal::Close);
+        }
+    }
+
+    /// Waits for the unfinished subscriptions of the client's host.
+    pub async fn await_subscriptions(&self) {
+        let barrier = &self.thread.server.barrier;
+        if barrier.is_raised() {
+            Box::pin(barrier.wait(self.client.way.peer.ip())).await;
+        }
+    }
+
+    /// Waits until the user's rate limit allows these commands.
+    pub async fn charge(&self, commands: usize) -> Result<(), Stop> {
+        match &self.user {
+            Some(user) if commands > 0 && user.share.is_limited() => Ok(user.share.take(commands).await?),
+            _ => Ok(()),
+        }
+    }
+
+    /// The slow log gets only command names, because arguments can be secret.
+    pub fn record_duration(&self, began: Instant, commands: &[Command<'_>]) {
+        durations::REDIS.ended(began, || {
+            let mut names: Vec<_> = commands.iter().map(|command| command.spec.name).collect();
+            names.dedup();
+            Slow {
+                user: self.user.as_ref().map(|user| user.identity.account.plain()),
+                peer: Some(self.client.way.peer),
+                what: names.join(", "),
+                operations: Some(commands.len() as u64),
+                ..Slow::default()
+            }
+        });
+    }
+
+    pub fn update_details(&self) {
+        let mut details = self.client.details();
+        details.db = self.db;
+        details.is_resp3 = self.output.is_resp3();
+        details.queued = self.multi.as_ref().map(Multi::commands);
+        details.subscriptions = self.subscriptions.counts();
+    }
+
+    /// Clients take an error reply to mean that nothing changed, so an unknown outcome closes the connection instead.
+    pub fn fail(&mut self, stop: &Stop) {
+        if stop.is_in_doubt() {
+            tracing::warn!("Redis: closing the connection from {}: {}", self.client.way.peer, stop.text());
+            self.client.signal(Signal::Close);
+        } else {
+            self.output.error(&stop.text());
+        }
+    }
+
+    pub fn is_muted(&self) -> bool {
+        matches!(self.replies, Replies::Off | Replies::SkipThis)
+    }
+
+    /// Drops the current command's reply if the client asked for none. Earlier output has been flushed in that case.
+    pub fn discard_if_muted(&mut self) {
+        if self.is_muted() {
+            self.output.bytes.clear();
+        }
+    }
+
+    pub async fn flush_if_large(&mut self) {
+        if self.output.bytes.len() >= SMALL_BUFFER {
+            self.flush().await;
+        }
+    }
+
+    pub async fn flush(&mut self) {
+        let sent = poll_fn(|context| match self.is_closing() {
+            true => Poll::Ready(Ok(())),
+            false => self.socket.poll_send(context, &mut self.output.bytes),
+        });
+        if let Err(broken) = sent.await {
+            self.disconnect(broken);
+        }
+    }
+
+    pub fn is_closing(&self) -> bool {
+        self.client.has(Signal::Close)
+    }
+
+    fn close_with(&mut self, error: &str) {
+        if !self.is_closing() {
+            self.output.error(error);
+            self.client.signal(Signal::Close);
+        }
+    }
+
+    pub fn disconnect(&mut self, broken: Broken) {
+        if let Broken::Overflow(fault) = broken {
+            self.thread.stats.add(Counter::Overflows, 1);
+            tracing::warn!("Redis: closing the connection from {}: {}", self.client.way.peer, fault.text());
+            // Unsent output may end in the middle of a reply.
+            if self.output.bytes.is_empty() {
+                self.close_with(fault.text());
+            }
+        }
+        self.client.signal(Signal::Close);
+    }
+}

@@ -1,0 +1,48 @@
+//! Argument parsing and errors that several commands share.
+
+use twofold_redis::{
+    fault::{Fault, Result},
+    layout::DATABASES,
+    number,
+    resp::Output,
+    spec::Command,
+};
+
+/// The start of an argument, for an error message.
+pub(super) fn excerpt(word: &[u8]) -> String {
+    String::from_utf8_lossy(&word[..word.len().min(128)]).into_owned()
+}
+
+/// An argument in lower case, to be matched against keywords.
+pub(super) fn keyword(word: &[u8]) -> String {
+    excerpt(word).to_ascii_lowercase()
+}
+
+pub(super) fn database(word: &[u8]) -> Result<u8> {
+    let index = i32::try_from(number::integer(word)?).map_err(|_| {
+        Fault::reply("ERR value is out of range, value must between -2147483648 and 2147483647")
+    })?;
+    u8::try_from(index).ok().filter(|&db| db < DATABASES).ok_or(Fault::reply("ERR DB index is out of range"))
+}
+
+pub(super) fn unsupported(what: &str, reason: &str) -> Fault {
+    Fault::reply(format!("ERR {} is not supported: {reason}", what.to_ascii_uppercase()))
+}
+
+/// Answers `HELP`, or explains why a subcommand did not match. Each line of `usage` begins with a supported subcommand.
+pub(super) fn other_subcommand(command: &Command<'_>, usage: &[&str], out: &mut Output) -> Result<()> {
+    let (name, subcommand) = (command.spec.name, keyword(command.args[1]));
+    let upper = name.to_ascii_uppercase();
+    if subcommand == "help" {
+        out.array(1 + usage.len() as u64);
+        out.simple(&format!("{upper} <subcommand> [<arg> ...]. Subcommands are:"));
+        usage.iter().for_each(|line| out.simple(line));
+        return Ok(());
+    }
+    let mut known = usage.iter().filter_map(|line| line.split(' ').next());
+    Err(Fault::reply(if known.any(|known| known.eq_ignore_ascii_case(&subcommand)) {
+        format!("ERR wrong number of arguments for '{name}|{subcommand}' command")
+    } else {
+        format!("ERR unknown subcommand '{}'. Try {upper} HELP.", excerpt(command.args[1]))
+    }))
+}
