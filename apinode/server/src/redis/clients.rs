@@ -88,7 +88,9 @@ impl Client {
 
     pub fn last_command(&self) -> Option<&'static Spec> {
         let address = self.command.load(Ordering::Relaxed);
-        spec::all().iter().find(|&spec| ptr::from_ref(spec).addr() == address)
+        // The compiler can duplicate the table, so only addresses from `find` are comparable.
+        let mut specs = spec::all().iter().filter_map(|spec| spec::find(spec.name.as_bytes()));
+        specs.find(|&spec| ptr::from_ref(spec).addr() == address)
     }
 
     pub fn idle_seconds(&self) -> u64 {
