@@ -4,8 +4,9 @@ import itertools
 import os
 import sys
 
-import redis
 from suite import raises, run
+
+import redis
 
 PORT = int(os.environ["REDIS_PORT"])
 client, other_node = (redis.Redis(port=port, db=5) for port in (PORT, PORT + 1))

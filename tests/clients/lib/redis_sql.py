@@ -6,8 +6,9 @@ import sys
 import time
 
 import pymysql
-import redis
 from suite import raises, run
+
+import redis
 
 SQL_PORT = int(os.environ["SQL_PORT"])
 first, second = (redis.Redis(port=int(os.environ["REDIS_PORT"]), db=db) for db in (0, 3))
