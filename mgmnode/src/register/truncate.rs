@@ -2,6 +2,7 @@
 
 use twofold_proto::{
     error::Error,
+    format::ClusterVersion,
     ids::TableId,
     schema::{IndexState, Table},
 };
@@ -37,6 +38,10 @@ impl Register {
         if let Some(constraints) = self.catalog.constraints.remove(&old.id) {
             self.catalog.constraints.insert(id, constraints);
         }
+        // FLUSHDB must take effect at one instant, and no page may be swept while a node still serves its old head.
+        if self.version >= ClusterVersion::V12 && name.starts_with("redis.") {
+            self.catalog.closed.insert(id, None);
+        }
         self.catalog.next_table = next;
         Ok(self.changed())
     }
@@ -46,7 +51,6 @@ impl Register {
 mod tests {
     use twofold_proto::{
         error::ErrorCode,
-        format::ClusterVersion,
         message::CatalogChange,
         schema::{Column, ColumnType, Index},
     };

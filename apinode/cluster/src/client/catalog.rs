@@ -154,6 +154,11 @@ impl Client {
             if change.stage == Stage::Sent(link) {
                 change.lost = true;
                 change.stage = Stage::Waiting(self.now);
+                // A second FLUSHDB would delete the keys that were written after the first, so its outcome stays unknown.
+                if matches!(&change.change, CatalogChange::TruncateTable(name) if name.starts_with("redis."))
+                {
+                    change.deadline = self.now;
+                }
             }
         }
     }

@@ -20,7 +20,7 @@ use twofold_storage::{
     evaluate::Action,
     fragment::row_tag,
     lock::{LockKey, LockTable},
-    store::Store,
+    store::{Place, Store},
 };
 
 use super::no_database;
@@ -148,6 +148,7 @@ impl Worker {
             | (Some(crate::mutation::Mutation::IgnoreModificationEpochs), Some(_)) => Epoch(0),
             _ => modified,
         };
+        let (number, was_absent) = (database.number, value.kind().is_none());
         let mut changes = None;
         let outcome = match program.run(key.key, &mut value, &mut replies)? {
             Some(fit) => Outcome::Overflow(fit),
@@ -180,6 +181,10 @@ impl Worker {
         self.pacing.charge((replies.bytes.len() / BYTES_PER_UNIT) as u64);
         spare(&mut replies.bytes);
         self.redis.replies = replies;
+        // The commands have created the key and deleted it again, which WATCH must notice.
+        if was_absent && matches!(changes, Some(Changes { head: Action::Delete, .. })) {
+            self.signal(number, Place { table: key.table, partition: key.partition, tag: key.tag });
+        }
         Ok(changes)
     }
 }

@@ -96,7 +96,7 @@ impl Worker {
             let Some(new) = self.redis.databases.iter().find(|new| new.number == old.number) else {
                 continue;
             };
-            if new.heads.id != old.heads.id {
+            if new.heads.id != old.heads.id || old.heads.is_closed() {
                 self.sweep_all(old.number, new.pages.id);
                 self.release_waiters(true);
             }
@@ -131,6 +131,11 @@ impl Worker {
     ) {
         let key =
             LockKey { table: place.table, partition: place.partition, tag: place.tag, key: operation.key };
+        // Other workers may still serve the keys that FLUSHDB has removed here.
+        if self.redis.database(place.table).is_some_and(|database| database.heads.is_closed()) {
+            let error = Error::new(ErrorCode::StaleSchema, "the Redis database is being flushed or replaced");
+            return self.refuse_operation(client, request, &error);
+        }
         let mut result = std::mem::take(&mut self.redis.result);
         result.clear();
         let done =
