@@ -57,8 +57,15 @@ impl Choice {
     }
 
     fn has_table(&self, name: &str) -> bool {
-        self.has_database(split_name(name).0)
-            || self.tables.iter().any(|chosen| split_name(chosen) == split_name(name))
+        self.has_database(split_name(name).0) || self.tables.iter().any(|chosen| unit(chosen) == unit(name))
+    }
+}
+
+/// Identifies the tables that are only restored together: the heads and the pages of a Redis database.
+fn unit(name: &str) -> (&str, &str) {
+    match split_name(name) {
+        ("redis", table) => ("redis", table.strip_suffix("_pages").unwrap_or(table)),
+        other => other,
     }
 }
 
@@ -367,4 +374,17 @@ fn replace(
         ErrorCode::TableExists,
         format!("the restore would overwrite `{}`{more}", listed.join("`, `")),
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_tables_of_a_redis_database_are_chosen() {
+        let tables = ["redis.db0", "redis.db1_pages", "shop.web"].map(String::from).into();
+        let choice = Choice { tables, ..Choice::default() };
+        assert!(choice.has_table("redis.db0_pages") && choice.has_table("redis.db1"));
+        assert!(!choice.has_table("redis.db2") && !choice.has_table("shop.web_pages"));
+    }
 }
