@@ -3,7 +3,7 @@
 //! A command operation is a Read or Write of a head row whose body starts with a zero byte, which no other body does.
 //!
 //! ```text
-//! body     u8 0, u8 task, u8 flags, u64 time, u32 limit of the replies in bytes, commands
+//! body     u8 0, u8 database, u8 task, u8 flags, u64 time, u32 limit of the replies in bytes, commands
 //! command  LEB128 (arguments but the key) * 2 + (1 if RESP3); each of those arguments as LEB128 length and bytes
 //! result   an ordinary result whose row is u8 tag and then
 //!          0  u64 epoch of the last change, u64 complete epoch, replies   nothing was written
@@ -36,6 +36,15 @@ const MUST_FIT: u8 = 2;
 #[inline]
 pub fn is_command(operation: &OperationRef<'_>) -> bool {
     matches!(operation.body, [0, _, ..])
+}
+
+/// A database and its head table, as the sender knows them.
+pub type Target = (u8, TableId);
+
+/// The database that a command operation is meant for. After SWAPDB, its table may belong to another.
+#[inline]
+pub fn intended_database(operation: &OperationRef<'_>) -> Option<u8> {
+    operation.body.get(1).copied()
 }
 
 /// What a command operation does.
@@ -102,7 +111,13 @@ impl<'a> Program<'a> {
 
     /// Appends the operation on a key of a head table. Only one that runs commands under an exclusive lock may write.
     #[inline]
-    pub fn encode(&self, table: TableId, (key, hash): (&[u8], KeyHash), lock: LockMode, out: &mut Vec<u8>) {
+    pub fn encode(
+        &self,
+        (db, table): Target,
+        (key, hash): (&[u8], KeyHash),
+        lock: LockMode,
+        out: &mut Vec<u8>,
+    ) {
         let writes = self.task == Task::Run && lock == LockMode::Exclusive;
         let kind = if writes { OperationKind::Write } else { OperationKind::Read };
         OperationRef { kind, lock, table, schema_version: 1, hash, key, body: &[] }.encode(out);
@@ -115,6 +130,7 @@ impl<'a> Program<'a> {
         };
         out.put(&[
             0,
+            db,
             task,
             IS_TIME_FIXED * u8::from(self.is_time_fixed) + MUST_FIT * u8::from(self.must_fit),
         ]);
@@ -130,7 +146,7 @@ impl<'a> Program<'a> {
     #[inline]
     pub fn parse(body: &'a [u8]) -> Result<Program<'a>, Malformed> {
         let mut reader = Reader::new(body, "command operation");
-        let [_, task, flags] = reader.array()?;
+        let [_, _, task, flags] = reader.array()?;
         let task = match task {
             0 => Task::Run,
             1 => Task::Watch,

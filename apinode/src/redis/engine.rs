@@ -185,7 +185,7 @@ impl Engine {
             let (table, mut operations) =
                 (self.database(db).await?.heads.id, Operations { count: 1, bytes: Vec::new() });
             Program::new(task, self.cluster.time().0).encode(
-                table,
+                (db, table),
                 (key, KeyHash::of(key)),
                 LockMode::None,
                 &mut operations.bytes,

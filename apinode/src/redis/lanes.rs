@@ -10,12 +10,11 @@ use hashbrown::HashTable;
 use smallvec::SmallVec;
 use twofold_proto::{
     error::{Error, ErrorCode},
-    ids::TableId,
     operation::LockMode,
     placement::KeyHash,
     reply::LONG_RESULTS_BYTES_MAX,
 };
-use twofold_redis::operation::{Outcome, Program, RESULT_OVERHEAD, Task};
+use twofold_redis::operation::{Outcome, Program, RESULT_OVERHEAD, Target, Task};
 
 use super::{Engine, Stop, stop::results};
 use crate::request::{Operations, Options, Request, Results};
@@ -36,7 +35,7 @@ struct Lane {
 #[derive(Clone, PartialEq)]
 struct LaneId {
     hash: u64,
-    table: TableId,
+    target: Target,
     key: SmallVec<[u8; 64]>,
 }
 
@@ -83,12 +82,12 @@ impl Engine {
     /// Runs `count` encoded commands on a key as one autocommit write, possibly with those of other connections.
     pub(super) async fn write_key(
         &self,
-        table: TableId,
+        target: Target,
         (key, hash): (&[u8], KeyHash),
         commands: Vec<u8>,
         count: usize,
     ) -> Result<Share, Stop> {
-        let id = LaneId { hash: hash.index_seed(), table, key: SmallVec::from_slice(key) };
+        let id = LaneId { hash: hash.index_seed(), target, key: SmallVec::from_slice(key) };
         let entered =
             match self.lanes.0.borrow_mut().entry(id.hash, |lane| lane.id == id, |lane| lane.id.hash) {
                 hashbrown::hash_table::Entry::Occupied(lane) => {
@@ -132,7 +131,7 @@ impl Engine {
                 reply_limit,
                 ..Program::new(Task::Run, self.cluster().time().0)
             };
-            program.encode(table, (key, hash), LockMode::Exclusive, &mut operations.bytes);
+            program.encode(target, (key, hash), LockMode::Exclusive, &mut operations.bytes);
             let answer =
                 self.cluster().submit(Request::Independent { operations, options: Options::default() }).await;
             most = match results(answer)

@@ -3,11 +3,9 @@
 use std::rc::Rc;
 
 use smallvec::{SmallVec, smallvec};
-use twofold_proto::{
-    error::ErrorCode, ids::TableId, operation::LockMode, reply::LONG_RESULTS_BYTES_MAX, wire::Reader,
-};
+use twofold_proto::{error::ErrorCode, operation::LockMode, reply::LONG_RESULTS_BYTES_MAX, wire::Reader};
 use twofold_redis::{
-    operation::{Outcome, Program, RESULT_OVERHEAD, Task},
+    operation::{Outcome, Program, RESULT_OVERHEAD, Target, Task},
     resp::{Output, Protocol},
     spec::Command,
 };
@@ -27,8 +25,8 @@ const READ_KEYS_MAX: usize = 8192;
 /// A pipeline returns once it has produced this many bytes, so that they can be sent.
 const OUTPUT_BYTES: usize = 16 << 20;
 /// With this many pipelines running, writes to different keys go one by one. The other pipelines then fill the frames, and
-/// single writes cost much less than a two-phase commit.
-const BUSY_PIPELINES: usize = 16;
+/// single writes cost less than a two-phase commit.
+const BUSY_PIPELINES: usize = 64;
 
 impl Engine {
     /// Runs data commands so that they take effect in order, and appends their replies. Returns how many have run.
@@ -72,7 +70,7 @@ impl Engine {
         if !commands.is_empty() && commands.iter().all(|command| is_divisible(command) == Ok(true)) {
             let (batch, mut retries) = (Batch::new(commands), Retries::default());
             loop {
-                match self.run_batch(self.database(db).await?.heads.id, &batch, out).await {
+                match self.run_batch((db, self.database(db).await?.heads.id), &batch, out).await {
                     Ok(()) => return Ok(()),
                     Err(stop) if may_interact && stop.code() == Some(ErrorCode::TooLarge) => break,
                     Err(stop) => retries.after(self.cluster(), stop).await?,
@@ -87,7 +85,7 @@ impl Engine {
         result.await.inspect_err(|_| out.bytes.truncate(start))
     }
 
-    async fn run_batch(&self, table: TableId, batch: &Batch<'_>, out: &mut Output) -> Result<(), Stop> {
+    async fn run_batch(&self, target: Target, batch: &Batch<'_>, out: &mut Output) -> Result<(), Stop> {
         let (keys, writes) = (batch.groups().count(), lock_for(&batch.parts) == LockMode::Exclusive);
         let bytes = batch.parts.iter().map(batch::Part::bytes).sum();
         if bytes > PROGRAM_BYTES_MAX || keys > if writes { BATCH_COMMANDS } else { READ_KEYS_MAX } {
@@ -97,7 +95,7 @@ impl Engine {
             let (first, mut commands) = (&batch.parts[0], Vec::with_capacity(bytes));
             batch::encode(&batch.parts, out.protocol, &mut commands);
             let (results, offset) =
-                self.write_key(table, (first.key(), first.hash), commands, batch.parts.len()).await?;
+                self.write_key(target, (first.key(), first.hash), commands, batch.parts.len()).await?;
             return answer(batch, |_| Ok(Reader::new(&results.get(0)?[offset..], "replies")), out);
         }
         let reply_limit =
@@ -107,13 +105,13 @@ impl Engine {
         let (protocol, options) = (out.protocol, Options::default());
         let mut found = None;
         if !writes {
-            found = self.read_unlocked(operations(table, batch, program, protocol, false)).await?;
+            found = self.read_unlocked(operations(target, batch, program, protocol, false)).await?;
         }
         let found = match found {
             Some(found) => found,
             None => {
                 let (operations, isolation) =
-                    (operations(table, batch, program, protocol, true), Isolation::ReadCommitted);
+                    (operations(target, batch, program, protocol, true), Isolation::ReadCommitted);
                 results(self.cluster().submit(Request::Transaction { operations, isolation, options }).await)?
             }
         };
@@ -161,7 +159,7 @@ fn batch_length(commands: &[Command<'_>], is_busy: bool) -> usize {
 
 /// One operation for each key of a batch.
 fn operations(
-    table: TableId,
+    target: Target,
     batch: &Batch<'_>,
     program: Program<'_>,
     protocol: Protocol,
@@ -173,7 +171,7 @@ fn operations(
         batch::encode(parts, protocol, &mut commands);
         let lock = if locks { lock_for(parts) } else { LockMode::None };
         Program { commands: &commands, ..program }.encode(
-            table,
+            target,
             (parts[0].key(), parts[0].hash),
             lock,
             &mut operations.bytes,

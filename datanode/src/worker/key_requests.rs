@@ -13,12 +13,13 @@ use twofold_proto::{
     links::LinkId,
     message::{IndependentWrite, Kind},
     operation::{LockMode, OperationKind, OperationRef},
+    replication::Role,
     schema::Schema,
     wire::{Malformed, Reader},
 };
 use twofold_storage::{fragment::row_tag, lock::LockKey, store::Place};
 
-use super::{Worker, ahead::RUN};
+use super::{Worker, ahead::RUN, redis::is_command};
 
 /// A well-formed request on a known table.
 struct KeyRequest<'a> {
@@ -125,6 +126,9 @@ impl Worker {
             return false;
         }
         if operation.writes() {
+            // Commands never write references to large values, and check the rest of their table themselves.
+            let can_batch =
+                can_batch || is_command(operation) && schema.role() == Role::Ordinary && !schema.is_closed();
             return can_batch && self.batch_write(client, head, operation, *place, schema);
         }
         let key =

@@ -25,6 +25,7 @@ pub(super) const PARTITION_WORK: u64 = 150;
 pub(super) const BYTES_PER_UNIT: usize = 16;
 /// Slices that the requests of one iteration may use together.
 const SLICES_PER_TURN: u64 = 4;
+const COMMAND_BYTES_PER_TURN: u64 = 16 << 20;
 /// How often clients are told that a large commit is in progress.
 const BUSY_EVERY: Duration = Duration::from_secs(1);
 
@@ -74,6 +75,8 @@ pub(super) struct Pacing {
     used: u64,
     pub applied: u64,
     pub released: u64,
+    /// Bytes that Redis commands have processed in this iteration. A command cannot be divided into slices.
+    pub commands: u64,
     jobs: VecDeque<Job>,
     /// Jobs that wait for the replicas to acknowledge their last slice, by number.
     paused: BTreeMap<u64, Job>,
@@ -113,7 +116,12 @@ impl Pacing {
     }
 
     pub fn end_turn(&mut self) {
-        (self.used, self.applied, self.released) = (0, 0, 0);
+        (self.used, self.applied, self.released, self.commands) = (0, 0, 0, 0);
+    }
+
+    /// Whether further Redis commands must wait for the next iteration.
+    pub fn defers_commands(&self) -> bool {
+        self.commands > COMMAND_BYTES_PER_TURN
     }
 
     pub fn is_idle(&self) -> bool {

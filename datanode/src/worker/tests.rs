@@ -40,6 +40,7 @@ mod memory;
 mod outcomes;
 mod query_scans;
 mod ranges;
+mod redis;
 mod snapshots;
 mod unique;
 

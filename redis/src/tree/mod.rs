@@ -62,9 +62,12 @@ pub(crate) struct Position {
     pub rank: u64,
 }
 
-/// Most keys differ within their first bytes, where a loop is faster than a call to `memcmp`.
+/// Most keys differ within their first bytes, which are faster to compare here than by a call to `memcmp`.
 #[inline(always)]
 fn compare(a: &[u8], b: &[u8]) -> Ordering {
+    if let Some((&a, &b)) = a.first_chunk().zip(b.first_chunk()).filter(|(a, b)| a != b) {
+        return u64::from_be_bytes(a).cmp(&u64::from_be_bytes(b));
+    }
     match a.iter().zip(b).take(4).find(|(a, b)| a != b) {
         Some((a, b)) => a.cmp(b),
         None => a.cmp(b),
@@ -76,6 +79,8 @@ fn compare(a: &[u8], b: &[u8]) -> Ordering {
 fn descend<'p>(pages: &'p Pages<'_>, child: Child, above: u8) -> Result<&'p [u8]> {
     pages.charge(pages.limits.page_work)?;
     let page = pages.get(child.page).filter(|page| child.page != ROOT && page.first() == Some(&(above - 1)));
+    // Each entry's position depends on the one before, so the processor cannot load ahead by itself.
+    page.unwrap_or_default().iter().step_by(64).take(16).for_each(twofold_proto::prefetch::line);
     page.ok_or(Fault::Corrupt)
 }
 
@@ -116,6 +121,8 @@ impl<'a> Tree<'a> {
             }
             (at.offset, at.rank) = (entry.end, at.rank + 1);
         }
+        // A search costs more per page than a scan, and usually precedes a change.
+        pages.charge(pages.limits.page_work * (2 * at.path.len() + at.offset / 128))?;
         if at.rank + u64::from(found.is_some()) > self.len { Err(Fault::Corrupt) } else { Ok((at, found)) }
     }
 
@@ -270,7 +277,7 @@ fn walk(
     for &(offset, first) in &chosen {
         let entry = Entry::at(page, offset)?;
         let goes_on = if height == 0 {
-            pages.charge(ENTRY_WORK + entry.key.len() + entry.value.len())?;
+            pages.charge(ENTRY_WORK + pages.limits.page_work / 16 + entry.key.len() + entry.value.len())?;
             visit(entry.key, entry.value)?
         } else {
             let below = descend(pages, entry.child()?, height)?;

@@ -193,6 +193,11 @@ impl<'a> Value<'a> {
         self.main.root.len() + self.members.root.len() + self.pages.bytes
     }
 
+    /// How much of [`Limits::work`] its commands have used.
+    pub fn work(&self) -> u64 {
+        self.pages.work.get().min(self.pages.limits.work)
+    }
+
     /// A counter that grows with every change.
     pub fn changes(&self) -> u64 {
         self.changes

@@ -123,6 +123,11 @@ impl SortedSet<'_, '_> {
         self.0.main.remove_ranks(&mut self.0.pages, ranks)
     }
 
+    /// Accounts for formatting a score, which costs far more than reading its entry.
+    fn charge_score(&self) -> Result<()> {
+        self.0.pages.charge(2 * self.0.pages.limits.page_work)
+    }
+
     /// Visits the members and scores of a range of ranks until the visitor returns false.
     pub fn each(
         &self,
@@ -131,6 +136,7 @@ impl SortedSet<'_, '_> {
         mut visit: impl FnMut(&[u8], f64) -> Result<bool>,
     ) -> Result<()> {
         self.0.main.each(&self.0.pages, ranks, reverse, &mut |key, _| {
+            self.charge_score()?;
             let (score, member) = split_scored(key)?;
             visit(member, score)
         })
@@ -139,6 +145,7 @@ impl SortedSet<'_, '_> {
     /// Visits about so many members from a cursor on, or all of a small set. Returns the next cursor, or 0 at the end.
     pub fn scan(&self, cursor: u64, count: u64, mut visit: impl FnMut(&[u8], f64)) -> Result<u64> {
         let mut visit = |member: &[u8], score| {
+            self.charge_score()?;
             visit(member, score);
             Ok(true)
         };

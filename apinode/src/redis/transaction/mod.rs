@@ -181,7 +181,7 @@ impl<'e> Transaction<'e> {
     /// Appends an operation on a key whose database has been opened.
     fn encode(&self, program: Program<'_>, name: &Name, lock: LockMode, operations: &mut Operations) {
         program.encode(
-            self.databases[&name.db].heads.id,
+            (name.db, self.databases[&name.db].heads.id),
             (&name.key, name.hash),
             lock,
             &mut operations.bytes,

@@ -26,6 +26,9 @@ use twofold_storage::{
 use super::no_database;
 use crate::worker::{Worker, local::LocalPartition, pacing::BYTES_PER_UNIT, slab::spare};
 
+/// Parsing or formatting a byte costs about as much as reading this many.
+const TEXT_WEIGHT: usize = 4;
+
 /// The rows of a partition as a transaction sees them.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rows<'w> {
@@ -150,7 +153,9 @@ impl Worker {
         };
         let (number, was_absent) = (database.number, value.kind().is_none());
         let mut changes = None;
-        let outcome = match program.run(key.key, &mut value, &mut replies)? {
+        let overflow = program.run(key.key, &mut value, &mut replies)?;
+        let work = value.work() + ((program.commands.len() + replies.bytes.len()) * TEXT_WEIGHT) as u64;
+        let outcome = match overflow {
             Some(fit) => Outcome::Overflow(fit),
             None if value.changes() == 0 => {
                 Outcome::Read { modified, complete: self.complete, replies: &replies.bytes }
@@ -171,6 +176,8 @@ impl Worker {
                 }
             }
         };
+        self.pacing.commands += work;
+        self.pacing.charge(work / BYTES_PER_UNIT as u64);
         if program.must_fit && matches!(outcome, Outcome::Overflow(_)) {
             return Err(Error::new(
                 ErrorCode::TooLarge,
@@ -178,7 +185,6 @@ impl Worker {
             ));
         }
         outcome.encode(result);
-        self.pacing.charge((replies.bytes.len() / BYTES_PER_UNIT) as u64);
         spare(&mut replies.bytes);
         self.redis.replies = replies;
         // The commands have created the key and deleted it again, which WATCH must notice.

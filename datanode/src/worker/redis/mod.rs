@@ -22,7 +22,7 @@ use twofold_proto::{
 pub(super) use twofold_redis::operation::is_command;
 use twofold_redis::{
     layout,
-    operation::{Program, Task},
+    operation::{Program, Task, intended_database},
     resp::Output,
 };
 use twofold_storage::{lock::LockKey, store::Place};
@@ -65,6 +65,17 @@ impl Redis {
     #[inline]
     fn database(&self, heads: TableId) -> Option<&Database> {
         self.databases.iter().find(|database| database.heads.id == heads)
+    }
+
+    /// The body of a command operation, unless its sender and this worker disagree about a SWAPDB.
+    #[inline]
+    fn program<'a>(&self, operation: &OperationRef<'a>) -> Result<Program<'a>, Error> {
+        match self.database(operation.table) {
+            Some(database) if Some(database.number) != intended_database(operation) => {
+                Err(Error::new(ErrorCode::TableChanged, "the Redis database is being swapped"))
+            }
+            _ => Ok(Program::parse(operation.body)?),
+        }
     }
 
     /// Whether writes to a table must be passed to [`Worker::note_head_write`].
@@ -138,13 +149,15 @@ impl Worker {
         }
         let mut result = std::mem::take(&mut self.redis.result);
         result.clear();
-        let done =
-            Program::parse(operation.body).map_err(Error::from).and_then(|program| match program.task {
-                Task::Run => self.evaluate_commands(&program, &key, None, None, &mut result).map(drop),
-                Task::Watch => self.watch(&program, &key, &mut result),
-                Task::Fetch => self.fetch_head(&program, &key, None, &mut result),
-                Task::Await(kind) => self.await_type(&program, &key, kind, (client, request)),
-            });
+        let done = self.redis.program(operation).and_then(|program| match program.task {
+            Task::Run if self.pacing.defers_commands() => {
+                Err(Error::new(ErrorCode::Overloaded, "the worker is busy with large Redis commands"))
+            }
+            Task::Run => self.evaluate_commands(&program, &key, None, None, &mut result).map(drop),
+            Task::Watch => self.watch(&program, &key, &mut result),
+            Task::Fetch => self.fetch_head(&program, &key, None, &mut result),
+            Task::Await(kind) => self.await_type(&program, &key, kind, (client, request)),
+        });
         match done {
             Ok(()) if result.is_empty() => {}
             Ok(()) => self.answer_operation(client, request, &result),

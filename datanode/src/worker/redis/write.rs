@@ -10,11 +10,7 @@ use twofold_proto::{
     time::ClusterTime,
     wire::{Malformed, Writer, put_block_with},
 };
-use twofold_redis::{
-    layout,
-    operation::{Program, Task},
-    value::head::Head,
-};
+use twofold_redis::{layout, operation::Task, value::head::Head};
 use twofold_storage::{
     evaluate::Action,
     fragment::row_tag,
@@ -26,6 +22,7 @@ use twofold_storage::{
 use super::{evaluate::Changes, no_database};
 use crate::worker::{
     Worker,
+    local::Wait,
     memory::may_grow,
     pacing::{BYTES_PER_UNIT, ROW_WORK},
     query::Progress,
@@ -39,9 +36,11 @@ impl Worker {
         key: &LockKey<'_>,
         result: &mut Vec<u8>,
     ) -> Option<Action> {
-        let program = Program::parse(operation.body).ok().filter(|program| program.task == Task::Run)?;
+        let program = self.redis.program(operation).ok().filter(|program| program.task == Task::Run)?;
         let stored = self.store.row(key.table, key.partition, key.tag, key.key);
-        if stored.is_some_and(|row| Head::of_body(row.body()).is_ok_and(|head| head.generation != 0)) {
+        if self.pacing.defers_commands()
+            || stored.is_some_and(|row| Head::of_body(row.body()).is_ok_and(|head| head.generation != 0))
+        {
             return None;
         }
         let mut body = std::mem::take(&mut self.scratch);
@@ -60,7 +59,10 @@ impl Worker {
         key: &LockKey<'_>,
         lock: Option<LockId>,
     ) -> Result<Progress, Error> {
-        let program = Program::parse(operation.body)?;
+        if self.pacing.defers_commands() {
+            return Ok(Progress::Waits(Wait::Turn));
+        }
+        let program = self.redis.program(operation)?;
         let mut body = std::mem::take(&mut self.scratch);
         body.clear();
         let mut results = std::mem::take(self.results_of(slot));
