@@ -236,6 +236,36 @@ fn a_paused_move_of_cluster_version_11_resumes() {
     check(&cluster, "version-11");
 }
 
+/// The fixture has fixed ports, so only this test may open it. `fixtures/redis.lua` wrote the values.
+#[test]
+fn redis_values_of_cluster_version_12_are_kept() {
+    let cluster = open("version-12");
+    assert_eq!(versions(&cluster), [12, NEWEST]);
+    let (mut requests, mut expected) =
+        (String::from("EXPIRETIME expiring\r\n"), String::from(":40000000000\r\n"));
+    let bulk = |text: String| format!("${}\r\n{text}\r\n", text.len());
+    for size in [3, 3000] {
+        for n in 1..=size {
+            requests += &format!(
+                "LINDEX list{size} {}\r\nHGET hash{size} field{n}\r\nSISMEMBER set{size} member{n}\r\n\
+                 ZRANK zset{size} member{n}\r\nZSCORE zset{size} member{n}\r\n",
+                n - 1
+            );
+            let [element, value, score] =
+                [format!("element{n}"), n.to_string(), (2 - n).to_string()].map(bulk);
+            expected += &format!("{element}{value}:1\r\n:{}\r\n{score}", size - n);
+        }
+        requests += &format!("GETRANGE string{size} {} -1\r\n", 1000 * size - 1);
+        expected += &bulk("\0end".into());
+    }
+    let (mut redis, mut replies) = (cluster.connect("api1", "redis_port"), String::new());
+    redis.write_all((requests + "QUIT\r\n").as_bytes()).unwrap();
+    redis.read_to_string(&mut replies).unwrap();
+    assert!(replies == expected + "+OK\r\n", "{replies}");
+    assert!(sql(&cluster, "SHOW CREATE TABLE redis.db0").contains("EVICT_LRU"));
+    check(&cluster, "version-12");
+}
+
 fn contents(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     match fs::read_dir(path) {
         Ok(entries) => entries.flat_map(|entry| contents(&entry.unwrap().path())).collect(),
