@@ -119,7 +119,7 @@ groups:
           action: "Find the CPU-bound nodes with `twofold top`, then add API nodes, or give data nodes more cores. The slow log lists expensive statements."
 
       - alert: TwofoldConnectionsRefused
-        expr: rate(twofold_sql_connections_refused_total[5m]) + rate(twofold_memcached_connections_refused_total[5m]) > 0
+        expr: rate(twofold_sql_connections_refused_total[5m]) + rate(twofold_memcached_connections_refused_total[5m]) > 0 or rate(twofold_redis_connections_refused_total[5m]) > 0
         for: 5m
         labels:
           severity: warning
