@@ -58,7 +58,10 @@ impl Session {
                     "lib-name" => self.client.details().library = client_name(value)?,
                     "lib-ver" => self.client.details().library_version = client_name(value)?,
                     _ => {
-                        return Err(Fault::reply(format!("ERR Unrecognized option '{}'", excerpt(attribute))));
+                        return Err(Fault::reply(format!(
+                            "ERR Unrecognized option '{}'",
+                            excerpt(attribute)
+                        )));
                     }
                 }
                 self.output.ok();
