@@ -27,6 +27,10 @@ pub fn open(release: &str) -> Cluster {
     // The first start only writes a configuration with free ports.
     let cluster = Cluster::start(&["--data-nodes", "2", "--replicas", "1"]);
     cluster.done(&["stop"]);
+    // The configurations of older releases lack these keys, and their stores refuse them.
+    let config = fs::read_to_string(cluster.file("twofold.toml")).unwrap();
+    let config = config.replace("\nredis_port", "\n# redis_port").replace("\nhttp_port", "\n# http_port");
+    fs::write(cluster.file("twofold.toml"), config).unwrap();
     for node in ["mgm1", "data1", "data2"] {
         fs::remove_dir_all(cluster.file(node)).unwrap();
     }
