@@ -42,7 +42,7 @@ const QUEUE_LENGTH: usize = 16;
 /// On Ctrl-C or SIGTERM it sends all changes committed so far, and exits. A second signal stops it at once.
 #[derive(Args)]
 pub struct Export {
-    /// The Redis server, as HOST[:PORT], or rediss://HOST[:PORT] for TLS
+    /// The Redis server, as `HOST[:PORT]`, or `rediss://HOST[:PORT]` for TLS
     #[arg(long, value_name = "ADDRESS")]
     to: String,
     #[command(flatten)]

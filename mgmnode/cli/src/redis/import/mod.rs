@@ -44,7 +44,7 @@ fn words(args: &[&[u8]]) -> Words {
 /// Do not use the cluster's Redis port before the cut-over. An interrupted import resumes when the command is run again.
 #[derive(Args)]
 pub struct Import {
-    /// The Redis server, as HOST[:PORT], or rediss://HOST[:PORT] for TLS
+    /// The Redis server, as `HOST[:PORT]`, or `rediss://HOST[:PORT]` for TLS
     #[arg(long, value_name = "ADDRESS")]
     from: String,
     #[command(flatten)]
