@@ -2,9 +2,8 @@
 //!
 //! A [`Connection`] is given what a client sends, and says what to run and what to answer. Items are rows of an
 //! ordinary table ([`item::table`]), or of those that the config maps prefixes of keys to, so they are replicated, and
-//! readable by other frontends. What differs from
-//! memcached: eviction is opt-in, a `touch` changes the «cas unique», and a `flush_all` deletes item by item,
-//! so it takes its time; what is stored meanwhile may or may not survive it.
+//! readable by other frontends. Unlike in memcached, eviction is opt-in, `touch` changes the CAS value, and `flush_all`
+//! deletes items one at a time. Items that are stored during a flush may survive it.
 
 mod answer;
 mod batch;

@@ -98,7 +98,7 @@ impl Engine {
         let (version, mut databases) = (self.cluster.catalog_version(), self.databases.borrow_mut());
         if self.catalog_version.replace(version) != version {
             *databases = Default::default();
-            // A cluster that was started anew counts its epochs from the beginning.
+            // Epoch numbers restart when the cluster is reinitialized.
             self.complete.take();
         }
         let known =

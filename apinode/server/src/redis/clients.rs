@@ -35,8 +35,8 @@ pub(super) enum Signal {
 pub(super) struct Details {
     pub account: Option<Account>,
     pub name: String,
-    pub library: String,
-    pub library_version: String,
+    pub lib_name: String,
+    pub lib_version: String,
     pub db: u8,
     pub is_resp3: bool,
     pub is_blocked: bool,

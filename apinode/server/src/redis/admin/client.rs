@@ -55,8 +55,8 @@ impl Session {
             }
             ("setinfo", [attribute, value]) => {
                 match keyword(attribute).as_str() {
-                    "lib-name" => self.client.details().library = client_name(value)?,
-                    "lib-ver" => self.client.details().library_version = client_name(value)?,
+                    "lib-name" => self.client.details().lib_name = client_name(value)?,
+                    "lib-ver" => self.client.details().lib_version = client_name(value)?,
                     _ => {
                         return Err(Fault::reply(format!(
                             "ERR Unrecognized option '{}'",
@@ -209,7 +209,7 @@ fn describe(client: &Client) -> String {
         client.last_command().map_or("NULL", |spec| spec.name),
         user.replace(char::is_whitespace, "_"),
         if details.is_resp3 { 3 } else { 2 },
-        details.library,
-        details.library_version,
+        details.lib_name,
+        details.lib_version,
     )
 }
