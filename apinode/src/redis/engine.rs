@@ -29,6 +29,7 @@ use twofold_redis::{
 use super::{
     Cluster, Stop,
     lanes::Lanes,
+    multikey::checked,
     stop::{Retries, results},
 };
 use crate::request::{Answer, CatalogVersion, Operations, Options, Request};
@@ -165,7 +166,7 @@ impl Engine {
     pub async fn call(&self, db: u8, args: &[&[u8]]) -> Result<Reply, Stop> {
         let mut out = Output::new(Protocol::Resp3);
         Box::pin(self.exec(db, &[Command::new(Args::from_slice(args))?], &mut out)).await?;
-        successful(parse_reply(&out.bytes)?)
+        Ok(checked(parse_reply(&out.bytes)?)?)
     }
 
     /// Records the state of a key, for [`Transaction::is_unchanged`](super::Transaction::is_unchanged).
@@ -211,11 +212,4 @@ pub(super) fn token(result: &[u8]) -> Result<&[u8], Stop> {
 
 pub(super) fn parse_reply(bytes: &[u8]) -> Result<Reply, Stop> {
     Ok(Reply::parse(bytes).ok().flatten().ok_or(Malformed("Redis reply"))?.0)
-}
-
-pub(super) fn successful(reply: Reply) -> Result<Reply, Stop> {
-    match reply {
-        Reply::Error(text) => Err(Fault::reply(text).into()),
-        reply => Ok(reply),
-    }
 }

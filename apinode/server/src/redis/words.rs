@@ -1,9 +1,8 @@
 //! Argument parsing and errors that several commands share.
 
+pub(super) use twofold_apinode::redis::multikey::parse_database as database;
 use twofold_redis::{
     fault::{Fault, Result},
-    layout::DATABASES,
-    number,
     resp::Output,
     spec::Command,
 };
@@ -16,13 +15,6 @@ pub(super) fn excerpt(word: &[u8]) -> String {
 /// An argument in lower case, to be matched against keywords.
 pub(super) fn keyword(word: &[u8]) -> String {
     excerpt(word).to_ascii_lowercase()
-}
-
-pub(super) fn database(word: &[u8]) -> Result<u8> {
-    let index = i32::try_from(number::integer(word)?).map_err(|_| {
-        Fault::reply("ERR value is out of range, value must between -2147483648 and 2147483647")
-    })?;
-    u8::try_from(index).ok().filter(|&db| db < DATABASES).ok_or(Fault::reply("ERR DB index is out of range"))
 }
 
 pub(super) fn unsupported(what: &str, reason: &str) -> Fault {

@@ -86,7 +86,7 @@ pub(super) async fn scan(
     let next = if walk.position() == Streams::END { 0 } else { walk.position() };
     out.array(2);
     out.bulk(next.to_string().as_bytes());
-    put_keys(&found, out);
+    out.bulks(&found);
     Ok(())
 }
 
@@ -104,7 +104,7 @@ pub(super) async fn keys(
             found.push(name);
         }
     }
-    put_keys(&found, out);
+    out.bulks(&found);
     Ok(())
 }
 
@@ -136,9 +136,4 @@ async fn matching(tx: &Transaction<'_>, keys: Vec<Key>, pattern: &[u8]) -> Resul
         }
     }
     Ok(names)
-}
-
-fn put_keys(names: &[Vec<u8>], out: &mut Output) {
-    out.array(names.len() as u64);
-    names.iter().for_each(|name| out.bulk(name));
 }

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use twofold_redis::{fault::Fault, resp::Output};
 
-use super::support::{count, database, exists, int32, is, together};
+use super::support::{count, exists, is, parse_database, together};
 use crate::redis::{Stop, Transaction};
 
 const SAME_OBJECT: Fault = Fault::Reply(Cow::Borrowed("ERR source and destination objects are the same"));
@@ -47,7 +47,7 @@ pub(super) async fn copy(
     while let Some(word) = options.next() {
         match word {
             _ if is(word, "replace") => replaces = true,
-            _ if is(word, "db") => target = database(int32(options.next().ok_or(Fault::SYNTAX)?)?)?,
+            _ if is(word, "db") => target = parse_database(options.next().ok_or(Fault::SYNTAX)?)?,
             _ => return Err(Fault::SYNTAX.into()),
         }
     }
@@ -61,7 +61,7 @@ pub(super) async fn move_key(
     args: &[&[u8]],
     out: &mut Output,
 ) -> Result<(), Stop> {
-    let (key, target) = (args[1], database(int32(args[2])?)?);
+    let (key, target) = (args[1], parse_database(args[2])?);
     let is_moved = duplicate(tx, (db, key), (target, key), false).await?;
     if is_moved {
         tx.call(db, &[b"del", key]).await?;

@@ -14,6 +14,7 @@ mod strings;
 pub(super) mod support;
 
 pub use pops::{Blocking, blocking};
+pub use support::{checked, parse_database};
 use twofold_redis::{fault::Fault, resp::Output, spec::Command};
 
 use self::algebra::Operator::{Difference, Intersection, Union};

@@ -84,6 +84,11 @@ pub fn database(index: i32) -> Result<u8, Fault> {
         .ok_or_else(|| Fault::reply("ERR DB index is out of range"))
 }
 
+/// Parses the number of a database that clients can select.
+pub fn parse_database(argument: &[u8]) -> Result<u8, Fault> {
+    database(int32(argument)?)
+}
+
 /// Turns an error reply into a fault.
 pub fn checked(reply: Reply) -> Result<Reply, Fault> {
     match reply {

@@ -18,7 +18,7 @@ use crate::{
     redis::{
         Pending, Stop,
         batch::{self, Batch, Part, is_divisible, lock_for},
-        engine::{parse_reply, successful},
+        engine::parse_reply,
         multikey,
     },
     request::Operations,
@@ -45,7 +45,7 @@ impl Transaction<'_> {
     pub async fn call(&mut self, db: u8, args: &[&[u8]]) -> Result<Reply, Stop> {
         let mut out = Output::new(Protocol::Resp3);
         self.execute(db, &[Command::new(Args::from_slice(args))?], &mut out).await?;
-        successful(parse_reply(&out.bytes)?)
+        Ok(multikey::checked(parse_reply(&out.bytes)?)?)
     }
 
     /// Runs several commands, and returns their replies including errors.

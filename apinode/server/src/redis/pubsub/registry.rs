@@ -13,7 +13,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use ring::rand::{SystemRandom, generate};
 use smallvec::smallvec;
-use twofold_apinode::redis::{Engine, Stop, Transaction};
+use twofold_apinode::redis::{Engine, Stop, Transaction, multikey::checked};
 use twofold_redis::{
     fault::Fault,
     layout::INTERNAL,
@@ -103,9 +103,7 @@ impl Store<'_, '_> {
             Store::Transaction(tx) => Box::pin(tx.calls(INTERNAL, &calls)).await?,
             Store::Autocommit(engine) => Box::pin(pipeline(engine, calls)).await?,
         };
-        let checked =
-            |reply| if let Reply::Error(text) = reply { Err(Fault::reply(text).into()) } else { Ok(reply) };
-        replies.into_iter().map(checked).collect()
+        replies.into_iter().map(|reply| Ok(checked(reply)?)).collect()
     }
 
     async fn nodes(&mut self) -> Result<Vec<Node>, Stop> {
