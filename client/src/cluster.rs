@@ -19,10 +19,12 @@ use twofold_cluster_client::{
     request::{Answer, Durability, Isolation, Options, Request, Results},
 };
 use twofold_proto::{
+    disk_table::redis_pages_of,
     error::ErrorCode,
     ids::TableSet,
     ids::{Endpoint, NodeId, WorkerId},
     message::{self, CatalogChange, Status},
+    redefine::Redefinition,
     schema::Column,
 };
 use twofold_runtime::{Credentials, Directory, Driver, Mailbox, Metrics, thread};
@@ -383,6 +385,7 @@ impl Cluster {
     /// # Errors
     /// [`ErrorCode::NoSuchTable`], [`ErrorCode::IndexExists`], or what is wrong with it; [`ErrorCode::DuplicateEntry`] if it is to be unique and
     /// two rows have the same values, [`ErrorCode::TableFull`] if a data node lacks the memory. There is no such index then.
+    /// [`ErrorCode::NotSupported`] for a column of a disk table that is not in its key or another index; use SQL's CREATE INDEX.
     pub async fn create_index<'n>(
         &self,
         table: &str,
@@ -406,6 +409,30 @@ impl Cluster {
         self.change(CatalogChange::DropIndex { table: table.into(), index: name.into() }).await?;
         self.shared.tables.wait_for_drop(&before).await?;
         Ok(())
+    }
+
+    /// Makes a table a disk table, and returns it. No rows are copied, and existing [`Table`] handles stay valid.
+    ///
+    /// The reverse conversion rebuilds the table, which an API node does for `ALTER TABLE … STORAGE MEMORY`.
+    ///
+    /// # Errors
+    /// [`ErrorCode::NoSuchTable`]; [`ErrorCode::NotSupported`] for a cache table or before cluster version 13;
+    /// [`ErrorCode::TableChanged`] during another change of the table's definition.
+    pub async fn move_to_disk(&self, table: &str) -> Result<Table, Error> {
+        let pages = redis_pages_of(table).and_then(|name| self.table(&name).ok());
+        let convert = |table: Table| {
+            let old = table.definition();
+            (!old.is_on_disk()).then(|| Redefinition {
+                old: old.clone(),
+                new: old.clone().on_disk(),
+                constraints: None,
+            })
+        };
+        let tables: Vec<_> = [self.table(table)?].into_iter().chain(pages).filter_map(convert).collect();
+        if !tables.is_empty() {
+            self.change(CatalogChange::Redefine { tables, views: Vec::new() }).await?;
+        }
+        self.table(table)
     }
 
     /// Drops a table with all its rows.
@@ -521,7 +548,7 @@ impl Cluster {
                 },
                 Err(error) => error,
             };
-            if !error.is_temporary() || error.code() == ErrorCode::TableFull || begun.elapsed() >= limit {
+            if !error.is_temporary() || error.code().is_out_of_space() || begun.elapsed() >= limit {
                 return Err(error);
             }
             age = age.max(error.age());

@@ -86,6 +86,7 @@ pub use snapshot::Snapshot;
 pub use transaction::{Commit, Savepoint, Transaction};
 pub use twofold_cluster_client::request::{Durability, Isolation};
 pub use twofold_proto::{
+    disk_table::Storage,
     error::{ErrorClass, ErrorCode},
     filter::Comparison,
     ids::{Epoch, Version},

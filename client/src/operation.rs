@@ -6,6 +6,7 @@ use std::{
 };
 
 use twofold_proto::{
+    disk_table::Storage,
     error::{self, ErrorCode},
     filter::{Comparison, FILTER_DEPTH_MAX, FilterBuilder},
     ids::Version,
@@ -91,6 +92,7 @@ pub struct NewTable {
     distribution_key: Vec<String>,
     indexes: Vec<NewIndex>,
     fully_replicated: bool,
+    storage: Storage,
 }
 
 impl NewTable {
@@ -103,6 +105,7 @@ impl NewTable {
             distribution_key: Vec::new(),
             indexes: Vec::new(),
             fully_replicated: false,
+            storage: Storage::Memory,
         }
     }
 
@@ -150,9 +153,16 @@ impl NewTable {
         NewTable { fully_replicated: true, ..self }
     }
 
+    /// As a disk table, which can be larger than memory. Requires cluster version 13.
+    pub fn on_disk(self) -> NewTable {
+        NewTable { storage: Storage::Disk, ..self }
+    }
+
     pub(crate) fn checked(self) -> Result<schema::Table, error::Error> {
-        let NewTable { name, columns, primary_key, distribution_key, indexes, fully_replicated } = self;
-        let table = assemble::table(name, columns, &primary_key, &distribution_key, indexes)?;
+        let NewTable { name, columns, primary_key, distribution_key, indexes, fully_replicated, storage } =
+            self;
+        let table =
+            assemble::table(name, columns, &primary_key, &distribution_key, indexes)?.with_storage(storage);
         Ok(if fully_replicated { table.fully_replicated() } else { table })
     }
 }

@@ -751,7 +751,8 @@ impl From<Failure> for SqlError {
             NotServing | Overloaded | TooMany | NoLeader | SnapshotTooOld => codes::TEMPORARY,
             Stopping => codes::STOPPING,
             OutcomePending => codes::COMMIT_PENDING,
-            TableFull => codes::TABLE_FULL,
+            TableFull | DiskFull => codes::TABLE_FULL,
+            RowDamaged => codes::FILE_READ,
             NotKnown => codes::ACCESS_DENIED,
             AccessDenied => codes::DATABASE_DENIED,
             BadTable | NoSuchRow | ConditionFalse | BadConfig | JoinRefused | LastOfGroup | NoSuchNode

@@ -174,6 +174,18 @@ codes! {
 
     /// Node groups cannot be changed, or partitions moved, as requested.
     TopologyRefused = 5011, Permanent, "`twofold rebalance status` shows the node groups";
+
+    /// A disk table cannot grow, because a data node lacks disk space.
+    DiskFull = 4003, Temporary, "delete rows, or free disk space on that node";
+    /// A row of a disk table cannot be read, and no running replica has an intact copy.
+    RowDamaged = 9002, Permanent, "start the node's buddies; otherwise delete the row, or restore the table from a backup";
+}
+
+impl ErrorCode {
+    /// Whether a data node lacks memory or disk space. Such an error is temporary, but an immediate retry cannot succeed.
+    pub fn is_out_of_space(self) -> bool {
+        matches!(self, ErrorCode::TableFull | ErrorCode::DiskFull)
+    }
 }
 
 impl fmt::Display for ErrorCode {

@@ -1,6 +1,7 @@
 //! Cache tables, whose rows data nodes delete when memory runs low. See `docs/eviction.md`.
 
 use crate::{
+    disk_table::redis_pages_of,
     error::{Error, ErrorCode},
     message::Catalog,
     schema::Table,
@@ -13,7 +14,8 @@ impl Table {
     /// Whether its least recently used rows may be evicted.
     pub fn is_cache(&self) -> bool {
         // SQL records a default collation after a zero byte.
-        self.comment.strip_prefix(EVICT_LRU).is_some_and(|rest| rest.is_empty() || rest.starts_with('\0'))
+        let rest = self.comment_without_storage().strip_prefix(EVICT_LRU);
+        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('\0'))
     }
 }
 
@@ -30,7 +32,9 @@ impl Catalog {
                 .name
                 .strip_prefix("redis.")
                 .is_some_and(|name| name == "internal" || name.ends_with("_pages"));
+            let pages = redis_pages_of(&table.name).and_then(|name| self.table(&name));
             let obstacles = [
+                (table.is_on_disk() || pages.is_some_and(Table::is_on_disk), "be stored on disk"),
                 (table.indexes.iter().any(|index| index.is_unique()), "have a secondary unique index"),
                 (foreign_keys.any(|key| key.parent == table.name), "be referenced by a foreign key"),
                 (table.copies.is_some(), "be fully replicated"),

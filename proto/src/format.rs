@@ -18,6 +18,7 @@ use std::{any::type_name, fmt};
 use minicbor::{Decode, Decoder, Encode};
 
 use crate::{
+    catalog_delta::CatalogDelta,
     collation::Collation,
     error::{Error, ErrorCode},
     limits::KEY_BYTES_MAX,
@@ -54,6 +55,8 @@ impl ClusterVersion {
     pub const V11: ClusterVersion = ClusterVersion(11);
     /// Adds Redis commands, the Redis and HTTP ports, and eviction.
     pub const V12: ClusterVersion = ClusterVersion(12);
+    /// Adds disk tables.
+    pub const V13: ClusterVersion = ClusterVersion(13);
     /// The oldest version that this build supports.
     pub const OLDEST: ClusterVersion = ClusterVersion::V3;
     /// The newest version that this build supports. It announces this number in its handshakes.
@@ -78,8 +81,8 @@ impl ClusterVersion {
 
     /// The reason to refuse a valid table definition that a rolled-back node would take for invalid.
     pub fn objection_to_table(self, table: &Table) -> Option<Error> {
-        if self < ClusterVersion::V12 && table.is_cache() {
-            return Some(self.unsupported("eviction", ClusterVersion::V12));
+        if let Some((feature, since)) = self.missing_option(table) {
+            return Some(self.unsupported(feature, since));
         }
         if self >= ClusterVersion::V9 {
             return None;
@@ -111,19 +114,34 @@ impl ClusterVersion {
         Error::new(ErrorCode::NotSupported, text)
     }
 
+    /// Names an option of `table` that this version lacks, with the version that introduced it.
+    fn missing_option(self, table: &Table) -> Option<(&'static str, ClusterVersion)> {
+        if self < ClusterVersion::V13 && table.is_on_disk() {
+            return Some(("a disk table", ClusterVersion::V13));
+        }
+        (self < ClusterVersion::V12 && table.is_cache()).then_some(("eviction", ClusterVersion::V12))
+    }
+
     /// Names a feature of `change` that this version lacks, with the version that introduced it.
     fn missing_feature(self, change: &CatalogChange) -> Option<(String, ClusterVersion)> {
+        let option = match change {
+            CatalogChange::CreateTable(table) | CatalogChange::CreateConstrained { table, .. } => {
+                self.missing_option(table)
+            }
+            CatalogChange::Redefine { tables, .. } => {
+                tables.iter().find_map(|change| self.missing_option(&change.new))
+            }
+            // Every replica applies a patch, and an older one would take the mark of a disk table for a comment.
+            CatalogChange::Patch(delta) if self < ClusterVersion::V13 => {
+                let mut entries = CatalogDelta::parse(delta).into_iter().flat_map(|delta| delta.tables);
+                entries.find_map(|entry| self.missing_option(&entry.table))
+            }
+            _ => None,
+        };
+        if let Some((feature, since)) = option {
+            return Some((feature.into(), since));
+        }
         let columns = match change {
-            CatalogChange::CreateTable(table) | CatalogChange::CreateConstrained { table, .. }
-                if self < ClusterVersion::V12 && table.is_cache() =>
-            {
-                return Some(("eviction".into(), ClusterVersion::V12));
-            }
-            CatalogChange::Redefine { tables, .. }
-                if self < ClusterVersion::V12 && tables.iter().any(|change| change.new.is_cache()) =>
-            {
-                return Some(("eviction".into(), ClusterVersion::V12));
-            }
             CatalogChange::CreateTable(table) => &table.columns,
             CatalogChange::AddColumns { columns, .. } => columns,
             CatalogChange::CreateView { .. } | CatalogChange::DropView(_) => {

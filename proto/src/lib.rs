@@ -9,6 +9,7 @@ pub mod collation;
 pub mod config;
 pub mod constraint;
 pub mod copies;
+pub mod disk_table;
 pub mod error;
 pub mod evaluate;
 pub mod eviction;

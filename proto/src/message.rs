@@ -171,6 +171,15 @@ kinds! {
     /// The answer to [`Subject::Evictions`], in bincode: the request's number and [`Report::evictions`].
     EvictionsConf = 140;
 
+    /// Between buddies, from cluster version 13, in bincode: asks for a row of a disk table that is damaged at the sender.
+    RepairReq = 141;
+    /// The answer, followed by the row's body if it was found.
+    RepairConf = 142;
+    /// Between workers, from cluster version 13, in bincode: whether the sender's disk has room for disk tables.
+    SpaceOrd = 143;
+    /// The answer to [`Subject::DiskTables`], in bincode: the request's number and the worker's statistics.
+    DiskTablesConf = 144;
+
     /// Client to primary, from cluster version 5: a [`QueryReq`].
     QueryReq = 54;
     /// The answer: a [`QueryConf`].
@@ -1250,6 +1259,7 @@ impl Catalog {
         self.tables.iter().flat_map(|table| {
             let entries = table.indexes.iter().filter_map(entries_table);
             let parts = self.parts.get(&table.id).copied().map(crate::large::parts_table);
+            let parts = parts.map(|parts| parts.with_storage(table.storage()));
             let active = self.replication.active.get(&table.id);
             let stamps = active.map(|active| crate::replication::stamps_table(table, active.stamps));
             let internal = entries.chain(copies_table(table)).chain(parts).chain(stamps);

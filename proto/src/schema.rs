@@ -441,7 +441,7 @@ pub struct Table {
     /// Its ordered indexes, by ascending id.
     #[n(7)]
     pub indexes: Vec<Index>,
-    /// What people say of it.
+    /// Its SQL comment, with the marks of its [storage](Table::storage) and default collation.
     #[n(8)]
     pub comment: String,
 }

@@ -49,7 +49,7 @@ impl Retries {
     pub async fn after(&mut self, host: &impl Host, error: Error) -> Result<(), Error> {
         let now = host.time();
         let elapsed = Duration::from_millis(now.0.saturating_sub(self.first_failure.get_or_insert(now).0));
-        let is_final = matches!(error.code, ErrorCode::TableFull | ErrorCode::Stopping);
+        let is_final = error.code.is_out_of_space() || error.code == ErrorCode::Stopping;
         if is_final || error.code.class() == ErrorClass::Permanent || elapsed >= PATIENCE {
             return Err(error);
         }

@@ -322,7 +322,8 @@ fn table_row(name: &TableName, schema: &Schema, counter: Option<u64>) -> Vec<Dat
     row.push(number(counter));
     row.extend(iter::repeat_n(Datum::Null, 3));
     let collation = table_collation_name(schema);
-    row.extend([collation.into(), Datum::Null, "".into(), table_comment(schema).into()]);
+    let options = if schema.is_on_disk() { "storage=DISK" } else { "" };
+    row.extend([collation.into(), Datum::Null, options.into(), table_comment(schema).into()]);
     row
 }
 

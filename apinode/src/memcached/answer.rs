@@ -390,7 +390,7 @@ fn done(outcome: Outcome<'_>, texts: [&str; 2], hits: &mut u64, misses: &mut u64
 }
 
 pub(super) fn is_out_of_memory(outcome: Outcome<'_>) -> bool {
-    outcome.is_err_and(|failure| failure.error.code == ErrorCode::TableFull)
+    outcome.is_err_and(|failure| failure.error.code.is_out_of_space())
 }
 
 pub(super) fn parse(outcome: Outcome<'_>) -> Result<ResultRef<'_>, String> {

@@ -32,7 +32,7 @@ impl Stop {
             Stop::Failed(failure) => &failure.error,
         };
         let prefix = match error.code {
-            ErrorCode::TableFull => "OOM",
+            ErrorCode::TableFull | ErrorCode::DiskFull => "OOM",
             ErrorCode::ReadOnly => "READONLY",
             ErrorCode::AccessDenied => "NOPERM",
             code if code.class() == ErrorClass::Temporary => "TRYAGAIN",
@@ -55,7 +55,10 @@ impl Stop {
 
     /// Whether commands that failed together might succeed one by one.
     pub(super) fn is_about_size(&self) -> bool {
-        matches!(self.code(), Some(ErrorCode::TooLarge | ErrorCode::TableFull | ErrorCode::ReadOnly))
+        matches!(
+            self.code(),
+            Some(ErrorCode::TooLarge | ErrorCode::TableFull | ErrorCode::DiskFull | ErrorCode::ReadOnly)
+        )
     }
 
     /// Commands have exceeded the limits of an operation, and nothing was done.
@@ -116,7 +119,7 @@ impl Retries {
         let is_temporary = stop.code().is_some_and(|code| match code {
             // FLUSHDB has replaced the table.
             ErrorCode::NoSuchTable => true,
-            ErrorCode::TableFull | ErrorCode::TooMany | ErrorCode::Stopping => false,
+            ErrorCode::TableFull | ErrorCode::DiskFull | ErrorCode::TooMany | ErrorCode::Stopping => false,
             _ => code.class() == ErrorClass::Temporary,
         });
         let now = cluster.time().0;

@@ -31,6 +31,7 @@ impl Register {
             if self.version >= ClusterVersion::V12 {
                 self.catalog.check_caches()?;
             }
+            self.catalog.check_disk_tables(&before)?;
             check_active(&before, &self.catalog).map(|()| undo)
         });
         let undo = checked.inspect_err(|_| self.catalog = before)?;
@@ -142,10 +143,13 @@ fn check_active(before: &Catalog, after: &Catalog) -> Result<(), Error> {
 #[cfg(test)]
 mod tests {
     use twofold_proto::{
+        disk_table::Storage,
+        eviction::EVICT_LRU,
         hidden::hidden_name,
         ids::{Incarnation, NodeId, TableId},
+        redefine::Redefinition,
         replication::{ActiveTable, Standby},
-        schema::Index,
+        schema::{Column, ColumnType, Index},
     };
 
     use super::*;
@@ -192,6 +196,38 @@ mod tests {
         }
         assert_eq!(register, before);
         assert_eq!(change(&mut register, CatalogChange::CreateTable(table(&hidden_name(5, 1)))), Ok(3));
+    }
+
+    #[test]
+    fn no_change_invalidates_the_stubs_of_a_disk_table() {
+        let mut register = Register { version: ClusterVersion::V13, ..Register::default() };
+        let columns = ["id", "indexed", "cold"].map(|name| Column::new(name, ColumnType::I64)).into();
+        let table = Table { indexes: vec![Index::new("i", vec![1])], ..Table::new("t", columns, vec![0]) };
+        change(&mut register, CatalogChange::CreateTable(table.on_disk())).unwrap();
+        let (before, old) = (register.clone(), register.catalog.tables[0].clone());
+        for new in [
+            old.clone().with_storage(Storage::Memory),
+            Table { indexes: vec![Index::new("cold", vec![1, 2])], ..old.clone() },
+            Table { comment: EVICT_LRU.into(), ..old.clone() }.on_disk(),
+        ] {
+            let wanted = Catalog { tables: vec![new.clone()], ..before.catalog.clone() };
+            let patch = CatalogChange::Patch(CatalogDelta::between(&before.catalog, &wanted).to_bytes());
+            let tables = vec![Redefinition { old: old.clone(), new: new.clone(), constraints: None }];
+            for refused in [patch, CatalogChange::Redefine { tables, views: Vec::new() }] {
+                assert_eq!(ClusterVersion::V12.objection(&refused).is_some(), new.is_on_disk());
+                assert_eq!(change(&mut register, refused), Err(ErrorCode::NotSupported));
+            }
+        }
+        assert_eq!(register, before);
+
+        let create =
+            || CatalogChange::CreateIndex { table: "t".into(), index: Index::unique("u", vec![1, 0]) };
+        change(&mut register, create()).unwrap();
+        for index in ["i", "u"] {
+            change(&mut register, CatalogChange::DropIndex { table: "t".into(), index: index.into() })
+                .unwrap();
+        }
+        assert_eq!(change(&mut register, create()), Err(ErrorCode::NotSupported));
     }
 
     #[test]

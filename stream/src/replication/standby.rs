@@ -141,6 +141,9 @@ fn reflect(source: &Catalog, local: &mut Catalog, generation: u64, is_loading: b
     local.replication.standby = Some(Standby { generation, source_version: source.version, ids });
     for entry in &mut entries {
         let existing = local.table_by_id(entry.table.id);
+        // If an index could not be built here, a disk table may since have moved its columns out of memory.
+        let can_index = |column: &u16| existing.is_none_or(|table| table.can_index(*column));
+        entry.table.retain_indexes(|index| index.is_unique() || index.columns.iter().all(can_index));
         for index in &mut entry.table.indexes {
             index.state = local_state(index, existing.map(|table| &table.indexes[..]), local.version + 1);
         }

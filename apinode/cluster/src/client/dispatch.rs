@@ -334,7 +334,7 @@ impl Client {
             && !call.cancelled
             && match error.code {
                 // Only space can help, and that does not come by asking.
-                ErrorCode::TableFull | ErrorCode::TooMany => false,
+                ErrorCode::TableFull | ErrorCode::DiskFull | ErrorCode::TooMany => false,
                 ErrorCode::SnapshotTooOld | ErrorCode::TableChanged => false,
                 // The caller has said how long to wait.
                 ErrorCode::LockWaitTimeout if matches!(call.within, Within::Locking(_)) => false,

@@ -30,6 +30,7 @@ use twofold_apinode::{
 };
 use twofold_grpc::v1::{self as pb, twofold_server};
 use twofold_proto::{
+    disk_table::Storage,
     error::{Error, ErrorCode},
     message::{CatalogChange, Outcome, Status as TransactionStatus, TransactionState},
 };
@@ -197,6 +198,21 @@ impl Twofold {
         Ok(pb::TransactionStatusResponse { state: state.into(), epoch })
     }
 
+    async fn create(
+        &self,
+        request: Request<pb::CreateTableRequest>,
+        storage: Storage,
+    ) -> Reply<pb::CreateTableResponse> {
+        let (peer, known) = (peer(&request), known(&request));
+        let request = request.into_inner();
+        let table = results::table(&request.table.unwrap_or_default()).map_err(error_status)?;
+        require(&*identity(&known)?, &table.name, Privilege::Create).map_err(error_status)?;
+        let allowed = request.if_not_exists.then_some(ErrorCode::TableExists);
+        let what = Slow { peer, what: format!("CreateTable {}", table.name), ..Slow::default() };
+        self.change(what, CatalogChange::CreateTable(table.with_storage(storage)), allowed).await?;
+        Ok(Response::new(pb::CreateTableResponse {}))
+    }
+
     /// `what` it is, where it is slow.
     async fn change(
         &self,
@@ -306,14 +322,27 @@ impl twofold_server::Twofold for Twofold {
     }
 
     async fn create_table(&self, request: Request<pb::CreateTableRequest>) -> Reply<pb::CreateTableResponse> {
-        let (peer, known) = (peer(&request), known(&request));
-        let request = request.into_inner();
-        let table = results::table(&request.table.unwrap_or_default()).map_err(error_status)?;
-        require(&*identity(&known)?, &table.name, Privilege::Create).map_err(error_status)?;
-        let allowed = request.if_not_exists.then_some(ErrorCode::TableExists);
-        let what = Slow { peer, what: format!("CreateTable {}", table.name), ..Slow::default() };
-        self.change(what, CatalogChange::CreateTable(table), allowed).await?;
-        Ok(Response::new(pb::CreateTableResponse {}))
+        self.create(request, Storage::Memory).await
+    }
+
+    async fn create_disk_table(
+        &self,
+        request: Request<pb::CreateTableRequest>,
+    ) -> Reply<pb::CreateTableResponse> {
+        self.create(request, Storage::Disk).await
+    }
+
+    async fn set_table_storage(
+        &self,
+        request: Request<pb::SetTableStorageRequest>,
+    ) -> Reply<pb::SetTableStorageResponse> {
+        let script = Script::setting_storage(request.get_ref()).map_err(error_status)?;
+        let mut responses =
+            self.queries.run(call(request, |_| Box::pin(tokio_stream::once(Ok(script))), false));
+        match responses.next().await.transpose()? {
+            Some(_) => Ok(Response::new(pb::SetTableStorageResponse {})),
+            None => Err(Status::unavailable("the API node is stopping")),
+        }
     }
 
     async fn drop_table(&self, request: Request<pb::DropTableRequest>) -> Reply<pb::DropTableResponse> {
@@ -342,7 +371,12 @@ impl twofold_server::Twofold for Twofold {
         let tables = Permitted { tables: &tables, identity: &identity };
         let schema = tables.table(&request.get_ref().name).map_err(error_status)?;
         let table = Some(results::definition(schema));
-        Ok(Response::new(pb::DescribeTableResponse { table, version: schema.version }))
+        let storage = if schema.is_on_disk() { pb::Storage::Disk } else { pb::Storage::Memory };
+        Ok(Response::new(pb::DescribeTableResponse {
+            table,
+            version: schema.version,
+            storage: storage.into(),
+        }))
     }
 
     async fn transaction_status(

@@ -14,6 +14,7 @@ use tokio::{sync::mpsc, task::spawn_local, time::timeout};
 use tokio_stream::{Stream, StreamExt, wrappers::ReceiverStream};
 use tonic::Status;
 use twofold_apinode::sql::{
+    bind::TableName,
     error::{SqlError, codes},
     expression::{Level, Warnings},
     parse::{quoting::Quoting, text},
@@ -59,6 +60,29 @@ pub(crate) struct Script {
 impl Script {
     pub(super) fn new(pb::SqlRequest { sql, parameters, database }: pb::SqlRequest) -> Script {
         Script { sql, database, values: parameters.iter().map(datum).collect() }
+    }
+
+    /// The ALTER TABLE that carries out a request.
+    pub(super) fn setting_storage(request: &pb::SetTableStorageRequest) -> Result<Script, Error> {
+        let storage = match request.storage() {
+            pb::Storage::Disk => "DISK",
+            pb::Storage::Memory => "MEMORY",
+            pb::Storage::Unspecified => {
+                return Err(Error::new(
+                    ErrorCode::Malformed,
+                    "`storage` must be STORAGE_DISK or STORAGE_MEMORY",
+                ));
+            }
+        };
+        let name = TableName::from_catalog(&request.name);
+        if name.catalog() != request.name {
+            let text =
+                format!("cannot convert `{}`: in SQL, that name means table `{}`", request.name, name.table);
+            return Err(Error::new(ErrorCode::BadTable, text));
+        }
+        let [database, table] = [name.database, name.table].map(|part| text::quoted(&part));
+        let sql = format!("ALTER TABLE {database}.{table} STORAGE {storage}");
+        Ok(Script::new(pb::SqlRequest { sql, ..Default::default() }))
     }
 }
 

@@ -39,10 +39,11 @@ pub fn code(code: ErrorCode) -> Code {
         Deadlock | LockWaitTimeout | PrimaryChanged | NoSuchTransaction | TransactionFailed
         | SnapshotTooOld | TableChanged => Code::Aborted,
         StaleSchema | NotServing | Stopping | NoLeader => Code::Unavailable,
-        Overloaded | TableFull | TooMany => Code::ResourceExhausted,
+        Overloaded | TableFull | DiskFull | TooMany => Code::ResourceExhausted,
         OutcomePending | Timeout => Code::DeadlineExceeded,
         JoinRefused | AccessDenied => Code::PermissionDenied,
         NotKnown => Code::Unauthenticated,
+        RowDamaged => Code::DataLoss,
         Internal => Code::Internal,
     }
 }

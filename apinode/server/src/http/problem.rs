@@ -41,6 +41,7 @@ fn status_of(error: &pb::Error) -> StatusCode {
     match Code::from(error.grpc_code) {
         _ if error.code == ErrorCode::TooLarge.to_string() => StatusCode::PAYLOAD_TOO_LARGE,
         _ if error.code == ErrorCode::TableFull.to_string() => StatusCode::INSUFFICIENT_STORAGE,
+        _ if error.code == ErrorCode::DiskFull.to_string() => StatusCode::INSUFFICIENT_STORAGE,
         Code::InvalidArgument | Code::OutOfRange | Code::Unimplemented => StatusCode::BAD_REQUEST,
         Code::Unauthenticated => StatusCode::UNAUTHORIZED,
         Code::PermissionDenied => StatusCode::FORBIDDEN,

@@ -64,12 +64,27 @@ fn note_keys(name: &TableName, context: &Context<'_>) {
 }
 
 impl Runner {
-    /// Runs ALTER TABLE atomically. Returns the number of rows that were copied.
+    /// Runs ALTER TABLE. Returns the number of rows that were copied.
     pub(super) async fn alter(
         &mut self,
         alteration: &Alteration,
         context: &Context<'_>,
     ) -> Result<u64, Stop> {
+        let mut tables = vec![alteration];
+        tables.extend(alteration.redis_pages.as_deref());
+        // If the statement fails between the two tables, the database must not appear to be wholly in memory.
+        if !alteration.new.is_on_disk() {
+            tables.reverse();
+        }
+        let mut copied = 0;
+        for table in tables {
+            copied += self.alter_table(table, context).await?;
+        }
+        Ok(copied)
+    }
+
+    /// Alters one table atomically.
+    async fn alter_table(&mut self, alteration: &Alteration, context: &Context<'_>) -> Result<u64, Stop> {
         let mut alteration = alteration.clone();
         if !alteration.inherits.is_empty() {
             self.inherit(&alteration.name.database, &mut alteration.new.columns, &alteration.inherits)

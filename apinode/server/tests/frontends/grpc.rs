@@ -418,6 +418,8 @@ fn errors_of_the_cluster_have_the_codes_that_make_clients_retry() {
             (ErrorCode::NotServing, Code::Unavailable, "TF-3001"),
             (ErrorCode::Overloaded, Code::ResourceExhausted, "TF-3003"),
             (ErrorCode::TableFull, Code::ResourceExhausted, "TF-4001"),
+            (ErrorCode::DiskFull, Code::ResourceExhausted, "TF-4003"),
+            (ErrorCode::RowDamaged, Code::DataLoss, "TF-9002"),
             (ErrorCode::OutcomePending, Code::DeadlineExceeded, "TF-3004"),
             (ErrorCode::Timeout, Code::DeadlineExceeded, "TF-3005"),
         ];

@@ -10,6 +10,7 @@ use twofold_proto::{
     annotation::SPREAD,
     collation::Collation,
     constraint::Constraints,
+    disk_table::Storage,
     format::ClusterVersion,
     schema::{Schema, Table},
 };
@@ -59,6 +60,8 @@ pub struct Alteration {
     pub toggles_keys: bool,
     /// The error if the table has a row, because an added column has no valid value for it.
     pub unless_empty: Option<SqlError>,
+    /// If the statement sets the storage of a Redis database: the same change of its page table.
+    pub redis_pages: Option<Box<Alteration>>,
     /// For each column of `new`, the column of `old` that has its values.
     pub(super) origins: Vec<Option<u16>>,
     /// The new names of the indexes that stay, by their old names.
@@ -86,6 +89,7 @@ struct Options<'c> {
     converted: Option<Collation>,
     next_id: Option<u64>,
     comment: Option<String>,
+    storage: Option<Storage>,
     new_name: Option<&'c ast::ObjectName>,
     removes_partitioning: bool,
     forces_rebuild: bool,
@@ -168,7 +172,7 @@ impl Binder<'_> {
         }
     }
 
-    fn alteration(&self, name: TableName, clauses: &[Clause]) -> Result<Alteration, SqlError> {
+    pub(super) fn alteration(&self, name: TableName, clauses: &[Clause]) -> Result<Alteration, SqlError> {
         let old = self.table_of(name.clone(), None)?;
         let options = self.options(&name, clauses)?;
         let new_name = self.new_name(&name, options.new_name)?;
@@ -226,6 +230,12 @@ impl Binder<'_> {
             Some(comment) => new.comment = comment,
             None => (new.comment, new.copies) = (split_comment(&old.schema).0.to_owned(), old.schema.copies),
         }
+        new = new.with_storage(options.storage.unwrap_or(old.schema.storage()));
+        let definitions = clauses.iter().filter_map(|clause| match clause {
+            Clause::AddColumn(column, _) | Clause::ChangeColumn(_, column, _) => Some(&**column),
+            _ => None,
+        });
+        self.check_storage(&new, definitions)?;
         refuse([(new.is_cache() && self.has_temporary(&name), "eviction from a temporary table")])?;
         if is_binary {
             record_binary(&mut new);
@@ -236,6 +246,7 @@ impl Binder<'_> {
         Ok(Alteration {
             next_id: options.next_id.map(|next| check_first_id(&new.columns, next)).transpose()?,
             unless_empty: self.set_initial_values(&mut new, &origins),
+            redis_pages: self.alter_redis_pages(&old.schema, clauses)?,
             toggles_keys: clauses.contains(&Clause::Keys),
             only_adds_keys: !clauses.iter().any(changes_more),
             forces_rebuild: options.forces_rebuild,
@@ -274,7 +285,7 @@ impl Binder<'_> {
                 _ => {}
             }
         }
-        let TableOptions { charset, counts_from: next_id, comment } =
+        let TableOptions { charset, counts_from: next_id, comment, storage } =
             self.table_options(&table.table, list)?;
         let default = charset.resolve_or_binary(self.session)?;
         options.is_binary = converted.is_none() && charset.is_binary();
@@ -287,7 +298,7 @@ impl Binder<'_> {
             );
             return Err(SqlError::new(codes::CONFLICTING_DECLARATIONS, text));
         }
-        Ok(Options { collation: converted.or(default), converted, next_id, comment, ..options })
+        Ok(Options { collation: converted.or(default), converted, next_id, comment, storage, ..options })
     }
 
     /// The name after RENAME TO, which must be free.

@@ -91,6 +91,10 @@ impl Alteration {
                 table.columns[usize::from(at)].set_key_part(&index.name, &part);
             }
         }
+        // Of a cold row, only the key and the indexed columns are in memory.
+        if old.is_on_disk() && (!table.is_on_disk() || old.nonresident_indexed(&table).is_some()) {
+            return None;
+        }
         let change = Redefinition { old: old.table().clone(), new: table, constraints: None };
         change.keeps_rows().then_some(change.new)
     }

@@ -68,9 +68,15 @@ fn unquoted(name: &str) -> String {
 
 /// Splits a table's stored comment into the user's text and the recorded default collation.
 pub(super) fn split_comment(table: &Table) -> (&str, Option<Collation>) {
-    let parts = table.comment.rsplit_once(DEFAULT_MARKER);
+    let comment = table.comment_without_storage();
+    let parts = comment.rsplit_once(DEFAULT_MARKER);
     let recorded = parts.and_then(|(text, name)| Some((text, Some(collation::by_name(name).ok()?))));
-    recorded.unwrap_or((&table.comment, None))
+    recorded.unwrap_or((comment, None))
+}
+
+fn forget_default(table: &mut Table) {
+    let recorded = table.comment_without_storage().len() - split_comment(table).0.len();
+    table.comment.truncate(table.comment.len() - recorded);
 }
 
 /// The collation of columns added without a clause; `None` if the table leaves it to its database.
@@ -87,12 +93,13 @@ pub(super) fn record_default(table: &mut Table, default: Collation) {
 
 /// Whether string columns without a clause hold bytes, because the table's default character set is `binary`.
 pub(super) fn is_binary_table(table: &Table) -> bool {
-    table.comment.rsplit_once(DEFAULT_MARKER).is_some_and(|(_, name)| name == BINARY)
+    table.comment_without_storage().rsplit_once(DEFAULT_MARKER).is_some_and(|(_, name)| name == BINARY)
 }
 
 /// Records `binary` as a table's default character set, in place of any other.
 pub(super) fn record_binary(table: &mut Table) {
-    table.comment = format!("{}{DEFAULT_MARKER}{BINARY}", split_comment(table).0);
+    forget_default(table);
+    table.comment.extend([DEFAULT_MARKER, BINARY]);
 }
 
 /// Gives the columns at the positions `inherits` the collation of their database. One that has the attribute BINARY, and therefore a
@@ -110,9 +117,8 @@ pub fn settle_default_collation(table: &mut Table, of_database: Collation) {
     if is_binary_table(table) {
         return;
     }
-    let (text, declared) = split_comment(table);
-    let default = declared.unwrap_or(of_database);
-    table.comment.truncate(text.len());
+    let default = split_comment(table).1.unwrap_or(of_database);
+    forget_default(table);
     if default_collation(table) != Some(default) {
         record_default(table, default);
     }

@@ -25,6 +25,7 @@ use crate::{
     parse::{
         column::{as_type_suffix, expression_text},
         rewrite::BINARY_ATTRIBUTE,
+        storage::attribute_value,
     },
     sql_mode::SqlMode,
     types::{Computed, Declared, NumberFormat, SqlType, list_of, members},
@@ -114,6 +115,8 @@ impl Binder<'_> {
                         )));
                     }
                 }
+                // See `check_storage`.
+                attribute if attribute_value(attribute).is_some() => {}
                 ColumnOption::Null => column.nullable = true,
                 ColumnOption::NotNull => column.nullable = false,
                 ColumnOption::Default(expr) => default = Some(expr),

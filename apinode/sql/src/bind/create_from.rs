@@ -172,7 +172,7 @@ impl Binder<'_> {
             record_binary(&mut table);
         }
         Ok(Define::CreateTable {
-            table,
+            table: table.with_storage(source.storage()),
             inherits: Vec::new(),
             if_not_exists: create.if_not_exists,
             counts_from: None,

@@ -4,6 +4,7 @@ use sqlparser::ast;
 use twofold_proto::{
     annotation::SPREAD,
     collation::Collation,
+    disk_table::Storage,
     eviction::EVICT_LRU,
     format::ClusterVersion,
     redefine::{Redefinition, ViewRename},
@@ -24,7 +25,7 @@ use super::{
 use crate::{
     collation,
     error::{SqlError, codes},
-    parse::partition::Partitioning,
+    parse::{partition::Partitioning, storage::table_storage},
     privilege::{Privilege, Privileges},
     session::OWN_DATABASE,
     types::{Declared, SqlType},
@@ -163,6 +164,7 @@ pub(super) struct TableOptions {
     /// The first AUTO_INCREMENT value.
     pub counts_from: Option<u64>,
     pub comment: Option<String>,
+    pub storage: Option<Storage>,
 }
 
 impl Binder<'_> {
@@ -278,7 +280,7 @@ impl Binder<'_> {
     ) -> Result<Define, SqlError> {
         let name = self.changed(&create.name)?;
         name.check_new()?;
-        let TableOptions { charset, counts_from, comment } = self.check_rest(create)?;
+        let TableOptions { charset, counts_from, comment, storage } = self.check_rest(create)?;
         let (collation, is_binary) = (charset.resolve_or_binary(self.session)?, charset.is_binary());
         let comment = comment.unwrap_or_default();
         let mut columns = Columns { collation, is_binary, ..self.columns_in(&name.database) };
@@ -306,6 +308,8 @@ impl Binder<'_> {
             true => table.fully_replicated(),
             false => Table { comment, ..table },
         };
+        table = table.with_storage(storage.unwrap_or_default());
+        self.check_storage(&table, &create.columns)?;
         if is_binary {
             record_binary(&mut table);
         } else if let Some(collation) = collation {
@@ -388,7 +392,8 @@ impl Binder<'_> {
         table: &dyn std::fmt::Display,
         options: impl IntoIterator<Item = &'o ast::SqlOption>,
     ) -> Result<TableOptions, SqlError> {
-        let (mut clauses, mut counts_from, mut text) = (CharsetClauses::default(), None, None);
+        let (mut clauses, mut counts_from, mut text, mut storage) =
+            (CharsetClauses::default(), None, None, None);
         for option in options {
             match option {
                 ast::SqlOption::KeyValue { key, value }
@@ -397,6 +402,7 @@ impl Binder<'_> {
                     counts_from = Some(first_id(&value.to_string())?);
                 }
                 ast::SqlOption::Comment(comment) => text = Some(comment.to_string()),
+                ast::SqlOption::TableSpace(option) => storage = table_storage(option).or(storage),
                 other => check_option(other, &mut clauses)?,
             }
         }
@@ -404,7 +410,7 @@ impl Binder<'_> {
             let error = format!("Comment for table '{table}' is too long (max = {TABLE_COMMENT_MAX})");
             return Err(SqlError::new(codes::LONG_TABLE_COMMENT, error));
         }
-        Ok(TableOptions { charset: clauses, counts_from, comment: text })
+        Ok(TableOptions { charset: clauses, counts_from, comment: text, storage })
     }
 }
 

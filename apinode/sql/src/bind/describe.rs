@@ -205,7 +205,8 @@ pub fn show_create_with_constraints(
         ));
     }
     lines.extend(super::constraint::definitions(table, constraints));
-    let mut options = format!("ENGINE={ENGINE}");
+    let storage = if table.is_on_disk() { "/*!50100 STORAGE DISK */ " } else { "" };
+    let mut options = format!("{storage}ENGINE={ENGINE}");
     if let Some(next @ 2..) = counter {
         options += &format!(" AUTO_INCREMENT={next}");
     }

@@ -58,6 +58,7 @@ mod rename;
 mod row;
 mod select;
 mod show;
+mod storage;
 mod subquery;
 #[cfg(test)]
 pub(crate) mod tests;

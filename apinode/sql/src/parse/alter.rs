@@ -376,7 +376,7 @@ impl Reader<'_, '_> {
     }
 
     fn options(&mut self, clauses: &mut Vec<Clause>) -> Result<(), ParserError> {
-        let options = self.0.parse_plain_options()?;
+        let options = super::storage::table_options(self.0)?;
         if options.is_empty() {
             return self.expected("a clause of ALTER TABLE");
         }

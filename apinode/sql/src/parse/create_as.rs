@@ -22,7 +22,7 @@ fn is_any(token: Option<&TokenWithSpan>, words: &[&str]) -> bool {
     token.is_some_and(|token| words.iter().any(|word| is_word(&token.token, word)))
 }
 
-fn creates_table(tokens: &[TokenWithSpan]) -> bool {
+pub(super) fn creates_table(tokens: &[TokenWithSpan]) -> bool {
     is_any(tokens.get(1 + usize::from(is_any(tokens.get(1), &["temporary"]))), &["table"])
 }
 

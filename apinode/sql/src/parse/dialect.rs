@@ -48,7 +48,8 @@ impl Dialect for MySql {
         &self,
         parser: &mut Parser,
     ) -> Result<Option<Result<Option<ast::ColumnOption>, ParserError>>, ParserError> {
-        Ok(super::column::type_suffix(parser).map(|suffix| Ok(Some(suffix))))
+        let option = super::column::type_suffix(parser).or_else(|| super::storage::column_attribute(parser));
+        Ok(option.map(|option| Ok(Some(option))))
     }
 
     /// Compound units such as `DAY_HOUR`.

@@ -26,6 +26,7 @@ pub mod show;
 mod show_query;
 mod show_replication;
 mod special;
+pub(crate) mod storage;
 mod tables;
 pub mod text;
 pub mod view;
@@ -255,6 +256,7 @@ pub fn parse_in(text: &str, mode: SqlMode) -> Result<Parsed, SqlError> {
             create_as::unwrap_like(&mut tokens);
             known_comments(&mut tokens);
             rewrite::no_encryption(&mut tokens);
+            storage::add_tablespace(&mut tokens);
             rewrite::definitions(text, &mut tokens)?;
         }
         "show" if let Some(query) = show_query::as_query(text, &tokens) => return parse_in(&query, mode),

@@ -22,6 +22,8 @@ pub type Client = TwofoldClient<Channel>;
 pub const ANSWER_BYTES_MAX: usize = 512 << 20;
 /// An API node answers sooner than that, if need be that it could not do it in time.
 const PATIENCE: Duration = Duration::from_secs(60);
+/// A rebuild takes time in proportion to the table's size.
+const REBUILD_PATIENCE: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// Where API nodes are.
 #[derive(Args, Clone, Debug)]
@@ -98,6 +100,17 @@ enum TableCommand {
         /// Do not fail if the table already exists
         #[arg(long)]
         if_not_exists: bool,
+        /// Where rows are kept
+        #[arg(long, value_enum, default_value = "memory")]
+        storage: tables::Storage,
+    },
+    /// Converts a table to disk or memory storage while it is in use
+    Alter {
+        /// Table name
+        table: String,
+        /// Where rows are kept; conversion to memory copies the table
+        #[arg(long, value_enum)]
+        storage: tables::Storage,
     },
     /// Drops a table with all its rows
     Drop {
@@ -185,7 +198,7 @@ impl Api {
 
     /// Like [`Api::connect`], for any service.
     pub async fn channel(&self) -> Result<Channel, Failure> {
-        channel(&self.api, &self.login).await
+        channel(&self.api, &self.login, PATIENCE).await
     }
 }
 
@@ -194,11 +207,11 @@ impl Api {
 /// # Errors
 /// If none does, or the password cannot be read.
 pub async fn connect(api_nodes: &[Address], login: &Login) -> Result<Client, Failure> {
-    Ok(Client::new(channel(api_nodes, login).await?).max_decoding_message_size(ANSWER_BYTES_MAX))
+    Ok(Client::new(channel(api_nodes, login, PATIENCE).await?).max_decoding_message_size(ANSWER_BYTES_MAX))
 }
 
-async fn channel(api_nodes: &[Address], login: &Login) -> Result<Channel, Failure> {
-    let mut channel = Channel::open(Peer::Api, api_nodes, PATIENCE).await?;
+async fn channel(api_nodes: &[Address], login: &Login, patience: Duration) -> Result<Channel, Failure> {
+    let mut channel = Channel::open(Peer::Api, api_nodes, patience).await?;
     if let Some(user) = &login.user {
         if !channel.keeps_secrets() {
             let text = "refusing to send a password to a remote host without TLS: specify --tls with a \
@@ -227,13 +240,19 @@ impl Table {
     /// # Errors
     /// If it cannot be done.
     pub async fn run(self) -> Result<ExitCode, Failure> {
-        let mut client = self.api.connect().await?;
+        let mut client = match self.command {
+            TableCommand::Alter { .. } => {
+                Client::new(channel(&self.api.api, &self.api.login, REBUILD_PATIENCE).await?)
+            }
+            _ => self.api.connect().await?,
+        };
         match self.command {
             TableCommand::List { json } => tables::list(&mut client, json).await,
             TableCommand::Show { table, json } => tables::show(&mut client, &table, json).await,
-            TableCommand::Create { table, columns, key, if_not_exists } => {
-                tables::create(&mut client, table, &columns, key, if_not_exists).await
+            TableCommand::Create { table, columns, key, if_not_exists, storage } => {
+                tables::create(&mut client, table, &columns, key, if_not_exists, storage).await
             }
+            TableCommand::Alter { table, storage } => tables::alter(&mut client, table, storage).await,
             TableCommand::Drop { table, if_exists } => tables::drop(&mut client, table, if_exists).await,
         }
         .map(|()| ExitCode::SUCCESS)

@@ -1,10 +1,21 @@
 //! Commands for tables.
 
-use twofold_grpc::v1::{CreateTableRequest, DropTableRequest, TableDefinition};
+use twofold_grpc::v1::{
+    self as pb, CreateTableRequest, DescribeTableRequest, DropTableRequest, SetTableStorageRequest,
+    TableDefinition,
+};
 
 use crate::client::Failure;
 
-use super::{Client, describe, system, values};
+use super::{Client, system, values};
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
+pub(super) enum Storage {
+    /// All rows are in memory
+    Memory,
+    /// Keys, indexed columns and recently used rows are in memory, and the rest is on disk
+    Disk,
+}
 
 pub(super) async fn list(client: &mut Client, json: bool) -> Result<(), Failure> {
     print!("{}", system::tables(client, json).await?);
@@ -12,7 +23,7 @@ pub(super) async fn list(client: &mut Client, json: bool) -> Result<(), Failure>
 }
 
 /// A table's columns and keys, for people.
-fn shown(table: &TableDefinition) -> String {
+fn shown(table: &TableDefinition, is_on_disk: bool) -> String {
     let mut shown = String::new();
     for column in &table.columns {
         let null = if column.nullable { "null" } else { "not null" };
@@ -34,6 +45,9 @@ fn shown(table: &TableDefinition) -> String {
     if table.fully_replicated {
         shown += "fully replicated\n";
     }
+    if is_on_disk {
+        shown += "storage disk\n";
+    }
     for index in &table.indexes {
         let kind = if index.unique { "unique index" } else { "index" };
         shown += &format!("{kind} {} ({})\n", index.name, index.columns.join(", "));
@@ -41,9 +55,15 @@ fn shown(table: &TableDefinition) -> String {
     shown
 }
 
+async fn fetch_shown(client: &mut Client, name: &str) -> Result<String, Failure> {
+    let answer = client.describe_table(DescribeTableRequest { name: name.into() }).await?.into_inner();
+    let is_on_disk = answer.storage() == pb::Storage::Disk;
+    Ok(shown(&answer.table.unwrap_or_default(), is_on_disk))
+}
+
 pub(super) async fn show(client: &mut Client, name: &str, json: bool) -> Result<(), Failure> {
     if !json {
-        print!("{}", shown(&describe(client, name).await?));
+        print!("{}", fetch_shown(client, name).await?);
     }
     print!("{}", system::spread(client, name, json).await?);
     Ok(())
@@ -56,20 +76,34 @@ pub(super) async fn create(
     columns: &[String],
     primary_key: Vec<String>,
     if_not_exists: bool,
+    storage: Storage,
 ) -> Result<(), Failure> {
     let columns = columns.iter().map(|text| values::column(text)).collect::<Result<_, _>>()?;
     let table = TableDefinition { name, columns, primary_key, ..TableDefinition::default() };
-    client.create_table(CreateTableRequest { table: Some(table.clone()), if_not_exists }).await?;
+    let request = CreateTableRequest { table: Some(table.clone()), if_not_exists };
+    match storage {
+        Storage::Memory => client.create_table(request).await?,
+        Storage::Disk => client.create_disk_table(request).await?,
+    };
     if if_not_exists {
-        let there = describe(client, &table.name).await?;
-        if shown(&there) != shown(&table) {
+        let there = fetch_shown(client, &table.name).await?;
+        if there != shown(&table, storage == Storage::Disk) {
             eprintln!(
                 "table `{}` already exists with a different definition:\n{}",
                 table.name,
-                shown(&there).trim_end()
+                there.trim_end()
             );
         }
     }
+    Ok(())
+}
+
+pub(super) async fn alter(client: &mut Client, name: String, storage: Storage) -> Result<(), Failure> {
+    let storage = match storage {
+        Storage::Memory => pb::Storage::Memory,
+        Storage::Disk => pb::Storage::Disk,
+    };
+    client.set_table_storage(SetTableStorageRequest { name, storage: storage.into() }).await?;
     Ok(())
 }
 

@@ -72,6 +72,20 @@ fn who_has_a_table_from_before_goes_on_when_columns_come() {
 }
 
 #[test]
+fn disk_tables_are_created_and_converted() {
+    test(async |_, client, before| {
+        assert!(client.move_to_disk("accounts").await.unwrap().definition().is_on_disk());
+        client.run(before.insert([("id", 1.into()), ("balance", 10.into())])).await.unwrap();
+        let refusal = client.create_index("accounts", "owner", ["owner"], false).await.unwrap_err();
+        assert!(refusal.to_string().contains("column `owner`; run CREATE INDEX in SQL"), "{refusal}");
+        client.drop_table("accounts").await.unwrap();
+        client.create_table(definition().index("owner", ["owner"]).on_disk()).await.unwrap();
+        let indexed = client.create_index("accounts", "pair", ["owner", "id"], true).await.unwrap();
+        assert!(indexed.definition().is_on_disk());
+    });
+}
+
+#[test]
 fn every_kind_of_request() {
     test(async |_, client, accounts| {
         assert!(client.is_serving() && client.tables().contains(&"accounts".into()));

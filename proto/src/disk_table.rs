@@ -1,0 +1,138 @@
+//! Disk tables, whose cold rows data nodes move out of memory. See `docs/disk-tables.md`. Requires cluster version 13.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    error::{Error, ErrorCode},
+    message::Catalog,
+    schema::{Column, Table},
+};
+
+/// Starts the stored comment of a disk table. Only SQL sets comments, and no release accepts one that contains this text.
+const ON_DISK: &str = "\0twofold=DISK\0";
+
+/// Where a table's rows are kept.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Storage {
+    /// All rows are in memory.
+    #[default]
+    Memory,
+    /// Keys, indexed columns and recently used rows are in memory. The rest is on disk.
+    Disk,
+}
+
+impl Table {
+    /// Whether its cold rows are kept on disk.
+    #[inline]
+    pub fn is_on_disk(&self) -> bool {
+        self.comment.starts_with(ON_DISK)
+    }
+
+    /// The same table as a disk table.
+    #[must_use]
+    pub fn on_disk(self) -> Table {
+        self.with_storage(Storage::Disk)
+    }
+
+    /// Where its rows are kept.
+    pub fn storage(&self) -> Storage {
+        if self.is_on_disk() { Storage::Disk } else { Storage::Memory }
+    }
+
+    /// The same table with this storage. [`Table::comment`] records it, so assign that field first.
+    #[must_use]
+    pub fn with_storage(self, storage: Storage) -> Table {
+        let mark = if storage == Storage::Disk { ON_DISK } else { "" };
+        Table { comment: [mark, self.comment_without_storage()].concat(), ..self }
+    }
+
+    /// [`Table::comment`] without the mark of a disk table.
+    pub fn comment_without_storage(&self) -> &str {
+        self.comment.strip_prefix(ON_DISK).unwrap_or(&self.comment)
+    }
+
+    /// Whether every row's value of this column is in memory.
+    pub fn is_resident(&self, column: u16) -> bool {
+        !self.is_on_disk()
+            || self.primary_key.contains(&column)
+            || self.indexes.iter().any(|index| index.columns.contains(&column))
+    }
+
+    /// Whether a new index can cover this column without a rebuild. An index that is being dropped does not count, because a
+    /// standby has already removed it.
+    pub fn can_index(&self, column: u16) -> bool {
+        !self.is_on_disk()
+            || self.primary_key.contains(&column)
+            || self.indexed_columns().any(|at| at == column)
+    }
+
+    fn indexed_columns(&self) -> impl Iterator<Item = u16> {
+        self.indexes.iter().filter(|index| !index.state.is_going()).flat_map(|index| &index.columns).copied()
+    }
+
+    /// A column that `new`, a later definition of this table, indexes although its values may be on disk.
+    pub fn nonresident_indexed<'a>(&self, new: &'a Table) -> Option<&'a Column> {
+        new.columns.get(usize::from(new.indexed_columns().find(|&column| !self.can_index(column))?))
+    }
+}
+
+/// For the head table of a Redis database, the name of its page table. A change of storage applies to both.
+pub fn redis_pages_of(table: &str) -> Option<String> {
+    table.strip_prefix("redis.db")?.parse::<u8>().ok().map(|_| format!("{table}_pages"))
+}
+
+impl Catalog {
+    /// Checks that the stubs of cold rows that were made under the catalog `before` stay usable.
+    ///
+    /// # Errors
+    /// [`ErrorCode::NotSupported`] for a change that requires a rebuild.
+    pub fn check_disk_tables(&self, before: &Catalog) -> Result<(), Error> {
+        for old in before.tables.iter().filter(|table| table.is_on_disk()) {
+            let Some(new) = self.table_by_id(old.id) else { continue };
+            let (change, statement) = match old.nonresident_indexed(new) {
+                _ if !new.is_on_disk() => ("move it to memory".into(), "ALTER TABLE ... STORAGE MEMORY"),
+                Some(column) => (format!("index column `{}`", column.name), "CREATE INDEX"),
+                None => continue,
+            };
+            let text =
+                format!("disk table `{}` must be rebuilt to {change}; run {statement} in SQL", old.name);
+            return Err(Error::new(ErrorCode::NotSupported, text));
+        }
+        Ok(())
+    }
+}
+
+/// One worker's statistics of all disk tables. Counts start with its process.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct DiskTableReport {
+    /// Memory of the rows that can be moved to disk.
+    pub cached_bytes: u64,
+    /// Rows whose bodies are only on disk.
+    pub cold_rows: u64,
+    /// Key lookups that found their row in memory.
+    pub hits: u64,
+    /// Key lookups whose row was read from disk.
+    pub misses: u64,
+    /// Size of the row files, including those that await deletion.
+    pub file_bytes: u64,
+    /// The part of them that current rows occupy.
+    pub live_bytes: u64,
+    /// Read requests, including those of scans and compaction.
+    pub reads: u64,
+    /// Their size.
+    pub read_bytes: u64,
+    /// Bytes written to row files, including those of compaction.
+    pub written_bytes: u64,
+    /// Finished compactions.
+    pub compactions: u64,
+    /// Bytes that compaction has rewritten.
+    pub compacted_bytes: u64,
+    /// Reads of a row that failed or had the wrong checksum.
+    pub damaged_rows: u64,
+    /// Those of them that a buddy has repaired.
+    pub repaired_rows: u64,
+    /// Whether a compaction is running.
+    pub is_compacting: bool,
+    /// Whether inserts are refused because this node lacks disk space.
+    pub is_full: bool,
+}
