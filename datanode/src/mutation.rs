@@ -157,6 +157,24 @@ pub enum Mutation {
     IgnoreModificationEpochs,
     /// The WATCH token of an absent key survives a write of that key.
     KeepWatchTokens,
+    /// A checkpoint becomes valid although the row files of its stubs are not flushed.
+    SkipRowFileFlush,
+    /// A row file is deleted before every worker has a new checkpoint.
+    DeleteRowFilesEarly,
+    /// A version that is retained for a snapshot does not hold its row file.
+    ReleaseRetainedRows,
+    /// A pending read does not hold its row file.
+    ReleaseUnderReads,
+    /// A spilled or relocated row gets its address although it has changed meanwhile.
+    InstallStaleAddress,
+    /// A fetched row enters the row cache although it has changed meanwhile.
+    PromoteStaleRow,
+    /// An update of a cold row is evaluated on its stub.
+    UpdateStubs,
+    /// The checksum of a cold row is not verified.
+    SkipRowChecksum,
+    /// A row without an intact copy is treated as absent.
+    DropLostRows,
 }
 
 impl Mutation {
@@ -237,5 +255,14 @@ impl Mutation {
         Mutation::IgnoreDeletionEpochs,
         Mutation::IgnoreModificationEpochs,
         Mutation::KeepWatchTokens,
+        Mutation::SkipRowFileFlush,
+        Mutation::DeleteRowFilesEarly,
+        Mutation::ReleaseRetainedRows,
+        Mutation::ReleaseUnderReads,
+        Mutation::InstallStaleAddress,
+        Mutation::PromoteStaleRow,
+        Mutation::UpdateStubs,
+        Mutation::SkipRowChecksum,
+        Mutation::DropLostRows,
     ];
 }

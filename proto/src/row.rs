@@ -14,6 +14,7 @@
 
 mod accessor;
 mod references;
+mod skeleton;
 
 use std::{borrow::Cow, ops::Range};
 

@@ -1,10 +1,11 @@
 //! A worker's row memory: pages of equal cells, and bigger rows as objects of their own. No allocation per row.
 //!
 //! ```text
-//! row: u32 bytes in all (24 bits) and flags (8 bits)
+//! row: u32 bytes in all (21 bits) and flags (11 bits)
 //!      u64 epoch, u32 low bits of the number: its version
 //!      u16 bytes of the key, u16 version of the schema
 //!      u64 expiry, if flagged
+//!      address on disk, if flagged
 //!      key, body
 //! ```
 //!
@@ -20,7 +21,12 @@ use twofold_proto::{
 };
 
 pub use crate::pages::PAGE_BYTES;
-use crate::pages::Pages;
+use crate::{cold::ADDRESS_BYTES, pages::Pages};
+
+mod cold;
+
+pub use cold::ColdUsage;
+pub(crate) use cold::{Residence, footprint};
 
 /// Bytes of a row's header, without expiry.
 pub const ROW_HEADER: usize = 20;
@@ -41,9 +47,14 @@ const ORDINARY_PERCENT: u64 = 95;
 /// Bytes of a cache line, as far as that matters; and how much of a row is brought into the cache ahead.
 const TOUCHED_BYTES: usize = 256;
 
-const LENGTH_MASK: u32 = 0x00ff_ffff;
-const HAS_EXPIRY: u32 = 1 << 24;
-const LOCKED: u32 = 1 << 25;
+const LENGTH_MASK: u32 = (1 << 21) - 1;
+const CACHED: u32 = 1 << 21;
+const STUB: u32 = 1 << 22;
+const LOCKED: u32 = 1 << 23;
+/// Shifted right by this, each of the next two flags is the size of its field.
+const FIELD_SHIFT: u32 = 21;
+const HAS_EXPIRY: u32 = 8 << FIELD_SHIFT;
+const HAS_ADDRESS: u32 = (ADDRESS_BYTES as u32) << FIELD_SHIFT;
 /// For the store's own use.
 const MARKED: u32 = 1 << 26;
 /// The remaining bits of a cache table's row hold the generation of its last use.
@@ -56,7 +67,7 @@ const NO_CELL: u16 = u16::MAX;
 const FREE_PAGE: u8 = u8::MAX;
 const OBJECT: u8 = u8::MAX - 1;
 
-const _: () = assert!(ROW_BYTES_MAX + ROW_HEADER + 8 <= LENGTH_MASK as usize);
+const _: () = assert!(ROW_BYTES_MAX + KEY_BYTES_MAX + ROW_HEADER + 8 + ADDRESS_BYTES <= LENGTH_MASK as usize);
 const _: () = assert!(KEY_BYTES_MAX <= u16::MAX as usize);
 const _: () = assert!(CLASSES < OBJECT as usize);
 
@@ -145,8 +156,18 @@ impl<'a> StoredRow<'a> {
     }
 
     /// The encoded body.
+    ///
+    /// # Panics
+    /// Panics if the row [is a stub](Self::is_stub).
     #[inline]
     pub fn body(&self) -> &'a [u8] {
+        assert!(!self.is_stub(), "the row is on disk");
+        self.tail()
+    }
+
+    /// The body, or the packed skeleton of a stub.
+    #[inline]
+    pub(crate) fn tail(&self) -> &'a [u8] {
         &self.bytes[self.key_start() + self.key_length()..]
     }
 
@@ -178,7 +199,7 @@ impl<'a> StoredRow<'a> {
     }
 
     fn key_start(&self) -> usize {
-        ROW_HEADER + if self.word & HAS_EXPIRY != 0 { 8 } else { 0 }
+        ROW_HEADER + ((self.word & (HAS_EXPIRY | HAS_ADDRESS)) >> FIELD_SHIFT) as usize
     }
 
     fn key_length(&self) -> usize {
@@ -276,6 +297,7 @@ pub struct Arena {
     page_bytes: u64,
     index_bytes: u64,
     rows: u64,
+    cold: ColdUsage,
 }
 
 impl Arena {
@@ -292,6 +314,7 @@ impl Arena {
             page_bytes: 0,
             index_bytes: 0,
             rows: 0,
+            cold: ColdUsage::default(),
         }
     }
 
@@ -361,7 +384,7 @@ impl Arena {
             return true;
         }
         let needed = if self.infos[former.page()].class == OBJECT { OBJECT_UNIT } else { reserved };
-        row.body.len() <= self.row(former).body().len() && self.has_reserve(needed)
+        row.body.len() <= self.row(former).body_length() && self.has_reserve(needed)
     }
 
     /// Whether this many more bytes fit in `data_memory`, including the share that ordinary writes may not use.
@@ -381,13 +404,15 @@ impl Arena {
     /// # Panics
     /// Panics where row ids are exhausted, at 32 GiB.
     pub fn store_always(&mut self, row: &NewRow<'_>) -> RowId {
-        self.store_below(row, u64::MAX).unwrap_or_else(|| {
-            panic!(
-                "the worker's {} pages are in use ({} bytes); run more workers",
-                self.pages_max,
-                self.used_bytes()
-            )
-        })
+        self.store_below(row, u64::MAX).unwrap_or_else(|| self.panic_without_ids())
+    }
+
+    fn panic_without_ids(&self) -> ! {
+        panic!(
+            "the worker's {} pages are in use ({} bytes); run more workers",
+            self.pages_max,
+            self.used_bytes()
+        )
     }
 
     fn store_below(&mut self, row: &NewRow<'_>, bound: u64) -> Option<RowId> {
@@ -417,7 +442,7 @@ impl Arena {
             Ordering::Greater => false,
         };
         if fits {
-            self.row_bytes(id);
+            self.uncount(id);
             self.write(id, row);
         }
         fits
@@ -517,7 +542,7 @@ impl Arena {
     /// # Panics
     /// Panics if there is none.
     pub fn free(&mut self, id: RowId) {
-        self.row_bytes(id);
+        self.uncount(id);
         self.rows -= 1;
         let page = id.page();
         let info = self.infos[page];
@@ -596,16 +621,6 @@ impl Arena {
 
     pub(crate) fn is_retired(&self, id: RowId) -> bool {
         self.infos[id.page()].is_retired
-    }
-
-    /// Stores a second copy of a row. `scratch` is overwritten.
-    pub(crate) fn duplicate(&mut self, id: RowId, scratch: &mut Vec<u8>) -> RowId {
-        let StoredRow { bytes, word } = self.row(id);
-        bytes.clone_into(scratch);
-        let row = StoredRow { bytes: scratch, word };
-        let copy = self.store_always(&row.to_new());
-        self.set_generation(copy, row.generation());
-        copy
     }
 
     /// Finds room; takes more memory only below `bound`.

@@ -78,7 +78,10 @@ impl Keys {
     }
 
     fn encode_stored(&self, row: &StoredRow<'_>, out: &mut Vec<u8>) {
-        self.encode(row.schema_version(), row.key(), row.body(), out);
+        if self.index.columns.is_empty() {
+            return out.extend_from_slice(row.key());
+        }
+        self.encode(row.schema_version(), row.key(), row.indexed(&mut Vec::new()).body(), out);
     }
 
     fn compare(&self, entry: &Entry, key: &[u8], arena: &Arena, scratch: &mut Vec<u8>) -> Ordering {

@@ -4,17 +4,20 @@ use std::collections::BTreeMap;
 
 use twofold_proto::{
     aggregate::Aggregate,
+    ids::PartitionId,
     limits::ROW_BYTES_MAX,
     operation::{BodyRef, OperationKind, Projection, Refusal, ResultCode, ResultHead, ReturnedRow},
     row::RowRef,
+    schema::Schema,
     time::ClusterTime,
     value::{ValueRef, wide_bytes, wide_number},
     wire::{Malformed, Writer, put_block_with},
 };
 
 use crate::{
+    arena::StoredRow,
     evaluate::{CurrentRow, append_deferred, append_scanned, holds},
-    store::ScanLimit,
+    store::{ScanLimit, Store},
 };
 
 /// Bytes by which an answer may be longer than its limit: rows of one tag are given out together.
@@ -26,7 +29,7 @@ const ROW_UNIT: usize = 1024;
 /// Bytes of a group's result beside its values, and of a number there, about.
 const GROUP_BYTES: usize = 16;
 
-/// What a step has taken in so far. `'a` is the life of the rows.
+/// What a step has taken in so far. `'a` is the life of the program.
 pub struct Taken<'a, 'o> {
     body: BodyRef<'a>,
     schema_version: u32,
@@ -38,6 +41,8 @@ pub struct Taken<'a, 'o> {
     groups: Option<Groups<'a>>,
     out: &'o mut Vec<u8>,
     start: usize,
+    /// Whether the program reads only what stubs have, once that matters.
+    stubs_suffice: Option<bool>,
 }
 
 impl<'a, 'o> Taken<'a, 'o> {
@@ -56,7 +61,18 @@ impl<'a, 'o> Taken<'a, 'o> {
         let groups = aggregates.map(|aggregates| Groups::new(body.before, aggregates));
         let effort = 1 + (program.len() / PROGRAM_UNIT) as u32;
         let start = out.len();
-        Ok(Taken { body, schema_version, limit, effort, visited: 0, rows: 0, groups, out, start })
+        Ok(Taken {
+            body,
+            schema_version,
+            limit,
+            effort,
+            visited: 0,
+            rows: 0,
+            groups,
+            out,
+            start,
+            stubs_suffice: None,
+        })
     }
 
     fn bytes(&self) -> usize {
@@ -67,6 +83,30 @@ impl<'a, 'o> Taken<'a, 'o> {
     pub fn is_full(&self) -> bool {
         let results = self.groups.as_ref().map_or(self.rows, |groups| groups.known.len() as u32);
         results >= self.limit.rows || self.visited >= self.limit.visited || self.bytes() >= self.limit.bytes
+    }
+
+    /// Looks at a stored row, unless it must be fetched first. Ends the step once it has met enough cold rows.
+    #[inline]
+    pub(crate) fn look_stored(
+        &mut self,
+        (store, schema, partition): (&Store, &Schema, PartitionId),
+        row: StoredRow<'_>,
+        now: ClusterTime,
+        before: impl FnOnce(&mut Vec<u8>),
+    ) -> Result<(), Refusal> {
+        let mut skeleton = Vec::new();
+        let row = if !row.is_stub_or_idle() {
+            Some(row)
+        } else if *self.stubs_suffice.get_or_insert_with(|| store.stubs_answer(schema.id, &self.body)) {
+            Some(row.indexed(&mut skeleton))
+        } else {
+            let whole = store.whole(schema.id, partition, row);
+            if store.is_step_spent(self.limit.rows as usize) || store.accessed_bytes() >= self.limit.bytes {
+                self.limit.visited = 0;
+            }
+            whole
+        };
+        row.map_or(Ok(()), |row| self.look(&CurrentRow::stored(schema, row), now, before))
     }
 
     /// Goes past what is not to be looked at.
@@ -80,7 +120,7 @@ impl<'a, 'o> Taken<'a, 'o> {
     /// If the program does not fit the table, or the results are too long for any answer.
     pub fn look(
         &mut self,
-        current: &CurrentRow<'a>,
+        current: &CurrentRow<'_>,
         now: ClusterTime,
         before: impl FnOnce(&mut Vec<u8>),
     ) -> Result<(), Refusal> {
@@ -138,7 +178,7 @@ impl<'a, 'o> Taken<'a, 'o> {
 struct Groups<'a> {
     columns: Projection<'a>,
     aggregates: Vec<Aggregate>,
-    known: BTreeMap<Vec<u8>, Vec<Total<'a>>>,
+    known: BTreeMap<Vec<u8>, Vec<Total>>,
     /// Of their results, about.
     bytes: usize,
     /// Of the row that is looked at.
@@ -150,7 +190,7 @@ impl<'a> Groups<'a> {
         Groups { columns, aggregates, known: BTreeMap::new(), bytes: 0, key: Vec::new() }
     }
 
-    fn add(&mut self, row: &RowRef<'a>) -> Result<(), Refusal> {
+    fn add(&mut self, row: &RowRef<'_>) -> Result<(), Refusal> {
         self.key.clear();
         for column in self.columns.columns() {
             value(row, column)?.encode(&mut self.key);
@@ -187,18 +227,18 @@ fn value<'a>(row: &RowRef<'a>, column: u16) -> Result<ValueRef<'a>, Refusal> {
 
 /// What an aggregate has come to.
 #[derive(Clone, Debug)]
-enum Total<'a> {
+enum Total {
     /// No value yet.
     Nothing,
     Count(u64),
     Whole(i128),
     Float(f64),
     /// The least or the largest.
-    Best(ValueRef<'a>),
+    Best(ValueRef<'static>),
 }
 
-impl<'a> Total<'a> {
-    fn add(&mut self, aggregate: Aggregate, row: &RowRef<'a>) -> Result<(), Refusal> {
+impl Total {
+    fn add(&mut self, aggregate: Aggregate, row: &RowRef<'_>) -> Result<(), Refusal> {
         let column = match aggregate {
             Aggregate::Rows => {
                 self.count(true);
@@ -230,7 +270,7 @@ impl<'a> Total<'a> {
                 return Ok(());
             }
         }
-        *self = Total::Best(value);
+        *self = Total::Best(value.into_owned());
         Ok(())
     }
 

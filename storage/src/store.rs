@@ -16,6 +16,7 @@ use twofold_proto::{
 
 use crate::{
     arena::{Arena, NewRow, RowId, StoredRow, compare_versions},
+    cold::Address,
     fragment::{Fragment, Group},
     lock::LockKey,
     ordered::{BuildProgress, Indexes},
@@ -23,14 +24,20 @@ use crate::{
 };
 
 mod changes;
+mod cold;
 mod export;
+mod fetched;
 mod recency;
 mod reclaim;
+mod spill;
 mod steps;
 mod walk;
 
+pub use cold::RowHandle;
+pub use fetched::{Accesses, Lookup};
 pub use recency::Candidate;
 pub use reclaim::Compaction;
+pub use spill::Hand;
 pub use walk::{Stop, Visitor};
 
 /// The rows of one worker.
@@ -42,6 +49,8 @@ pub struct Store {
     indexes: Indexes,
     versions: Versions,
     recency: recency::Recency,
+    disk_tables: cold::DiskTables,
+    fetched: fetched::Fetched,
     /// Rows that expire.
     expiring: u64,
     /// Of dropped tables and partitions: freed bit by bit, so that nobody waits for it.
@@ -117,6 +126,21 @@ pub fn fingerprint(table: TableId, key: &[u8], version: Version) -> u64 {
     let number = u64::from(version.number as u32) << 32 | u64::from(table.0);
     let mixed = version.epoch.0.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(32) ^ number;
     KeyHash::of(key).index_seed() ^ mixed.wrapping_mul(0xff51_afd7_ed55_8ccd)
+}
+
+#[inline]
+fn copy_row<'a>(table: TableId, tag: u32, row: StoredRow<'a>, body: &'a [u8]) -> CopyRow<'a> {
+    let (Version { epoch, number }, schema_version) = (row.version(), row.schema_version() as u16);
+    CopyRow {
+        table,
+        schema_version,
+        tag,
+        epoch,
+        number: number as u32,
+        expiry: row.expiry(),
+        key: row.key(),
+        body,
+    }
 }
 
 /// How much a step of a scan gives out at most. One group of rows of equal tag is given out whole.
@@ -234,6 +258,8 @@ impl Store {
             indexes: Indexes::default(),
             versions: Versions::default(),
             recency: Default::default(),
+            disk_tables: Default::default(),
+            fetched: Default::default(),
             expiring: 0,
             doomed: Vec::new(),
             doomed_rows: 0,
@@ -327,7 +353,7 @@ impl Store {
         self.of_table(table, partition).map(|of| &of.fragment)
     }
 
-    /// The row of a key.
+    /// The row of a key. In a disk table it can be a stub.
     #[inline]
     pub fn row(&self, table: TableId, partition: PartitionId, tag: u32, key: &[u8]) -> Option<StoredRow<'_>> {
         let row = self.fragment(table, partition)?.find(tag, key, &self.arena)?;
@@ -443,10 +469,12 @@ impl Store {
         self.expiring += u64::from(row.expiry.0 != 0);
         if let Some(old) = old.filter(|&old| self.arena.overwrite(old, &row)) {
             self.recency.written(table, old, false, &mut self.arena);
+            self.disk_tables.admit(table, old, &mut self.arena);
             return self.indexes.enter(table, partition, old, Some(old), &mut self.arena);
         }
         let new = self.arena.store_always(&row);
         self.recency.written(table, new, true, &mut self.arena);
+        self.disk_tables.admit(table, new, &mut self.arena);
         self.indexes.enter(table, partition, new, old, &mut self.arena);
         *units = units.wrapping_add(self.arena.units(new));
         match old {
@@ -463,6 +491,7 @@ impl Store {
     pub fn drop_table(&mut self, table: TableId) {
         self.indexes.drop_table(table);
         self.versions.drop_table(table);
+        self.disk_tables.remove(table);
         for partition in 0..self.partitions.len() {
             let fragments = &mut self.partitions[partition].0;
             if let Some(place) = fragments.iter().position(|of| of.table == table) {
@@ -608,7 +637,7 @@ impl Store {
 
     /// Appends rows of a partition, from a cursor on, until they are as many bytes as the first limit. Stops behind a whole tag, but
     /// where that would make them more than the second. Of rows that are not newer than `since` only the fingerprints are
-    /// appended, to `kept`. Returns where to go on, and how many rows it appended.
+    /// appended, to `kept`. Returns where to go on, and how many rows it appended. Cold rows must have been fetched.
     pub fn copy_out(
         &self,
         partition: PartitionId,
@@ -619,6 +648,49 @@ impl Store {
         kept: &mut Vec<u64>,
     ) -> (Option<CopyCursor>, u64) {
         let (mut rows, start) = (0, out.len());
+        let next = self.visit_from(partition, from, limits, |table, tag, row| {
+            if row.version().epoch <= since {
+                kept.push(fingerprint(table, row.key(), row.version()));
+            } else {
+                copy_row(table, tag, row, self.or_fetched(row).body()).encode(out);
+                rows += 1;
+            }
+            out.len() - start + size_of::<u64>() * kept.len()
+        });
+        (next, rows)
+    }
+
+    /// Like [`Store::copy_out`], for about `bytes` of a checkpoint. Rows that are on disk go to `stubs` instead.
+    pub fn checkpoint_out(
+        &self,
+        partition: PartitionId,
+        from: CopyCursor,
+        bytes: usize,
+        out: &mut Vec<u8>,
+        stubs: &mut Vec<u8>,
+    ) -> Option<CopyCursor> {
+        let (start, mut stub) = (out.len() + stubs.len(), Vec::new());
+        self.visit_from(partition, from, (bytes, bytes), |table, tag, row| {
+            if let Some(address) = row.address() {
+                address.to_bytes()[..].clone_into(&mut stub);
+                self.disk_tables.put_packed(table, row, &mut stub);
+                copy_row(table, tag, row, &stub).encode(stubs);
+            } else {
+                copy_row(table, tag, row, row.body()).encode(out);
+            }
+            out.len() + stubs.len() - start
+        })
+    }
+
+    /// Visits rows within the limits of [`Store::copy_out`]. `visit` returns the size of its output so far.
+    fn visit_from(
+        &self,
+        partition: PartitionId,
+        from: CopyCursor,
+        limits: (usize, usize),
+        mut visit: impl FnMut(TableId, u32, StoredRow<'_>) -> usize,
+    ) -> Option<CopyCursor> {
+        let mut length = 0;
         for (table, fragment) in self.tables_from(partition, from.table) {
             let first = if table == from.table { from } else { CopyCursor { table, tag: 0, skip: 0 } };
             // Rows of neighbouring tags are anywhere in memory.
@@ -630,37 +702,19 @@ impl Store {
             for group in fragment.groups(first.tag) {
                 ahead.next().into_iter().for_each(prefetch);
                 let tag = u64::from(group.tag);
-                let length =
-                    |out: &Vec<u8>, kept: &Vec<u64>| out.len() - start + size_of::<u64>() * kept.len();
-                if length(out, kept) >= limits.0 {
-                    return (Some(CopyCursor { table, tag, skip: 0 }), rows);
+                if length >= limits.0 {
+                    return Some(CopyCursor { table, tag, skip: 0 });
                 }
                 let done = if tag == first.tag { first.skip } else { 0 };
                 for (skip, entry) in group.rows.iter().enumerate().skip(done) {
-                    if length(out, kept) >= limits.1 {
-                        return (Some(CopyCursor { table, tag, skip }), rows);
+                    if length >= limits.1 {
+                        return Some(CopyCursor { table, tag, skip });
                     }
-                    let row = self.arena.row(entry.row());
-                    if row.version().epoch <= since {
-                        kept.push(fingerprint(table, row.key(), row.version()));
-                        continue;
-                    }
-                    CopyRow {
-                        table,
-                        schema_version: row.schema_version() as u16,
-                        tag: group.tag,
-                        epoch: row.version().epoch,
-                        number: row.version().number as u32,
-                        expiry: row.expiry(),
-                        key: row.key(),
-                        body: row.body(),
-                    }
-                    .encode(out);
-                    rows += 1;
+                    length = visit(table, group.tag, self.arena.row(entry.row()));
                 }
             }
         }
-        (None, rows)
+        None
     }
 
     /// The rows of a partition from one cursor to before another that are not among those `told`. What is met is taken out
@@ -756,7 +810,19 @@ impl Store {
     }
 
     /// Every row of a partition, by table and key.
+    ///
+    /// # Panics
+    /// Panics if a row is only on disk.
     pub fn contents(&self, partition: PartitionId) -> Vec<RowContent> {
+        self.contents_with(partition, |address| panic!("a row is on disk, at {address:?}"))
+    }
+
+    /// [`Store::contents`], with a function that reads the bodies of stubs.
+    pub fn contents_with(
+        &self,
+        partition: PartitionId,
+        mut read: impl FnMut(Address) -> Vec<u8>,
+    ) -> Vec<RowContent> {
         let fragments = self.tables_from(partition, TableId(0)).into_iter();
         let entries = fragments.flat_map(|(table, fragment)| {
             fragment.groups(0).flat_map(|group| group.rows).map(move |entry| (table, entry.row()))
@@ -768,7 +834,7 @@ impl Store {
                 key: row.key().to_vec(),
                 version: row.version(),
                 expiry: row.expiry(),
-                body: row.body().to_vec(),
+                body: row.address().filter(|_| row.is_stub()).map_or_else(|| row.body().to_vec(), &mut read),
             })
             .collect();
         rows.sort();

@@ -16,7 +16,11 @@ use twofold_proto::{
     schema::Schema,
 };
 
-use crate::{arena::StoredRow, evaluate::CurrentRow, store::Place};
+use crate::{
+    arena::{ColdUsage, StoredRow},
+    evaluate::CurrentRow,
+    store::Place,
+};
 
 mod merge;
 
@@ -110,8 +114,8 @@ struct TableVersions {
 
 /// A version's entry in an index of this schema.
 fn entry(schema: &Schema, index: IndexId, old: &OldRow) -> Option<Vec<u8>> {
-    let mut entry = Vec::new();
-    let row = Some(old.row()).filter(|row| row.schema_version() <= schema.version)?;
+    let (mut entry, mut skeleton) = (Vec::new(), Vec::new());
+    let row = Some(old.row().indexed(&mut skeleton)).filter(|row| row.schema_version() <= schema.version)?;
     encode_entry(schema, schema.index(index)?, &CurrentRow::stored(schema, row).row, &mut entry).ok()?;
     Some(entry)
 }
@@ -141,6 +145,8 @@ pub struct Versions {
     bytes: usize,
     bytes_max: usize,
     expired: u64,
+    /// Of the versions that are stubs.
+    cold: ColdUsage,
     /// Deliberate fault: versions get no index entries.
     #[cfg(feature = "mutations")]
     pub skips_entries: bool,
@@ -158,6 +164,11 @@ impl Versions {
     /// The approximate size of the retained versions, in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// Whether the body of a retained version is in this row file.
+    pub fn needs_file(&self, file: u32) -> bool {
+        self.cold.files.contains_key(&file)
     }
 
     /// The number of pins.
@@ -223,6 +234,9 @@ impl Versions {
             pin.rows.push(old);
             return true;
         }
+        if old.row().is_stub() {
+            self.cold.remove(old.row());
+        }
         let table = self.tables.get_mut(&old.place.table).expect("a version is in its table");
         self.bytes -= old.cell.len() + ROW_OVERHEAD + table.by_place.remove(&old.position(), &old);
         for (&index, (schema, order)) in &mut table.by_index {
@@ -263,6 +277,9 @@ impl Versions {
         let Some(pin) = self.reader_of(place.table, row.version().epoch, until) else { return };
         let old = Arc::new(OldRow { place, cell: row.cell().into(), until });
         pin.rows.push(old.clone());
+        if row.is_stub() {
+            self.cold.add(row);
+        }
         let table = self.tables.entry(place.table).or_default();
         self.bytes += old.cell.len() + ROW_OVERHEAD + table.by_place.insert(old.position(), &old);
         #[cfg(feature = "mutations")]

@@ -155,6 +155,8 @@ impl Role for Worker {
             worker::Effect::Link(effect) => Wanted::Link(effect),
             worker::Effect::Node(word) => Wanted::FromWorker(word),
             worker::Effect::Disk(message) => Wanted::Disk(message),
+            worker::Effect::ReadRows(_) => unreachable!("the modelled workloads have no disk tables"),
+            worker::Effect::Warn(_) => return None,
         })
     }
 }

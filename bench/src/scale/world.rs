@@ -422,6 +422,7 @@ impl World {
             | ToDisk::LogsAfter(_)
             | ToDisk::ReadLog(_)
             | ToDisk::Moved(..)
+            | ToDisk::RowFiles(..)
             | ToDisk::End(..) => {}
         }
     }

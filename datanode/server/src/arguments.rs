@@ -54,6 +54,10 @@ pub struct Arguments {
     #[arg(long, env = "TWOFOLD_TCP_ONLY")]
     pub tcp_only: bool,
 
+    /// Read the cold rows of disk tables with threads, even where io_uring is available
+    #[arg(long, env = "TWOFOLD_NO_IO_URING")]
+    pub no_io_uring: bool,
+
     /// Discard local data and copy it from this node's buddies. If all data nodes are started with this
     /// option, the cluster starts with no rows
     #[arg(long)]

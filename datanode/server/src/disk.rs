@@ -7,12 +7,15 @@ use std::{
     fs::{self, File},
     io::{self, ErrorKind},
     path::{Path, PathBuf},
-    sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel},
+    sync::{
+        Arc,
+        mpsc::{Receiver, RecvTimeoutError, Sender, channel},
+    },
     thread,
 };
 
 use twofold_datanode::{
-    disk::{Answer, Disk, Effect, Fault, Input, Lane, Request, ToDisk, Word},
+    disk::{Answer, Disk, Effect, Fault, Input, Lane, Request, ToDisk, Word, row_file_number},
     local::ToWorker,
 };
 use twofold_proto::{
@@ -22,7 +25,11 @@ use twofold_proto::{
 };
 use twofold_runtime::{Clock, Metrics};
 
-use crate::writer::Writer;
+use crate::{
+    reserve::{Reserve, free_bytes},
+    row_reads::OpenFiles,
+    writer::Writer,
+};
 
 /// How often the disk tells its figures, while there is something to do.
 const TELL_EVERY: Duration = Duration::from_secs(1);
@@ -52,25 +59,36 @@ pub fn mailbox() -> (DiskMailbox, Receiver<Input>) {
 pub fn start(
     disk: Disk,
     directory: &Path,
+    open_files: Arc<OpenFiles>,
     (mailbox, inputs): (DiskMailbox, Receiver<Input>),
     metrics: Metrics,
     to_worker: impl Fn(WorkerId, ToWorker) + Send + 'static,
     to_node: impl Fn(Word) + Send + 'static,
 ) -> io::Result<()> {
-    let lane = |lane: Lane, name: &'static str| -> io::Result<Sender<Request>> {
+    let files = Arc::new(Files { directory: directory.into(), reserve: Reserve::new(directory), open_files });
+    let answers = mailbox.0.clone();
+    let lane = move |lane: Lane, name: &'static str| -> io::Result<Sender<Request>> {
         let (sender, requests) = channel();
-        let (answers, directory) = (mailbox.0.clone(), directory.to_path_buf());
-        spawn(name, move || carry_out_all(lane, &directory, &requests, &answers))?;
+        let (answers, files) = (answers.clone(), files.clone());
+        spawn(name, move || carry_out_all(lane, &files, &requests, &answers))?;
         Ok(sender)
     };
     let (log, background) = (lane(Lane::Log, "redo")?, lane(Lane::Background, "checkpoints")?);
     let stream = lane(Lane::Stream, "stream")?;
+    let mut rows = None;
     spawn("disk", move || {
         run(disk, &inputs, &metrics, |effect| match effect {
             // A lane ends with the process.
             Effect::Io(Lane::Log, request) => _ = log.send(request),
             Effect::Io(Lane::Background, request) => _ = background.send(request),
             Effect::Io(Lane::Stream, request) => _ = stream.send(request),
+            Effect::Io(Lane::Rows, request) => match rows.get_or_insert_with(|| lane(Lane::Rows, "rows")) {
+                Ok(rows) => _ = rows.send(request),
+                Err(error) => {
+                    let text = format!("cannot start the thread for row files: {error}");
+                    _ = mailbox.0.send(Input::Io(Lane::Rows, Err(Fault { full: false, text })));
+                }
+            },
             Effect::Worker(worker, message) => to_worker(worker, ToWorker::Disk(message)),
             Effect::Node(word) => to_node(word),
         });
@@ -106,15 +124,56 @@ fn run(mut disk: Disk, inputs: &Receiver<Input>, metrics: &Metrics, mut carry_ou
     }
 }
 
-fn carry_out_all(lane: Lane, directory: &Path, requests: &Receiver<Request>, answers: &Sender<Input>) {
+fn carry_out_all(lane: Lane, files: &Files, requests: &Receiver<Request>, answers: &Sender<Input>) {
     let mut writer = Writer::new();
     for request in requests {
-        let answer = carry_out(directory, &mut writer, &request).map_err(|(path, error)| Fault {
-            full: matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded),
-            text: format!("{}: {error}", path.display()),
-        });
-        if answers.send(Input::Io(lane, answer)).is_err() {
+        if answers.send(Input::Io(lane, files.answer(lane, &mut writer, &request))).is_err() {
             return;
+        }
+    }
+}
+
+/// The state that the lanes share.
+struct Files {
+    directory: PathBuf,
+    reserve: Reserve,
+    open_files: Arc<OpenFiles>,
+}
+
+impl Files {
+    fn answer(&self, lane: Lane, writer: &mut Writer, request: &Request) -> Result<Answer, Fault> {
+        let mut removed_row_files = Vec::new();
+        match request {
+            Request::FreeSpace => self.reserve.maintain(),
+            Request::Remove(names) => {
+                removed_row_files.extend(names.iter().filter_map(|name| row_file_number(name)))
+            }
+            _ => {}
+        }
+        removed_row_files.iter().for_each(|&number| self.open_files.close(number));
+        let attempt = || {
+            carry_out(&self.directory, writer, request).map_err(|(path, error)| Fault {
+                full: matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded),
+                text: format!("{}: {error}", path.display()),
+            })
+        };
+        let answer = self.reserve.retry(attempt, |answer| {
+            answer.as_ref().is_err_and(|fault| fault.full)
+                && lane != Lane::Rows
+                && self.is_repeatable(request)
+        });
+        if !removed_row_files.is_empty() {
+            self.reserve.maintain();
+        }
+        answer
+    }
+
+    fn is_repeatable(&self, failed: &Request) -> bool {
+        match failed {
+            // The kernel may have discarded the unwritten pages, so that a second flush would succeed without them.
+            Request::Sync(_) => false,
+            Request::Rename(old, _) => self.directory.join(old).exists(),
+            _ => true,
         }
     }
 }
@@ -132,6 +191,9 @@ fn carry_out(
     };
     match request {
         Request::List => list(directory).map(Answer::Files).map_err(|error| (directory.to_path_buf(), error)),
+        Request::FreeSpace => {
+            free_bytes(directory).map(Answer::FreeSpace).map_err(|error| (directory.to_path_buf(), error))
+        }
         Request::Read(name) => fs::read(at(name)).map(Answer::Bytes).map_err(|error| (at(name), error)),
         Request::ReadAt(name, offset, bytes) => {
             writer.read_at(&at(name), *offset, *bytes).map(Answer::Bytes).map_err(|error| (at(name), error))

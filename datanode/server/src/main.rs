@@ -8,6 +8,8 @@ mod directory;
 mod disk;
 mod memory;
 mod node;
+mod reserve;
+mod row_reads;
 mod writer;
 
 use std::process::ExitCode;

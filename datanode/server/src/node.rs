@@ -5,7 +5,7 @@ use std::{sync::Arc, thread::available_parallelism, time::Duration};
 use rustix::fs::statvfs;
 use tokio::{sync::mpsc, task::spawn_local, time};
 use twofold_datanode::{
-    disk::{self, Disk},
+    disk::{self, Disk, FromDisk, FromRowFiles},
     local::{FromWorker, ToWorker},
     node::{self, Event, Node, Settings},
     worker::{self, Worker},
@@ -32,6 +32,7 @@ use crate::{
     contacts, directory,
     disk::{DiskMailbox, mailbox as disk_mailbox, start as start_disk},
     memory,
+    row_reads::{OpenFiles, RowReader},
 };
 
 /// Bytes of a segment of redo.
@@ -154,16 +155,21 @@ fn start(
     let mailboxes: Vec<Mailbox<ToWorker>> = (0..workers).map(|_| Mailbox::new()).collect();
     let (exit, exits) = mpsc::unbounded_channel();
     let (disk, inputs) = disk_mailbox();
+    let (open_files, use_io_uring) = (Arc::new(OpenFiles::new(dir)), !arguments.no_io_uring);
     // It knows the time before its first step.
     let _ = node.send(ToNode::WallClock(wall_clock_ms()));
     for (place, mailbox) in mailboxes.iter().enumerate() {
         let (config, mailbox, directory) = (config.clone(), mailbox.clone(), directory.clone());
         let name = format!("worker{place}");
-        let (metrics, owner) =
-            (metrics.driver(&name), WorkerOwner { node: node.clone(), disk: disk.clone() });
+        let (metrics, node, disk) = (metrics.driver(&name), node.clone(), disk.clone());
+        let (open_files, to_worker) = (open_files.clone(), mailbox.clone());
         let own = Endpoint::new(id, WorkerId(place as u16));
         let memory = config.data_memory / u64::from(workers);
         thread::spawn(&name, move || {
+            let rows = RowReader::start(open_files, use_io_uring, move |results| {
+                _ = to_worker.send(ToWorker::Disk(FromDisk::RowFiles(FromRowFiles::Read(results))));
+            });
+            let owner = WorkerOwner { node, disk, rows };
             let worker = Worker::new(config, own, incarnation, memory);
             Driver::new(worker, owner, mailbox, directory, metrics).run()
         })?;
@@ -195,6 +201,7 @@ fn start(
     start_disk(
         Disk::new(settings).with_retention(config.change_retention),
         dir,
+        open_files,
         (disk.clone(), inputs),
         metrics.clone(),
         move |worker, message| _ = to_workers[usize::from(worker.0)].send(message),
@@ -308,6 +315,7 @@ fn log(event: &Event) {
 struct WorkerOwner {
     node: Mailbox<ToNode>,
     disk: DiskMailbox,
+    rows: RowReader,
 }
 
 impl Owner<Worker> for WorkerOwner {
@@ -328,6 +336,8 @@ impl Owner<Worker> for WorkerOwner {
                 let _ = self.node.send(ToNode::Worker(said));
             }
             worker::Effect::Disk(message) => self.disk.send(message),
+            worker::Effect::ReadRows(reads) => self.rows.read(reads),
+            worker::Effect::Warn(text) => tracing::warn!("{text}"),
             worker::Effect::Link(effect) => unreachable!("the driver carries out {effect:?}"),
         }
     }

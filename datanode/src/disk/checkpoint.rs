@@ -36,7 +36,7 @@ struct Writing {
     due: u64,
     /// Reflects nothing of a later epoch; known when all rows are there.
     newest: Option<Epoch>,
-    /// Parts that are being written.
+    /// Parts that are being written, and row files that are being flushed.
     unwritten: usize,
 }
 
@@ -58,9 +58,21 @@ pub(super) struct Checkpoints {
     moved: BTreeMap<u64, u64>,
     /// Those of them that are not written yet.
     moved_unwritten: u64,
+    /// How many of this incarnation have been started, and how many have become valid, in the same order.
+    pub(super) begun: u64,
+    pub(super) validated: u64,
+    /// Checkpoints are not paced until this many have been written.
+    hastened_until: u64,
 }
 
 impl Checkpoints {
+    /// Has every worker write a new checkpoint at full speed, unless such a round is unfinished.
+    pub(super) fn hasten(&mut self, workers: u16) {
+        if self.validated >= self.hastened_until {
+            self.hastened_until = self.begun + u64::from(workers);
+        }
+    }
+
     /// Redo has grown.
     pub(super) fn grew(&mut self, bytes: u64) {
         self.grown += bytes.saturating_sub(self.moved_unwritten);
@@ -130,8 +142,10 @@ impl Disk {
     }
 
     pub(super) fn end_checkpoint(&mut self, worker: WorkerId, newest: Epoch, effects: &mut Vec<Effect>) {
+        let flushes = self.flush_row_files(effects);
         let writing = self.checkpoints.writing_of(worker);
         writing.newest = Some(newest);
+        writing.unwritten += flushes;
         if !writing.part.is_empty() {
             self.write_part(effects);
         }
@@ -164,8 +178,10 @@ impl Disk {
             self.checkpoints.waiting.pop_front_if(|checkpoint| checkpoint.newest <= self.durable)
         {
             self.make_valid(checkpoint);
+            self.checkpoints.validated += 1;
+            self.drop_obsolete_row_files(effects);
         }
-        let congested = self.is_congested();
+        let is_urgent = self.is_congested() || self.checkpoints.begun <= self.checkpoints.hastened_until;
         if let Some(writing) = &mut self.checkpoints.writing {
             // Redo is needed from the beginning of the oldest checkpoint on, which is one more turn ago than there are workers.
             let turns = u64::from(self.settings.workers) + 1;
@@ -177,13 +193,17 @@ impl Disk {
             let unwritten = writing.part.len() + writing.unwritten * self.settings.segment_bytes;
             if writing.begin.is_some()
                 && writing.newest.is_none()
-                && (writing.due > writing.given || (congested && writing.sent >= writing.given))
+                && (writing.due > writing.given || (is_urgent && writing.sent >= writing.given))
                 && unwritten < WINDOW_BYTES
             {
                 writing.given += BUDGET_BYTES as u64;
                 effects.push(Effect::Worker(writing.worker, FromDisk::Budget(BUDGET_BYTES)));
             }
-        } else if self.is_whole() && self.checkpoints.waiting.is_empty() && self.is_checkpoint_due() {
+        } else if self.is_whole() && self.is_checkpoint_due() {
+            if self.checkpoints.begun + u64::from(self.settings.workers) == self.checkpoints.hastened_until {
+                self.row_files.begin_checkpoint_round();
+            }
+            self.checkpoints.begun += 1;
             let worker = WorkerId(self.checkpoints.next_worker);
             self.checkpoints.next_worker = (worker.0 + 1) % self.settings.workers;
             self.checkpoints.writing = Some(Writing {
@@ -202,9 +222,14 @@ impl Disk {
         }
     }
 
-    /// Redo has grown by its share of what it may take since the worker's turn came last.
+    /// Redo has grown by its share of what it may take since the worker's turn came last, or disk tables need a checkpoint.
     fn is_checkpoint_due(&self) -> bool {
-        self.redo_bytes() > self.settings.redo_bytes / 4 + self.checkpoints.moved_bytes()
+        let Checkpoints { begun, hastened_until, waiting, .. } = &self.checkpoints;
+        if begun < hastened_until {
+            return waiting.len() < usize::from(self.settings.workers);
+        }
+        waiting.is_empty()
+            && self.redo_bytes() > self.settings.redo_bytes / 4 + self.checkpoints.moved_bytes()
     }
 
     /// The checkpoint takes the place of the worker's former one; those of former lives go when all workers have one.

@@ -61,13 +61,15 @@ impl Disk {
     /// The node says what is to be loaded.
     pub(super) fn restore(&mut self, horizon: Option<Horizon>, effects: &mut Vec<Effect>) {
         let Stage::Found(open) = &mut self.stage else { panic!("restore {horizon:?} in {:?}", self.stage) };
-        let open = std::mem::take(open);
+        let mut open = std::mem::take(open);
+        open.referenced.retain(|_| horizon.is_some());
+        let orphans = self.restore_row_files(&open.row_files, &open.referenced, effects);
         let (end, segment) = open.end();
         self.checkpoints.next_part = open.next_part();
         let Some(horizon) = horizon else {
             // The manifest first: without it nothing of the rest counts. What says so itself goes last.
             let is_rest = |name: &&String| ![MANIFEST, INITIAL].contains(&name.as_str());
-            let rest = open.files().iter().filter(is_rest).cloned().collect();
+            let rest = open.files().iter().filter(is_rest).cloned().chain(orphans).collect();
             self.clear([vec![MANIFEST.into()], rest, vec![INITIAL.into()]], effects);
             let begin = Position::new(segment, 0);
             self.manifest.redo = begin;
@@ -96,7 +98,7 @@ impl Disk {
         let parts = open.files().iter().filter_map(|name| number_of(name, PART)).filter(is_unneeded);
         let segments = others.into_iter().filter(|segment| open.vain != Some(*segment)).map(segment_name);
         let last = open.vain.map(segment_name).into_iter().collect();
-        self.clear([parts.map(part_name).collect(), segments.collect(), last], effects);
+        self.clear([parts.map(part_name).chain(orphans).collect(), segments.collect(), last], effects);
         self.stage = Stage::Loading(Load {
             horizon: Arc::new(horizon),
             left,

@@ -1,6 +1,6 @@
 //! The data node's disk: one redo log for all workers, their checkpoints, and the loading of both.
 //!
-//! A machine like the others: what is to be read and written are effects, and what came of it are inputs. There are three
+//! A machine like the others: what is to be read and written are effects, and what came of it are inputs. There are four
 //! [lanes](Lane); in each, requests are carried out one after the other, in order. Redo has its own, so nothing else holds up a flush.
 //!
 //! A life of the machine:
@@ -18,6 +18,7 @@ mod checkpoint;
 mod load;
 mod log;
 mod open;
+mod row_files;
 #[cfg(any(test, feature = "mutations"))]
 pub mod simulated;
 mod stream;
@@ -38,6 +39,9 @@ use twofold_proto::{
 use twofold_storage::disk::{manifest::Manifest, redo::Position};
 
 use self::{checkpoint::Checkpoints, load::Load, log::Log, open::Open, stream::Retained};
+pub use row_files::{
+    FromRowFiles, RowRead, RowReadResult, Space, ToRowFiles, row_file_name, row_file_number,
+};
 pub use stream::RelayedRead;
 
 /// The file that says what is valid in a directory, and whose it is.
@@ -77,6 +81,8 @@ pub enum Lane {
     Background,
     /// The reads of change streams.
     Stream,
+    /// The writes of disk tables.
+    Rows,
 }
 
 /// Something to do with the files of the node's directory.
@@ -100,6 +106,8 @@ pub enum Request {
     Remove(Vec<String>),
     /// From an offset of a file, so many bytes: [`Answer::Bytes`].
     ReadAt(String, usize, usize),
+    /// The bytes that can still be written: [`Answer::FreeSpace`]. Only requested while there are disk tables.
+    FreeSpace,
 }
 
 /// What a request brought.
@@ -111,6 +119,8 @@ pub enum Answer {
     Files(Vec<(String, u64)>),
     /// What stands in the file.
     Bytes(Vec<u8>),
+    /// In bytes.
+    FreeSpace(u64),
 }
 
 /// A request that failed.
@@ -190,6 +200,8 @@ pub enum ToDisk {
     ReadLog(Box<RelayedRead>),
     /// So many bytes of a worker's next records are the rows of partitions that move to this node.
     Moved(WorkerId, u64),
+    /// A worker, about the files of disk tables.
+    RowFiles(WorkerId, ToRowFiles),
 }
 
 /// From the disk to a worker.
@@ -207,6 +219,8 @@ pub enum FromDisk {
     Budget(usize),
     /// The answer for a client, to the request with this number.
     Log(LinkId, u32, Box<StreamResult>),
+    /// About the files of disk tables.
+    RowFiles(FromRowFiles),
 }
 
 /// What was found on disk.
@@ -344,6 +358,7 @@ pub struct Disk {
     log: Log,
     checkpoints: Checkpoints,
     retained: Retained,
+    row_files: row_files::RowFiles,
     durable: Epoch,
     congested: bool,
     log_lane: VecDeque<Purpose>,
@@ -378,6 +393,7 @@ impl Disk {
             log: Log::new(settings.workers),
             checkpoints: Checkpoints::default(),
             retained: Retained::new(settings.life),
+            row_files: Default::default(),
             durable: Epoch::default(),
             congested: false,
             log_lane: VecDeque::new(),
@@ -390,7 +406,7 @@ impl Disk {
         match lane {
             Lane::Log => self.log_lane.push_back(purpose),
             Lane::Background => self.background.push_back(purpose),
-            Lane::Stream => unreachable!("`stream` tracks its own requests"),
+            Lane::Stream | Lane::Rows => unreachable!("{lane:?} tracks its own requests"),
         }
         effects.push(Effect::Io(lane, request));
     }
@@ -400,6 +416,7 @@ impl Disk {
             Lane::Log => &mut self.log_lane,
             Lane::Background => &mut self.background,
             Lane::Stream => return self.on_log_read(result, effects),
+            Lane::Rows => return self.on_row_io(now, result, effects),
         };
         let purpose = purposes.pop_front().expect("answers come to requests alone");
         if matches!(self.stage, Stage::Failed) {
@@ -443,7 +460,7 @@ impl Disk {
         self.write_log(now, effects);
         self.continue_checkpoints(effects);
         self.write_manifest(effects);
-        let congested = self.is_congested();
+        let congested = self.is_congested() || self.row_files.is_overflowing();
         if congested != self.congested {
             self.congested = congested;
             effects.push(Effect::Node(Word::Congested(congested)));
@@ -495,6 +512,7 @@ impl Disk {
             ToDisk::Durable(epoch) => self.durable = self.durable.max(epoch),
             ToDisk::Append { worker, records, urgent } => self.append(now, worker, records, urgent),
             ToDisk::Moved(worker, bytes) => self.checkpoints.moved_in(worker, self.log.end(), bytes),
+            ToDisk::RowFiles(worker, message) => self.on_row_files(now, worker, message, effects),
             ToDisk::Loaded(worker) => self.on_loaded(worker, effects),
             ToDisk::Begin(worker, bytes) => self.begin_checkpoint(worker, bytes),
             ToDisk::Rows(worker, records) => self.checkpoint_rows(worker, records, effects),

@@ -1,6 +1,6 @@
 //! Opening: what stands on disk, and how far it is whole.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use twofold_proto::{
     format::ClusterVersion,
@@ -15,7 +15,7 @@ use twofold_storage::disk::{
 
 use super::{
     Answer, Disk, Effect, Found, INITIAL, Lane, MANIFEST, PART, Purpose, Request, SEGMENT, Stage, Word,
-    number_of, part_name, segment_name,
+    number_of, part_name, row_file_number, segment_name,
 };
 
 /// What a life's workers have written.
@@ -88,6 +88,9 @@ pub(super) struct Open {
     begun: bool,
     /// All files that are ours, until the next life needs none of them.
     files: Vec<String>,
+    /// The sizes of the row files, and those that checkpoints refer to.
+    pub(super) row_files: BTreeMap<u32, u64>,
+    pub(super) referenced: BTreeSet<u32>,
     manifest: Option<Manifest>,
     /// The manifest's version.
     pub(super) version: ClusterVersion,
@@ -179,11 +182,17 @@ impl Open {
     }
 
     /// Looks through a part of a checkpoint.
-    fn check_part(&self, number: u64, bytes: &[u8]) -> Result<(), Unusable> {
+    fn check_part(&mut self, number: u64, bytes: &[u8]) -> Result<(), Unusable> {
         let mut frames = self.frames(number, bytes);
         while let Ok((at, _, payload)) = frames.read_next() {
             if let Some(error) = records(payload).find_map(|record| record.and_then(Record::check).err()) {
                 return Err(Unusable::Unreadable(format!("{} at byte {at}: {error}", part_name(number))));
+            }
+            for record in records(payload) {
+                let Ok(Record::Stubs(stubs)) = record else { continue };
+                let stubs =
+                    stubs.rows().flatten().flat_map(|row| twofold_storage::cold::parse_stub(row.body));
+                self.referenced.extend(stubs.map(|(address, _)| address.file));
             }
         }
         if let Err(NoFrame::Format(format)) = frames.read_next() {
@@ -237,6 +246,7 @@ impl Open {
                             Record::Time(time) => self.time = self.time.max(time),
                             Record::Images(_)
                             | Record::Rows(_)
+                            | Record::Stubs(_)
                             | Record::Catalog(..)
                             | Record::Mirrored(_)
                             | Record::Reset(_) => {}
@@ -282,6 +292,8 @@ impl Disk {
                         || number_of(name, SEGMENT).is_some()
                         || number_of(name, PART).is_some()
                 };
+                open.row_files =
+                    files.iter().filter_map(|(name, bytes)| Some((row_file_number(name)?, *bytes))).collect();
                 open.files = files.into_iter().map(|(name, _)| name).filter(ours).collect();
                 let mut segments: Vec<u64> =
                     open.files.iter().filter_map(|name| number_of(name, SEGMENT)).collect();
@@ -322,7 +334,7 @@ impl Disk {
                     Err(Unusable::Unreadable(reason)) => self.refuse(reason, effects),
                 }
             }
-            Answer::Done => {}
+            Answer::Done | Answer::FreeSpace(_) => {}
         }
         self.look_on(effects);
     }

@@ -14,12 +14,15 @@ struct File {
     bytes: Vec<u8>,
     /// What stood in sectors that were written since the file was last flushed.
     before: BTreeMap<usize, Vec<u8>>,
+    /// Its length at that flush, if it has grown since.
+    flushed_length: Option<usize>,
 }
 
 impl File {
     fn write(&mut self, offset: usize, bytes: &[u8]) {
         let end = offset + bytes.len();
         if self.bytes.len() < end {
+            self.flushed_length.get_or_insert(self.bytes.len());
             self.bytes.resize(end, 0);
         }
         for sector in offset / SECTOR..end.div_ceil(SECTOR) {
@@ -66,15 +69,27 @@ impl Files {
                 let bytes = self.files.get(name).and_then(|file| file.bytes.get(*offset..offset + length));
                 return Ok(Answer::Bytes(bytes.ok_or_else(|| fault(false, name))?.to_vec()));
             }
+            Request::FreeSpace => {
+                return Ok(Answer::FreeSpace(self.free() as u64));
+            }
             Request::Create(name, bytes) => {
                 self.find_room(*bytes).ok_or_else(|| fault(true, name))?;
                 self.files.insert(name.clone(), File { bytes: vec![0; *bytes], ..File::default() });
             }
             Request::Write(name, offset, bytes) => {
-                self.files.get_mut(name).ok_or_else(|| fault(false, name))?.write(*offset, bytes);
+                let free = self.free();
+                let file = self.files.get_mut(name).ok_or_else(|| fault(false, name))?;
+                let fitting = file.bytes.len().saturating_add(free).saturating_sub(*offset).min(bytes.len());
+                if fitting > 0 {
+                    file.write(*offset, &bytes[..fitting]);
+                }
+                if fitting < bytes.len() {
+                    return Err(fault(true, name));
+                }
             }
             Request::Sync(name) => {
-                self.files.get_mut(name).ok_or_else(|| fault(false, name))?.before.clear();
+                let file = self.files.get_mut(name).ok_or_else(|| fault(false, name))?;
+                (file.before, file.flushed_length) = Default::default();
             }
             Request::Replace(name, bytes) => {
                 self.find_room(bytes.len()).ok_or_else(|| fault(true, name))?;
@@ -90,8 +105,16 @@ impl Files {
     }
 
     fn find_room(&self, bytes: usize) -> Option<()> {
-        let used: usize = self.files.values().map(|file| file.bytes.len()).sum();
-        self.room.is_none_or(|room| used + bytes <= room).then_some(())
+        self.room.is_none_or(|room| self.used() + bytes <= room).then_some(())
+    }
+
+    fn free(&self) -> usize {
+        self.room.map_or(usize::MAX, |room| room.saturating_sub(self.used()))
+    }
+
+    /// The contents of a file, even while requests fail.
+    pub fn bytes(&self, name: &str) -> Option<&[u8]> {
+        self.files.get(name).map(|file| &file.bytes[..])
     }
 
     /// Bytes of all files.
@@ -124,6 +147,11 @@ impl Files {
                     let start = sector * SECTOR;
                     file.bytes[start..start + before.len()].copy_from_slice(&before);
                 }
+            }
+            if let Some(flushed) = file.flushed_length.take() {
+                let written = file.bytes.len();
+                let torn = random.between(flushed as u64, written as u64) as usize;
+                file.bytes.truncate(*random.pick(&[flushed, torn, written]));
             }
         }
     }

@@ -221,7 +221,7 @@ impl Tested {
                 }
                 self.tell(ToDisk::Loaded(worker));
             }
-            FromDisk::LoadEnd(_) => {}
+            FromDisk::LoadEnd(_) | FromDisk::RowFiles(_) => {}
             FromDisk::Log(..) => unreachable!("these tests read no stream"),
             FromDisk::Flushed(bytes) => {
                 let state = &mut self.workers[usize::from(worker.0)];

@@ -212,7 +212,10 @@ impl Worker {
             _ => return false,
         };
         let key = LockKey { table, partition, tag, key: operation.key };
-        if self.batches.find(place).is_some() || self.locks.find(&key).is_some() {
+        if self.batches.find(place).is_some()
+            || self.locks.find(&key).is_some()
+            || self.store.is_disk_table(table) && self.bars_batching(place, operation)
+        {
             return false;
         }
         let Some(slot) = self.open_batch(client, backup) else { return false };

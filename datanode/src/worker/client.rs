@@ -149,7 +149,11 @@ impl Worker {
 
     /// The number of requests and transactions of all clients that are in flight here.
     pub(super) fn open_requests(&self) -> usize {
-        self.locals.len() + self.batches.len() + self.observers.len() + self.coordinated.len()
+        self.locals.len()
+            + self.batches.len()
+            + self.observers.len()
+            + self.coordinated.len()
+            + self.cold.fetches.len()
     }
 
     /// Whether more can be taken on, and the client takes its answers, so that more can be kept for it.
@@ -248,7 +252,7 @@ impl Worker {
         }
         self.answer_read(
             client,
-            request,
+            (request, body),
             operation,
             Place { table: operation.table, partition, tag },
             &schema,
@@ -256,9 +260,28 @@ impl Worker {
         Ok(())
     }
 
-    /// Answers a read that need not wait with the latest committed row.
+    /// Answers a read that need not wait for a transaction, or has it wait for its cold rows.
     #[inline]
     pub(super) fn answer_read(
+        &mut self,
+        client: LinkId,
+        (request, body): (u32, &[u8]),
+        operation: &OperationRef<'_>,
+        place: Place,
+        schema: &Schema,
+    ) {
+        if self.is_cold(place, operation.key) {
+            self.store.require(place, operation.key);
+        } else {
+            self.answer_from_memory(client, request, operation, place, schema);
+        }
+        if let Err(error) = self.finish_read(client, (Kind::ReadReq, None, body), |_| true) {
+            self.refuse_operation(client, request, &error);
+        }
+    }
+
+    #[inline]
+    fn answer_from_memory(
         &mut self,
         client: LinkId,
         request: u32,
@@ -271,7 +294,7 @@ impl Worker {
             return self.answer_command(client, request, operation, Place { table, partition, tag });
         }
         let row = self.store.read(table, partition, tag, operation.key);
-        let current = row.map(|row| CurrentRow::stored(schema, row));
+        let current = row.map(|row| CurrentRow::stored(schema, self.store.or_fetched(row)));
         let Some(link) = self.links.get_mut(client) else { return };
         let (time, scratch) = (self.time, &mut self.scratch);
         link.send(Kind::OperationConf as u8, 0, |out| {
@@ -334,17 +357,24 @@ impl Worker {
             Observer::Request { client, kind: Kind::QueryReq, pin, body, .. } => {
                 self.query_scans.resume(client, pin, body)
             }
-            Observer::Request { client, kind, body, .. } if self.links.get(client).is_some() => {
-                let handled = match kind {
-                    Kind::ReadReq => self.on_read(client, &body),
-                    Kind::SnapshotReq => self.on_snapshot_req(client, &body),
-                    Kind::RangeReq => self.range_now(client, &body),
-                    _ => self.scan_now(client, &body),
-                };
-                handled.expect("it was read once");
+            Observer::Request { client, kind, pin, body, .. } => {
+                self.repeat_request(client, kind, pin, &body)
             }
-            Observer::Request { .. } => {}
         }
+    }
+
+    /// Runs a request that has waited. A step of a scan has seen the decisions that it must, and waits for no later ones.
+    pub(super) fn repeat_request(&mut self, client: LinkId, kind: Kind, pin: Option<u64>, body: &[u8]) {
+        let handled = match kind {
+            _ if self.links.get(client).is_none() => Ok(()),
+            Kind::ScanReq => self.scan_now(client, body),
+            Kind::RangeReq => self.range_now(client, body),
+            Kind::QueryReq => {
+                message::QueryReq::parse(body).map(|step| self.start_query(client, pin, step, body, true))
+            }
+            _ => self.on_client_message(client, kind, body),
+        };
+        handled.expect("it was read once");
     }
 
     fn on_write(&mut self, client: LinkId, body: &[u8], options: LockOptions) -> Result<(), Malformed> {

@@ -7,6 +7,7 @@ use twofold_proto::{
     limits::MESSAGE_BYTES_MAX,
     links::LinkId,
     message::{CopyBeginOrd, CopyRow, Image, Kind, Life, control_with_tail, put_control},
+    time::{Duration, Time},
     view::MemberState,
     wire::{Malformed, Reader, Writer, put_block_with},
 };
@@ -15,6 +16,7 @@ use twofold_storage::store::{CopyCursor, Stray, fingerprint};
 
 use super::{
     Said, Worker,
+    cold::Waiter,
     outcome::OUTCOMES_IN_MESSAGE,
     partition::{Parked, Part},
 };
@@ -30,6 +32,9 @@ const WINDOW_BYTES: usize = 1 << 20;
 /// The same for a move at a busy worker. Its link also carries transactions, which wait behind the rows.
 const MOVE_WINDOW_BYTES: usize = 256 << 10;
 
+/// The pause before a copy tries again to read a row that is lost.
+const LOST_ROW_PAUSE: Duration = Duration::from_secs(1);
+
 /// A partition on its way to a joining node.
 #[derive(Debug)]
 pub(super) struct CopyOut {
@@ -39,6 +44,8 @@ pub(super) struct CopyOut {
     since: Epoch,
     /// What is before is copied.
     cursor: CopyCursor,
+    /// It waits for cold rows until this time, or until they are fetched.
+    paused_until: Time,
 }
 
 /// What a joining node has asked for and not got whole.
@@ -126,7 +133,13 @@ impl Worker {
             let write_set = self.write_sets.get(slot).expect("open");
             out.send(Kind::WriteSetReq as u8, 0, |out| write_set.encode(out));
         }
-        self.copies.push(CopyOut { link, partition, since, cursor: CopyCursor::default() });
+        self.copies.push(CopyOut {
+            link,
+            partition,
+            since,
+            cursor: CopyCursor::default(),
+            paused_until: Time(0),
+        });
         for (other, part) in &mut self.partition(partition).replicas {
             if *other == link {
                 *part = (*part).max(Part::Gets);
@@ -200,8 +213,10 @@ impl Worker {
             if is_behind {
                 return;
             }
+            let Some(chunk_bytes) = self.prepare_chunk(place) else { return };
+            let (Some(out), copy) = (self.links.get_mut(link), &mut self.copies[place]) else { return };
             let (store, mut kept) = (&self.store, Vec::new());
-            let limits = (CHUNK_BYTES, MESSAGE_BYTES_MAX / 2);
+            let limits = (chunk_bytes, MESSAGE_BYTES_MAX / 2);
             let (mut next, mut copied, mut bytes) = (None, 0, 0);
             out.send(Kind::CopyRowsOrd as u8, 0, |out| {
                 out.put_u16(partition.0);
@@ -234,6 +249,42 @@ impl Worker {
                 }
             }
         }
+    }
+
+    /// The size of a copy's next chunk, or `None` if its cold rows must be fetched first. The chunk is built only in the step
+    /// that sends it, so a deletion cannot overtake it.
+    fn prepare_chunk(&mut self, place: usize) -> Option<usize> {
+        let CopyOut { link, partition, since, cursor, paused_until } = self.copies[place];
+        if self.store.cold_usage().stubs == 0 {
+            return Some(CHUNK_BYTES);
+        }
+        // The rest of the tag was fetched with its first rows.
+        if cursor.skip > 0 {
+            return Some(1);
+        }
+        if self.now < paused_until {
+            return None;
+        }
+        let bytes = self.cold.limits.step_bytes;
+        self.store.require_rows(
+            partition,
+            (cursor.table, cursor.tag),
+            bytes,
+            |_| true,
+            |version| version.epoch > since,
+        );
+        self.copies[place].paused_until = match self.await_rows(false, || Waiter::Copy(link)) {
+            Ok(None) => return Some(bytes),
+            Ok(Some(_)) => Time(u64::MAX),
+            Err(_) => self.now + LOST_ROW_PAUSE,
+        };
+        None
+    }
+
+    /// The cold rows of a link's next chunk have been fetched.
+    pub(super) fn resume_copies(&mut self, link: LinkId) {
+        self.copies.iter_mut().filter(|copy| copy.link == link).for_each(|copy| copy.paused_until = Time(0));
+        self.continue_copies(link, 1);
     }
 
     /// Syncing: what this node has of the partition may lack the end of the old primary's stream. It is compared with

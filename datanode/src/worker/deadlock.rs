@@ -54,8 +54,10 @@ impl Worker {
 
     pub(super) fn lock_wait(&self, slot: u32) -> Option<LockWait> {
         let local = self.locals.get(slot)?;
-        let number =
-            local.waiting().filter(|waiting| !matches!(waiting.wait, Wait::Turn | Wait::Memory))?.number;
+        let number = local
+            .waiting()
+            .filter(|waiting| !matches!(waiting.wait, Wait::Turn | Wait::Memory | Wait::Rows(_)))?
+            .number;
         // The client retries an independent write unnoticed, which makes it the best victim.
         let timestamp = if local.is_independent() { u64::MAX } else { local.timestamp };
         Some(LockWait { transaction: local.id, timestamp, worker: self.own, number })

@@ -191,7 +191,9 @@ impl Worker {
                 let (stored, behind) = self.store.rows_from(table, partition, tag, room);
                 next = behind;
                 visited += stored.len();
-                for row in stored.into_iter().map(|row| CurrentRow::stored(&schema, row)) {
+                let mut skeleton = Vec::new();
+                for row in stored {
+                    let row = CurrentRow::stored(&schema, row.indexed(&mut skeleton));
                     let mut changes = Vec::new();
                     let lacks = entry_changes(&schema, 0, None, Some(&row.row), &mut changes);
                     if row.expiry.0 != 0 {
@@ -244,7 +246,7 @@ impl Worker {
     /// A transaction has failed. If it was about a row's entries, these may be of an index that cannot be. The row is tried again nevertheless:
     /// other indexes may want it.
     pub(super) fn cannot_enter(&mut self, id: TransactionId, index: Option<IndexId>, error: &Error) {
-        let is_final = error.code.class() == ErrorClass::Permanent || error.code == ErrorCode::TableFull;
+        let is_final = error.code.class() == ErrorClass::Permanent || error.code.is_out_of_space();
         if is_final && let Some(row) = self.entering.under_way.get(&id) {
             self.note_unbuildable(row.table, index, error.clone());
         }

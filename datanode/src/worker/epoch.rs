@@ -97,6 +97,7 @@ impl Worker {
         self.patrol_pages();
         self.release_waiters(false);
         self.tick_eviction();
+        self.tick_disk_tables();
         // Whatever the users write meanwhile, a copy comes to its end.
         for link in self.copies.iter().map(|copy| copy.link).collect::<BTreeSet<_>>() {
             self.continue_copies(link, 1);
@@ -297,7 +298,9 @@ impl Worker {
         };
         self.locals.get_mut(slot).expect("just begun").hold(slot, lock, &mut self.locks);
         let row = self.store.row(expired.table, partition, expired.tag, &expired.key);
-        let key_values = &self.former_key(row.map(|row| CurrentRow::stored(&schema, row)).as_ref(), None);
+        let key_values = &row.map_or_else(Vec::new, |row| {
+            self.former_key(Some(&CurrentRow::stored(&schema, row.indexed(&mut Vec::new()))), None)
+        });
         let pended = self.pend(
             slot,
             lock,

@@ -26,10 +26,10 @@ use twofold_storage::{
 use super::{Worker, redis::cache::ValuePages};
 
 /// Rows are evicted while they and their indexes need more than this share of `data_memory`, give or take the bias.
-const TARGET_PERCENT: u64 = 85;
+pub(super) const TARGET_PERCENT: u64 = 85;
 const BIAS_PERCENT_MAX: u64 = 3;
 /// Above this share, free cells are compacted into pages that rows of other sizes can use.
-const COMPACTION_PERCENT: u64 = 91;
+pub(super) const COMPACTION_PERCENT: u64 = 91;
 /// A transaction waits this far below the limit of writes, because its rows can be larger than its operations.
 const MARGIN_PERCENT: u64 = 2;
 /// Rows that are compared with each other, and how many of them come from one partition.
@@ -95,7 +95,11 @@ impl Worker {
         if tables.is_empty() {
             self.eviction = Eviction::default();
         }
-        let pages = tables.iter().filter_map(|&table| self.page_table(table)).collect();
+        let pages = tables
+            .iter()
+            .filter_map(|&table| self.page_table(table))
+            .filter(|&pages| !self.store.is_disk_table(pages))
+            .collect();
         self.store.set_caches(tables, pages);
         (self.eviction.is_exhausted, self.eviction.progressed) = (false, self.eviction.visits);
     }
@@ -105,17 +109,23 @@ impl Worker {
         !self.eviction.counts.is_empty() && self.version >= ClusterVersion::V12
     }
 
-    fn memory_share(&self, percent: u64) -> u64 {
+    pub(super) fn memory_share(&self, percent: u64) -> u64 {
         self.store.data_memory() / 100 * percent
     }
 
     /// The memory that the pending writes and another of this size may need, including those of the buddies.
-    fn demand(&self, bytes: usize) -> u64 {
+    pub(super) fn demand(&self, bytes: usize) -> u64 {
         (self.reserved_bytes + bytes) as u64 * u64::from(self.config.replicas)
     }
 
-    fn has_margin(&self, bytes: usize) -> bool {
+    pub(super) fn has_margin(&self, bytes: usize) -> bool {
         self.store.has_room((self.demand(bytes) + self.memory_share(MARGIN_PERCENT)) as usize)
+    }
+
+    /// Whether memory should be compacted for a write of this size.
+    pub(super) fn is_fragmented(&self, bytes: usize) -> bool {
+        self.store.used_bytes() + self.demand(bytes) > self.memory_share(COMPACTION_PERCENT)
+            && self.store.reclaimable_bytes() > self.memory_share(MARGIN_PERCENT)
     }
 
     /// Asks for memory for a write of this size. Returns false if eviction cannot provide it.
@@ -168,7 +178,9 @@ impl Worker {
         let fair = census.bytes * census.served_partitions / census.partitions.max(1);
         let most = self.memory_share(BIAS_PERCENT_MAX) as i64;
         self.eviction.bias = ((fair as i64 - census.served_bytes as i64) / 4).clamp(-most, most);
-        let free = self.memory_share(TARGET_PERCENT).saturating_sub(self.store.live_bytes());
+        let free = self
+            .memory_share(TARGET_PERCENT)
+            .saturating_sub(self.store.live_bytes() - self.spare_cache_bytes());
         self.store.set_cache_capacity(census.bytes + free);
     }
 
@@ -189,7 +201,8 @@ impl Worker {
             self.eviction.in_flight_bytes -= bytes;
         }
         let target = self.memory_share(TARGET_PERCENT).saturating_add_signed(self.eviction.bias);
-        let needed = self.store.live_bytes() + self.demand(self.eviction.wanted.get());
+        let needed =
+            self.store.live_bytes() - self.spare_cache_bytes() + self.demand(self.eviction.wanted.get());
         let excess = needed.saturating_sub(target).max(self.store.bytes_beyond_ids(COMPACTION_PERCENT));
         let orphaned: u64 = self.eviction.orphans.iter().map(|pages| pages.bytes).sum();
         excess.saturating_sub(self.eviction.in_flight_bytes + orphaned)
@@ -203,9 +216,7 @@ impl Worker {
             return;
         }
         let wanted = self.eviction.wanted.get();
-        let is_fragmented = self.store.used_bytes() + self.demand(wanted)
-            > self.memory_share(COMPACTION_PERCENT)
-            && self.store.reclaimable_bytes() > self.memory_share(MARGIN_PERCENT);
+        let is_fragmented = self.is_fragmented(wanted);
         let compacts = (is_fragmented || self.eviction.compacts) && self.compact_slice(is_fragmented);
         self.eviction.compacts = compacts;
 

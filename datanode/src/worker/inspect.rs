@@ -36,6 +36,10 @@ impl Worker {
                     self.eviction.counts.iter().map(|(&table, &rows)| (table, rows)).collect();
                 return self.send_control(client, Kind::EvictionsConf, &(request, evictions));
             }
+            Subject::DiskTables => {
+                let statistics = self.disk_table_report();
+                return self.send_control(client, Kind::DiskTablesConf, &(request, statistics));
+            }
         };
         if let Some(link) = self.client_link(client) {
             link.send_control(Kind::InspectConf, &InspectConf { request, rest, report });
@@ -54,7 +58,7 @@ impl Worker {
             complete: self.complete,
             durable: self.redo.durable,
             rows: self.store.rows(),
-            used_bytes: self.store.used_bytes(),
+            used_bytes: self.store.resident_bytes(),
             data_memory: self.store.data_memory(),
             pending_bytes: self.pending_bytes as u64,
             statement_bytes: self.statement_bytes as u64,

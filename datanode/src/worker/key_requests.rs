@@ -117,7 +117,7 @@ impl Worker {
     fn run_directly(
         &mut self,
         client: LinkId,
-        KeyRequest { head, operation, place, .. }: &KeyRequest<'_>,
+        KeyRequest { body, head, operation, place }: &KeyRequest<'_>,
         takes_reads: bool,
         table: &mut LatestTable,
     ) -> bool {
@@ -138,7 +138,7 @@ impl Worker {
             && self.links.get(client).is_some_and(|link| link.kept_bytes() <= CLIENT_LINK_BYTES_MAX)
             && (self.locks.is_empty() || self.undecided(&key).is_none());
         if is_clear {
-            self.answer_read(client, head.request, operation, *place, schema);
+            self.answer_read(client, (head.request, body), operation, *place, schema);
         }
         is_clear
     }

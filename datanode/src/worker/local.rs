@@ -263,8 +263,10 @@ pub(super) enum Wait {
     Decision(u64),
     /// Its next slice of the worker's time.
     Turn,
-    /// The eviction of rows of cache tables.
+    /// The eviction of rows of cache tables, or the spilling of rows of disk tables.
     Memory,
+    /// Cold rows; the ticket of their fetch.
+    Rows(u64),
 }
 
 /// What a transaction has at this worker. Most have one of each, which is kept in place: many are under way at once.

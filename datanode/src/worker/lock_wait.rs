@@ -1,4 +1,4 @@
-//! Statements that wait: for a lock, for another transaction's end, or for their next slice.
+//! Statements that wait: for a lock, for another transaction's end, for cold rows, or for their next slice.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -108,14 +108,18 @@ impl Worker {
         if wait == Wait::Turn {
             return self.postpone(Job::Statement { slot, transaction });
         }
+        if local.is_independent() {
+            self.lock_waits.independent.insert(transaction, slot);
+        }
+        if let Wait::Rows(_) = wait {
+            return;
+        }
         if wait == Wait::Memory {
             return self.pacing.throttle(Job::Write { slot, transaction });
         }
         self.counters.lock_waits += 1;
         self.lock_waits.deadlines.insert((deadline, slot));
-        if local.is_independent() {
-            self.lock_waits.independent.insert(transaction, slot);
-        }
+
         self.search_deadlock(slot);
     }
 
@@ -142,7 +146,7 @@ impl Worker {
         match self.take_wait(slot).map(|waiting| waiting.wait) {
             Some(Wait::Lock(lock)) => self.locks.cancel(lock, slot, &mut self.woken),
             Some(Wait::Decision(ticket)) => self.stop_observing(ticket),
-            Some(Wait::Turn | Wait::Memory) | None => {}
+            Some(Wait::Turn | Wait::Memory | Wait::Rows(_)) | None => {}
         }
         self.locals.get_mut(slot)?.statement.take()
     }

@@ -94,11 +94,18 @@ impl Worker {
             let text = format!("node {node} is evicting rows to free data_memory");
             return Err(Error::new(ErrorCode::Overloaded, text));
         }
+        if self.request_spill(bytes) {
+            let text = format!("node {node} is moving rows to disk to free data_memory");
+            return Err(Error::new(ErrorCode::Overloaded, text));
+        }
         let reserved_by =
             |local: &Local| local.partitions.iter().map(|here| here.reserved as usize).sum::<usize>();
         if !fits_beside(reserved_by(local)) {
             let text = match self.store.is_out_of_ids() {
                 true => format!("a worker of node {node} has run out of row IDs: run more workers"),
+                false if self.store.is_disk_table(key.table) => format!(
+                    "data_memory of node {node} is exhausted; the keys, indexed columns and short rows of disk tables stay in memory"
+                ),
                 false => format!("data_memory of node {node} is exhausted"),
             };
             return Err(Error::new(ErrorCode::TableFull, text));

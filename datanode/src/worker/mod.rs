@@ -22,6 +22,7 @@
 //! | `snapshot` | pins, seals and reads of snapshots |
 //! | `memory` | whether a write fits in `data_memory` and `transaction_memory` |
 //! | `eviction` | deleting the least recently used rows of cache tables |
+//! | `cold` | disk tables |
 //! | `ranges` | range locks |
 //! | `constraints` | CHECK constraints, and the key changes that concern foreign keys |
 //! | `foreign_keys` | the TC's queue of parent locks and referential actions |
@@ -50,6 +51,7 @@ mod apply;
 mod batch;
 mod children;
 mod client;
+mod cold;
 mod constraints;
 mod coordinator;
 mod copy;
@@ -125,9 +127,10 @@ use twofold_storage::{
 };
 
 use crate::{
-    disk::ToDisk,
+    disk::{RowRead, ToDisk},
     local::{FromWorker, ToWorker, Word},
 };
+pub use cold::SpillLimits;
 use coordinator::Coordinated;
 use local::Local;
 #[cfg(feature = "mutations")]
@@ -160,6 +163,10 @@ pub enum Effect {
     Node(FromWorker),
     /// Tell the disk this.
     Disk(ToDisk),
+    /// Start these reads, and deliver their results as [`FromRowFiles::Read`](crate::disk::FromRowFiles::Read).
+    ReadRows(Vec<RowRead>),
+    /// Log this warning.
+    Warn(String),
 }
 
 counters! {
@@ -410,6 +417,7 @@ pub struct Worker {
     scratch: Vec<u8>,
     purge: epoch::Purge,
     eviction: eviction::Eviction,
+    cold: cold::Cold,
     /// How many it has begun that no client has asked for.
     own_transactions: u64,
     entering: enter::Entering,
@@ -515,6 +523,7 @@ impl Worker {
             scratch: Vec::new(),
             purge: epoch::Purge::default(),
             eviction: Default::default(),
+            cold: Default::default(),
             own_transactions: 0,
             entering: enter::Entering::default(),
             table_sums: RefCell::default(),
@@ -565,6 +574,7 @@ impl Worker {
             && self.copies.is_empty()
             && self.copy_in.is_idle()
             && self.reclaim.is_idle()
+            && self.cold.fetches.len() == 0
             && self.tasks.is_empty()
             && self.pacing.is_idle()
             && !self.has_backlog()
@@ -826,7 +836,11 @@ impl Machine for Worker {
         let has = self.map.partitions_at(self.own).count();
         let longest = self.coordinated.values().map(|transaction| self.now.since(transaction.began)).max();
         gauge("rows", "Rows of all tables, as primary or replica", self.store.rows());
-        gauge("used_bytes", "Memory used by rows and indexes", self.store.used_bytes());
+        gauge(
+            "used_bytes",
+            "Memory used by rows and indexes, without the row cache",
+            self.store.resident_bytes(),
+        );
         gauge("cache_bytes", "Memory of the rows of cache tables", self.eviction.cache_bytes);
         gauge("data_memory_bytes", "Memory limit for rows and indexes", self.store.data_memory());
         gauge("pending_bytes", "Size of the pending writes of open transactions", self.pending_bytes as u64);
@@ -874,12 +888,14 @@ impl Machine for Worker {
         gauge("epoch", "Current epoch", self.epoch.counter());
         gauge("complete_epoch", "Latest known complete epoch", self.complete.counter());
         self.table_figures(tell);
+        self.disk_table_figures(tell);
     }
 
     fn check(&self) {
         self.locks.check();
         self.ranges.check();
         self.check_query_scans();
+        assert!(!self.store.has_accesses(), "a reader of disk tables was not finished");
         self.store.versions().check();
         let partitions = self.locals.iter().flat_map(|(_, local)| local.partitions.iter());
         let partitions = partitions.chain(self.releasing.iter().map(|(_, here)| here));

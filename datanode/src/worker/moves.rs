@@ -112,6 +112,7 @@ impl Worker {
     pub(super) fn pull_arriving(&mut self) {
         while self.copy_in.in_flight() < PULLED_AT_ONCE
             && self.disk_keeps_up()
+            && !self.is_disk_full()
             && let Some(partition) =
                 self.moves.unrequested.pop_front_if(|partition| !self.reclaim.holds(*partition))
         {

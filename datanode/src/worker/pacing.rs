@@ -194,6 +194,7 @@ impl Worker {
             || self.pacing.maintenance_slices > 0
             || self.reclaims_eagerly()
             || self.eviction.has_work.get()
+            || self.has_disk_table_work()
             || !self.unapplied.is_empty()
             || !self.releasing.is_empty()
             || self.store.versions().has_garbage()
@@ -218,6 +219,7 @@ impl Worker {
         if self.eviction.has_work.get() {
             self.evict();
         }
+        self.run_disk_table_work();
         if self.reclaims_eagerly() {
             self.reclaim_memory();
         }

@@ -244,6 +244,13 @@ impl Worker {
             if !independent && self.awaits_eviction(&operation) {
                 return Ran::Waits { wait: Wait::Memory, operations: before };
             }
+            if self.store.has_disk_tables() {
+                match self.await_operation(slot, &operation, reader.rest()) {
+                    Ok(None) => {}
+                    Ok(Some(wait)) => return Ran::Waits { wait, operations: before },
+                    Err(error) => return Ran::Failed { operation: index, open: true, error },
+                }
+            }
             self.pacing.charge(ROW_WORK + (operation.body.len() / BYTES_PER_UNIT) as u64);
             let progress = match self.run_operation(slot, index, &operation) {
                 Ok(Progress::Conflict) => self.on_conflict(slot, index, &operation),
@@ -390,6 +397,7 @@ impl Worker {
         results.put_u32(0);
         let start = results.len();
         let local = self.locals.get(slot).expect("it runs");
+        let (mut skeleton, mut stored_bytes) = (Vec::new(), None);
         let current = match pending {
             Some(pending) => local.partitions.get(partition).expect("it has written there").pending_row(
                 pending,
@@ -401,7 +409,9 @@ impl Worker {
                     OperationKind::Read => self.store.read(key.table, partition, key.tag, key.key),
                     _ => self.store.row(key.table, partition, key.tag, key.key),
                 };
-                row.map(|row| CurrentRow::stored(&schema, row))
+                stored_bytes = row.map(|row| row.body_length());
+                // The row has been fetched, unless its skeleton suffices for this operation.
+                row.map(|row| CurrentRow::stored(&schema, self.store.or_fetched(row).indexed(&mut skeleton)))
             }
         };
         let mut action = match is_verbatim {
@@ -412,22 +422,24 @@ impl Worker {
             action = Ok(Action::Nothing);
         }
         // Only a transaction's last write of a key is logged, so the stream knows the key as it was committed.
-        let committed = || match pending {
-            Some(_) => self
-                .store
-                .row(key.table, partition, key.tag, key.key)
-                .map(|row| CurrentRow::stored(&schema, row)),
-            None => current,
+        let former_key = |new: Option<(u32, &[u8])>| match pending
+            .map(|_| self.store.row(key.table, partition, key.tag, key.key))
+        {
+            Some(Some(row)) => {
+                self.former_key(Some(&CurrentRow::stored(&schema, row.indexed(&mut Vec::new()))), new)
+            }
+            Some(None) if new.is_some() => Vec::new(),
+            _ => self.former_key(current.as_ref(), new),
         };
         let former_key = match action {
-            Ok(Action::Put { .. }) if schema.has_collated_key() => {
-                self.former_key(committed().as_ref(), Some((version, &new_body)))
-            }
-            Ok(Action::Delete) => self.former_key(committed().or(current).as_ref(), None),
+            Ok(Action::Put { .. }) if schema.has_collated_key() => former_key(Some((version, &new_body))),
+            Ok(Action::Delete) => former_key(None),
             _ => Vec::new(),
         };
         let is_new = current.is_none();
-        let replaced = current.as_ref().map(|current| (current.row.body().len(), current.expiry));
+        let replaced = current
+            .as_ref()
+            .map(|current| (stored_bytes.unwrap_or(current.row.body().len()), current.expiry));
         self.pacing.charge((replaced.map_or(0, |(bytes, _)| bytes) / BYTES_PER_UNIT) as u64);
         let barring = match &action {
             Ok(Action::Put { .. } | Action::Delete)
@@ -643,6 +655,9 @@ impl Worker {
             {
                 let text = format!("a replica of partition {} is {kept} bytes behind", key.partition);
                 return Err(Error::new(ErrorCode::Overloaded, text));
+            }
+            if self.cold.space.exists() {
+                self.check_space(key.table, key.partition, grows)?;
             }
             self.check_transaction_memory(local, bytes)?;
             if grows {

@@ -142,7 +142,8 @@ impl Worker {
             let version = image.schema_version.into();
             let comes = image.row.map(|(_, body)| RowRef::new(schema, version, image.key, body));
             let goes = self.store.row(image.table, partition, image.tag, image.key);
-            let goes = goes.map(|row| CurrentRow::stored(schema, row).row);
+            let mut skeleton = Vec::new();
+            let goes = goes.map(|row| CurrentRow::stored(schema, row.indexed(&mut skeleton)).row);
             // What cannot be read may be anywhere.
             comes.is_some_and(|row| row.map_or(true, |row| rows.have(schema, partition, &row)))
                 || goes.is_some_and(|row| rows.have(schema, partition, &row))

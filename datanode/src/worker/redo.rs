@@ -21,7 +21,7 @@ use twofold_storage::{
         frame::PAYLOAD_MAX,
         redo::{
             Images, Record, put_catalog, put_complete, put_images, put_mirrored, put_reset, put_rows,
-            put_time, records,
+            put_stubs, put_time, records,
         },
     },
     store::{CopyCursor, Place},
@@ -29,7 +29,7 @@ use twofold_storage::{
 
 use super::{Effect, Peer, Worker, ahead::prefetch_end};
 use crate::{
-    disk::{FromDisk, Horizon, ToDisk},
+    disk::{FromDisk, Horizon, ToDisk, ToRowFiles},
     local::Word,
 };
 
@@ -343,7 +343,7 @@ impl Worker {
                 };
                 self.load(&block, &horizon)
                     .unwrap_or_else(|error| panic!("a checked frame has records: {error}"));
-                self.effects.push(Effect::Disk(ToDisk::Loaded(self.own.worker)));
+                self.block_loaded();
             }
             FromDisk::LoadEnd(restored) => self.on_load_end(restored),
             FromDisk::Flushed(bytes) => self.on_flushed(bytes),
@@ -356,13 +356,14 @@ impl Worker {
                 self.effects.push(Effect::Disk(message));
             }
             FromDisk::Log(client, request, result) => self.answer_stream(client, request, &result),
+            FromDisk::RowFiles(message) => self.on_row_files(message),
             FromDisk::Budget(bytes) => self.continue_checkpoint(bytes),
         }
     }
 
     /// Whether the disk keeps up with what is copied to this node.
     pub(super) fn disk_keeps_up(&self) -> bool {
-        self.redo.handed - self.redo.flushed <= COPIED_AHEAD_BYTES
+        self.redo.handed - self.redo.flushed <= COPIED_AHEAD_BYTES && !self.awaits_spill(0)
     }
 
     fn on_flushed(&mut self, bytes: u64) {
@@ -409,6 +410,15 @@ impl Worker {
                         }
                     }
                 }
+                Record::Stubs(stubs) if !self.is_replica(stubs.partition) => {}
+                Record::Stubs(stubs) => {
+                    for stub in stubs.rows() {
+                        let stub = stub?;
+                        if horizon.keeps(stub.epoch) && self.keeps(stub.table, stub.schema_version) {
+                            self.store.apply_stub(stubs.partition, &stub)?;
+                        }
+                    }
+                }
                 Record::Reset(partition) if self.is_replica(partition) => {
                     self.apply_restored(&mut group);
                     self.store.discard(partition, &mut { usize::MAX });
@@ -452,6 +462,7 @@ impl Worker {
     /// All is loaded: from now on it takes part.
     fn on_load_end(&mut self, restored: Epoch) {
         (self.redo.loaded, self.redo.restored) = (true, restored);
+        self.tell_row_files(ToRowFiles::Loaded(self.store.cold_usage().files.clone().into_iter().collect()));
         self.redo.begun.push_back((self.epoch, self.now));
         if self.state.is_none() {
             return;
@@ -515,14 +526,23 @@ impl Worker {
         let mut out = Vec::with_capacity(ROWS_BYTES + ROWS_BYTES / 8);
         while out.len() < ROWS_BYTES && usize::from(walk.partition) < self.partitions.len() {
             let (partition, start) = (PartitionId(walk.partition), out.len());
-            let limits = (ROWS_BYTES - start, ROWS_BYTES - start);
-            let (next, rows) = put_rows(partition, &mut out, |out| match self.reclaim.holds(partition) {
+            let mut stubs = Vec::new();
+            let (next, has_rows) = put_rows(partition, &mut out, |out| {
                 // It may have returned to another worker, whose reset can precede this checkpoint.
-                true => (None, 0),
-                false => self.store.copy_out(partition, walk.cursor, Epoch(0), limits, out, &mut Vec::new()),
+                if self.reclaim.holds(partition) {
+                    return (None, false);
+                }
+                let before = out.len();
+                (
+                    self.store.checkpoint_out(partition, walk.cursor, ROWS_BYTES - start, out, &mut stubs),
+                    out.len() > before,
+                )
             });
-            if rows == 0 {
+            if !has_rows {
                 out.truncate(start);
+            }
+            if !stubs.is_empty() {
+                put_stubs(partition, &stubs, &mut out);
             }
             match next {
                 Some(cursor) => walk.cursor = cursor,

@@ -80,7 +80,8 @@ impl Worker {
             .check_serving(scan.partition)
             .and_then(|()| self.check_load(client))
             .and_then(|()| self.schema(scan.table, scan.schema_version));
-        if let Err(error) = checked.and_then(|schema| self.answer_scan(client, &schema, &scan, None)) {
+        let answered = checked.and_then(|schema| self.answer_scan(client, &schema, &scan, None));
+        if let Err(error) = answered.and(self.finish_read(client, (Kind::ScanReq, None, body), |_| false)) {
             self.refuse_operation(client, scan.request, &error);
         }
         Ok(())
@@ -102,6 +103,10 @@ impl Worker {
         let (as_of, time) =
             (as_of(&self.store, schema.id, moment), moment.map_or(self.time, |moment| moment.time));
         let scanned = self.store.scan_as_of(as_of, schema, &step, time, &mut rows);
+        if self.store.has_missed() {
+            self.scratch = rows;
+            return Ok(());
+        }
         if let (Ok((cursor, count)), Some(link)) = (scanned, self.links.get_mut(client)) {
             self.counters.scanned_rows += u64::from(count);
             link.send(Kind::ScanConf as u8, 0, |out| {
@@ -188,7 +193,10 @@ impl Worker {
 
     pub(super) fn range_now(&mut self, client: LinkId, body: &[u8]) -> Result<(), Malformed> {
         let range = RangeReq::parse(body)?;
-        if let Err(error) = self.range_rows(client, &range) {
+        let answered = self.range_rows(client, &range);
+        if let Err(error) = answered.and(
+            self.finish_read(client, (Kind::RangeReq, None, body), |worker| worker.store.is_step_short()),
+        ) {
             self.refuse_operation(client, range.request, &error);
         }
         Ok(())
@@ -235,6 +243,7 @@ impl Worker {
             &mut rows,
         );
         let answered = match scanned {
+            _ if self.store.has_missed() => Ok(()),
             Ok((rest, count)) => {
                 self.counters.scanned_rows += u64::from(count);
                 if let Some(link) = self.links.get_mut(client) {

@@ -334,7 +334,14 @@ impl Worker {
             }
             _ => return Err(Malformed("SnapshotReq: kind")),
         };
-        if let Err(error) = self.read_snapshot(client, number, &read, &request, body) {
+        let answered = self.read_snapshot(client, number, &read, &request, body);
+        let promotes = |worker: &Worker| match read {
+            Read::Key(_) => true,
+            Read::Scan(_) => false,
+            Read::Range(_) => worker.store.is_step_short(),
+        };
+        if let Err(error) = answered.and(self.finish_read(client, (Kind::SnapshotReq, None, body), promotes))
+        {
             self.refuse_operation(client, number, &error);
         }
         Ok(())
@@ -412,11 +419,20 @@ impl Worker {
             }
             Read::Key(operation) => operation,
         };
-        self.counters.reads += 1;
+
         let tag = row_tag(&schema, &operation.hash, operation.key);
         let current = self.store.read(table, partition, tag, operation.key);
         let row =
             self.store.versions().as_of(table, moment.epoch).row(partition, tag, operation.key, current);
+        let row = match row.filter(|_| self.store.is_disk_table(table)) {
+            Some(stored) => {
+                let Some(whole) = self.store.whole(table, partition, stored) else { return Ok(()) };
+                self.cold.count_lookup(stored.is_stub());
+                Some(whole)
+            }
+            None => row,
+        };
+        self.counters.reads += 1;
         let (row, scratch) = (row.map(|row| CurrentRow::stored(&schema, row)), &mut self.scratch);
         if let Some(link) = self.links.get_mut(client) {
             link.send(Kind::OperationConf as u8, 0, |out| {

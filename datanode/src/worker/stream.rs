@@ -16,7 +16,7 @@ use twofold_proto::{
     wire::Malformed,
 };
 
-use super::{Effect, Worker};
+use super::{Effect, Worker, cold::Waiter};
 use crate::disk::{RelayedRead, ToDisk};
 
 /// The rows that one export request examines.
@@ -106,7 +106,10 @@ impl Worker {
             (StreamRequest::Catalog(_), _) => return Err(Malformed("StreamReq")),
             (_, Err(error)) => Err(error),
             (StreamRequest::Head(_), _) => self.stream_head(),
-            (StreamRequest::Export(export), _) => self.export(&export),
+            (StreamRequest::Export(export), _) => match self.await_export(client, &export, body) {
+                Ok(Some(_)) => return Ok(()),
+                awaited => awaited.and_then(|_| self.export(&export)),
+            },
             (StreamRequest::Log(_, read), _) => {
                 self.steps.stream_read = Some(self.now);
                 let relayed = RelayedRead { worker: self.own.worker, client, request, read };
@@ -132,9 +135,29 @@ impl Worker {
         Ok((StreamReply::Head { durable, catalog }, Vec::new()))
     }
 
+    /// Fetches the cold rows of an export. Returns a ticket if the request has to wait for them.
+    fn await_export(&mut self, client: LinkId, export: &Export, body: &[u8]) -> Result<Option<u64>, Error> {
+        self.check_serving(export.partition)?;
+        if self.store.cold_usage().stubs > 0 {
+            self.store.require_rows(
+                export.partition,
+                export.cursor,
+                EXPORT_BYTES,
+                |id| export.tables.contains(&id),
+                |_| true,
+            );
+        }
+        self.await_rows(false, || Waiter::Request {
+            client,
+            kind: Kind::StreamReq,
+            pin: None,
+            body: body.to_vec(),
+        })
+    }
+
     fn export(&mut self, export: &Export) -> StreamResult {
         let &Export { partition, unchanged_since, cursor, ref tables } = export;
-        self.check_serving(partition)?;
+
         if self.unapplied.has(partition) {
             return Err(Error::new(
                 ErrorCode::NotServing,

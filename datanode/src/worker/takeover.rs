@@ -718,6 +718,9 @@ impl Worker {
 
     fn define(&mut self, schema: Arc<Schema>) {
         self.store.define(&schema);
+        if schema.is_on_disk() {
+            self.define_disk_table(&schema);
+        }
         self.checks.define(&schema);
         self.schemas.insert(schema.id, schema);
     }

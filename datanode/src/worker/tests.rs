@@ -223,7 +223,8 @@ impl Cluster {
             match effect {
                 Effect::Node(FromWorker { word, .. }) => self.words.push((node, word)),
                 Effect::Disk(ToDisk::Append { records, .. }) => flushed.push(records.len() as u64),
-                Effect::Disk(_) | Effect::Link(_) => {}
+                Effect::Disk(_) | Effect::Link(_) | Effect::Warn(_) => {}
+                Effect::ReadRows(reads) => panic!("these tests spill no rows: {reads:?}"),
             }
         }
         // What is written is on disk at once, unless the disk is slow.

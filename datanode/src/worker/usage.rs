@@ -42,10 +42,14 @@ impl Worker {
         // Ordered indexes span partitions, so their memory is divided by rows.
         let (index_bytes, rows) =
             (self.store.indexes().map(|index| index.bytes).sum::<u64>(), self.store.rows());
+        // The row cache does not move with a partition.
+        let cached = self.store.cold_usage().cached_bytes;
+        let total = sizes.iter().map(|(_, size)| size.bytes).sum::<u64>().max(cached).max(1);
         for (_, size) in &mut sizes {
+            size.bytes -= (u128::from(size.bytes) * u128::from(cached) / u128::from(total)) as u64;
             size.bytes +=
                 (u128::from(index_bytes) * u128::from(size.rows.min(rows)) / u128::from(rows.max(1))) as u64;
         }
-        self.tell_node(Word::Usage(Usage { used_bytes: self.store.used_bytes(), partitions: sizes }));
+        self.tell_node(Word::Usage(Usage { used_bytes: self.store.resident_bytes(), partitions: sizes }));
     }
 }

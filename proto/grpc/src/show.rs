@@ -11,7 +11,7 @@ use crate::management::{Node, NodeKind, NodeState, ShowResponse, SystemRestart};
 pub enum Health {
     /// All nodes of the config serve.
     Good = 0,
-    /// All groups serve, but something is missing.
+    /// All groups serve, but a node is missing or lacks disk space.
     Degraded = 1,
     /// Some data cannot be reached, or no API node is there to reach it by; or nothing is known of that.
     Bad = 2,
@@ -93,7 +93,7 @@ pub fn health(shown: &ShowResponse) -> Health {
     let mut api_nodes = shown.nodes.iter().filter(|node| node.kind() == NodeKind::Api);
     if !shown.trouble.is_empty() || !groups.all(serves) || !api_nodes.any(is_good) {
         Health::Bad
-    } else if shown.leader != 0 && shown.nodes.iter().all(is_good) {
+    } else if shown.leader != 0 && shown.nodes.iter().all(|node| is_good(node) && !node.disk_full) {
         Health::Good
     } else {
         Health::Degraded
@@ -105,12 +105,14 @@ pub fn table(shown: &ShowResponse) -> String {
     let head = ["NODE", "ID", "KIND", "GROUP", "STATE", "ADDRESS", "WORKERS"].map(String::from);
     let mut rows = vec![head];
     for node in &shown.nodes {
+        let leaving = if node.leaving { ", leaving" } else { "" };
+        let full = if node.disk_full { ", disk full" } else { "" };
         rows.push([
             node.name.clone(),
             node.id.to_string(),
             kind_name(node).into(),
             node.group.map_or("-".into(), |group| group.to_string()),
-            if node.leaving { format!("{}, leaving", state_name(node)) } else { state_name(node).into() },
+            format!("{}{leaving}{full}", state_name(node)),
             address(node),
             if node.workers == 0 { "-".into() } else { node.workers.to_string() },
         ]);
@@ -176,6 +178,7 @@ fn node_json(node: &Node) -> Value {
         "age_ms": node.age_ms,
         "incarnation": node.incarnation.to_string(),
         "leaving": node.leaving,
+        "disk_full": node.disk_full,
     })
 }
 
@@ -243,7 +246,12 @@ pub fn words(shown: &ShowResponse) -> String {
         Health::Bad => "cluster is unavailable",
     };
     let missing = if missing.is_empty() { missing } else { format!("; {missing}") };
-    format!("{how}: {up} of {} data nodes are up{missing}", data_nodes(shown).count())
+    let full: Vec<&str> = data_nodes(shown).filter(|node| node.disk_full).map(|node| &*node.name).collect();
+    let full = match full.is_empty() {
+        true => String::new(),
+        false => format!("; disk tables refuse inserts for lack of disk space on {}", full.join(", ")),
+    };
+    format!("{how}: {up} of {} data nodes are up{full}{missing}", data_nodes(shown).count())
 }
 
 /// How the cluster is, in a line or two.
@@ -270,6 +278,7 @@ mod tests {
             incarnation: 0,
             leaving: false,
             new_group: false,
+            disk_full: false,
         }
     }
 
@@ -327,6 +336,16 @@ web console: http://127.0.0.1:1188/
         assert!(status(&shown).ends_with("cluster is degraded: 1 of 2 data nodes are up; data2 is silent\n"));
         shown.nodes[1].state = NodeState::Down.into();
         assert_eq!(health(&shown), Health::Bad);
+    }
+
+    #[test]
+    fn a_full_disk_degrades_the_cluster() {
+        let mut shown = shown();
+        shown.nodes[2].disk_full = true;
+        assert_eq!(health(&shown), Health::Degraded);
+        assert!(words(&shown).ends_with("up; disk tables refuse inserts for lack of disk space on data2"));
+        assert!(table(&shown).contains("up, disk full"));
+        assert_eq!(json(&shown)["nodes"][2]["disk_full"], true);
     }
 
     #[test]

@@ -2,7 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{Endpoint, Epoch, IndexId, NodeId, PartitionId, TableId, TransactionId, ViewNumber};
+use crate::{
+    disk_table::DiskTableReport,
+    ids::{Endpoint, Epoch, IndexId, NodeId, PartitionId, TableId, TransactionId, ViewNumber},
+};
 
 /// What a worker is asked for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -17,6 +20,8 @@ pub enum Subject {
     Transactions(TransactionId),
     /// The rows that it has evicted. Requires cluster version 12.
     Evictions,
+    /// Its row cache and row files. Requires cluster version 13.
+    DiskTables,
 }
 
 /// The question.
@@ -55,6 +60,9 @@ pub struct Report {
     /// For each cache table, the rows that it has evicted as primary since its start. They travel in a message of their own.
     #[serde(skip)]
     pub evictions: Vec<(TableId, u64)>,
+    /// Its row cache and row files. They travel in a message of their own.
+    #[serde(skip)]
+    pub disk_tables: Option<DiskTableReport>,
 }
 
 impl Report {
@@ -66,6 +74,7 @@ impl Report {
         self.locks.extend(more.locks);
         self.transactions.extend(more.transactions);
         self.evictions.extend(more.evictions);
+        self.disk_tables = self.disk_tables.or(more.disk_tables);
     }
 }
 
@@ -82,7 +91,7 @@ pub struct WorkerReport {
     pub durable: Epoch,
     /// Rows of all tables, as primary or replica.
     pub rows: u64,
-    /// Bytes of rows and indexes.
+    /// Bytes of rows and indexes, without the row cache of disk tables.
     pub used_bytes: u64,
     /// Bytes that they may take.
     pub data_memory: u64,

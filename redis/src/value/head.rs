@@ -116,6 +116,19 @@ impl<'a> Head<'a> {
         Head::parse(kind, value)
     }
 
+    /// The generation in the body of a head row; 0 if it has no pages. Needs only [`Head::GENERATION_BYTES`] of `value`.
+    pub fn generation_of(body: &[u8]) -> u64 {
+        match parse_head_body(body) {
+            Ok((code, [flags, rest @ ..])) if code != Type::String as u8 && flags & HAS_PAGES != 0 => {
+                Reader::new(rest, "head").u64().unwrap_or(0)
+            }
+            _ => 0,
+        }
+    }
+
+    /// The length of the flags and the generation.
+    pub const GENERATION_BYTES: usize = 9;
+
     /// Appends the body of its row.
     #[inline]
     pub(super) fn encode(&self, out: &mut Vec<u8>) {

@@ -50,6 +50,7 @@ const TIME: u8 = 4;
 const CATALOG: u8 = 5;
 const MIRRORED: u8 = 6;
 const RESET: u8 = 7;
+const STUBS: u8 = 8;
 
 /// What one version made of some keys of a partition: a commit, or a removal that a copy brought.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -123,6 +124,8 @@ pub enum Record<'a> {
     Mirrored(Images<'a>),
     /// A partition is about to be copied from another group, so its earlier rows are void. Requires cluster version 11.
     Reset(PartitionId),
+    /// Rows of a checkpoint whose bodies are [stubs](crate::cold). Requires cluster version 13.
+    Stubs(Rows<'a>),
 }
 
 impl Record<'_> {
@@ -138,6 +141,9 @@ impl Record<'_> {
                 images.images().try_for_each(|image| fits(image?))?
             }
             Record::Rows(rows) => rows.rows().try_for_each(|row| fits(row?.image()))?,
+            Record::Stubs(rows) => {
+                rows.rows().try_for_each(|row| crate::cold::parse_stub(row?.body).and(fits(row?.image())))?
+            }
             Record::Complete(_) | Record::Time(_) | Record::Catalog(..) | Record::Reset(_) => {}
         }
         Ok(self)
@@ -178,6 +184,13 @@ pub fn put_rows<T>(partition: PartitionId, out: &mut Vec<u8>, write: impl FnOnce
     put_block_with(out, write)
 }
 
+/// Appends a [`Record::Stubs`].
+pub fn put_stubs(partition: PartitionId, stubs: &[u8], out: &mut Vec<u8>) {
+    out.put_u8(STUBS);
+    out.put_u16(partition.0);
+    out.put_block(stubs);
+}
+
 /// Appends the record of a complete epoch.
 pub fn put_complete(epoch: Epoch, out: &mut Vec<u8>) {
     out.put_u8(COMPLETE);
@@ -214,6 +227,7 @@ fn parse<'a>(reader: &mut Reader<'a>) -> Result<Record<'a>, Malformed> {
         }
         RESET => Ok(Record::Reset(PartitionId(reader.u16()?))),
         ROWS => Ok(Record::Rows(Rows { partition: PartitionId(reader.u16()?), rows: reader.block()? })),
+        STUBS => Ok(Record::Stubs(Rows { partition: PartitionId(reader.u16()?), rows: reader.block()? })),
         COMPLETE => Ok(Record::Complete(Epoch(reader.u64()?))),
         TIME => Ok(Record::Time(ClusterTime(reader.u64()?))),
         CATALOG => Ok(Record::Catalog(Epoch(reader.u64()?), reader.u64()?)),

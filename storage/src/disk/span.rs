@@ -77,7 +77,11 @@ impl Span {
                         .for_each(|own| *own = epoch);
                     epoch
                 }
-                Record::Rows(_) | Record::Time(_) | Record::Mirrored(_) | Record::Reset(_) => continue,
+                Record::Rows(_)
+                | Record::Stubs(_)
+                | Record::Time(_)
+                | Record::Mirrored(_)
+                | Record::Reset(_) => continue,
             });
         }
         let complete = self.workers.iter().copied().min().unwrap_or(complete);

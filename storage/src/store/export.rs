@@ -11,7 +11,7 @@ use crate::fragment::Group;
 
 impl Store {
     /// Passes the rows of a partition's wanted tables to `visit`, each with its commit epoch, from a table and tag on. Expired rows are
-    /// included. Stops after about `bytes`, and then returns where to continue.
+    /// included. Stops after about `bytes`, and then returns where to continue. Cold rows must have been fetched.
     pub fn export<'s>(
         &'s self,
         partition: PartitionId,
@@ -34,7 +34,7 @@ impl Store {
                     return Some((table, tag.into()));
                 }
                 ahead.next().into_iter().for_each(prefetch);
-                for stored in rows.iter().map(|entry| self.arena.row(entry.row())) {
+                for stored in rows.iter().map(|entry| self.or_fetched(self.arena.row(entry.row()))) {
                     let (key, body, schema_version) =
                         (stored.key(), stored.body(), stored.schema_version() as u16);
                     bytes = bytes.saturating_sub(Image::HEADER_BYTES + key.len() + body.len());

@@ -6,7 +6,7 @@ use twofold_proto::{
     prefetch,
 };
 
-use super::{CopyCursor, FREED_TOGETHER, OfTable, Store};
+use super::{CopyCursor, FREED_TOGETHER, OfTable, Place, Store};
 use crate::arena::RowId;
 
 /// Examining this many hash entries takes about as long as relocating one row.
@@ -62,7 +62,7 @@ impl Store {
         let (mut budget, mut found, mut scratch) = (rows * ENTRIES_PER_ROW, Vec::new(), Vec::new());
         while budget > 0 {
             budget -= 1;
-            let fragments = self.partitions.get_mut(usize::from(at.partition.0))?.0.iter_mut();
+            let fragments = self.partitions.get(usize::from(at.partition.0))?.0.iter();
             let Some(of) = fragments.filter(|of| of.table >= at.cursor.table).min_by_key(|of| of.table)
             else {
                 at = Compaction { partition: PartitionId(at.partition.0 + 1), ..Compaction::default() };
@@ -84,14 +84,10 @@ impl Store {
                     budget = budget.saturating_sub(ENTRIES_PER_ROW);
                 }
             }
+            let table = of.table;
             for (tag, old) in found.drain(..) {
-                let new = self.arena.duplicate(old, &mut scratch);
-                for index in self.indexes.of_mut(of.table) {
-                    index.enter(new, at.partition, &mut self.arena);
-                }
-                of.fragment.replace(tag, old, new);
-                of.units = of.units.wrapping_add(self.arena.units(new)).wrapping_sub(self.arena.units(old));
-                self.arena.free(old);
+                self.arena.row(old).cell().clone_into(&mut scratch);
+                self.replace_cell(Place { table, partition: at.partition, tag }, old, &scratch);
             }
         }
         Some(at)

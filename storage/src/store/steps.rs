@@ -13,7 +13,6 @@ use twofold_proto::{
 
 use super::{RangeStep, ScanStep, Store};
 use crate::{
-    evaluate::CurrentRow,
     scan::Taken,
     versions::{AsOf, OldEntry, fragment_position},
 };
@@ -71,7 +70,7 @@ impl Store {
                 std::iter::from_fn(|| old.next_if(|entry| tag_of(entry) == tag)).map(|entry| entry.row);
             for row in current.chain(replaced) {
                 match row {
-                    Some(row) => taken.look(&CurrentRow::stored(schema, row), now, |_| ())?,
+                    Some(row) => taken.look_stored((self, schema, partition), row, now, |_| ())?,
                     None => taken.pass(),
                 }
             }
@@ -133,7 +132,9 @@ impl Store {
                 }
                 taken.pass();
                 if let Some(row) = old.row.filter(|_| serves(old.partition)) {
-                    taken.look(&CurrentRow::stored(schema, row), now, |out| out.put_block(old.position))?;
+                    taken.look_stored((self, schema, old.partition), row, now, |out| {
+                        out.put_block(old.position)
+                    })?;
                 }
             }
             let Some(entry) = entry else { return Ok((None, taken.end(true))) };
@@ -147,7 +148,7 @@ impl Store {
                 && let Some(row) = merger.resolve(self.arena.row(entry.row), order)
             {
                 index.count_read();
-                taken.look(&CurrentRow::stored(schema, row), now, |out| {
+                taken.look_stored((self, schema, entry.partition), row, now, |out| {
                     put_block_with(out, |out| index.key(entry, &self.arena, out))
                 })?;
             }

@@ -15,7 +15,7 @@ use twofold_proto::{
     ids::PartitionId,
     limits::{QUERY_CACHED_PROGRAM_BYTES_MIN, QUERY_EFFORT_MAX},
     links::LinkId,
-    message::{Kind, QueryConf, QueryRef, QueryReq, QueryTarget},
+    message::{Kind, QueryConf, QueryRef, QueryReq, QueryTarget, StepSource},
     partition_set::PartitionSet,
     schema::Schema,
     time::Time,
@@ -127,7 +127,7 @@ impl Worker {
         }
     }
 
-    fn start_query(
+    pub(super) fn start_query(
         &mut self,
         client: LinkId,
         pin: Option<u64>,
@@ -169,7 +169,16 @@ impl Worker {
                     self.query_scans.waiting_bytes += waiting_bytes(body);
                     return self.observe_all(client, Kind::QueryReq, pin, body, undecided);
                 }
-                self.run_query(&step, &compiled, moment)
+                let conf = self.run_query(&step, &compiled, moment);
+                let is_void = self.store.has_missed();
+                let promotes = |worker: &Worker| {
+                    !matches!(step.source, StepSource::Fragments(_)) && worker.store.is_step_short()
+                };
+                match self.finish_read(client, (Kind::QueryReq, pin, body), promotes) {
+                    Ok(()) if is_void => return,
+                    Ok(()) => conf,
+                    Err(error) => Err(Refusal(step.target, error)),
+                }
             }
             Ok(None) => Ok(QueryConf { request: step.request, ..QueryConf::default() }),
             Err(refusal) => Err(refusal),

@@ -24,7 +24,9 @@ const WRONG_JOIN: Malformed = Malformed("program: a join is read in the wrong wa
 
 pub(super) struct JoinedTables<'a> {
     store: &'a Store,
-    now: ClusterTime,
+    pub now: ClusterTime,
+    /// The most rows that the step returns.
+    rows: usize,
     /// The partition of the scanned row.
     pub partition: PartitionId,
     /// A join is in use while later ones are read, so each has its own cell.
@@ -50,7 +52,7 @@ impl<'a> JoinedTables<'a> {
     pub fn new(
         store: &'a Store,
         compiled: &'a Compiled,
-        now: ClusterTime,
+        (now, rows): (ClusterTime, usize),
         as_of: impl Fn(TableId) -> AsOf<'a>,
     ) -> Result<Self, Refusal> {
         let mut joins = Vec::with_capacity(compiled.joined.len());
@@ -68,18 +70,23 @@ impl<'a> JoinedTables<'a> {
                 },
             });
         }
-        Ok(JoinedTables { store, now, partition: PartitionId(0), joins })
+        Ok(JoinedTables { store, now, rows, partition: PartitionId(0), joins })
     }
 
-    /// The row, unless it has expired.
+    /// A row of the current partition, unless it has expired or must be fetched first.
     #[inline]
     pub fn live(&self, schema: &'a Schema, row: StoredRow<'a>) -> Option<RowRef<'a>> {
-        let current = CurrentRow::stored(schema, row);
+        let current = CurrentRow::stored(schema, self.store.whole(schema.id, self.partition, row)?);
         current.is_live(self.now).then_some(current.row)
     }
 }
 
 impl Partners for JoinedTables<'_> {
+    #[inline]
+    fn is_spent(&self) -> bool {
+        self.store.is_step_spent(self.rows)
+    }
+
     fn find(&self, join: usize, keys: &[ValueRef<'_>]) -> Result<Option<RowRef<'_>>, Malformed> {
         let Some(Access::Key(schema, as_of, lookups)) = self.joins.get(join) else { return Err(WRONG_JOIN) };
         let Lookups { key, last_key, last } = &mut *lookups.borrow_mut();
@@ -118,7 +125,7 @@ impl Partners for JoinedTables<'_> {
         let mut visit = |entry: &[u8], partition, row: Option<_>| {
             visit(
                 entry,
-                row.and_then(|row| self.live(schema, row)).filter(|_| partition == self.partition).as_ref(),
+                row.filter(|_| partition == self.partition).and_then(|row| self.live(schema, row)).as_ref(),
             )
         };
         let (mut merger, mut goes_on) = (as_of.index_merger(index.id, from, range.to.as_deref()), true);

@@ -3,13 +3,15 @@
 //! A cursor is empty at the start of an item. Otherwise it is a block with the walk's position, followed by the runner's
 //! position among the partners of the row there, if the last step ended within that row.
 
-use twofold_expr::program::{Limits, Pushed, Runner};
+use twofold_expr::program::{Limits, Partners, Pushed, Runner};
 use twofold_proto::{
     error::{Error, ErrorCode},
+    evaluate::CurrentRow,
     ids::PartitionId,
     large::IN_PARTS,
     limits::{QUERY_EFFORT_MAX, QUERY_REPLY_BYTES},
     message::{QueryConf, QueryReq},
+    row::RowRef,
     schema::Schema,
     wire::{Malformed, Reader, Writer},
 };
@@ -25,6 +27,8 @@ struct Step<'a> {
     tables: JoinedTables<'a>,
     /// The runner's position in the first row; empty if that row has not been started.
     paused: &'a [u8],
+    /// Whether the program reads only the columns that stubs have.
+    stubs_suffice: bool,
     examined: u64,
     /// The result for the last row.
     pushed: Result<Pushed, Malformed>,
@@ -38,13 +42,30 @@ impl<'a> Visitor<'a> for Step<'a> {
 
     #[inline]
     fn is_full(&self) -> bool {
-        self.runner.is_full()
+        self.runner.is_full() || self.tables.is_spent()
     }
 
     #[inline]
     fn visit(&mut self, partition: PartitionId, row: StoredRow<'a>, at_start: bool) -> bool {
-        let Some(row) = self.tables.live(self.schema, row) else { return true };
         self.tables.partition = partition;
+        if row.is_stub_or_idle() && self.stubs_suffice {
+            return self.push_skeleton(row, at_start);
+        }
+        self.tables.live(self.schema, row).is_none_or(|row| self.push(row, at_start))
+    }
+}
+
+impl Step<'_> {
+    #[inline(never)]
+    fn push_skeleton(&mut self, row: StoredRow<'_>, at_start: bool) -> bool {
+        let mut skeleton = Vec::new();
+        let current = CurrentRow::stored(self.schema, row.indexed(&mut skeleton));
+        !current.is_live(self.tables.now) || self.push(current.row, at_start)
+    }
+
+    /// Returns whether the walk goes on.
+    #[inline]
+    fn push(&mut self, row: RowRef<'_>, at_start: bool) -> bool {
         let pushed = if at_start && !self.paused.is_empty() {
             self.runner.resume(&row, self.paused, &self.tables)
         } else {
@@ -92,8 +113,12 @@ impl Worker {
         let mut step = Step {
             runner: Runner::new(&compiled.prepared, limits),
             schema: &compiled.schema,
-            tables: JoinedTables::new(&self.store, compiled, time, as_of)?,
+            tables: JoinedTables::new(&self.store, compiled, (time, limits.rows), as_of)?,
             paused,
+            stubs_suffice: self.store.stubs_have(
+                compiled.schema.id,
+                compiled.prepared.program().columns.iter().map(|(column, _)| *column),
+            ),
             examined: 0,
             pushed: Ok(Pushed::Done),
         };
@@ -117,6 +142,9 @@ impl Worker {
             Pushed::Paused(paused) => (stop.finished, cursor(&stop.position, &paused)),
             Pushed::Failed => (request.source.items(), Vec::new()),
         };
+        if self.store.has_missed() {
+            return Ok(QueryConf::default());
+        }
         self.counters.scans += 1;
         self.counters.scanned_rows += runner.rows() as u64;
         let mut reply = Vec::new();

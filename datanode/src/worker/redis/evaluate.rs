@@ -1,6 +1,9 @@
 //! Runs commands on the rows of a key, without changing them.
 
-use std::{cell::RefCell, collections::BTreeMap};
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use twofold_proto::{
     error::{Error, ErrorCode},
@@ -14,7 +17,10 @@ use twofold_redis::{
     layout,
     operation::{Outcome, Program},
     tree::PageSource,
-    value::{Limits, Value},
+    value::{
+        Limits, Value,
+        head::{Head, Type},
+    },
 };
 use twofold_storage::{
     evaluate::Action,
@@ -28,6 +34,13 @@ use crate::worker::{Worker, local::LocalPartition, pacing::BYTES_PER_UNIT, slab:
 
 /// Parsing or formatting a byte costs about as much as reading this many.
 const TEXT_WEIGHT: usize = 4;
+/// Cold pages that a command must have met before others are read ahead. A lookup meets fewer.
+const READ_AHEAD_AFTER: usize = 8;
+/// The most that is read ahead: pages in each direction, and bytes.
+const READ_AHEAD_MAX: usize = 256;
+const READ_AHEAD_BYTES: usize = 1 << 20;
+/// The pages of the largest hash, set or sorted set that is read ahead.
+const READ_AHEAD_VALUE_PAGES: u64 = 32_768;
 
 /// The rows of a partition as a transaction sees them.
 #[derive(Clone, Copy, Debug)]
@@ -50,12 +63,18 @@ impl<'w> Rows<'w> {
         Some(here.image(&here.writes[self.locks.pending(lock)? as usize]).row)
     }
 
-    /// The expiry time and body of a row.
+    /// The size and expiry time of a row, and a body that has at least its indexed columns.
     #[inline]
-    pub fn get(&self, key: &LockKey<'_>) -> Option<(ClusterTime, &'w [u8])> {
-        self.pending(key).unwrap_or_else(|| {
-            self.store.row(key.table, key.partition, key.tag, key.key).map(|row| (row.expiry(), row.body()))
-        })
+    pub fn replaced(
+        &self,
+        key: &LockKey<'_>,
+        skeleton: &'w mut Vec<u8>,
+    ) -> Option<(usize, ClusterTime, &'w [u8])> {
+        if let Some(pending) = self.pending(key) {
+            return pending.map(|(expiry, body)| (body.len(), expiry, body));
+        }
+        let row = self.store.row(key.table, key.partition, key.tag, key.key)?;
+        Some((row.body_length(), row.expiry(), row.indexed(skeleton).body()))
     }
 }
 
@@ -66,16 +85,62 @@ struct StoredPages<'w> {
     head: &'w LockKey<'w>,
     /// The key's hash and a buffer for page keys. Most values have no pages and never need them.
     lookup: RefCell<Option<(KeyHash, Vec<u8>)>>,
+    /// The numbers of the cold pages that were asked for, and of the first one that has not been fetched.
+    cold: RefCell<(BTreeSet<u64>, Option<u64>)>,
 }
 
-impl PageSource for StoredPages<'_> {
-    fn page(&self, generation: u64, number: u64) -> Option<&[u8]> {
+impl StoredPages<'_> {
+    #[inline]
+    fn with_key<T>(&self, generation: u64, number: u64, visit: impl FnOnce(&LockKey<'_>) -> T) -> T {
         let mut lookup = self.lookup.borrow_mut();
         let (hash, key) = lookup.get_or_insert_with(|| (KeyHash::of(self.head.key), Vec::with_capacity(64)));
         key.clear();
         layout::put_page_key(self.head.key, generation, number, key);
-        let page = LockKey { table: self.table.id, tag: row_tag(self.table, hash, key), key, ..*self.head };
-        layout::parse_page_body(self.rows.get(&page)?.1).ok()
+        visit(&LockKey { table: self.table.id, tag: row_tag(self.table, hash, key), key, ..*self.head })
+    }
+
+    /// A command stops at its first missing page, so one that reads many would run once for each. The pages with neighboring
+    /// numbers are likely to follow in a list, and in any value that is not too large.
+    #[cold]
+    fn read_ahead(&self, head: &[u8]) {
+        let require = |&LockKey { table, partition, tag, key }: &LockKey<'_>| {
+            self.rows.store.require(Place { table, partition, tag }, key)
+        };
+        require(self.head);
+        if let ((met, Some(missed)), Ok(head)) = (&*self.cold.borrow(), Head::of_body(head))
+            && met.len() >= READ_AHEAD_AFTER
+            && (head.kind == Type::List || head.last_page <= READ_AHEAD_VALUE_PAGES)
+        {
+            let distance = met.len().min(READ_AHEAD_MAX) as u64;
+            let limit = self.rows.store.accessed_bytes() + READ_AHEAD_BYTES;
+            let neighbors =
+                (1..=distance).flat_map(|step| [missed.wrapping_add(step), missed.wrapping_sub(step)]);
+            for number in neighbors.take_while(|_| self.rows.store.accessed_bytes() < limit) {
+                self.with_key(head.generation, number, require);
+            }
+        }
+    }
+}
+
+impl PageSource for StoredPages<'_> {
+    fn page(&self, generation: u64, number: u64) -> Option<&[u8]> {
+        let store = self.rows.store;
+        let body = self.with_key(generation, number, |page| {
+            if let Some(pending) = self.rows.pending(page) {
+                return pending.map(|(_, body)| body);
+            }
+            let mut row = store.row(page.table, page.partition, page.tag, page.key)?;
+            if row.is_stub_or_idle() {
+                let (met, missed) = &mut *self.cold.borrow_mut();
+                if !row.is_stub() || met.insert(number) {
+                    store.whole(page.table, page.partition, row);
+                }
+                row = store.or_fetched(row);
+                *missed = missed.or(row.is_stub().then_some(number));
+            }
+            (!row.is_stub()).then(|| row.body())
+        });
+        layout::parse_page_body(body?).ok()
     }
 }
 
@@ -108,7 +173,9 @@ impl Worker {
     ) -> Result<(), Error> {
         self.redis.database(key.table).ok_or_else(|| no_database(key.table))?;
         let stored = || {
-            self.store.read(key.table, key.partition, key.tag, key.key).map(|row| (row.expiry(), row.body()))
+            self.store
+                .read(key.table, key.partition, key.tag, key.key)
+                .map(|row| (row.expiry(), self.store.or_fetched(row).body()))
         };
         let head = self.rows_of_transaction(slot, key).pending(key).unwrap_or_else(stored);
         match head.filter(|(expiry, _)| expiry.0 == 0 || expiry.0 > self.time_of(program)) {
@@ -120,6 +187,7 @@ impl Worker {
     }
 
     /// Runs a program in the transaction `slot`, and appends its result. A write passes a buffer for the new head row.
+    /// If a page must be fetched first, it appends nothing.
     pub(super) fn evaluate_commands(
         &mut self,
         program: &Program<'_>,
@@ -133,10 +201,18 @@ impl Worker {
         let database = self.redis.database(key.table).ok_or_else(|| no_database(key.table))?;
         layout::check_key(key.key).map_err(|fault| Error::new(ErrorCode::KeyTooLarge, fault.text()))?;
         let (rows, now) = (self.rows_of_transaction(slot, key), self.time_of(program));
-        let pages = StoredPages { rows, table: &database.pages, head: key, lookup: RefCell::new(None) };
+        let pages = StoredPages {
+            rows,
+            table: &database.pages,
+            head: key,
+            lookup: RefCell::new(None),
+            cold: RefCell::default(),
+        };
         let stored = self.store.read(key.table, key.partition, key.tag, key.key);
         let mut value = Value::absent(now, seed, Limits::WORKER);
-        let modified = match rows.pending(key).unwrap_or(stored.map(|row| (row.expiry(), row.body()))) {
+        let head =
+            rows.pending(key).unwrap_or(stored.map(|row| (row.expiry(), self.store.or_fetched(row).body())));
+        let modified = match head {
             Some((ClusterTime(expiry), head)) if expiry == 0 || expiry > now => {
                 value.open(head, (expiry != 0).then_some(expiry), Some(&pages));
                 stored.map_or(self.epoch, |row| row.version().epoch)
@@ -153,9 +229,14 @@ impl Worker {
         };
         let (number, was_absent) = (database.number, value.kind().is_none());
         let mut changes = None;
-        let overflow = program.run(key.key, &mut value, &mut replies)?;
+        let overflow = program.run(key.key, &mut value, &mut replies);
         let work = value.work() + ((program.commands.len() + replies.bytes.len()) * TEXT_WEIGHT) as u64;
-        let outcome = match overflow {
+        if self.store.has_missed() {
+            pages.read_ahead(head.map_or(&[], |(_, body)| body));
+            self.pacing.charge(work / BYTES_PER_UNIT as u64);
+            return Ok(None);
+        }
+        let outcome = match overflow? {
             Some(fit) => Outcome::Overflow(fit),
             None if value.changes() == 0 => {
                 Outcome::Read { modified, complete: self.complete, replies: &replies.bytes }

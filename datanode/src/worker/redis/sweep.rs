@@ -13,6 +13,7 @@ use twofold_proto::{
 };
 use twofold_redis::{layout, value::head::Head};
 use twofold_storage::{
+    arena::StoredRow,
     fragment::row_tag,
     lock::{LockKey, Mode},
     store::Place,
@@ -58,8 +59,8 @@ impl Sweeper {
 }
 
 /// The generation of a head row; 0 if it has no pages.
-fn generation_of(body: Option<&[u8]>) -> u64 {
-    body.and_then(|body| Head::of_body(body).ok()).map_or(0, |head| head.generation)
+fn generation_of(row: Option<StoredRow<'_>>) -> u64 {
+    row.map_or(0, |row| Head::generation_of(row.indexed(&mut Vec::new()).body()))
 }
 
 impl Worker {
@@ -70,9 +71,8 @@ impl Worker {
         key: &[u8],
         body: Option<&[u8]>,
     ) {
-        let old =
-            generation_of(self.store.row(place.table, place.partition, place.tag, key).map(|row| row.body()));
-        if old != 0 && old != generation_of(body) {
+        let old = generation_of(self.store.row(place.table, place.partition, place.tag, key));
+        if old != 0 && old != body.map_or(0, Head::generation_of) {
             self.request_sweep((database, place.partition), [old]);
         }
     }
@@ -170,8 +170,7 @@ impl Worker {
             let Ok((key, generation, _)) = layout::parse_page_key(row.key()) else { continue };
             let hash = KeyHash::of(&key);
             let head = LockKey { table: heads.id, partition, tag: row_tag(heads, &hash, &key), key: &key };
-            let current =
-                generation_of(self.store.row(heads.id, partition, head.tag, &key).map(|row| row.body()));
+            let current = generation_of(self.store.row(heads.id, partition, head.tag, &key));
             // The holder of the lock may be staging a new generation, or its write set may be half applied.
             let is_locked = self.locks.find(&head).is_some() || self.unapplied.has(partition);
             #[cfg(feature = "mutations")]
@@ -208,7 +207,7 @@ impl Worker {
                 && self.pend(slot, lock, 1, None, Notes::default(), false).is_ok()
             {
                 self.counters.pages_swept += 1;
-                bytes += self.store.row(table, partition, *tag, key.key).map_or(0, |row| row.body().len());
+                bytes += self.store.row(table, partition, *tag, key.key).map_or(0, |row| row.body_length());
             }
         }
         self.expect_freed(slot, id, bytes as u64);

@@ -103,9 +103,9 @@ impl Worker {
         waiter: (LinkId, u32),
     ) -> Result<(), Error> {
         let id = self.key_id(key)?;
-        let found = self
-            .live_head(program, key)
-            .and_then(|row| Type::of_kind(layout::parse_head_body(row.body()).ok()?.0));
+        let found = self.live_head(program, key).and_then(|row| {
+            Type::of_kind(layout::parse_head_body(self.store.or_fetched(row).body()).ok()?.0)
+        });
         if found == Some(kind) || self.is_being_written(key) {
             self.answer_waiters([waiter], true);
         } else if self.redis.watches.waiting < WAITERS_MAX {

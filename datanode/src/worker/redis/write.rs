@@ -38,9 +38,7 @@ impl Worker {
     ) -> Option<Action> {
         let program = self.redis.program(operation).ok().filter(|program| program.task == Task::Run)?;
         let stored = self.store.row(key.table, key.partition, key.tag, key.key);
-        if self.pacing.defers_commands()
-            || stored.is_some_and(|row| Head::of_body(row.body()).is_ok_and(|head| head.generation != 0))
-        {
+        if self.pacing.defers_commands() || stored.is_some_and(|row| Head::generation_of(row.body()) != 0) {
             return None;
         }
         let mut body = std::mem::take(&mut self.scratch);
@@ -79,8 +77,10 @@ impl Worker {
             Task::Watch => self.watch(&program, key, out).map(|()| None),
             Task::Fetch => self.fetch_head(&program, key, Some(slot), out).map(|()| None),
             Task::Await(_) => Err(Malformed("command operation: a transaction cannot wait for a key").into()),
-        })?;
-        let held_up = match changes.zip(lock) {
+        });
+        let wait = if self.store.has_accesses() { self.await_statement_rows(slot)? } else { None };
+        let held_up = match changes?.zip(lock) {
+            _ if wait.is_some() => wait.map(Progress::Waits),
             Some((changes, lock)) => {
                 self.pend_changes((slot, index), operation, (key, lock), &body, &changes)?
             }
@@ -171,7 +171,8 @@ impl Worker {
         body: Option<&[u8]>,
         barring: &mut Vec<RangeId>,
     ) -> Result<Option<(usize, ClusterTime)>, Error> {
-        let old = self.rows_of_transaction(Some(slot), key).get(key);
+        let mut skeleton = Vec::new();
+        let old = self.rows_of_transaction(Some(slot), key).replaced(key, &mut skeleton);
         if old.is_none() && self.store.is_crowded(key.table, key.partition, key.tag) {
             let text = format!(
                 "{}: limit reached: {TAG_ROWS_MAX} other keys have the same hash",
@@ -180,12 +181,12 @@ impl Worker {
             return Err(Error::new(ErrorCode::TooMany, text));
         }
         if !self.ranges.is_empty() && barring.is_empty() {
-            let bodies = old.map(|(_, body)| body).into_iter().chain(body);
+            let bodies = old.map(|(.., body)| body).into_iter().chain(body);
             let versions: Result<SmallVec<[_; 2]>, _> =
                 bodies.map(|body| RowRef::new(schema, 1, key.key, body)).collect();
             *barring = self.barring(slot, schema, key.partition, &versions?);
         }
-        Ok(old.map(|(expiry, body)| (body.len(), expiry)))
+        Ok(old.map(|(bytes, expiry, _)| (bytes, expiry)))
     }
 }
 

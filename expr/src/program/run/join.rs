@@ -57,6 +57,11 @@ pub trait Partners {
         from: Option<&[u8]>,
         visit: &mut dyn FnMut(&[u8], Option<&RowRef<'_>>) -> bool,
     ) -> Result<(), Malformed>;
+
+    /// Whether the step should end at the next opportunity, because the partners have been expensive to read.
+    fn is_spent(&self) -> bool {
+        false
+    }
 }
 
 /// For programs that join no tables. Every lookup fails.
@@ -263,7 +268,7 @@ impl Runner<'_> {
                 // Inner positions belong to the partner at which the row was paused.
                 self.positions.clear();
             }
-            let outcome = match take(&mut is_first) || !self.is_full() {
+            let outcome = match take(&mut is_first) || !(self.is_full() || scope.partners.is_spent()) {
                 true => self.try_stored(scope, sources, partner),
                 false => Err(Stop::Paused),
             };

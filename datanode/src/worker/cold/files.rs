@@ -1,0 +1,223 @@
+//! Appends blocks of rows to the worker's row files, and releases the files that it no longer needs.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use twofold_proto::time::{Duration, Time};
+use twofold_storage::{arena::ColdUsage, cold::Address, store::RowHandle};
+
+use crate::{disk::ToRowFiles, worker::Worker};
+
+/// Blocks of one stream that are being written at once.
+const BLOCKS_IN_FLIGHT: usize = 4;
+/// A block is at most one part in this many of `data_memory`.
+const BLOCKS_PER_MEMORY: u64 = 128;
+/// Files grow with the data, so that there are about this many.
+const FILES: u64 = 64;
+const FILE_BYTES_MAX: u64 = 256 << 20;
+/// The pause after a write that found the disk full.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// Requests stop waiting for a disk that has not finished a write in this time.
+const STALLED_AFTER: Duration = Duration::from_secs(10);
+
+/// Rows that have survived a compaction tend to live longer than others, so they get files of their own.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Stream {
+    Spill,
+    Compaction,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct File {
+    /// Its size, or this worker's share of it.
+    pub bytes: u64,
+    pub is_damaged: bool,
+    /// It is not compacted again before this time.
+    pub rests_until: Time,
+}
+
+#[derive(Debug, Default)]
+struct Block {
+    rows: Vec<(RowHandle, Address)>,
+    /// The memory of these rows.
+    memory: u64,
+    since: Time,
+}
+
+#[derive(Debug, Default)]
+struct Output {
+    file: Option<u32>,
+    /// The block being filled. Its addresses are relative to `bodies`.
+    block: Block,
+    bodies: Vec<u8>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Files {
+    pub all: BTreeMap<u32, File>,
+    /// The number of the next file, and the distance to the one after it.
+    pub numbers: Option<(u32, u32)>,
+    /// The size of the released files that checkpoints still need.
+    pub released_bytes: u64,
+    /// By [`Stream`].
+    outputs: [Output; 2],
+    in_flight: VecDeque<(Stream, u32, Block)>,
+    retry_at: Time,
+}
+
+impl Files {
+    pub fn is_empty(&self) -> bool {
+        self.all.is_empty() && self.released_bytes == 0
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.all.values().map(|file| file.bytes).sum::<u64>() + self.released_bytes
+    }
+
+    /// Adopts the files of earlier incarnations. One that is smaller than its rows is missing or truncated.
+    pub fn adopt(&mut self, shares: Vec<(u32, u64)>, usage: &ColdUsage) {
+        for (number, bytes) in shares {
+            let is_damaged = usage.files.get(&number).is_some_and(|live| *live > bytes);
+            self.all.insert(number, File { bytes, is_damaged, ..File::default() });
+        }
+    }
+
+    pub fn note_damage(&mut self, number: u32) {
+        self.all.entry(number).and_modify(|file| file.is_damaged = true);
+        self.close(number);
+    }
+
+    /// Stops appending to a file.
+    pub fn close(&mut self, number: u32) {
+        self.outputs.iter_mut().for_each(|output| _ = output.file.take_if(|open| *open == number));
+    }
+
+    pub fn is_working(&self, now: Time) -> bool {
+        self.numbers.is_some()
+            && now >= self.retry_at
+            && self.in_flight.front().is_none_or(|(.., block)| now.since(block.since) < STALLED_AFTER)
+    }
+
+    fn blocks_of(&self, stream: Stream) -> impl Iterator<Item = &Block> {
+        self.in_flight.iter().filter(move |(of, ..)| *of == stream).map(|(.., block)| block)
+    }
+
+    pub fn takes_rows(&self, stream: Stream, now: Time) -> bool {
+        self.is_working(now) && self.blocks_of(stream).count() < BLOCKS_IN_FLIGHT
+    }
+
+    pub fn is_writing(&self, stream: Stream) -> bool {
+        self.blocks_of(stream).next().is_some()
+    }
+
+    pub fn is_being_written(&self, number: u32) -> bool {
+        self.in_flight.iter().any(|(_, file, _)| *file == number)
+    }
+
+    /// The memory of the cached rows that are on their way to disk.
+    pub fn spilling_bytes(&self) -> u64 {
+        self.blocks_of(Stream::Spill)
+            .chain([&self.outputs[Stream::Spill as usize].block])
+            .map(|block| block.memory)
+            .sum()
+    }
+
+    /// When the first row was added to the block being filled.
+    pub fn waiting_since(&self, stream: Stream) -> Option<Time> {
+        let block = &self.outputs[stream as usize].block;
+        (!block.rows.is_empty()).then_some(block.since)
+    }
+
+    pub fn append(&mut self, stream: Stream, row: RowHandle, body: &[u8], now: Time) {
+        let Output { block, bodies, .. } = &mut self.outputs[stream as usize];
+        if block.rows.is_empty() {
+            block.since = now;
+        }
+        block.memory += row.memory(body);
+        let address = if stream == Stream::Compaction { row.address() } else { Address::of(body) };
+        block.rows.push((row, Address { offset: bodies.len() as u32, ..address }));
+        bodies.extend_from_slice(body);
+    }
+}
+
+impl Worker {
+    pub(super) fn block_bytes(&self) -> usize {
+        self.cold.limits.block_bytes.min((self.store.data_memory() / BLOCKS_PER_MEMORY) as usize).max(1)
+    }
+
+    /// Writes the block of a stream, if it has at least so many bytes.
+    pub(super) fn write_block(&mut self, stream: Stream, least: usize) {
+        let Files { all, numbers, outputs, in_flight, .. } = &mut self.cold.files;
+        let output = &mut outputs[stream as usize];
+        let Some((next, stride)) = numbers.as_mut().filter(|_| output.bodies.len() >= least) else { return };
+        let number = *output.file.get_or_insert_with(|| {
+            std::mem::replace(
+                next,
+                next.checked_add(*stride).expect("a node writes fewer than 2^32 row files"),
+            )
+        });
+        let spare = Vec::with_capacity(output.bodies.len() * 5 / 4);
+        let (mut bodies, mut block) =
+            (std::mem::replace(&mut output.bodies, spare), std::mem::take(&mut output.block));
+        bodies.resize(bodies.len().next_multiple_of(self.cold.limits.alignment), 0);
+        let file = all.entry(number).or_default();
+        let offset = file.bytes as u32;
+        file.bytes += bodies.len() as u64;
+        for (_, address) in &mut block.rows {
+            (address.file, address.offset) = (number, offset + address.offset);
+        }
+        in_flight.push_back((stream, number, block));
+
+        // The space that is reserved for a compaction must hold a whole file.
+        let live: u64 = self.store.cold_usage().files.values().sum();
+        let most = (live / FILES).min(self.store.data_memory() / 4).min(FILE_BYTES_MAX);
+        output.file.take_if(|_| file.bytes >= most.max(self.cold.limits.file_bytes_min as u64));
+        self.cold.counts.written_bytes += bodies.len() as u64;
+        if let Some(compaction) = &mut self.cold.compaction {
+            compaction.written[stream as usize] += bodies.len();
+        }
+        self.tell_row_files(ToRowFiles::Write(number, offset, bodies));
+    }
+
+    pub(super) fn on_block_written(&mut self, is_written: bool) {
+        let (_, number, block) = self.cold.files.in_flight.pop_front().expect("a block was being written");
+        let mut cell = Vec::new();
+        for (row, address) in &block.rows {
+            #[cfg(feature = "mutations")]
+            let row =
+                &self.store.unchecked(row, self.mutated(crate::mutation::Mutation::InstallStaleAddress));
+            self.store.finish_write(row, is_written.then_some(*address), &mut cell);
+        }
+        if !is_written {
+            self.cold.files.close(number);
+            self.cold.files.retry_at = self.now + RETRY_AFTER;
+        }
+        self.cold.spill.wake();
+    }
+
+    /// Releases the files that no row, retained version, read or write refers to.
+    pub(super) fn release_files(&mut self) {
+        let files = &mut self.cold.files;
+        let is_needed = |number: u32| {
+            let (is_retained, is_read) =
+                (self.store.versions().needs_file(number), self.cold.fetches.needs_file(number));
+            #[cfg(feature = "mutations")]
+            let (is_retained, is_read) = (
+                is_retained && self.mutation != Some(crate::mutation::Mutation::ReleaseRetainedRows),
+                is_read && self.mutation != Some(crate::mutation::Mutation::ReleaseUnderReads),
+            );
+            self.store.cold_usage().files.contains_key(&number)
+                || is_retained
+                || is_read
+                || self.cold.compaction.as_ref().is_some_and(|compaction| compaction.needs_file(number))
+                || files.is_being_written(number)
+        };
+        let unused: Vec<u32> = files.all.keys().copied().filter(|&number| !is_needed(number)).collect();
+        for &number in &unused {
+            files.released_bytes += files.all.remove(&number).expect("just listed").bytes;
+            files.close(number);
+        }
+        if !unused.is_empty() {
+            self.tell_row_files(ToRowFiles::Release(unused));
+        }
+    }
+}

@@ -1,0 +1,228 @@
+//! Disk tables at a worker. See `docs/disk-table-storage.md`.
+//!
+//! | module | responsibility |
+//! |---|---|
+//! | `keys` | the cold rows that key operations need |
+//! | `fetch` | reads of row files, and the requests that wait for them |
+//! | `repair` | damaged rows |
+//! | `scrub` | searching for damage |
+//! | `spill` | moving rows out of memory |
+//! | `files` | appending to row files, and releasing them |
+//! | `compact` | rewriting files that have much dead space |
+//! | `space` | refusing writes when a disk is nearly full |
+
+mod compact;
+mod fetch;
+mod files;
+mod keys;
+mod repair;
+mod scrub;
+mod space;
+mod spill;
+
+use std::sync::Arc;
+
+pub(super) use fetch::Waiter;
+use twofold_proto::{
+    disk_table::DiskTableReport,
+    figure::{Figure, FigureKind},
+    schema::{ColumnType, Schema},
+    time::{Duration, Time},
+};
+use twofold_redis::value::head::Head;
+
+use super::{Effect, Worker};
+use crate::disk::{FromRowFiles, ToDisk, ToRowFiles};
+
+/// How often files are released, compaction is considered, and the disk is told the worker's status.
+const REVIEW_EVERY: Duration = Duration::from_millis(100);
+
+/// The limits that govern disk tables. Sizes are in bytes. The simulator shrinks them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct SpillLimits {
+    /// A limit on the row cache. Without one, it has all the memory that nothing else needs.
+    pub cache_bytes: Option<u64>,
+    /// The least that spilling a row must save; `None` spills every row.
+    pub saving_min: Option<usize>,
+    /// Rows are written in blocks of about this size, or less if `data_memory` is small.
+    pub block_bytes: usize,
+    /// Blocks are padded to a multiple of this, so that no write touches a sector of an earlier one.
+    pub alignment: usize,
+    /// The size of a row file while the tables are small.
+    pub file_bytes_min: usize,
+    /// The cold rows of one step of a scan or copy.
+    pub step_bytes: usize,
+    /// The rows being fetched, beyond which requests queue; less if `data_memory` is small.
+    pub fetched_bytes_max: usize,
+    /// The time in which all rows on disk are read once, to find damage.
+    pub scrub_period: Duration,
+}
+
+impl Default for SpillLimits {
+    fn default() -> SpillLimits {
+        SpillLimits {
+            cache_bytes: None,
+            saving_min: Some(32),
+            block_bytes: 512 << 10,
+            alignment: 4096,
+            file_bytes_min: 2 << 20,
+            step_bytes: 256 << 10,
+            fetched_bytes_max: 16 << 20,
+            scrub_period: Duration::from_secs(7 * 24 * 3600),
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Cold {
+    pub limits: SpillLimits,
+    pub fetches: fetch::Fetches,
+    spill: spill::Spill,
+    scrub: scrub::Scrub,
+    files: files::Files,
+    compaction: Option<compact::Compaction>,
+    pub space: space::Shortage,
+    /// Only its counters are kept up to date.
+    counts: DiskTableReport,
+    reviewed: Time,
+    warned: Option<Time>,
+}
+
+impl Cold {
+    pub fn count_lookup(&mut self, was_fetched: bool) {
+        *if was_fetched { &mut self.counts.misses } else { &mut self.counts.hits } += 1;
+    }
+}
+
+/// The sweeper of Redis pages must know the generation of a cold head row. Such a table is recognized by its column types,
+/// because a rebuild or restore fills it under another name.
+fn resident_prefixes(schema: &Schema) -> &'static [(u16, usize)] {
+    match schema.columns.iter().map(|column| column.column_type).collect::<Vec<_>>()[..] {
+        [ColumnType::Binary { .. }, ColumnType::U8, ColumnType::Binary { .. }] => {
+            &[(1, usize::MAX), (2, Head::GENERATION_BYTES)]
+        }
+        _ => &[],
+    }
+}
+
+impl Worker {
+    /// Changes the sizes that govern disk tables, before the first step. For the simulator.
+    pub fn set_spill_limits(&mut self, limits: SpillLimits) {
+        self.cold.limits = limits;
+    }
+
+    /// Follows a new definition of a disk table.
+    pub(super) fn define_disk_table(&mut self, schema: &Arc<Schema>) {
+        if !self.store.is_disk_table(schema.id) {
+            self.cold.spill.admit_all();
+        }
+        self.store.set_step_bytes(self.cold.limits.step_bytes);
+        self.store.define_disk_table(schema, resident_prefixes(schema), self.cold.limits.saving_min);
+    }
+
+    pub(super) fn on_row_files(&mut self, message: FromRowFiles) {
+        match message {
+            FromRowFiles::Numbers(first, stride) => self.cold.files.numbers = Some((first, stride)),
+            FromRowFiles::Shares(shares) => self.cold.files.adopt(shares, self.store.cold_usage()),
+            FromRowFiles::Written(is_written) => self.on_block_written(is_written),
+            FromRowFiles::Deleted(bytes) => self.cold.files.released_bytes -= bytes,
+            FromRowFiles::Space(space) => self.cold.space.own = space,
+            FromRowFiles::Read(results) => self.on_rows_read(results),
+        }
+    }
+
+    pub(super) fn tell_row_files(&mut self, message: ToRowFiles) {
+        self.effects.push(Effect::Disk(ToDisk::RowFiles(self.own.worker, message)));
+    }
+
+    pub(super) fn tick_disk_tables(&mut self) {
+        if !self.store.has_disk_tables() && self.cold.files.is_empty() && !self.cold.spill.is_overflowing {
+            return self.acknowledge_loads();
+        }
+        self.spill();
+        let is_overflowing = self.is_overflowing();
+        if std::mem::replace(&mut self.cold.spill.is_overflowing, is_overflowing) != is_overflowing
+            || self.now.since(self.cold.reviewed) >= REVIEW_EVERY
+        {
+            self.cold.reviewed = self.now;
+            self.tell_row_files(ToRowFiles::Status { used_bytes: self.store.used_bytes(), is_overflowing });
+            self.announce_space();
+            self.redirect_repairs();
+            self.release_files();
+            self.begin_file_compaction();
+            self.scrub();
+        }
+    }
+
+    #[inline]
+    pub(super) fn has_disk_table_work(&self) -> bool {
+        self.cold.fetches.has_ready() || self.wants_spill() || self.can_compact_files()
+    }
+
+    /// Gives one slice to each kind of it.
+    pub(super) fn run_disk_table_work(&mut self) {
+        self.resume_waiters();
+        if self.can_compact_files() {
+            self.compact_files();
+        }
+        if self.wants_spill() {
+            self.spill();
+        }
+    }
+
+    /// Logs at most one warning per second, since a lost file damages thousands of rows.
+    fn warn(&mut self, text: String) {
+        if self.cold.warned.is_none_or(|at| self.now.since(at) >= Duration::from_secs(1)) {
+            self.cold.warned = Some(self.now);
+            self.effects.push(Effect::Warn(text));
+        }
+    }
+
+    /// The statistics of its disk tables.
+    pub fn disk_table_report(&self) -> DiskTableReport {
+        let usage = self.store.cold_usage();
+        DiskTableReport {
+            cached_bytes: usage.cached_bytes,
+            cold_rows: usage.stubs,
+            file_bytes: self.cold.files.bytes(),
+            live_bytes: usage.files.values().sum(),
+            is_compacting: self.cold.compaction.is_some(),
+            is_full: self.is_disk_full(),
+            ..self.cold.counts
+        }
+    }
+
+    pub(super) fn disk_table_figures(&self, tell: &mut dyn FnMut(Figure)) {
+        use FigureKind::{Counter, Gauge};
+        let report = self.disk_table_report();
+        for (kind, name, help, value) in [
+            (Gauge, "cached_bytes", "Memory of the row cache", report.cached_bytes),
+            (Gauge, "cold_rows", "Rows that are only on disk", report.cold_rows),
+            (Gauge, "file_bytes", "Size of the row files", report.file_bytes),
+            (Gauge, "live_bytes", "Size of the current rows in row files", report.live_bytes),
+            (Gauge, "compacting", "Whether a compaction is running", report.is_compacting.into()),
+            (Gauge, "full", "Whether inserts are refused for lack of disk space", report.is_full.into()),
+            (Counter, "hits", "Key lookups that found their row in memory", report.hits),
+            (Counter, "misses", "Key lookups whose row was read from disk", report.misses),
+            (Counter, "reads", "Rows read from row files", report.reads),
+            (Counter, "read_bytes", "Size of the rows read from row files", report.read_bytes),
+            (Counter, "written_bytes", "Bytes written to row files", report.written_bytes),
+            (Counter, "compactions", "Finished compactions", report.compactions),
+            (Counter, "compacted_bytes", "Size of the rows that compaction rewrote", report.compacted_bytes),
+            (
+                Counter,
+                "damaged_rows",
+                "Reads of a row that failed or had the wrong checksum",
+                report.damaged_rows,
+            ),
+            (
+                Counter,
+                "repaired_rows",
+                "Damaged rows that a buddy supplied or had replaced",
+                report.repaired_rows,
+            ),
+        ] {
+            tell(Figure { kind, ..Figure::gauge("disk_table", name, help, value) });
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Refuses writes to disk tables when the disk of any replica is nearly full. Backups cannot refuse, so they tell their primaries.
+
+use std::collections::BTreeMap;
+
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    ids::{Endpoint, PartitionId, TableId},
+    message::Kind,
+    time::{Duration, Time},
+};
+
+use crate::{disk::Space, worker::Worker};
+
+/// A worker repeats its announcement for as long as it lacks space. Each one holds for this long.
+const ANNOUNCEMENT_HOLDS: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(in crate::worker) struct Shortage {
+    pub own: Space,
+    /// The workers of other nodes that lack space, and when they last said so.
+    others: BTreeMap<Endpoint, (Space, Time)>,
+}
+
+impl Shortage {
+    /// Whether any node is known to lack space.
+    #[inline]
+    pub fn exists(&self) -> bool {
+        self.own != Space::Ample || !self.others.is_empty()
+    }
+
+    pub fn note(&mut self, worker: Endpoint, space: Space, now: Time) {
+        self.others.insert(worker, (space, now));
+    }
+}
+
+impl Worker {
+    /// Whether this node has disk tables and no space for them to grow.
+    pub(in crate::worker) fn is_disk_full(&self) -> bool {
+        self.store.has_disk_tables() && self.cold.space.own != Space::Ample
+    }
+
+    pub(super) fn announce_space(&mut self) {
+        let Shortage { own, others } = &mut self.cold.space;
+        others.retain(|_, (_, at)| self.now.since(*at) < ANNOUNCEMENT_HOLDS);
+        for (peer, &link) in self.data_links.iter().filter(|_| *own != Space::Ample) {
+            if self.view.replica_peers(&self.config, self.own.node).any(|node| node == peer.node)
+                && let Some(link) = self.links.get_mut(link)
+            {
+                link.send_control(Kind::SpaceOrd, own);
+            }
+        }
+    }
+
+    /// Checks that all replicas have disk space for a row that is not a deletion.
+    #[cold]
+    pub(in crate::worker) fn check_space(
+        &self,
+        table: TableId,
+        partition: PartitionId,
+        grows: bool,
+    ) -> Result<(), Error> {
+        let Some(schema) = self.schemas.get(&table).filter(|_| self.store.is_disk_table(table)) else {
+            return Ok(());
+        };
+        let Shortage { own, others } = &self.cold.space;
+        for worker in self.map.replicas(partition).iter().map(|replica| replica.endpoint) {
+            let refused = match if worker == self.own {
+                Some(*own)
+            } else {
+                others.get(&worker).map(|known| known.0)
+            } {
+                Some(Space::Exhausted) => "accepts only deletes",
+                Some(Space::Low) if grows => "cannot grow",
+                _ => continue,
+            };
+            let text = format!(
+                "table `{}` {refused}: the disk of node {} is full, apart from the space reserved for redo and checkpoints",
+                schema.name, worker.node
+            );
+            return Err(Error::new(ErrorCode::DiskFull, text));
+        }
+        Ok(())
+    }
+}
