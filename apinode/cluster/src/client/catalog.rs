@@ -1,9 +1,17 @@
 //! Changes of the catalog: management nodes are asked one after the other until one leads.
+//!
+//! A request is lost if its management node restarts, and may or may not be applied. Unless a repetition is harmless, the
+//! client then commits a *barrier*, an empty change. Raft applies the lost request before the barrier or never, so the
+//! request is sent again only if the barrier is the sole change since it was sent.
+
+use std::sync::Arc;
 
 use twofold_proto::{
     error::{Error, ErrorCode},
+    format::ClusterVersion,
+    hidden::is_hidden,
     links::LinkId,
-    message::{CatalogChange, CatalogConf, CatalogReq, Kind},
+    message::{Catalog, CatalogChange, CatalogConf, CatalogReq, Kind},
     redefine::ViewRename,
     schema::{Column, Index, Table},
     sql_view::SqlView,
@@ -41,10 +49,17 @@ pub(super) struct Change {
     deadline: Time,
     /// A request for it went away with its link: it may have been done.
     lost: bool,
+    /// The catalog when it was last sent.
+    before: Arc<Catalog>,
     error: Option<Error>,
 }
 
 impl Change {
+    /// Whether `stage` is that of a barrier.
+    fn needs_barrier(&self) -> bool {
+        self.lost && !is_repeatable(&self.change)
+    }
+
     /// When something is to be done about it.
     pub fn due(&self) -> Time {
         match self.stage {
@@ -76,7 +91,8 @@ impl Client {
         let number = self.next_change;
         self.next_change = number.wrapping_add(1);
         let (stage, deadline) = (Stage::Waiting(self.now), self.now + DEADLINE);
-        let change = Change { token, change, stage, deadline, lost: false, error: None };
+        let before = self.catalog.clone();
+        let change = Change { token, change, stage, deadline, lost: false, before, error: None };
         let replaced = self.changes.insert(number, change);
         assert!(replaced.is_none(), "catalog change {number} is still in progress after 2^32 later changes");
         self.send_change(number, None);
@@ -97,8 +113,16 @@ impl Client {
         if let Some(error) = self.cluster_version.objection(&change.change).filter(|_| self.has_catalog) {
             return self.end_change(number, Err(error));
         }
+        let sent = if !change.needs_barrier() {
+            change.before = self.catalog.clone();
+            change.change.clone()
+        } else if self.cluster_version >= ClusterVersion::V8 {
+            CatalogChange::Redefine { tables: Vec::new(), views: Vec::new() }
+        } else {
+            return self.end_change(number, Err(unknown_outcome()));
+        };
         change.stage = Stage::Sent(id);
-        let request = CatalogReq { request: number, change: change.change.clone() };
+        let request = CatalogReq { request: number, change: sent };
         let link = self.links.get_mut(id).expect("just seen");
         link.send_versioned(Kind::CatalogReq, self.cluster_version, &request);
     }
@@ -116,14 +140,16 @@ impl Client {
                 change.stage = Stage::Waiting(self.now + RETRY_EVERY);
                 return self.prefer_another(conf.request, link);
             }
+            Ok(version) if change.needs_barrier() && version == change.before.version + 1 => {
+                change.lost = false;
+                return self.send_change(conf.request, None);
+            }
+            Err(_) if change.needs_barrier() => Err(unknown_outcome()),
             Err(error) if change.lost && was_done(&self.catalog, &change.change, error.code) => {
                 Ok(self.catalog.version)
             }
             // The lost request may have made the change, in a catalog that has not arrived yet.
-            Err(error) if change.lost && error.code == ErrorCode::TableChanged => {
-                let text = "a management node restarted; the outcome of the catalog change is unknown";
-                Err(Error::new(ErrorCode::OutcomePending, text))
-            }
+            Err(error) if change.lost && error.code == ErrorCode::TableChanged => Err(unknown_outcome()),
             result => result,
         };
         match result {
@@ -148,17 +174,12 @@ impl Client {
         }
     }
 
-    /// A management node was started anew: what it was asked is asked again.
+    /// A management node has restarted, so its requests are lost.
     pub(super) fn changes_lost(&mut self, link: LinkId) {
         for change in self.changes.values_mut() {
             if change.stage == Stage::Sent(link) {
                 change.lost = true;
                 change.stage = Stage::Waiting(self.now);
-                // A second FLUSHDB would delete the keys that were written after the first, so its outcome stays unknown.
-                if matches!(&change.change, CatalogChange::TruncateTable(name) if name.starts_with("redis."))
-                {
-                    change.deadline = self.now;
-                }
             }
         }
     }
@@ -170,7 +191,9 @@ impl Client {
         let done: Vec<u32> =
             self.changes.iter().filter(|(_, change)| known(change)).map(|(&n, _)| n).collect();
         for number in done {
-            self.end_change(number, Ok(version));
+            let change = &self.changes[&number];
+            let is_done = !change.needs_barrier() || shows_effect(&self.catalog, change);
+            self.end_change(number, if is_done { Ok(version) } else { Err(unknown_outcome()) });
         }
     }
 
@@ -208,8 +231,75 @@ impl Client {
     }
 }
 
+fn unknown_outcome() -> Error {
+    let text = "a management node restarted; the outcome of the catalog change is unknown";
+    Error::new(ErrorCode::OutcomePending, text)
+}
+
+/// Whether applying a change twice cannot remove or replace what others have stored in between.
+fn is_repeatable(change: &CatalogChange) -> bool {
+    match change {
+        CatalogChange::TruncateTable(_)
+        | CatalogChange::TruncateReferenced(_)
+        | CatalogChange::DropIndex { .. }
+        | CatalogChange::DropView(_) => false,
+        // Hidden names are never reused.
+        CatalogChange::DropTable(name) | CatalogChange::DropReferenced(name) => is_hidden(name),
+        // The expected definitions match again after another client has changed them back, as SWAPDB does.
+        CatalogChange::Redefine { tables, views } => {
+            views.is_empty() && tables.iter().all(|change| is_hidden(&change.old.name))
+        }
+        CatalogChange::CreateView { replace, .. } => !replace,
+        CatalogChange::Program(change) => matches!(**change, ProgramChange::Create { .. }),
+        // These only add something, or name IDs or versions that are never reused.
+        CatalogChange::CreateTable(_)
+        | CatalogChange::CreateConstrained { .. }
+        | CatalogChange::CreateIndex { .. }
+        | CatalogChange::AddColumns { .. }
+        | CatalogChange::AddParts(_)
+        | CatalogChange::ReplaceConstraints { .. }
+        | CatalogChange::CloseTable { .. }
+        | CatalogChange::SwapTable(_)
+        | CatalogChange::Patch(_)
+        | CatalogChange::EndBuild { .. }
+        | CatalogChange::Advance { .. } => true,
+    }
+}
+
+/// Whether a catalog from after the barrier has the result of a lost change.
+fn shows_effect(catalog: &Catalog, Change { change, before, .. }: &Change) -> bool {
+    let refusal = match change {
+        CatalogChange::TruncateTable(name) | CatalogChange::TruncateReferenced(name) => {
+            // SQL has locked the table. FLUSHDB has not, so the new ID may be from an earlier flush that `before` lacks.
+            let tables = before.table(name).zip(catalog.table(name));
+            let first_id = |catalog: &Catalog, id| catalog.first_ids.get(&id).copied().unwrap_or(id);
+            return !name.starts_with("redis.")
+                && tables.is_some_and(|(old, new)| {
+                    old.id != new.id && first_id(before, old.id) == first_id(catalog, new.id)
+                });
+        }
+        CatalogChange::Redefine { tables, views } => {
+            // The result of some changes, such as one of constraints alone, cannot be told from the old definition.
+            if tables.iter().any(|change| change.has_made(&change.old)) {
+                return false;
+            }
+            // Two concurrent swaps must both take effect, and this may be the result of the other.
+            let tables = tables.iter().map(|change| (&change.old.name, &change.new.name));
+            let names: Vec<_> = tables.chain(views.iter().map(|view| (&view.old.name, &view.name))).collect();
+            if names.len() > 1 && names.iter().all(|(_, new)| names.iter().any(|(old, _)| old == new)) {
+                return false;
+            }
+            ErrorCode::TableChanged
+        }
+        CatalogChange::CreateView { .. } => ErrorCode::TableExists,
+        CatalogChange::DropIndex { .. } => ErrorCode::NoSuchIndex,
+        _ => ErrorCode::NoSuchTable,
+    };
+    was_done(catalog, change, refusal)
+}
+
 /// Whether an error only says that a request that was lost had been done.
-fn was_done(catalog: &twofold_proto::message::Catalog, change: &CatalogChange, code: ErrorCode) -> bool {
+fn was_done(catalog: &Catalog, change: &CatalogChange, code: ErrorCode) -> bool {
     match change {
         CatalogChange::CreateTable(table) | CatalogChange::CreateConstrained { table, .. } => {
             code == ErrorCode::TableExists
@@ -244,8 +334,10 @@ fn was_done(catalog: &twofold_proto::message::Catalog, change: &CatalogChange, c
             ProgramChange::Create { program, .. } | ProgramChange::Replace { new: program, .. } => {
                 catalog.programs.contains(program)
             }
-            ProgramChange::Drop(_) => code == ErrorCode::NoSuchTable,
-            ProgramChange::DropAll(_) => false,
+            ProgramChange::Drop(key) => catalog.programs.iter().all(|program| program.key() != *key),
+            ProgramChange::DropAll(database) => {
+                catalog.programs.iter().all(|program| program.key().database != *database)
+            }
         },
         CatalogChange::Redefine { tables, views } => {
             let is_renamed = |rename: &ViewRename| {

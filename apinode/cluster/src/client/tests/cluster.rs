@@ -3,7 +3,10 @@
 use twofold_proto::{
     config::ManagementNodeConfig,
     format::{self, ClusterVersion},
+    hidden::hidden_name,
     message::{CatalogChange, CatalogConf, CatalogReq},
+    redefine::Redefinition,
+    stored_program::ProgramChange,
 };
 
 use super::*;
@@ -191,7 +194,7 @@ fn change(net: &mut Net, from: Endpoint) -> Option<CatalogReq> {
     let id = net.to(from);
     let inbox = std::mem::take(&mut net.far.get_mut(&id).unwrap().inbox);
     let mut found = inbox.into_iter().filter(|(kind, _)| *kind == Kind::CatalogReq);
-    found.next().map(|(_, body)| control(&body).unwrap())
+    found.next().map(|(_, body)| format::decode(&body).unwrap())
 }
 
 fn answer_change(net: &mut Net, from: Endpoint, request: u32, result: Result<u64, Error>) {
@@ -259,6 +262,107 @@ fn a_change_that_was_lost_and_had_been_done_is_done() {
             }
             other => panic!("{other:?}"),
         }
+    }
+}
+
+fn publish(net: &mut Net, catalog: &Catalog) {
+    net.tell(SECOND, Kind::CatalogOrd, |out| out.extend(format::encode(ClusterVersion::V7, catalog)));
+}
+
+fn next_change(net: &mut Net) -> Option<CatalogChange> {
+    change(net, SECOND).map(|request| request.change)
+}
+
+/// A client with table `t` in catalog 4, whose management node has restarted before answering a change.
+fn after_losing(lost: &CatalogChange, version: ClusterVersion) -> Net {
+    let mut net = Net::ready(1);
+    publish(&mut net, &Catalog { version: 4, tables: vec![table("t")], ..Catalog::default() });
+    net.client.cluster_version = version;
+    net.submit(7, Request::Change(lost.clone()));
+    assert!(change(&mut net, FIRST).is_some());
+    let link = net.to(FIRST);
+    net.lives.insert(NodeId(1), life(1, 2));
+    net.step(Input::Link(LinkInput::Refused { link, temporary: true, reason: "restarted".into() }));
+    net.pass(1);
+    net
+}
+
+/// Commits the barrier of a lost change as this catalog.
+fn after_barrier(lost: &CatalogChange, catalog: &Catalog) -> Net {
+    let mut net = after_losing(lost, ClusterVersion::NEWEST);
+    assert_eq!(next_change(&mut net), Some(rename(&[])));
+    answer_change(&mut net, SECOND, 0, Ok(catalog.version));
+    assert_eq!(net.answers(), []);
+    publish(&mut net, catalog);
+    net
+}
+
+fn rename(names: &[(&str, &str)]) -> CatalogChange {
+    let tables = names.iter().map(|&(old, new)| Redefinition::rename(&table(old), new.into())).collect();
+    CatalogChange::Redefine { tables, views: Vec::new() }
+}
+
+#[test]
+fn a_lost_destructive_change_is_repeated_only_if_the_catalog_is_unchanged() {
+    let changes = [
+        CatalogChange::TruncateTable("t".into()),
+        CatalogChange::TruncateTable("redis.db0".into()),
+        CatalogChange::TruncateReferenced("t".into()),
+        CatalogChange::DropTable("t".into()),
+        CatalogChange::DropReferenced("t".into()),
+        CatalogChange::DropIndex { table: "t".into(), index: "i".into() },
+        CatalogChange::DropView("v".into()),
+        CatalogChange::Program(Box::new(ProgramChange::DropAll("d".into()))),
+        rename(&[("a", "b"), ("b", "a")]),
+    ];
+    for lost in changes {
+        for (version, repeated) in [(5, Some(lost.clone())), (6, None)] {
+            assert_eq!(
+                next_change(&mut after_barrier(&lost, &Catalog { version, ..Catalog::default() })),
+                repeated
+            );
+        }
+    }
+}
+
+#[test]
+fn a_lost_change_succeeds_only_if_the_catalog_shows_its_effect() {
+    let (truncate, drop) = (CatalogChange::TruncateTable("t".into()), CatalogChange::DropTable("t".into()));
+    let with = |tables| Catalog { version: 9, tables, ..Catalog::default() };
+    let recreated = with(vec![Table { id: TableId(8), ..table("t") }]);
+    let truncated = Catalog { first_ids: [(TableId(8), table("t").id)].into(), ..recreated.clone() };
+    for (lost, catalog, is_done) in [
+        (&truncate, truncated, true),
+        (&truncate, with(vec![table("t")]), false),
+        (&truncate, recreated.clone(), false),
+        (&drop, with(Vec::new()), true),
+        (&drop, recreated, false),
+        (&rename(&[("t", "t")]), with(vec![table("t")]), false),
+        (&rename(&[("t", "u")]), with(vec![table("u")]), true),
+        (&rename(&[("t", "u"), ("u", "t")]), with(vec![table("u"), table("t")]), false),
+    ] {
+        let mut net = after_barrier(lost, &catalog);
+        match is_done {
+            true => assert!(matches!(net.answer(), Answer::Catalog(_)), "{lost:?}"),
+            false => assert_eq!(net.failure().error.code, ErrorCode::OutcomePending, "{lost:?}"),
+        }
+    }
+}
+
+#[test]
+fn a_lost_change_without_a_barrier_has_an_unknown_outcome() {
+    let lost = CatalogChange::DropTable("t".into());
+    assert_eq!(after_losing(&lost, ClusterVersion::V7).failure().error.code, ErrorCode::OutcomePending);
+    let mut net = after_losing(&lost, ClusterVersion::V8);
+    answer_change(&mut net, SECOND, 0, Err(Error::new(ErrorCode::Overloaded, "busy")));
+    assert_eq!(net.failure().error.code, ErrorCode::OutcomePending);
+}
+
+#[test]
+fn a_lost_change_of_a_hidden_table_is_repeated() {
+    let hidden = hidden_name(1, 1);
+    for lost in [rename(&[(&hidden, "t")]), CatalogChange::DropTable(hidden)] {
+        assert_eq!(next_change(&mut after_losing(&lost, ClusterVersion::NEWEST)), Some(lost));
     }
 }
 
