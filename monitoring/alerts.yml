@@ -95,8 +95,52 @@ groups:
           severity: critical
         annotations:
           summary: "The disk of {{ $labels.instance }} has {{ $value | humanizePercentage }} left"
-          description: A node that cannot write leaves the cluster. It needs disk space for twice its data size, plus redo_bytes and change_retention.
+          description: A node that cannot write leaves the cluster. It needs disk space for twice its data size, including disk tables, plus redo_bytes and change_retention.
           action: Remove unrelated files, or enlarge the file system. Never remove files from the node's directory.
+
+      - alert: TwofoldDiskTablesFull
+        expr: max by (cluster, instance) (twofold_disk_table_full) == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has no space for disk tables"
+          description: Its node group refuses inserts into disk tables. Reads and deletes still work.
+          action: Enlarge the file system, remove unrelated files, or delete rows. Never remove files from the node's directory.
+
+      - alert: TwofoldRowsDamaged
+        expr: sum by (cluster, instance) (increase(twofold_disk_table_damaged_rows_total[1h])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has read damaged rows in the last hour"
+          description: Its disk may be failing. Damaged rows are repaired from a buddy.
+          action: Check the node's log and its disk. If the damage recurs, replace the disk.
+
+      - alert: TwofoldRowsNotRepaired
+        expr: >
+          sum by (cluster, instance) (
+            increase(twofold_disk_table_damaged_rows_total[15m]) - increase(twofold_disk_table_repaired_rows_total[15m])
+          ) > 0.5
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} could not repair damaged rows"
+          description: No buddy supplied an intact copy, so reads of these rows fail with TF-9002.
+          action: Start the node's buddies if they are down. Otherwise delete the rows by key, or restore them from a backup.
+
+      - alert: TwofoldCompactionBehind
+        expr: >
+          sum by (cluster, instance) (twofold_disk_table_file_bytes)
+          > 2 * sum by (cluster, instance) (twofold_disk_table_live_bytes) + 2 ^ 30
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Over half of the space in the row files of {{ $labels.instance }} is dead"
+          description: Compaction is not keeping up with updates and deletes of disk tables.
+          action: Reduce the write load or use a faster disk. Compaction also needs free disk space.
 
       - alert: TwofoldLongTransaction
         expr: max by (cluster, instance) (twofold_worker_longest_transaction_ms) > 300000

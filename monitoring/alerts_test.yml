@@ -137,3 +137,31 @@ tests:
           - { labels: '{alertname="TwofoldReplicationLag", cluster="bad", link="east"}', value: 1 }
           - { labels: '{alertname="TwofoldReplicationFailing", cluster="bad", link="east"}', value: 1 }
           - { labels: '{alertname="TwofoldReplicationConflicts", cluster="bad", link="east"}', value: 1 }
+
+  - name: disk tables
+    interval: 15s
+    input_series:
+      - { series: 'twofold_register_leads', values: "1x160" }
+      - { series: 'twofold_disk_table_full{instance="good"}', values: "0x159 1" }
+      - { series: 'twofold_disk_table_full{instance="bad"}', values: "1x160" }
+      - { series: 'twofold_disk_table_damaged_rows_total{instance="good"}', values: "5x160" }
+      - { series: 'twofold_disk_table_repaired_rows_total{instance="good"}', values: "4x160" }
+      - { series: 'twofold_disk_table_damaged_rows_total{instance="repaired"}', values: "0x120 3x39" }
+      - { series: 'twofold_disk_table_repaired_rows_total{instance="repaired"}', values: "0x121 3x38" }
+      - { series: 'twofold_disk_table_damaged_rows_total{instance="bad"}', values: "0x120 3x39" }
+      - { series: 'twofold_disk_table_repaired_rows_total{instance="bad"}', values: "0x120 2x39" }
+      - { series: 'twofold_disk_table_file_bytes{instance="good"}', values: "19e9x160" }
+      - { series: 'twofold_disk_table_live_bytes{instance="good"}', values: "10e9x160" }
+      - { series: 'twofold_disk_table_file_bytes{instance="small"}', values: "1e8x160" }
+      - { series: 'twofold_disk_table_live_bytes{instance="small"}', values: "0x160" }
+      - { series: 'twofold_disk_table_file_bytes{instance="bad"}', values: "22e9x160" }
+      - { series: 'twofold_disk_table_live_bytes{instance="bad"}', values: "10e9x160" }
+    promql_expr_test:
+      - eval_time: 40m
+        expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        exp_samples:
+          - { labels: '{alertname="TwofoldDiskTablesFull", instance="bad"}', value: 1 }
+          - { labels: '{alertname="TwofoldRowsDamaged", instance="repaired"}', value: 1 }
+          - { labels: '{alertname="TwofoldRowsDamaged", instance="bad"}', value: 1 }
+          - { labels: '{alertname="TwofoldRowsNotRepaired", instance="bad"}', value: 1 }
+          - { labels: '{alertname="TwofoldCompactionBehind", instance="bad"}', value: 1 }

@@ -130,6 +130,7 @@ impl Web {
             json!({
                 "id": schema.id.0,
                 "name": format!("{}.{}", name.database, name.table),
+                "on_disk": schema.is_on_disk(),
                 "rows": usage.rows,
                 "row_bytes": usage.row_bytes,
                 "index_bytes": usage.index_bytes,

@@ -1,5 +1,7 @@
 //! The system tables: how the cluster is, as rows of the database `twofold` (`docs/system-tables.md`). NDB has `ndbinfo` for it.
 
+mod disk_tables;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -54,11 +56,14 @@ pub enum System {
     Backups,
     /// The incoming replication links.
     Replication,
+    /// The row cache and row files, by worker.
+    DiskTables,
 }
 
-const ALL: [(&str, System); 12] = [
+const ALL: [(&str, System); 13] = [
     ("backups", System::Backups),
     ("connections", System::Connections),
+    ("disk_tables", System::DiskTables),
     ("epochs", System::Epochs),
     ("fragments", System::Fragments),
     ("locks", System::Locks),
@@ -111,6 +116,7 @@ impl System {
                 ("seconds", NUMBER),
                 ("statement", LONG),
             ],
+            System::DiskTables => disk_tables::COLUMNS,
             System::Epochs => &[
                 ("node_id", NUMBER),
                 ("restart", NUMBER),
@@ -209,6 +215,7 @@ impl System {
     pub fn subject(self) -> Option<Subject> {
         match self {
             System::Backups | System::Connections | System::Replication | System::Views => None,
+            System::DiskTables => Some(Subject::DiskTables),
             System::Epochs | System::Memory | System::Nodes => Some(Subject::Worker),
             System::Fragments | System::Partitions | System::Tables => {
                 Some(Subject::Fragments(PartitionId(0)))
@@ -234,6 +241,9 @@ impl System {
             || inspected.reports.iter().filter_map(|(worker, report)| Some((worker, report.as_ref()?)));
         match self {
             System::Backups | System::Connections | System::Replication => Ok(()),
+            System::DiskTables => told()
+                .filter_map(|(worker, report)| Some(disk_tables::row(*worker, report.disk_tables.as_ref()?)))
+                .try_for_each(take),
             System::Epochs => epochs(told(), take),
             System::Fragments => {
                 let map = PartitionMap::new(&inspected.config, &inspected.view);

@@ -2,6 +2,7 @@ import { $, write } from "./dom.js";
 import { counted, time } from "./format.js";
 import { showBackups, showLinks } from "./views/backups.js";
 import { showCharts } from "./views/charts.js";
+import { showDiskTables } from "./views/disk.js";
 import { showGroups } from "./views/groups.js";
 import { showLog } from "./views/log.js";
 import { showNodes } from "./views/nodes.js";
@@ -11,7 +12,7 @@ import { showTables } from "./views/tables.js";
 
 /** The views of each tab, by its element's `data-tab`. Those of the open tab are called with every new state. */
 const TABS = new Map([
-  ["overview", [showCharts, showNodes, showPartitions, showBackups, showLinks, showLog]],
+  ["overview", [showCharts, showNodes, showDiskTables, showPartitions, showBackups, showLinks, showLog]],
   ["groups", [showGroups]],
   ["tables", [showTables]],
   ["statements", [showStatements]],

@@ -3,7 +3,7 @@
 mod nodes;
 mod topology;
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use tokio::{
     sync::{mpsc, watch},
@@ -37,6 +37,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 pub struct Service {
     credentials: Credentials,
     administration: Administration,
+    full_disks: watch::Sender<BTreeSet<String>>,
 }
 
 fn code(error: ErrorCode) -> Code {
@@ -66,7 +67,12 @@ fn refusal(error: &Error) -> Status {
 impl Service {
     /// Serves the machine behind `administration`.
     pub fn new(credentials: Credentials, administration: Administration) -> Service {
-        Service { credentials, administration }
+        Service { credentials, administration, full_disks: watch::Sender::default() }
+    }
+
+    /// Records the names of the data nodes whose metrics report a full disk.
+    pub fn set_full_disks(&self, nodes: BTreeSet<String>) {
+        self.full_disks.send_replace(nodes);
     }
 
     /// This node's file, with the current node lists.
@@ -197,7 +203,7 @@ fn node_kind(kind: NodeKind) -> grpc::NodeKind {
     }
 }
 
-fn node(node: NodeStatus) -> grpc::Node {
+fn node(node: NodeStatus, full_disks: &BTreeSet<String>) -> grpc::Node {
     let kind = node_kind(node.kind);
     let state = match node.state {
         NodeState::Up => grpc::NodeState::Up,
@@ -211,6 +217,7 @@ fn node(node: NodeStatus) -> grpc::Node {
     };
     grpc::Node {
         id: node.id.0.into(),
+        disk_full: full_disks.contains(&node.name),
         name: node.name,
         kind: kind.into(),
         state: state.into(),
@@ -244,7 +251,7 @@ impl Management for Service {
             trouble: status.trouble.unwrap_or_default(),
             system_restart: status.system_restart.map(system_restart),
             version: env!("CARGO_PKG_VERSION").into(),
-            nodes: status.nodes.into_iter().map(node).collect(),
+            nodes: status.nodes.into_iter().map(|status| node(status, &self.full_disks.borrow())).collect(),
         }))
     }
 

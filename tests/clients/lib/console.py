@@ -2,6 +2,7 @@
 
 import json
 import os
+import random
 import re
 import shutil
 import socket
@@ -157,6 +158,30 @@ def test_statements_of_all_api_nodes_are_added_up():
     expect(page.locator("#tables-list")).to_contain_text("shop.orders")
     cluster("restart", "api1")
     db.execute("DROP TABLE " + ", ".join(f"t{number}" for number in range(205)))
+
+
+def test_disk_tables_are_shown():
+    page = open_page(viewport={"width": 1280, "height": 900})
+    expect(page.locator("#disk-tables")).to_be_hidden()
+    twofold("config", "set", "data_memory", "16MiB")
+    db = sql("api2")
+    db.execute("CREATE TABLE shop.cold (id INT PRIMARY KEY, body MEDIUMTEXT) STORAGE DISK")
+    for key in range(200):
+        db.execute(f"INSERT INTO shop.cold VALUES ({key}, REPEAT('x', 100000))")
+    expect(page.locator("#disks .state")).to_have_text(["writable"] * 2)
+    expect(page.locator("#disks [data-of=files]")).to_contain_text(["MiB live"] * 2)
+    deadline = time.monotonic() + 60
+    while not re.search(r"%\s[1-9]", page.locator("#disks [data-of=hits]").first.inner_text()):
+        assert time.monotonic() < deadline, "no cache misses"
+        db.execute(f"SELECT LENGTH(body) FROM shop.cold WHERE id = {random.randrange(200)}")
+    picture(page, "disk-tables")
+    page.get_by_role("link", name="Tables").click()
+    page.get_by_label("Filter tables").fill("disk table")
+    expect(page.locator("#tables-list [data-of=name]")).to_have_text(["shop.cold"])
+    expect(page.locator("#tables-list [data-of=rows]")).to_have_text("200")
+    picture(page, "disk-tables-list")
+    db.execute("DELETE FROM shop.cold WHERE id > 0")
+    twofold("config", "unset", "data_memory")
 
 
 def test_reports_are_refused_under_a_foreign_name():

@@ -126,11 +126,44 @@ def test_the_reference_parser_accepts_the_page_of_every_node():
     eventually(missing)
 
 
+def test_the_system_table_of_disk_tables_agrees_with_the_metrics():
+    def twofold(*arguments):
+        return subprocess.check_output([os.environ["CLUSTER"].split()[0], *arguments], text=True)
+
+    def sql(statement):
+        return twofold("sql", "--json", "--api", f"127.0.0.1:{os.environ['GRPC_PORT']}", "-e", statement)
+
+    twofold("config", "set", "--mgm", f"127.0.0.1:{nodes()[0]['ports']['port']}", "data_memory", "16MiB")
+    sql("CREATE TABLE twofold.cold (id INT PRIMARY KEY, body MEDIUMTEXT) STORAGE DISK")
+    sql("".join(f"INSERT INTO twofold.cold VALUES ({key}, REPEAT('x', 100000));" for key in range(200)))
+    sql("".join(f"SELECT LENGTH(body) FROM twofold.cold WHERE id = {key};" for key in [*range(200), 199]))
+
+    def differences():
+        rows = [json.loads(line) for line in sql("SELECT * FROM twofold.disk_tables").splitlines()]
+        assert len(rows) == 4
+        for row in rows:
+            lookups = row["hits"] + row["misses"]
+            assert row["hit_rate"] == (row["hits"] / lookups if lookups else None)
+        totals = {name: sum(row[name] for row in rows) for name in rows[0].keys() - {"node_id", "worker", "hit_rate"}}
+        assert all(totals[name] for name in ["hits", "misses", "cached_bytes", "cold_rows", "file_bytes"]), totals
+
+        def metric(column):
+            query = f'sum({{__name__=~"twofold_disk_table_{column.removeprefix("is_")}(_total)?"}})'
+            return float(ask("query", query=query)["result"][0]["value"][1])
+
+        return {name: total for name, total in totals.items() if metric(name) != total}
+
+    eventually(differences)
+
+
+def nodes():
+    return json.loads(subprocess.check_output([*os.environ["CLUSTER"].split(), "status", "--json"]))["nodes"]
+
+
 def config():
     """The example, for the nodes that there are."""
-    nodes = json.loads(subprocess.run([*os.environ["CLUSTER"].split(), "status", "--json"], check=True, capture_output=True).stdout)
     ports = {"management": "web_port", "data": "port", "api": "metrics_port"}
-    targets = [f"127.0.0.1:{node['ports'][ports[node['kind']]]}" for node in nodes["nodes"]]
+    targets = [f"127.0.0.1:{node['ports'][ports[node['kind']]]}" for node in nodes()]
     with open("monitoring/prometheus.yml") as file:
         example = file.read()
     changed = re.sub(r"targets:\n( +- .*\n)+", f"targets: {json.dumps(targets)}\n", example)

@@ -118,6 +118,7 @@ pub fn all(schema: &Schema) -> Vec<Request> {
         Subject::Worker,
         Subject::Fragments(partition),
         Subject::Locks(0),
+        Subject::DiskTables,
         Subject::Transactions(transaction),
     ] {
         requests

@@ -252,6 +252,12 @@ impl Client {
                 self.on_inspect_conf(link, message::InspectConf { request, rest: None, report }, body.len());
                 Ok(())
             }
+            Kind::DiskTablesConf => {
+                let (request, statistics) = message::control(body)?;
+                let report = message::Report { disk_tables: Some(statistics), ..Default::default() };
+                self.on_inspect_conf(link, message::InspectConf { request, rest: None, report }, body.len());
+                Ok(())
+            }
             Kind::PinConf => message::control(body).map(|conf| self.on_pin_conf(link, conf)),
             Kind::SealConf => Reader::new(body, "SealConf").u64().map(|pin| self.on_seal_conf(link, pin)),
             Kind::BusyOrd => {

@@ -50,7 +50,11 @@ pub fn state(shown: Option<&ShowResponse>, is_seen: bool) -> Finding {
             false => Finding::fine("cluster", "not running: no management node responds"),
         };
     };
-    let change = "check node states with `twofold show`, and read the log of any node that is down";
+    let change = match shown.nodes.iter().all(show::is_good) && shown.nodes.iter().any(|node| node.disk_full)
+    {
+        true => "enlarge the file system, remove unrelated files from it, or delete rows of disk tables",
+        false => "check node states with `twofold show`, and read the log of any node that is down",
+    };
     match show::health(shown) {
         Health::Good => Finding::fine("cluster", show::words(shown)),
         Health::Degraded => Finding::warning("cluster", show::words(shown), change),
@@ -143,6 +147,26 @@ pub fn versions(all: &[Asked]) -> Finding {
     }
 }
 
+/// One finding for each node that has read damaged rows of disk tables since it started.
+pub fn row_files(all: &[Asked]) -> impl Iterator<Item = Finding> {
+    all.iter().filter_map(|Asked { name, answer, .. }| {
+        let text = &answer.as_ref()?.text;
+        let total = |metric: &str| -> usize {
+            scrape::figures(text)
+                .filter(|figure| figure.name == metric)
+                .map(|figure| figure.value as usize)
+                .sum()
+        };
+        let damaged = total("twofold_disk_table_damaged_rows_total");
+        let repaired = total("twofold_disk_table_repaired_rows_total");
+        let reads = counted(damaged, "damaged read");
+        let measured = format!("{name} has had {reads} of disk tables, {repaired} repaired from a buddy");
+        let change =
+            "check the node's log and its disk; restore rows that keep failing with TF-9002 from a backup";
+        (damaged > 0).then(|| Finding::warning("disk", measured, change))
+    })
+}
+
 /// Whether the certificates that are in use are good for a while, if there are any. `own`: until when that of this command is.
 pub fn certificates(all: &[Asked], own: Option<OffsetDateTime>, now: OffsetDateTime) -> Option<Finding> {
     let mut ends: Vec<(OffsetDateTime, String)> =
@@ -210,6 +234,24 @@ mod tests {
         assert_eq!(found.level, Level::Warning);
         let expected = "certificates expire soon: the client certificate expired on 1972-09-26, data1's /tls expires on 1972-10-12; not reported by api1";
         assert_eq!(found.measured, expected);
+    }
+
+    #[test]
+    fn damaged_reads_are_summed_over_workers() {
+        let now = SystemTime::now();
+        let asked = |name: &str, damaged: u32, repaired: u32| {
+            let worker = |worker| {
+                format!(
+                    "twofold_disk_table_damaged_rows_total{{thread=\"{worker}\"}} {damaged}\n\
+                     twofold_disk_table_repaired_rows_total{{thread=\"{worker}\"}} {repaired}\n"
+                )
+            };
+            let answer = Some(scrape::Answer { clock: None, text: [0, 1].map(worker).concat() });
+            Asked { name: name.into(), before: now, after: now, answer }
+        };
+        let all = [asked("data1", 0, 0), asked("data2", 3, 2)];
+        let found: Vec<_> = row_files(&all).map(|finding| finding.measured).collect();
+        assert_eq!(found, ["data2 has had 6 damaged reads of disk tables, 4 repaired from a buddy"]);
     }
 
     #[test]

@@ -11,7 +11,12 @@ function rowsOf(report, previous) {
     const value = (1000 * (table[counter] - before.get(table.id)?.[counter])) / (report.at - previous?.at);
     return value >= 0 ? value : undefined;
   };
-  return report.rows.map((table) => ({ ...table, reads: perSecond(table, "reads"), writes: perSecond(table, "writes") }));
+  return report.rows.map((table) => ({
+    ...table,
+    detail: table.on_disk ? "disk table" : undefined,
+    reads: perSecond(table, "reads"),
+    writes: perSecond(table, "writes"),
+  }));
 }
 
 export const showTables = reportView("tables", {

@@ -52,6 +52,7 @@ const FILES: &[(&str, &str, &str)] = &[
     script!("/report.js"),
     script!("/views/backups.js"),
     script!("/views/charts.js"),
+    script!("/views/disk.js"),
     script!("/views/groups.js"),
     script!("/views/log.js"),
     script!("/views/nodes.js"),

@@ -1,7 +1,7 @@
 //! What the page shows: the cluster, what its nodes do and have done lately, and what was in the log.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
@@ -42,7 +42,7 @@ const OPERATIONS: [&str; 4] = ["worker_reads", "worker_writes", "worker_statemen
 /// Of API nodes: how many calls to data nodes took up to so many seconds.
 const CALLS: &str = "client_call_duration_seconds_bucket ";
 /// Figures that the page is told beside [`OPERATIONS`].
-const SHOWN: [&str; 20] = [
+const SHOWN: [&str; 30] = [
     "backup_age_seconds",
     "backup_archive_age_seconds",
     "client_answered",
@@ -50,6 +50,16 @@ const SHOWN: [&str; 20] = [
     "disk_free_bytes",
     "disk_redo_bytes",
     "disk_redo_bytes_max",
+    "disk_table_cached_bytes",
+    "disk_table_cold_rows",
+    "disk_table_compacting",
+    "disk_table_file_bytes",
+    "disk_table_full",
+    "disk_table_hits",
+    "disk_table_live_bytes",
+    "disk_table_misses",
+    "disk_table_read_bytes",
+    "disk_table_written_bytes",
     "process_cpu_seconds",
     "process_resident_memory_bytes",
     "worker_complete_epoch",
@@ -64,6 +74,9 @@ const SHOWN: [&str; 20] = [
     "worker_rows",
     "worker_used_bytes",
 ];
+/// Counters that the page shows as totals instead of rates.
+const TOTALS: [&str; 3] =
+    ["disk_table_compactions_total", "disk_table_damaged_rows_total", "disk_table_repaired_rows_total"];
 
 /// What each node does, by its name; nothing of one that does not answer.
 type Figures = BTreeMap<String, Threads>;
@@ -89,13 +102,25 @@ fn links(metrics: &str) -> Links {
     links
 }
 
+/// A node's gauges, rates and [`TOTALS`].
+fn read_threads(follower: &mut Follower, metrics: &str) -> Threads {
+    let mut threads = follower.hear(Clock.now(), metrics);
+    for figure in scrape::figures(metrics) {
+        if let Some(name) = figure.name.strip_prefix("twofold_").filter(|name| TOTALS.contains(name)) {
+            let thread = threads.entry(figure.thread.unwrap_or_default().into()).or_default();
+            thread.insert(name.into(), figure.value);
+        }
+    }
+    threads
+}
+
 /// Follows one node.
 async fn follow(name: String, address: Address, credentials: Credentials, all: Arc<Mutex<Scraped>>) {
     let mut follower = Follower::default();
     loop {
         let answer = scrape::read(&address, &credentials).await;
         let links = answer.as_ref().map(|answer| links(&answer.text)).unwrap_or_default();
-        let mut threads = answer.map(|answer| follower.hear(Clock.now(), &answer.text)).unwrap_or_default();
+        let mut threads = answer.map(|answer| read_threads(&mut follower, &answer.text)).unwrap_or_default();
         let is_used = |name: &str| is_shown(name) || name.starts_with(CALLS);
         threads.values_mut().for_each(|figures| figures.retain(|name, _| is_used(name)));
         {
@@ -108,7 +133,7 @@ async fn follow(name: String, address: Address, credentials: Credentials, all: A
 }
 
 fn is_shown(name: &str) -> bool {
-    SHOWN.contains(&name) || OPERATIONS.contains(&name)
+    SHOWN.contains(&name) || OPERATIONS.contains(&name) || TOTALS.contains(&name)
 }
 
 /// What the page is told of them.
@@ -166,6 +191,14 @@ struct Scrapers {
 }
 
 impl Scrapers {
+    /// The names of the nodes that refuse inserts into disk tables.
+    fn full_disks(&self) -> BTreeSet<String> {
+        let scraped = self.scraped.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_full = |thread: &BTreeMap<String, f64>| thread.get("disk_table_full") > Some(&0.0);
+        let full = scraped.figures.iter().filter(|(_, threads)| threads.values().any(is_full));
+        full.map(|(name, _)| name.clone()).collect()
+    }
+
     /// Follows the node lists. Unchanged nodes keep their tasks: a new task has no rates yet, which the charts would show
     /// as an outage.
     fn update(&mut self, config: &ClusterConfig, credentials: &Credentials) {
@@ -205,6 +238,7 @@ pub async fn publish(credentials: Credentials, service: Arc<Service>, page: watc
         };
         let config = service.config();
         scrapers.update(&config, &credentials);
+        service.set_full_disks(scrapers.full_disks());
         let consoles: BTreeMap<String, String> = web_addresses(&config)
             .filter(|(kind, ..)| *kind == NodeKind::Management)
             .map(|(_, name, address)| (name, credentials.url(&address)))

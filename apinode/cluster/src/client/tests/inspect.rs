@@ -1,6 +1,10 @@
 //! What workers are asked for people.
 
-use twofold_proto::message::{FragmentReport, InspectConf, InspectReq, Report, Subject};
+use twofold_proto::{
+    disk_table::DiskTableReport,
+    format::ClusterVersion,
+    message::{FragmentReport, InspectConf, InspectReq, Report, Subject},
+};
 
 use super::*;
 use crate::request::Inspected;
@@ -50,6 +54,24 @@ fn workers_are_asked_until_they_have_told_all() {
     assert_eq!(told(&inspected), [Some(2), Some(1)]);
     assert_eq!((inspected.own, &inspected.management[..]), (OWN.node, &[NodeId(1), NodeId(2)][..]));
     assert!(net.client.is_idle());
+}
+
+#[test]
+fn disk_tables_are_inspected_from_cluster_version_13() {
+    let mut net = Net::ready(1);
+    net.client.cluster_version = ClusterVersion::V12;
+    net.submit(1, Request::Inspect(Some(Subject::DiskTables)));
+    assert!(inspected(&mut net).reports.is_empty());
+
+    net.client.cluster_version = ClusterVersion::V13;
+    net.submit(2, Request::Inspect(Some(Subject::DiskTables)));
+    for node in [11, 12] {
+        let answer =
+            (asked(&mut net, node).request, DiskTableReport { hits: node.into(), ..Default::default() });
+        net.tell(worker(node), Kind::DiskTablesConf, |out| put_control(out, &answer));
+    }
+    let reports = inspected(&mut net).reports.into_values();
+    assert!(reports.map(|report| report.unwrap().disk_tables.unwrap().hits).eq([11, 12]));
 }
 
 #[test]
