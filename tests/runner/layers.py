@@ -29,11 +29,19 @@ SOAK_PROCESS_TESTS = (
     "backup_failures::",
     "changes::a_stalled_subscriber",
     "changes::a_stream_resumes",
+    "disk_tables::damage::",
+    "disk_tables::recovery::",
+    "disk_tables::space::",
+    "failover::each_host_lost",
+    "kills::",
     "moves::under_load::",
     "redis::soak_",
     "replication::standby::a_link_needs",
     "replication::standby::a_standby_applies",
+    "upgrade::data_of_cluster_version_4_survives",
 )
+# Slow programs in tests/clients, which run under the same condition.
+SOAK_CLIENTS = {"clients sysbench", "clients systemd"}
 # Their unit tests have no real timers, so they can run at idle priority.
 PURE_CRATES = {
     "proto",
@@ -88,6 +96,11 @@ class TestBinary:
         return [line.removesuffix(": test") for line in listing.splitlines()]
 
 
+def is_exhaustive() -> bool:
+    """Whether the slow tests run too, as in the first round of --soak."""
+    return "SIM_ALL_SEEDS" in os.environ
+
+
 def cargo_build(targets: list[str]) -> set[TestBinary]:
     # --workspace with any test or example target always resolves the same features, so no crate compiles twice.
     command = ["cargo", "build", "--locked", "--workspace", "--message-format=json-render-diagnostics", *targets]
@@ -119,6 +132,14 @@ def clippy(name: str, *options: str) -> Job:
     return Job(f"lint clippy {name}", ["cargo", "clippy", "--locked", *options, "--", "-D", "warnings"])
 
 
+def clippy_environment() -> dict[str, str]:
+    """What the `clippy` jobs pass to Cargo. Another command with these variables reuses the crates that they checked."""
+    sysroot = subprocess.check_output(["rustc", "--print=sysroot"], text=True).strip()
+    driver = Path(sysroot, "bin/clippy-driver")
+    arguments = "-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__"
+    return {"RUSTC_WORKSPACE_WRAPPER": str(driver), "CLIPPY_ARGS": arguments} if driver.exists() else {}
+
+
 def cargo_jobs(layers: set[str], quick: bool) -> list[Job]:
     jobs = []
     if "lint" in layers:
@@ -135,9 +156,10 @@ def cargo_jobs(layers: set[str], quick: bool) -> list[Job]:
             command_job("lint purity", "scripts/lib/purity"),
         ]
     if "docs" in layers:
+        shared = clippy_environment() if "lint" in layers else {}
         # A server binary has the name of its node's library, so their pages would collide in one invocation.
         jobs += [
-            command_job(f"docs {kind}", f"cargo doc --workspace --no-deps --{kind}", RUSTDOCFLAGS="-D warnings")
+            command_job(f"docs {kind}", f"cargo doc --workspace --no-deps --{kind}", RUSTDOCFLAGS="-D warnings", **shared)
             for kind in ("bins", "lib")
         ]
         jobs.append(command_job("docs tests", "cargo test --workspace --doc --no-fail-fast -- --include-ignored"))
@@ -155,9 +177,10 @@ def script_jobs(layers: set[str], quick: bool) -> list[Job]:
     if "sql" in layers:
         jobs.append(command_job("sql recorded", "tests/sql/run recorded", **PREBUILT))
     if "sql" in layers and not quick:
-        jobs.append(command_job("sql generated", "tests/sql/run generated --seed 1 --count 10000", **PREBUILT))
+        count = 10000 if is_exhaustive() else 2500
+        jobs.append(command_job("sql generated", f"tests/sql/run generated --seed 1 --count {count}", **PREBUILT))
     if "clients" in layers:
-        jobs += program_jobs("clients", "tests/clients")
+        jobs += [job for job in program_jobs("clients", "tests/clients") if is_exhaustive() or job.name not in SOAK_CLIENTS]
     if "lint" in layers:
         jobs.append(command_job("lint scripts", "scripts/lib/lint-scripts"))
     return jobs
@@ -179,14 +202,16 @@ def plan(layers: set[str], binaries: list[TestBinary], quick: bool, clusters: in
             stage.append(binary.job(f"{binary.crate} {binary.target}", *flags))
         elif binary.layer == "processes":
             tests = [test for test in binary.tests() if not quick or test.startswith(QUICK_PROCESS_TESTS)]
-            if "SIM_ALL_SEEDS" not in os.environ:
-                tests = [test for test in tests if not test.startswith(SOAK_PROCESS_TESTS)]
+            if not is_exhaustive():
+                # The later rounds of --soak set this variable to repeat the random kills.
+                wanted = ("kills::",) if "TWOFOLD_KILLS" in os.environ else ()
+                tests = [test for test in tests if test.startswith(wanted) or not test.startswith(SOAK_PROCESS_TESTS)]
             for test in tests:
                 stage = serial if test in SERIAL_PROCESS_TESTS else processes
                 stage.append(binary.job(test, "--exact", test, *flags))
         elif quick and binary.layer == "sim":
             compute.append(binary.job("fresh seeds", "fresh_seeds"))
-        elif binary.layer == "sim" and "SIM_ALL_SEEDS" not in os.environ:
+        elif binary.layer == "sim" and not is_exhaustive():
             compute.append(binary.job(binary.target, *flags, *(f"--skip={test}" for test in SOAK_SIM_TESTS)))
         else:
             compute.append(binary.job(binary.target, *flags))
