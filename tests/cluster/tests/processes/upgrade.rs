@@ -268,6 +268,24 @@ fn redis_values_of_cluster_version_12_are_kept() {
     assert!(replies == expected + "+OK\r\n", "{replies}");
     assert!(sql(&cluster, "SHOW CREATE TABLE redis.db0").contains("EVICT_LRU"));
     check(&cluster, "version-12");
+
+    let convert = "ALTER TABLE twofold.memcached STORAGE DISK";
+    assert!(sql(&cluster, convert).contains("a disk table requires cluster version 13"));
+    assert!(cluster.twofold(&["upgrade", "finalize"]).status.success());
+    eventually(|| Some(sql(&cluster, convert)).filter(|error| !error.is_empty()));
+}
+
+/// The fixture has fixed ports, so only this test may open it.
+#[test]
+fn cold_rows_of_cluster_version_13_are_kept() {
+    let cluster = open("version-13");
+    assert_eq!(versions(&cluster), [13, NEWEST]);
+    let read = |path| fs::read_to_string(path).unwrap();
+    let rows = sql(&cluster, &read(fixture("sql", "check-disk.sql")));
+    assert_eq!(rows, read(fixture("version-13", "expected-disk.txt")));
+    let from_old_files = "SELECT SUM(read_bytes) > SUM(written_bytes) AS old FROM twofold.disk_tables";
+    assert_eq!(sql(&cluster, from_old_files), "old\n1\n");
+    check(&cluster, "version-13");
 }
 
 fn contents(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
