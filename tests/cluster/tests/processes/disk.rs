@@ -223,13 +223,13 @@ fn done(program: &str, arguments: &[&str], path: &Path) -> bool {
 
 /// A file system for several nodes, of which a power cut leaves what was flushed: ext4 that has all data pass through its journal, also
 /// what is written past the page cache, and writes that when it is told to. With its journal given up nothing more gets to its disk.
-struct Forgetful {
+pub struct Forgetful {
     image: PathBuf,
     path: PathBuf,
 }
 
 impl Forgetful {
-    fn mount(cluster: &Cluster, nodes: &[&str]) -> Option<Forgetful> {
+    pub fn mount(cluster: &Cluster, nodes: &[&str]) -> Option<Forgetful> {
         let disk = Forgetful { image: cluster.file("disk.img"), path: cluster.file("disk") };
         fs::create_dir(&disk.path).expect("a directory");
         File::create(&disk.image).and_then(|image| image.set_len(2 << 30)).expect("a file with a hole");
@@ -248,12 +248,12 @@ impl Forgetful {
         done("mount", &["-o", "loop,data=journal,commit=300", image], &self.path)
     }
 
-    fn cut_power(&self) {
+    pub fn cut_power(&self) {
         assert!(done("mount", &["-o", "remount,abort"], &self.path), "the journal was not given up");
     }
 
     /// Once nobody uses it.
-    fn mount_again(&self) {
+    pub fn mount_again(&self) {
         eventually(|| (!done("umount", &[], &self.path)).then(|| "it is in use".into()));
         assert!(self.try_mount(), "it cannot be mounted again");
     }
@@ -266,10 +266,10 @@ impl Drop for Forgetful {
 }
 
 /// A file system of its own in a node's directory.
-struct Small(PathBuf);
+pub struct Small(PathBuf);
 
 impl Small {
-    fn mount(cluster: &Cluster, node: &str, mebibytes: u32) -> Option<Small> {
+    pub fn mount(cluster: &Cluster, node: &str, mebibytes: u32) -> Option<Small> {
         let path = cluster.file(node);
         fs::create_dir_all(&path).expect("a directory");
         let size = format!("size={mebibytes}m");

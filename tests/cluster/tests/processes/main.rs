@@ -13,6 +13,7 @@ mod client;
 mod constraints;
 mod dbt2;
 mod disk;
+mod disk_tables;
 mod failover;
 mod follower;
 mod grpc;
