@@ -320,6 +320,7 @@ fn is_setting(name: &OsStr) -> bool {
         "TWOFOLD_SPILL_DIR",
         "TWOFOLD_SPILL_LIMIT",
         "TWOFOLD_TCP_ONLY",
+        "TWOFOLD_NO_IO_URING",
     ];
     name.starts_with("TWOFOLD_") && !name.starts_with("TWOFOLD_LOG") && !inherited.contains(&&*name)
 }
