@@ -208,6 +208,7 @@ impl Worker {
     pub(super) fn on_rows_read(&mut self, results: Vec<RowReadResult>) {
         for (id, result) in results {
             let fetch = self.cold.fetches.all.get_mut(&id).expect("a fetch outlives its read");
+            let (is_for_buddies, file) = (fetch.pins == 0, fetch.stub.address().file);
             let State::Reading(buddies) = &mut fetch.state else { panic!("{fetch:?} was read twice") };
             let result = result.and_then(|body| match fetch.stub.address().matches(&body) {
                 true => Ok(body),
@@ -220,6 +221,11 @@ impl Worker {
             }
             match result {
                 Ok(body) => self.finish_fetch(id, Ok(&body)),
+                // If a buddy's request could start a repair, replicas would ask each other for a lost row forever.
+                Err(_) if is_for_buddies => {
+                    self.cold.files.note_damage(file);
+                    self.unpin_row(id);
+                }
                 Err(cause) => self.begin_repair(id, &cause),
             }
         }
