@@ -16,7 +16,7 @@ use twofold_proto::{
 use twofold_storage::disk::{
     frame::{self, FrameHeader, put_frame},
     manifest::{Branch, Checkpoint, Manifest},
-    redo::{Position, put_complete, put_images, put_rows, put_time},
+    redo::{Position, put_complete, put_images, put_rows, put_stubs, put_time},
 };
 
 use crate::{
@@ -115,6 +115,16 @@ pub fn checkpoint_seed() -> Vec<u8> {
     seed(2, |row, out| put_rows(PartitionId(0), out, |out| row.encode(out)))
 }
 
+/// A checkpoint of cold rows, whose row file is missing.
+pub fn stubs_seed() -> Vec<u8> {
+    seed(2, |row, out| {
+        let address = [0, 0, row.body.len() as u32 + 8, 0].map(u32::to_le_bytes);
+        // The skeleton has one literal byte and seven zeros.
+        let body = &[address.as_flattened(), &[1, 1, 7]].concat();
+        put_stubs(PartitionId(0), &encoded(|out| CopyRow { body, ..row }.encode(out)), out);
+    })
+}
+
 #[derive(Clone, Copy)]
 pub struct Directory<'a> {
     pub manifest: &'a [u8],
@@ -174,6 +184,7 @@ impl Directory<'_> {
             }
         }
         worker.store().check_fragments();
+        worker.store().check_cold();
         worker.store().rows()
     }
 

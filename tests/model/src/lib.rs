@@ -18,6 +18,7 @@ pub mod query_scan;
 pub mod rebuild;
 pub mod redis;
 mod register;
+pub mod row_files;
 pub mod snapshot;
 pub mod state;
 pub mod upgrade;

@@ -355,3 +355,25 @@ fn a_redis_watch_misses_no_write_and_needs_every_rule() {
         assert!(check(Some(rule)).discovery("EXEC fails after a modification").is_some(), "{rule:?}");
     }
 }
+
+#[test]
+fn row_files_outlive_their_stubs_and_need_every_rule() {
+    use stateright::{Checker, HasDiscoveries, Model};
+    use twofold_model::row_files::{RowFiles, Rule::*};
+
+    let complete = RowFiles(None).checker().spawn_bfs().join();
+    complete.assert_properties();
+    println!("{} states", complete.unique_state_count());
+    let in_memory = [AwaitWrite, RecheckRow, HoldForSnapshot, HoldForRead, AwaitAllReleases];
+    let on_disk = [FlushAfterScan, AwaitRound, SkipRunningCheckpoint, AwaitManifest, KeepReferenced];
+    for (rules, property) in [
+        (in_memory, "every stub in memory is readable"),
+        (on_disk, "every stub on disk survives a power cut"),
+    ] {
+        for rule in rules {
+            let checker =
+                RowFiles(Some(rule)).checker().finish_when(HasDiscoveries::AllOf([property].into()));
+            assert!(checker.spawn_dfs().join().discovery(property).is_some(), "{rule:?}");
+        }
+    }
+}

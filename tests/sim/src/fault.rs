@@ -6,6 +6,8 @@
 //! the moment at which a node dies with its disk and the view without it: its buddies have what it had, but that view is
 //! what says so.
 
+mod disk_tables;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use twofold_datanode::{node::Node, worker::Worker};
@@ -165,9 +167,13 @@ impl Faults {
         if self.upgrade {
             self.continue_upgrade(world);
         }
+        if world.disk_tables.is_some() {
+            self.strain_row_files(world);
+        }
         let choice = self.random.below(100);
         let name = match self.profile {
             Profile::Calm => None,
+            Profile::Damage => self.strike_row_files(world, choice),
             Profile::Loss if self.all_to_die => self.lose_the_rest(world),
             // Others die when whoever was killed is back, most often.
             Profile::Loss if self.leave_alone && choice < 90 => self
@@ -316,7 +322,7 @@ impl Faults {
         *self.random.pick(&world.places(Kind::Data))
     }
 
-    fn trigger(&mut self) -> Option<Trigger> {
+    fn trigger(&mut self, world: &World) -> Option<Trigger> {
         const TRIGGERS: [Trigger; 8] = [
             Trigger::Write,
             Trigger::WriteSet,
@@ -327,6 +333,9 @@ impl Faults {
             Trigger::View,
             Trigger::Replicated,
         ];
+        if world.disk_tables.is_some() && self.random.one_in(2) {
+            return Some(*self.random.pick(&[Trigger::Compaction, Trigger::Compaction, Trigger::RowFile]));
+        }
         let usual = match self.random.below(4) {
             0 => None,
             1 => Some(Trigger::Write),
@@ -348,7 +357,7 @@ impl Faults {
     fn kill(&mut self, world: &mut World, place: usize) -> Option<&'static str> {
         let host = self.random.one_in(3);
         self.disturb(place, world.now());
-        match self.trigger() {
+        match self.trigger(world) {
             None => world.kill(place, host),
             Some(trigger) => {
                 if trigger.is_rare() {
@@ -816,7 +825,7 @@ impl Faults {
     fn lose(&mut self, world: &mut World, places: &[usize]) {
         self.note_loss(world);
         let host = self.random.one_in(2);
-        let trigger = self.trigger();
+        let trigger = self.trigger(world);
         for &place in places {
             self.disturb(place, world.now());
             match trigger {

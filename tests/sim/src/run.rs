@@ -6,6 +6,7 @@
 //! 4. All rows are read, replicas are compared, and each workload judges what its users saw.
 
 mod contents;
+mod disk_tables;
 
 use std::collections::BTreeMap;
 
@@ -28,7 +29,7 @@ use crate::{
     resize::Resizer,
     scenario::{CLOCKS_AHEAD, FAULTS_MIN, Profile, Scenario, TRANSACTIONS_MIN},
     streams::{self, Streams},
-    workload::{Context, Step, WINDOW, Workload, expiry},
+    workload::{Context, Step, WINDOW, Workload, expiry, rows},
     world::{
         Output, World,
         process::{Kind, Process, State},
@@ -139,9 +140,8 @@ pub fn run(scenario: &Scenario, sink: Option<Sink>) -> Result<Report, Violation>
     let mutation = scenario.mutation.filter(|_| !scenario.control);
     let mut world = World::new(scenario.config.clone(), &scenario.workers, random.fork(), mutation, sink);
     world.redo_is_slow = scenario.leave_alone || scenario.strand;
-    world.has_large_values =
-        scenario.mix.iter().any(|(mix, _)| matches!(mix, crate::scenario::Mix::Large(_)));
-    world.has_large_values |= scenario.redis.contains(&redis::Style::Paged);
+    world.has_large_values = scenario.has_large_rows();
+    world.disk_tables = scenario.disk;
     world.speed = scenario.speed;
     if scenario.starts_with_old_release() {
         world.install_old_release(scenario.upgraded_version());
@@ -199,7 +199,11 @@ impl Run<'_> {
         let mix = self.scenario.mix.clone();
         for (mix, _) in mix {
             let workload = self.scenario.workload(mix, 0);
-            for table in workload.tables() {
+            for mut table in workload.tables() {
+                if self.scenario.disk.is_some() && !mix.needs_value_index() {
+                    // Stubs keep indexed values, which would hide a missing read.
+                    table.indexes.truncate(rows::BY_VALUE);
+                }
                 let (name, constraints) = (table.name.clone(), workload.constraints(&table.name));
                 let change = match constraints.is_empty() {
                     true => CatalogChange::CreateTable(table),
@@ -663,6 +667,9 @@ impl Run<'_> {
                 resizer.note_fault(&topology, fault);
             }
             self.streams.iter_mut().for_each(Streams::strike);
+            if self.scenario.disk.is_some_and(|disk| disk.converts) {
+                self.convert_table();
+            }
         } else {
             self.faults.tried += 1;
         }
@@ -796,6 +803,7 @@ impl Run<'_> {
         self.check_reports();
         self.check_time()?;
         self.await_migration();
+        self.check_row_files(&rows);
         Ok(())
     }
 

@@ -1,5 +1,8 @@
 //! Scenarios: from a seed, a cluster, what its clients do, and what goes wrong.
 
+mod disk_tables;
+
+pub use disk_tables::{DISK_SEEDS, DiskTables, has_disk_tables};
 use twofold_datanode::{mutation::Mutation, worker::Pace};
 use twofold_proto::{
     config::{Address, ApiNodeConfig, ClusterConfig, DataNodeConfig, ManagementNodeConfig},
@@ -106,6 +109,8 @@ pub enum Profile {
     Everything,
     /// All members of a node group die at once, or all data nodes, or all hosts: the cluster restarts from what is on disk.
     Loss,
+    /// The row files of disk tables are corrupted or lost, and their nodes die.
+    Damage,
 }
 
 /// What a workload does; how many users it has is beside it.
@@ -115,6 +120,8 @@ pub enum Mix {
     Registers(u64),
     /// [`Registers`] with large values, in a table that is fully replicated or not.
     Large(bool),
+    /// [`Registers`] whose rows do not all fit in memory.
+    Wide,
     /// [`Lists`], SERIALIZABLE.
     Lists(u64),
     /// [`Lists`], READ COMMITTED.
@@ -196,6 +203,8 @@ pub struct Scenario {
     pub moves: bool,
     /// The styles of its Redis connections.
     pub redis: Vec<Style>,
+    /// How it uses disk tables, if it does.
+    pub disk: Option<DiskTables>,
 }
 
 impl Scenario {
@@ -205,6 +214,7 @@ impl Scenario {
         let profile = match random.below(32) {
             // Only without faults must every lock be granted in time.
             _ if has_isolation_checks(seed) && seed % 20 == 19 => Profile::Calm,
+            2 | 9 | 14 | 19 | 22 if has_disk_tables(seed) && seed % 8 != 5 => Profile::Damage,
             0..2 => Profile::Calm,
             2..9 => Profile::Deaths,
             9..14 => Profile::Pauses,
@@ -213,7 +223,7 @@ impl Scenario {
             22..28 => Profile::Everything,
             _ => Profile::Loss,
         };
-        Scenario::with(seed, profile, &mut random).with_extras()
+        Scenario::with(seed, profile, &mut random).with_extras().with_disk_tables()
     }
 
     /// The scenario of this seed with faults of this profile.
@@ -221,7 +231,7 @@ impl Scenario {
         let mut random = Random::new(seed);
         // As much as is drawn where the profile is.
         random.next_u64();
-        Scenario::with(seed, profile, &mut random).with_extras()
+        Scenario::with(seed, profile, &mut random).with_extras().with_disk_tables()
     }
 
     /// Adds workloads by seed, whatever the profile: one drops and recreates a table, one checks replies, two run
@@ -611,6 +621,7 @@ impl Scenario {
         }
         scenario.aim_at_moves(mutation);
         scenario.aim_at_redis(mutation);
+        scenario.aim_at_disk_tables(mutation);
         scenario
     }
 
@@ -648,8 +659,8 @@ impl Scenario {
 
     fn with(seed: u64, profile: Profile, random: &mut Random) -> Scenario {
         let (replicas, groups) = match random.below(16) {
-            0 => (1, random.between(1, 2)),
-            1..9 => (2, random.between(1, 3)),
+            0 if profile != Profile::Damage => (1, random.between(1, 2)),
+            0..9 => (2, random.between(1, 3)),
             9..14 => (3, random.between(1, 2)),
             _ => (4, 1),
         };
@@ -693,6 +704,7 @@ impl Scenario {
             consumer: None,
             moves: false,
             redis: Vec::new(),
+            disk: None,
         };
         if profile == Profile::Loss && random.one_in(4) {
             scenario.lag();
@@ -710,7 +722,7 @@ impl Scenario {
     /// and so is simulated most often.
     pub fn upgraded_version(&self) -> ClusterVersion {
         let is_newest = self.mutation.is_none() && self.seed > STABLE_SEEDS && self.seed % 16 == 5;
-        if is_newest { ClusterVersion::NEWEST } else { ClusterVersion::V6 }
+        if is_newest || self.disk.is_some() { ClusterVersion::NEWEST } else { ClusterVersion::V6 }
     }
 
     /// Whether the cluster starts with mixed releases and is upgraded during the faults. A rolling restart needs buddies.
@@ -732,6 +744,11 @@ impl Scenario {
             }
             Mix::Large(copied) => {
                 let registers = Registers::new(3, self.profile == Profile::Loss, copied).with_large_values();
+                Box::new(Users::new(users, patience(4, 1, 80), registers))
+            }
+            Mix::Wide => {
+                let registers =
+                    Registers::new(600, self.profile == Profile::Loss, self.copied).with_wide_rows();
                 Box::new(Users::new(users, patience(4, 1, 80), registers))
             }
             Mix::Lists(lists) => {

@@ -61,6 +61,7 @@ fn replies(mut bytes: &[u8]) -> Vec<Reply> {
 fn is_refusal(text: &str) -> bool {
     let codes = [ErrorCode::RegisterLost, ErrorCode::NoSuchTable];
     text.starts_with("TRYAGAIN")
+        || text.starts_with(&format!("OOM TF-{}", ErrorCode::DiskFull as u16))
         || codes.iter().any(|&code| text.starts_with(&format!("ERR TF-{}", code as u16)))
 }
 

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use twofold_proto::ids::PartitionId;
 use twofold_redis::{
     layout,
     tree::page,
@@ -14,14 +13,8 @@ use crate::world::{World, process::Process};
 /// The keys and bodies of a table's rows at their primaries.
 fn rows(world: &World, name: &str) -> BTreeMap<Vec<u8>, Vec<u8>> {
     let client = world.processes().iter().find_map(Process::client_machine).expect("a client runs");
-    let (table, mut rows) = (client.catalog().table(name).map(|table| table.id), BTreeMap::new());
-    for worker in world.processes().iter().flat_map(Process::worker_machines) {
-        for partition in (0..world.config().partitions).map(PartitionId).filter(|&at| worker.serves(at)) {
-            let own = worker.store().contents(partition).into_iter().filter(|row| Some(row.table) == table);
-            rows.extend(own.map(|row| (row.key, row.body)));
-        }
-    }
-    rows
+    let table = client.catalog().table(name).map(|table| table.id);
+    world.primary_rows().filter(|row| Some(row.table) == table).map(|row| (row.key, row.body)).collect()
 }
 
 /// Returns how many pages of an idle cluster are unreachable, or will be once their keys are purged.

@@ -71,7 +71,7 @@ impl Run<'_> {
         all
     }
 
-    fn definitions(&self, client: usize) -> Vec<Table> {
+    pub(super) fn definitions(&self, client: usize) -> Vec<Table> {
         let client = self.world.processes()[client].client_machine();
         client.expect("clients run in the end").catalog().tables.clone()
     }
@@ -217,6 +217,7 @@ impl Run<'_> {
         for worker in self.world.processes().iter().flat_map(Process::worker_machines) {
             worker.store().check_indexes();
             worker.store().check_fragments();
+            worker.store().check_cold();
         }
     }
 
@@ -290,7 +291,7 @@ impl Run<'_> {
                 let is = |process: &&Process| process.node == node && process.kind == Kind::Data;
                 let process = self.world.processes().iter().find(is).expect("members have processes");
                 let worker = process.worker_machines().nth(replica.endpoint.worker.0.into());
-                let contents = worker.expect("placed on a worker that runs").store().contents(partition);
+                let contents = process.contents(worker.expect("placed on a worker that runs"), partition);
                 let summary = |row: twofold_storage::store::RowContent| {
                     let mut hash = Digest::default();
                     hash.add_bytes(&row.body);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use twofold_proto::{
     change::row_changes,
     hidden::is_hidden,
-    ids::{PartitionId, TableId},
+    ids::TableId,
     message::{Catalog, Image},
     replication::is_cluster_local,
     row::check_row,
@@ -41,16 +41,9 @@ impl Contents {
         let client = world.processes().iter().find_map(Process::client_machine);
         let catalog = client.map(|client| (**client.catalog()).clone()).unwrap_or_default();
         let mut contents = Contents { catalog, ..Contents::default() };
-        for worker in world.processes().iter().flat_map(Process::worker_machines) {
-            for partition in (0..world.config().partitions).map(PartitionId).filter(|&at| worker.serves(at)) {
-                worker.store().export(
-                    partition,
-                    Default::default(),
-                    |_| true,
-                    usize::MAX,
-                    |image, _| contents.put(&image),
-                );
-            }
+        for stored in world.primary_rows() {
+            let row = Some((stored.expiry, &stored.body[..]));
+            contents.put(&Image { table: stored.table, schema_version: 0, tag: 0, key: &stored.key, row });
         }
         contents
     }

@@ -127,6 +127,7 @@ impl Peer {
         let mutation = source.mutation.filter(|_| !source.control);
         let mut world = World::new(scenario.config.clone(), &scenario.workers, random.fork(), mutation, None);
         world.has_large_values = true;
+        world.disk_tables = source.disk;
         let (is_behind, skew) = (random.one_in(2), Duration::from_millis(random.below(5000)));
         for place in 0..world.processes().len() {
             world.set_wall_clock(place, is_behind, skew);

@@ -137,7 +137,9 @@ impl Work for Banking {
                 let writes = [set(from, rich - amount), set(to, poor + amount)];
                 return user.statement(Waits::Writing, &writes, End::Commit, options);
             }
-            (Waits::Reading(..), Answer::Failed(failure)) if failure.state == TransactionState::Open => {
+            (Waits::Reading(..) | Waits::Writing, Answer::Failed(failure))
+                if failure.state == TransactionState::Open =>
+            {
                 return user.roll_back();
             }
             (Waits::Transfer, _) => _ = user.ended(answer, &[ErrorCode::ConditionFalse]),

@@ -20,7 +20,7 @@ use crate::{
     history::{Condition, Isolation, Operation, Outcome, SystemRestart},
 };
 
-const TABLE: &str = "expiring";
+pub(crate) const TABLE: &str = "expiring";
 /// True time in milliseconds since 1970 at the world's time 0; hosts' clocks are ahead of it by up to some seconds, if
 /// somebody sets them.
 const WALL: u64 = 1_700_000_000_000;

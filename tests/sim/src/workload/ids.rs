@@ -85,7 +85,7 @@ impl Work for Ids {
             // An aborted transaction that drew the same ID can still hold the row's lock.
             (Waits::Storing(place), Answer::Failed(failure))
                 if failure.state == TransactionState::Open
-                    && failure.error.code == ErrorCode::LockWaitTimeout =>
+                    && matches!(failure.error.code, ErrorCode::LockWaitTimeout | ErrorCode::DiskFull) =>
             {
                 self.handouts[place].1.outcome = Outcome::Aborted;
                 return user.roll_back();

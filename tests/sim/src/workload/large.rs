@@ -15,6 +15,8 @@ const LARGE_EVERY: Duration = Duration::from_millis(60);
 pub struct Values {
     large: BTreeSet<u64>,
     next_large: Time,
+    /// Whether all values have a few pages instead.
+    are_wide: bool,
 }
 
 /// Some values are refused by the data node first, and others are too large to be sent to it.
@@ -26,11 +28,21 @@ fn length(number: u64) -> usize {
     }
 }
 
+/// Spans both the cells and the separate allocations of the row arena.
+fn wide_length(number: u64) -> usize {
+    [1000, 6000, 40_000, 100_000][number as usize % 4]
+}
+
 fn page_head(number: u64, page: usize) -> [u8; 8] {
     (number + ((page as u64) << 32)).to_le_bytes()
 }
 
 impl Values {
+    /// Values of up to 100 KB, which fit in a row.
+    pub fn wide() -> Values {
+        Values { are_wide: true, ..Values::default() }
+    }
+
     /// Chooses the size for a number that has not been used yet.
     pub fn choose(&mut self, number: u64, now: Time, random: &mut Random) {
         if now >= self.next_large && self.large.len() < LARGE_MAX && !random.one_in(3) {
@@ -46,7 +58,12 @@ impl Values {
 
     /// The value of a number.
     pub fn encode(&self, number: u64) -> Vec<u8> {
-        let mut bytes = vec![0; if self.large.contains(&number) { length(number) } else { 8 }];
+        let length = match self.large.contains(&number) {
+            _ if self.are_wide => wide_length(number),
+            true => length(number),
+            false => 8,
+        };
+        let mut bytes = vec![0; length];
         for (page, bytes) in bytes.chunks_mut(PAGE_BYTES).enumerate() {
             bytes[..8].copy_from_slice(&page_head(number, page));
         }
@@ -60,7 +77,11 @@ impl Values {
 /// Panics if the value is not whole.
 pub fn decode(bytes: &[u8]) -> u64 {
     let number = u64::from_le_bytes(*bytes.first_chunk().expect("a value begins with its number"));
-    assert!(bytes.len() == 8 || bytes.len() == length(number), "value {number} has {} bytes", bytes.len());
+    assert!(
+        [8, length(number), wide_length(number)].contains(&bytes.len()),
+        "value {number} has {} bytes",
+        bytes.len()
+    );
     for (page, bytes) in bytes.chunks(PAGE_BYTES).enumerate() {
         assert_eq!(bytes[..8], page_head(number, page), "page {page} of value {number}");
     }

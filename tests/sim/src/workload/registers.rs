@@ -54,6 +54,12 @@ impl Registers {
         Registers { large: Some(large::Values::default()), ..self }
     }
 
+    /// The same with rows of up to 100 KB.
+    #[must_use]
+    pub fn with_wide_rows(self) -> Registers {
+        Registers { large: Some(large::Values::wide()), ..self }
+    }
+
     fn name(&self) -> &'static str {
         if self.large.is_some() { "large registers" } else { "registers" }
     }

@@ -500,6 +500,9 @@ impl<W> User<'_, W> {
     /// Its transaction has failed, for the time being or for one of these reasons. What is not known will be asked.
     pub fn fail(&mut self, failure: &Failure, expected: &[ErrorCode]) -> Outcome {
         check_failure(failure, expected);
+        if failure.error.code == ErrorCode::DiskFull {
+            self.record.mark("a write was refused for lack of disk space");
+        }
         let outcome = match failure.error.code.class() {
             ErrorClass::Unknown => Outcome::Unknown,
             ErrorClass::Temporary | ErrorClass::Permanent => Outcome::Aborted,

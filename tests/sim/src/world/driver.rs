@@ -354,7 +354,10 @@ impl World {
     }
 
     fn carry_out(&mut self, id: MachineId, driver: &mut Driver, effects: Vec<Effect>) {
-        for effect in effects {
+        for mut effect in effects {
+            if !self.admit_effect(id, &driver.actor, &mut effect) {
+                continue;
+            }
             match effect {
                 Effect::Link(effect) => self.carry_out_link(id, driver, effect),
                 Effect::ToWorker(worker, message) => {
@@ -367,6 +370,7 @@ impl World {
                     self.post_to(id, disk, Message::ToDisk(message));
                 }
                 Effect::File(lane, request) => self.request(id, lane, request),
+                Effect::ReadRows(reads) => self.start_row_reads(id, reads),
                 Effect::Exit { restart, reason } => {
                     self.trace.say(self.now, || format!("{id} ends: {reason}"));
                     self.processes[id.process].exit = Some(restart);

@@ -103,6 +103,8 @@ pub enum Effect {
     FromDisk(disk::Word),
     /// Of a disk.
     File(Lane, FileRequest),
+    /// Of a worker.
+    ReadRows(Vec<disk::RowRead>),
     /// Of a node: end the process.
     Exit {
         /// Whether to start it again.
@@ -273,6 +275,8 @@ fn of_worker(effect: worker::Effect) -> Effect {
         worker::Effect::Link(effect) => Effect::Link(effect),
         worker::Effect::Node(word) => Effect::FromWorker(word),
         worker::Effect::Disk(message) => Effect::ToDisk(message),
+        worker::Effect::ReadRows(reads) => Effect::ReadRows(reads),
+        worker::Effect::Warn(text) => Effect::Note(text),
     }
 }
 

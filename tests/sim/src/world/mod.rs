@@ -12,6 +12,7 @@ mod operator;
 pub mod process;
 mod queue;
 mod releases;
+mod row_files;
 pub mod trace;
 mod wait_graph;
 
@@ -23,7 +24,7 @@ use std::{
 
 use twofold_apinode::request::{Answer, Request, Statement};
 use twofold_datanode::{
-    disk::Lane,
+    disk::{Lane, RowRead},
     mutation::Mutation,
     worker::{Counters, Pace, Worker},
 };
@@ -45,6 +46,7 @@ use self::{
     queue::Queue,
     trace::{Sink, Trace},
 };
+use crate::scenario::DiskTables;
 
 /// One of so many interactive transactions is given up by its user, within so many milliseconds.
 const ABANDONED_EVERY: u64 = 12;
@@ -91,6 +93,8 @@ pub(crate) enum Event {
     Persisted(MachineId),
     /// The oldest request of a lane of a data node's disk is carried out.
     File(MachineId, Lane),
+    /// These reads of a worker complete.
+    ReadRows(MachineId, Vec<RowRead>),
     WallClock(usize, u32),
     MendDisk(usize),
     /// The operator looks at the register.
@@ -214,6 +218,8 @@ pub struct World {
     pub redo_is_slow: bool,
     /// Whether redo segments must hold the records of large values.
     pub has_large_values: bool,
+    /// How the cluster uses disk tables, if it does.
+    pub disk_tables: Option<DiskTables>,
     /// Applies to workers that start from now on.
     pub speed: Speed,
     waits: wait_graph::WaitGraph,
@@ -256,6 +262,7 @@ impl World {
             mutation,
             redo_is_slow: false,
             has_large_values: false,
+            disk_tables: None,
             speed: Speed::default(),
             waits: wait_graph::WaitGraph::default(),
             check_every: 1,
@@ -387,6 +394,7 @@ impl World {
             Event::DialTimeout(id, end) => self.dial_timeout(id, end),
             Event::Persisted(id) => self.persisted(id),
             Event::File(id, lane) => self.carry_out_file(id, lane),
+            Event::ReadRows(id, reads) => self.finish_row_reads(id, reads),
             Event::WallClock(place, life) => self.show_wall_clock(place, life),
             Event::Start(place) => self.start(place),
             Event::MendDisk(place) => self.mend_disk(place),
@@ -407,6 +415,7 @@ impl World {
     /// Everything gets through again.
     pub fn heal(&mut self) {
         self.call_off();
+        self.processes.iter_mut().for_each(|process| process.row_files.heal());
         (0..self.processes.len()).for_each(|place| self.mend_disk(place));
         let waiting = self.network.heal();
         self.deliver_stalled(waiting);
@@ -511,7 +520,8 @@ impl World {
     }
 
     /// Asks a client. No answer comes if it dies before. Some users do not wait for the end of their transactions.
-    pub fn submit(&mut self, place: usize, token: u64, request: Request) {
+    pub fn submit(&mut self, place: usize, token: u64, mut request: Request) {
+        self.choose_storage(&mut request);
         let id = self.client(place);
         if let Request::Statement(Statement { handle, begin: Some(_), .. }) = &request
             && handle % ABANDONED_EVERY == 0

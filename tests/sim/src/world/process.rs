@@ -30,6 +30,7 @@ use super::{
     driver::{Driver, Failed},
     machine::{Actor, Message},
     network::End,
+    row_files::RowFiles,
 };
 use death::Armed;
 pub use death::{RARE_LONGER, Trigger};
@@ -100,6 +101,9 @@ pub struct Process {
     requests: BTreeMap<Lane, (VecDeque<Request>, Time)>,
     /// How many workers it runs.
     pub workers: u16,
+    /// Whether its previous incarnation had another number.
+    pub(super) has_changed_workers: bool,
+    pub(super) row_files: RowFiles,
 }
 
 impl Process {
@@ -170,6 +174,8 @@ impl World {
             written_by: Time(0),
             files: Files::default(),
             requests: BTreeMap::new(),
+            has_changed_workers: false,
+            row_files: RowFiles::default(),
             workers,
         });
         place
@@ -182,10 +188,12 @@ impl World {
         }
         let incarnation = Incarnation(self.random.next_u64() | 1);
         // Now and then with another number of workers.
-        let workers = self.random.one_in(8).then(|| self.random.between(1, 3) as u16);
+        let odds = if self.disk_tables.is_some() { 3 } else { 8 };
+        let workers = self.random.one_in(odds).then(|| self.random.between(1, 3) as u16);
         let now = self.now;
         let process = &mut self.processes[place];
         if process.kind == Kind::Data && process.life > 0 {
+            process.has_changed_workers = workers.is_some_and(|workers| workers != process.workers);
             process.workers = workers.unwrap_or(process.workers);
         }
         process.life += 1;
@@ -234,6 +242,9 @@ impl World {
                     let mut worker = Worker::new(config.clone(), own, incarnation, memory);
                     worker.set_mutation(self.mutation);
                     worker.set_pace(self.speed.pace);
+                    if let Some(disk) = self.disk_tables {
+                        worker.set_spill_limits(disk.limits);
+                    }
                     actors.push(Actor::Worker(Box::new(worker)));
                 }
                 let settings = disk::Settings {
@@ -251,7 +262,8 @@ impl World {
                     flush: config.flush(),
                 };
                 let links = Links::new(Endpoint::node(node), incarnation, &config.name);
-                let disk = Disk::new(settings).with_retention(config.change_retention);
+                let mut disk = Disk::new(settings).with_retention(config.change_retention);
+                disk.set_mutation(self.mutation);
                 actors.push(Actor::Disk(Box::new(disk), Box::new(links)));
                 actors
             }
@@ -294,10 +306,10 @@ impl World {
         }
     }
 
-    /// A byte of what a data node has written changes.
+    /// A byte of what a data node has written changes. Row files have faults of their own, because a start does not check them.
     pub fn damage(&mut self, place: usize) {
         let files = &mut self.processes[place].files;
-        let written = |name: &String| files.written(name) > 0;
+        let written = |name: &String| files.written(name) > 0 && disk::row_file_number(name).is_none();
         let names: Vec<String> = files.names().into_iter().filter(written).collect();
         if names.is_empty() {
             return;
@@ -377,6 +389,7 @@ impl World {
 
     /// What is left when a process has ended.
     fn bury(&mut self, place: usize, host: bool, restart: Duration) {
+        self.close_row_files(place, host);
         let now = self.now;
         let process = &mut self.processes[place];
         (process.state, process.since) = (State::Down, now);
@@ -556,7 +569,7 @@ impl World {
             return self.die(id.process);
         }
         if let Some(request) = queue.pop_front() {
-            let result = process.files.carry_out(&request);
+            let result = process.carry_out(self.now, lane, &request);
             match &request {
                 Request::Replace(name, _) if name.starts_with("part-") => {
                     self.mark("a part of a checkpoint was written");

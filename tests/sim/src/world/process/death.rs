@@ -1,6 +1,9 @@
 //! Deaths at chosen moments.
 
-use twofold_datanode::{disk::Request, worker::Counters};
+use twofold_datanode::{
+    disk::{Request, row_file_number},
+    worker::Counters,
+};
 use twofold_proto::{links::LinkId, time::Duration};
 
 use crate::world::{Event, MachineId, World, driver::Driver, machine::Actor};
@@ -36,6 +39,10 @@ pub enum Trigger {
     File,
     /// While its disk flushes redo.
     Flush,
+    /// At a random turn of a worker that is compacting row files.
+    Compaction,
+    /// While its disk flushes or deletes a row file.
+    RowFile,
 }
 
 impl Trigger {
@@ -45,14 +52,14 @@ impl Trigger {
     /// Those between the slices of a large transaction.
     pub const SLICES: [Trigger; 2] = [Trigger::Postponed, Trigger::Unapplied];
 
-    /// Whether it is one of [`Trigger::RARE`].
+    /// Whether it is waited for longer.
     pub fn is_rare(self) -> bool {
-        Trigger::RARE.contains(&self)
+        Trigger::RARE.contains(&self) || matches!(self, Trigger::Compaction | Trigger::RowFile)
     }
 
     fn count(self, counters: &Counters) -> u64 {
         match self {
-            Trigger::Write | Trigger::File | Trigger::Flush => 0,
+            Trigger::Write | Trigger::File | Trigger::Flush | Trigger::Compaction | Trigger::RowFile => 0,
             Trigger::WriteSet => counters.write_sets,
             Trigger::Takeover => counters.takeovers,
             Trigger::Doubt => counters.in_doubt,
@@ -70,7 +77,15 @@ impl Trigger {
     /// Whether the moment is while a disk does this.
     pub(super) fn is_in(self, request: &Request) -> bool {
         match request {
-            Request::List | Request::Read(_) | Request::ReadAt(..) | Request::Write(..) => false,
+            Request::List
+            | Request::Read(_)
+            | Request::ReadAt(..)
+            | Request::Write(..)
+            | Request::FreeSpace => false,
+            Request::Sync(name) if row_file_number(name).is_some() => self == Trigger::RowFile,
+            Request::Remove(names) if self == Trigger::RowFile => {
+                names.iter().any(|name| row_file_number(name).is_some())
+            }
             Request::Sync(_) => self == Trigger::Flush,
             Request::Create(..) | Request::Replace(..) | Request::Rename(..) | Request::Remove(_) => {
                 self == Trigger::File
@@ -95,6 +110,8 @@ impl Trigger {
             Trigger::Unapplied => "a node died before it had applied a committed write set",
             Trigger::File => "a node died while it made, replaced, renamed or removed a file",
             Trigger::Flush => "a node died while it flushed redo",
+            Trigger::Compaction => "a node died in a turn of a compaction",
+            Trigger::RowFile => "a node died while it flushed or deleted a row file",
         }
     }
 }
@@ -169,6 +186,9 @@ impl World {
                 let mut writes =
                     |&link: &_| actor.links().get(link).is_some_and(|link| link.unwritten().next().is_some());
                 dirty.iter().any(&mut writes)
+            }
+            (Trigger::Compaction, Actor::Worker(worker)) => {
+                worker.disk_table_report().is_compacting && self.random.one_in(3)
             }
             (trigger, Actor::Worker(worker)) => trigger.count(worker.counters()) > armed.before[id.index],
             _ => false,
