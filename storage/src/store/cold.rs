@@ -96,7 +96,7 @@ pub struct RowHandle {
     /// Where the row is.
     pub place: Place,
     /// Its cell, up to the end of the key.
-    head: smallvec::SmallVec<[u8; 56]>,
+    head: smallvec::SmallVec<[u8; 64]>,
 }
 
 impl RowHandle {
