@@ -266,6 +266,7 @@ impl Tested {
                     }
                 }
                 Record::Images(_) | Record::Complete(_) | Record::Time(_) => {}
+                Record::Stubs(_) => unreachable!("these tests spill no rows"),
             }
         }
     }
