@@ -52,7 +52,7 @@ const MUTATION_SEEDS: u64 = 100;
 /// Those that take many seeds, and the first that found them: it is tried first, and the others if it does so no more.
 const RARELY_FOUND: &[(Mutation, u64)] = &[
     (Mutation::CommitAtFirstReplica, 19),
-    (Mutation::SkipFence, 32),
+    (Mutation::SkipFence, 4),
     (Mutation::StreamCopiedEpochs, 2),
     (Mutation::KeepCatalogMarks, 4),
     (Mutation::ConfirmBySlotAlone, 10),
@@ -60,7 +60,7 @@ const RARELY_FOUND: &[(Mutation, u64)] = &[
     (Mutation::ReadThroughPrepared, 13),
     (Mutation::ScanUnderAnyView, 2),
     (Mutation::RestorePastCut, 4),
-    (Mutation::CheckpointTooNew, 92),
+    (Mutation::CheckpointTooNew, 15),
     (Mutation::UpBeforeDurable, 4),
     (Mutation::CommitUnheardOf, 2),
     (Mutation::ForgetReplies, 4),
