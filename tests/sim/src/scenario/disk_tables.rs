@@ -95,7 +95,6 @@ impl Scenario {
             step_bytes: *random.pick(&[32, 256, 16 << 10]),
             fetched_bytes_max: *random.pick(&[256, 4096, 1 << 20]),
             scrub_period: Duration::from_secs(*random.pick(&[5, 3600, 3600])),
-            ..SpillLimits::default()
         };
         // Active sites must have equal definitions, and conversions are timed by faults.
         let can_convert = self.profile != Profile::Calm && self.consumer != Some(Consumer::Active);
