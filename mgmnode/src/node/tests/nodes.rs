@@ -246,6 +246,7 @@ fn changes_require_cluster_version_11() {
 #[test]
 fn optional_ports_require_cluster_version_12() {
     let mut driver = Driver::new(&cluster(1));
+    driver.limit_version(driver.find(NodeId(1)).unwrap(), ClusterVersion::V12);
     for name in ["11a", "12a"] {
         let node = driver.data_node(life(name), [1]);
         driver.limit_version(node, ClusterVersion::V11);
