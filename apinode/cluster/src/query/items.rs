@@ -32,9 +32,18 @@ pub(super) enum Items {
 }
 
 impl Items {
-    pub fn new(schema: &Schema, source: QuerySource, partitions: u16) -> Result<Items, Error> {
+    pub fn new(
+        schema: &Schema,
+        source: QuerySource,
+        partitions: u16,
+        is_limited: bool,
+    ) -> Result<Items, Error> {
         let invalid = |text| Error::new(ErrorCode::Malformed, text);
         Ok(match source {
+            // Row files are written in hash order. A query with LIMIT is expected to return low keys, as in a memory table.
+            QuerySource::Table if schema.is_on_disk() && !is_limited => {
+                Items::Fragments { tags: ALL_TAGS, counted: false }
+            }
             QuerySource::Table => {
                 // Rows are usually inserted in key order, so that order also walks memory forwards.
                 let by_key =
@@ -115,5 +124,25 @@ impl Items {
                 StepSource::Ranges(ranges.take_while(|range| fits(length(range))).collect())
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use twofold_proto::schema::{Column, ColumnType, Index, IndexState, Table};
+
+    use super::*;
+
+    #[test]
+    fn a_whole_disk_table_is_scanned_in_the_order_of_its_files() {
+        let indexes =
+            vec![Index { id: IndexId(2), state: IndexState::Public, ..Index::new("PRIMARY", vec![]) }];
+        let table = Table { indexes, ..Table::new("t", vec![Column::new("id", ColumnType::U64)], vec![0]) };
+        let index = |table, is_limited| {
+            Items::new(&Schema::new(table).unwrap(), QuerySource::Table, 4, is_limited).unwrap().index()
+        };
+        assert_eq!(index(table.clone(), false), Some(IndexId(2)));
+        assert_eq!(index(table.clone().on_disk(), true), Some(IndexId(2)));
+        assert_eq!(index(table.on_disk(), false), None);
     }
 }

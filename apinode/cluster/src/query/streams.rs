@@ -101,7 +101,7 @@ impl Streams {
             );
             return Err(Error::new(ErrorCode::TooLarge, text));
         }
-        let items = Items::new(&schema, source, partitions)?;
+        let items = Items::new(&schema, source, partitions, limit > 0)?;
         let mut streams = Streams {
             target: QueryTarget { table: schema.id, schema_version: schema.version, index: items.index() },
             items,
