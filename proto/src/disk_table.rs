@@ -102,6 +102,17 @@ impl Catalog {
     }
 }
 
+/// The rows of one table whose bodies a worker has only on disk.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct ColdRows {
+    /// Their number.
+    pub rows: u64,
+    /// The size of their bodies.
+    pub bytes: u64,
+    /// The additional memory that they would take in a memory table.
+    pub saved_bytes: u64,
+}
+
 /// One worker's statistics of all disk tables. Counts start with its process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct DiskTableReport {

@@ -177,7 +177,7 @@ kinds! {
     RepairConf = 142;
     /// Between workers, from cluster version 13, in bincode: whether the sender's disk has room for disk tables.
     SpaceOrd = 143;
-    /// The answer to [`Subject::DiskTables`], in bincode: the request's number and the worker's statistics.
+    /// The answer to [`Subject::DiskTables`], in bincode: the request's number, the worker's statistics and its cold rows by table.
     DiskTablesConf = 144;
 
     /// Client to primary, from cluster version 5: a [`QueryReq`].

@@ -48,6 +48,10 @@ const ORDINARY_PERCENT: u64 = 95;
 const TOUCHED_BYTES: usize = 256;
 
 const LENGTH_MASK: u32 = (1 << 21) - 1;
+/// Stands for a length beyond the mask, which is then in the last word of the row's object. Tables have no such rows.
+const OVERSIZED: u32 = 1;
+/// The longest row that an arena takes, with its header.
+const LENGTH_MAX: usize = (1 << 24) - 1;
 const CACHED: u32 = 1 << 21;
 const STUB: u32 = 1 << 22;
 const LOCKED: u32 = 1 << 23;
@@ -451,11 +455,12 @@ impl Arena {
     /// Lays a row out where there is room for it.
     fn write(&mut self, id: RowId, row: &NewRow<'_>) {
         let length = row.length();
+        let length_field = if length > LENGTH_MASK as usize { OVERSIZED } else { length as u32 };
         let flags = if row.expiry.0 != 0 { HAS_EXPIRY } else { 0 };
         let schema_version = u16::try_from(row.schema_version).expect("schema versions fit 16 bits");
         let start = id.offset();
         let bytes = &mut self.pages.get_mut(id.page())[start..start + length];
-        bytes[0..4].copy_from_slice(&(length as u32 | flags).to_le_bytes());
+        bytes[0..4].copy_from_slice(&(length_field | flags).to_le_bytes());
         bytes[4..12].copy_from_slice(&row.version.epoch.0.to_le_bytes());
         bytes[12..16].copy_from_slice(&(row.version.number as u32).to_le_bytes());
         bytes[16..18].copy_from_slice(&(row.key.len() as u16).to_le_bytes());
@@ -481,6 +486,21 @@ impl Arena {
         &rest[..cell.min(TOUCHED_BYTES).min(rest.len())]
     }
 
+    /// Prefetches [`Arena::cell`] in fewer instructions, for scans. The row must exist.
+    #[inline]
+    pub(crate) fn prefetch(&self, id: RowId) {
+        let (page, start) = (self.pages.get(id.page()), id.offset());
+        let class = usize::from(self.infos[id.page()].class);
+        // Classes are 8 bytes apart up to this size.
+        const { assert!(TOUCHED_BYTES == FINE_CELL_MAX && TOUCHED_BYTES == 4 * prefetch::LINE) };
+        let last = (class * 8).min(TOUCHED_BYTES - 8);
+        let touch = |offset| prefetch::element(page, start + offset);
+        [0, last / 2, last].into_iter().for_each(touch);
+        if last > 2 * prefetch::LINE {
+            [last / 4, last - last / 4].into_iter().for_each(touch);
+        }
+    }
+
     /// The memory that the row takes, in units of 8 bytes.
     pub(crate) fn units(&self, id: RowId) -> u32 {
         let class = self.infos[id.page()].class;
@@ -497,8 +517,13 @@ impl Arena {
     pub fn row(&self, id: RowId) -> StoredRow<'_> {
         let bytes = &self.pages.get(id.page())[id.offset()..];
         let word = read_u32(bytes, 0);
-        assert!(word != 0, "{id:?} is free");
-        StoredRow { bytes: &bytes[..(word & LENGTH_MASK) as usize], word }
+        let mut length = (word & LENGTH_MASK) as usize;
+        if length < ROW_HEADER {
+            std::hint::cold_path();
+            assert!(word != 0, "{id:?} is free");
+            length = read_u32(bytes, bytes.len() - 4) as usize;
+        }
+        StoredRow { bytes: &bytes[..length], word }
     }
 
     /// Stamps the row with a version: it was prepared, or is committed now.
@@ -625,10 +650,13 @@ impl Arena {
 
     /// Finds room; takes more memory only below `bound`.
     fn allocate(&mut self, length: usize, bound: u64) -> Option<RowId> {
-        assert!((ROW_HEADER..=LENGTH_MASK as usize).contains(&length), "a row of {length} bytes");
+        assert!((ROW_HEADER..=LENGTH_MAX).contains(&length), "a row of {length} bytes");
         if length > CELL_MAX {
-            let bytes = length.next_multiple_of(OBJECT_UNIT);
+            let trailer =
+                if length > LENGTH_MASK as usize { &(length as u32).to_le_bytes()[..] } else { &[] };
+            let bytes = (length + trailer.len()).next_multiple_of(OBJECT_UNIT);
             let page = self.take(bytes, OBJECT, bound)?;
+            self.pages.get_mut(page)[bytes - trailer.len()..].copy_from_slice(trailer);
             return Some(RowId(page as u32 * PAGE_UNITS));
         }
         let class = class_of(length);

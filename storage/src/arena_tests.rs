@@ -227,3 +227,24 @@ fn where_row_ids_run_out_the_table_is_full_before() {
         arena.store_always(&row_of(9000).row());
     }
 }
+
+#[test]
+fn rows_of_up_to_16_mib_are_stored() {
+    let mut arena = Arena::new(64 << 20);
+    for length in [(2 << 20) - 1, 2 << 20, (3 << 20) - 4, (16 << 20) - 1] {
+        let body = vec![0xab; length - ROW_HEADER - 1];
+        let row = NewRow {
+            version: Version::default(),
+            schema_version: 1,
+            expiry: ClusterTime(0),
+            key: b"k",
+            body: &body,
+        };
+        let id = arena.store(&row).unwrap();
+        arena.set_locked(id, true);
+        assert!(arena.row(id).to_new() == row && arena.row(id).is_locked(), "{length}");
+        arena.check();
+        arena.free(id);
+    }
+    assert_eq!(arena.used_bytes(), 0);
+}

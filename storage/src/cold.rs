@@ -6,7 +6,6 @@
 //! packed    any number of: u8 count, that many bytes, u8 count of the zeros that follow
 //! ```
 
-use serde::{Deserialize, Serialize};
 use twofold_proto::{limits::ROW_BYTES_MAX, wire::Malformed};
 
 /// Bytes of an encoded [`Address`].
@@ -16,7 +15,7 @@ const RUN_MAX: usize = u8::MAX as usize;
 /// Where a row's body is on disk. An address is never reused while the process lives.
 ///
 /// The checksum is here rather than beside the body, so that lost and misdirected writes are detected too.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct Address {
     /// The number of the row file.
     pub file: u32,

@@ -356,8 +356,7 @@ impl Store {
     /// The row of a key. In a disk table it can be a stub.
     #[inline]
     pub fn row(&self, table: TableId, partition: PartitionId, tag: u32, key: &[u8]) -> Option<StoredRow<'_>> {
-        let row = self.fragment(table, partition)?.find(tag, key, &self.arena)?;
-        Some(self.arena.row(row))
+        self.find(Place { table, partition, tag }, key).map(|id| self.arena.row(id))
     }
 
     /// The same for somebody who reads it, which is counted.
@@ -443,6 +442,7 @@ impl Store {
                 return;
             }
             self.expiring -= u64::from(stored.expiry().0 != 0);
+            self.disk_tables.uncount(table, stored);
             let is_retained = self.versions.covers(table);
             #[cfg(feature = "mutations")]
             let is_retained = is_retained && (content.is_some() || !self.versions.skips_deleted);

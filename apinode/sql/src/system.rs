@@ -1,6 +1,9 @@
 //! The system tables: how the cluster is, as rows of the database `twofold` (`docs/system-tables.md`). NDB has `ndbinfo` for it.
 
 mod disk_tables;
+mod fit;
+
+pub use fit::check_fit;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -58,12 +61,15 @@ pub enum System {
     Replication,
     /// The row cache and row files, by worker.
     DiskTables,
+    /// The cold rows of each disk table, by data node.
+    DiskUsage,
 }
 
-const ALL: [(&str, System); 13] = [
+const ALL: [(&str, System); 14] = [
     ("backups", System::Backups),
     ("connections", System::Connections),
     ("disk_tables", System::DiskTables),
+    ("disk_usage", System::DiskUsage),
     ("epochs", System::Epochs),
     ("fragments", System::Fragments),
     ("locks", System::Locks),
@@ -117,6 +123,7 @@ impl System {
                 ("statement", LONG),
             ],
             System::DiskTables => disk_tables::COLUMNS,
+            System::DiskUsage => disk_tables::USAGE_COLUMNS,
             System::Epochs => &[
                 ("node_id", NUMBER),
                 ("restart", NUMBER),
@@ -215,7 +222,7 @@ impl System {
     pub fn subject(self) -> Option<Subject> {
         match self {
             System::Backups | System::Connections | System::Replication | System::Views => None,
-            System::DiskTables => Some(Subject::DiskTables),
+            System::DiskTables | System::DiskUsage => Some(Subject::DiskTables),
             System::Epochs | System::Memory | System::Nodes => Some(Subject::Worker),
             System::Fragments | System::Partitions | System::Tables => {
                 Some(Subject::Fragments(PartitionId(0)))
@@ -244,6 +251,7 @@ impl System {
             System::DiskTables => told()
                 .filter_map(|(worker, report)| Some(disk_tables::row(*worker, report.disk_tables.as_ref()?)))
                 .try_for_each(take),
+            System::DiskUsage => disk_tables::usage(told(), tables, take),
             System::Epochs => epochs(told(), take),
             System::Fragments => {
                 let map = PartitionMap::new(&inspected.config, &inspected.view);

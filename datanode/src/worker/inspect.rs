@@ -37,8 +37,9 @@ impl Worker {
                 return self.send_control(client, Kind::EvictionsConf, &(request, evictions));
             }
             Subject::DiskTables => {
-                let statistics = self.disk_table_report();
-                return self.send_control(client, Kind::DiskTablesConf, &(request, statistics));
+                let answer =
+                    (request, self.disk_table_report(), Vec::from_iter(self.store.cold_rows().clone()));
+                return self.send_control(client, Kind::DiskTablesConf, &answer);
             }
         };
         if let Some(link) = self.client_link(client) {

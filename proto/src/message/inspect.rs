@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    disk_table::DiskTableReport,
+    disk_table::{ColdRows, DiskTableReport},
     ids::{Endpoint, Epoch, IndexId, NodeId, PartitionId, TableId, TransactionId, ViewNumber},
 };
 
@@ -63,6 +63,9 @@ pub struct Report {
     /// Its row cache and row files. They travel in a message of their own.
     #[serde(skip)]
     pub disk_tables: Option<DiskTableReport>,
+    /// The tables that have cold rows, in the same message.
+    #[serde(skip)]
+    pub cold_rows: Vec<(TableId, ColdRows)>,
 }
 
 impl Report {
@@ -74,6 +77,7 @@ impl Report {
         self.locks.extend(more.locks);
         self.transactions.extend(more.transactions);
         self.evictions.extend(more.evictions);
+        self.cold_rows.extend(more.cold_rows);
         self.disk_tables = self.disk_tables.or(more.disk_tables);
     }
 }

@@ -12,8 +12,8 @@
 use std::collections::BTreeMap;
 
 use super::{
-    Arena, CACHED, CELL_MAX, GENERATION_SHIFT, HAS_ADDRESS, HAS_EXPIRY, MARKED, OBJECT_UNIT, RowId, STUB,
-    StoredRow, class_bytes, class_of, read_u32,
+    Arena, CACHED, CELL_MAX, GENERATION_SHIFT, HAS_ADDRESS, HAS_EXPIRY, MARKED, NewRow, OBJECT_UNIT, RowId,
+    STUB, StoredRow, class_bytes, class_of, read_u32,
 };
 use crate::cold::{ADDRESS_BYTES, Address, unpack};
 
@@ -38,6 +38,11 @@ pub(crate) fn footprint(length: usize) -> u64 {
 }
 
 impl ColdUsage {
+    /// The bytes of all row files that rows refer to.
+    pub fn live_bytes(&self) -> u64 {
+        self.files.values().sum()
+    }
+
     pub(crate) fn add(&mut self, row: StoredRow<'_>) {
         self.cached_bytes += u64::from(row.is_cached()) * footprint(row.bytes.len());
         self.stubs += u64::from(row.is_stub());
@@ -101,6 +106,12 @@ impl<'a> StoredRow<'a> {
         self.address().map_or_else(|| self.tail().len(), |address| address.length as usize)
     }
 
+    /// The memory that a stub saves, compared with its row in a memory table.
+    pub(crate) fn saved_bytes(&self) -> u64 {
+        let whole = self.bytes.len() - ADDRESS_BYTES - self.tail().len() + self.body_length();
+        footprint(whole).saturating_sub(footprint(self.bytes.len()))
+    }
+
     /// The row itself, or the skeleton of a stub. Only key columns, indexed columns and references may be read from it.
     #[inline]
     pub fn indexed<'b>(self, buffer: &'b mut Vec<u8>) -> StoredRow<'b>
@@ -151,6 +162,21 @@ impl Arena {
         self.rows += 1;
         self.pages.get_mut(id.page())[id.offset()..][..cell.len()].copy_from_slice(cell);
         self.cold.add(StoredRow::of_cell(cell));
+        id
+    }
+
+    /// Stores a stub, past the bound if necessary. The body of `row` is the packed skeleton.
+    pub(crate) fn store_stub(&mut self, row: &NewRow<'_>, address: Address) -> RowId {
+        let length = row.length() + ADDRESS_BYTES;
+        let id = self.allocate(length, u64::MAX).unwrap_or_else(|| self.panic_without_ids());
+        self.rows += 1;
+        self.write(id, row);
+        let (cell, header) = (self.row_bytes(id), row.length() - row.key.len() - row.body.len());
+        cell.copy_within(header..row.length(), header + ADDRESS_BYTES);
+        cell[header..][..ADDRESS_BYTES].copy_from_slice(&address.to_bytes());
+        let word = length as u32 | read_u32(cell, 0) & HAS_EXPIRY | STUB | HAS_ADDRESS;
+        cell[..4].copy_from_slice(&word.to_le_bytes());
+        self.with_usage(id, ColdUsage::add);
         id
     }
 

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use twofold_proto::{
+    disk_table::ColdRows,
     filter::{Condition, FILTER_DEPTH_MAX, Filter},
     ids::{PartitionId, TableId, Version},
     key::distribution_hash,
@@ -13,10 +14,10 @@ use twofold_proto::{
     wire::Malformed,
 };
 
-use super::{Place, Store};
+use super::{OfTable, Place, Store};
 use crate::{
-    arena::{Arena, ColdUsage, Residence, RowId, StoredRow, compare_versions, footprint},
-    cold::{ADDRESS_BYTES, Address, pack, parse_stub, unpack},
+    arena::{Arena, ColdUsage, NewRow, RowId, StoredRow, compare_versions, footprint},
+    cold::{ADDRESS_BYTES, Address, pack, parse_stub},
     fragment::row_tag,
 };
 
@@ -32,6 +33,8 @@ struct DiskTable {
 #[derive(Debug, Default)]
 pub(super) struct DiskTables {
     tables: BTreeMap<TableId, DiskTable>,
+    /// The totals of the tables that have stubs.
+    cold: BTreeMap<TableId, ColdRows>,
     buffers: (Vec<u8>, Vec<u8>),
 }
 
@@ -59,6 +62,36 @@ impl DiskTables {
 
     pub fn remove(&mut self, table: TableId) {
         self.tables.remove(&table);
+        self.cold.remove(&table);
+    }
+
+    /// Adds a row to its table's totals, if it is a stub.
+    fn count(&mut self, table: TableId, row: StoredRow<'_>) {
+        if row.is_stub() {
+            let cold = self.cold.entry(table).or_default();
+            cold.rows += 1;
+            cold.bytes += row.body_length() as u64;
+            cold.saved_bytes += row.saved_bytes();
+        }
+    }
+
+    /// Reverses [`DiskTables::count`].
+    #[inline]
+    pub fn uncount(&mut self, table: TableId, row: StoredRow<'_>) {
+        if row.is_stub() {
+            self.uncount_stub(table, row);
+        }
+    }
+
+    #[inline(never)]
+    fn uncount_stub(&mut self, table: TableId, stub: StoredRow<'_>) {
+        let cold = self.cold.get_mut(&table).expect("the stub was counted");
+        cold.rows -= 1;
+        cold.bytes -= stub.body_length() as u64;
+        cold.saved_bytes -= stub.saved_bytes();
+        if cold.rows == 0 {
+            self.cold.remove(&table);
+        }
     }
 
     /// Adds a row without flags to the row cache, if its table is on disk and spilling it would save memory.
@@ -167,6 +200,11 @@ impl Store {
         self.arena.cold_usage()
     }
 
+    /// The totals of each table that has cold rows.
+    pub fn cold_rows(&self) -> &BTreeMap<TableId, ColdRows> {
+        &self.disk_tables.cold
+    }
+
     /// [`Store::used_bytes`] without the row cache, which yields to everything else.
     pub fn resident_bytes(&self) -> u64 {
         match self.cold_usage().cached_bytes {
@@ -216,6 +254,7 @@ impl Store {
         Some(row_tag(schema, &distribution_hash(schema, key).ok()?, key))
     }
 
+    #[inline]
     pub(super) fn find(&self, Place { table, partition, tag }: Place, key: &[u8]) -> Option<RowId> {
         self.fragment(table, partition)?.find(tag, key, &self.arena)
     }
@@ -228,6 +267,8 @@ impl Store {
     /// Replaces a row by another form of the same version.
     pub(super) fn replace_cell(&mut self, Place { table, partition, tag }: Place, old: RowId, cell: &[u8]) {
         let new = self.arena.store_cell(cell);
+        self.disk_tables.count(table, self.arena.row(new));
+        self.disk_tables.uncount(table, self.arena.row(old));
         for index in self.indexes.of_mut(table) {
             index.enter(new, partition, &mut self.arena);
         }
@@ -244,32 +285,46 @@ impl Store {
     /// If the stub is malformed.
     pub fn apply_stub(&mut self, partition: PartitionId, stub: &CopyRow<'_>) -> Result<(), Malformed> {
         let (address, packed) = parse_stub(stub.body)?;
-        let place = Place { table: stub.table, partition, tag: stub.tag };
+        let &CopyRow { table, tag, key, expiry, .. } = stub;
         let version = Version { epoch: stub.epoch, number: stub.number.into() };
-        let known = self.find(place, stub.key).map(|id| self.arena.row(id).version());
-        if known.is_none_or(|known| compare_versions(known, version).is_lt()) {
-            let mut buffer = Vec::with_capacity(128);
-            unpack(packed, &mut buffer);
-            self.apply(partition, version, &Image { row: Some((stub.expiry, &buffer)), ..stub.image() });
-            let id = self.find(place, stub.key).expect("just applied");
-            self.arena
-                .row(id)
-                .rebuild(Residence::Disk(address), &mut buffer, |out| out.extend_from_slice(packed));
-            self.replace_cell(place, id, &buffer);
+        if let Some(known) = self.row(table, partition, tag, key) {
+            if compare_versions(known.version(), version).is_ge() {
+                return Ok(());
+            }
+            self.apply(partition, version, &Image { row: None, ..stub.image() });
         }
+        let row = NewRow { version, schema_version: stub.schema_version.into(), expiry, key, body: packed };
+        let id = self.arena.store_stub(&row, address);
+        self.expiring += u64::from(expiry.0 != 0);
+        self.disk_tables.count(table, self.arena.row(id));
+        for index in self.indexes.of_mut(table) {
+            index.enter(id, partition, &mut self.arena);
+        }
+        let fragments = &mut self.partitions[usize::from(partition.0)].0;
+        let at = fragments.iter().position(|of| of.table == table).unwrap_or_else(|| {
+            fragments.push(OfTable::new(table));
+            fragments.len() - 1
+        });
+        let of = &mut fragments[at];
+        of.writes += 1;
+        of.units = of.units.wrapping_add(self.arena.units(id));
+        of.fragment.insert(tag, id, &mut self.arena);
         Ok(())
     }
 
-    /// Checks [`Store::cold_usage`] against all rows, unless a dropped table is still being freed. For tests.
+    /// Checks [`Store::cold_rows`] and [`Store::cold_usage`] against all rows. For tests.
     ///
     /// # Panics
     /// Panics if they differ.
     pub fn check_cold(&self) {
-        let mut usage = ColdUsage::default();
-        let fragments = self.partitions.iter().flat_map(|fragments| &fragments.0);
-        for entry in fragments.flat_map(|of| of.fragment.groups(0)).flat_map(|group| group.rows) {
-            usage.add(self.arena.row(entry.row()));
+        let (mut usage, mut tables) = (ColdUsage::default(), DiskTables::default());
+        for of in self.partitions.iter().flat_map(|fragments| &fragments.0) {
+            for entry in of.fragment.groups(0).flat_map(|group| group.rows) {
+                usage.add(self.arena.row(entry.row()));
+                tables.count(of.table, self.arena.row(entry.row()));
+            }
         }
+        assert_eq!(tables.cold, self.disk_tables.cold);
         assert!(self.is_freeing() || usage == *self.cold_usage(), "{usage:?}, not {:?}", self.cold_usage());
     }
 }

@@ -35,6 +35,7 @@ impl Store {
             for row in rows {
                 self.indexes.leave(*table, Some(row), None, &mut self.arena);
                 self.expiring -= u64::from(self.arena.row(row).expiry().0 != 0);
+                self.disk_tables.uncount(*table, self.arena.row(row));
                 *units = units.wrapping_sub(self.arena.units(row));
                 self.arena.free(row);
             }

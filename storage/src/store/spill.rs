@@ -25,6 +25,13 @@ pub struct Hand {
     tag: u64,
 }
 
+impl Hand {
+    /// The position before the rows of a partition.
+    pub fn at(partition: PartitionId) -> Hand {
+        Hand { partition, ..Hand::default() }
+    }
+}
+
 impl Store {
     /// Visits about `rows` rows, or fewer if the sizes that `visit` returns add up to `bytes`. It may replace the row that it is
     /// given. Returns where to continue, or `None` at the end.
@@ -41,7 +48,7 @@ impl Store {
             let left =
                 fragments.iter().filter(|of| of.table >= at.table && self.disk_tables.covers(of.table));
             let Some(of) = left.min_by_key(|of| of.table) else {
-                at = Hand { partition: PartitionId(partition.0 + 1), ..Hand::default() };
+                at = Hand::at(PartitionId(partition.0 + 1));
                 continue;
             };
             let (table, mut batch) = (of.table, SmallVec::<[_; BATCH_ROWS]>::new());

@@ -10,7 +10,6 @@ use twofold_proto::{
     message::{ALL_TAGS, QueryReq, StepRange, StepSource},
     partition_set::PartitionSet,
     placement::KeyHash,
-    prefetch,
     schema::Schema,
     wire::Writer,
 };
@@ -176,7 +175,7 @@ impl Store {
         while !source.is_exhausted() {
             batch.clear();
             visitor.charge(source.fill(&mut batch));
-            let mut ahead = batch.iter().map(|candidate| prefetch::lines(self.arena.cell(candidate.row)));
+            let mut ahead = batch.iter().map(|candidate| self.arena.prefetch(candidate.row));
             ahead.by_ref().take(ROWS_AHEAD).for_each(drop);
             for candidate in &batch {
                 ahead.next();

@@ -10,9 +10,9 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 import pymysql
-from disk_support import error, on_disk, redis_db, session, sql, twofold
+from disk_support import on_disk, redis_db, session, sql, twofold
 from pymemcache.client.base import Client
-from suite import run
+from suite import raises, run
 
 STORAGES = ["disk", "memory"]
 EXPIRY = 4_102_444_800_123
@@ -198,8 +198,13 @@ def test_a_full_table_is_converted_outgrows_memory_and_is_restored():
         twofold("restore", "--from", backups, "--database", "disk", "--table", "twofold.ballast", "--overwrite")
     assert on_disk("disk.child")
     compare_tables()
-    assert error("ALTER TABLE ballast STORAGE MEMORY") == TABLE_FULL
+    usage = sql("SELECT cold_rows, cold_bytes FROM twofold.disk_usage WHERE table_name = 'ballast'")
+    assert len(usage) == 2 and all(rows > 40 and 250_000 <= size / rows < 257_000 for rows, size in usage), usage
+    number, text = raises(pymysql.MySQLError, lambda: sql("ALTER TABLE ballast STORAGE MEMORY")).args
+    assert number == TABLE_FULL and "`ballast` does not fit in data_memory" in text, text
     assert on_disk("ballast") and sql(checksum) == before
+    # The estimate must not apply to a statement that also shrinks the rows.
+    assert sql("ALTER TABLE ballast DROP v, STORAGE MEMORY") > 60
     sql("DROP TABLE ballast")
 
 

@@ -253,8 +253,9 @@ impl Client {
                 Ok(())
             }
             Kind::DiskTablesConf => {
-                let (request, statistics) = message::control(body)?;
-                let report = message::Report { disk_tables: Some(statistics), ..Default::default() };
+                let (request, statistics, cold_rows) = message::control(body)?;
+                let report =
+                    message::Report { disk_tables: Some(statistics), cold_rows, ..Default::default() };
                 self.on_inspect_conf(link, message::InspectConf { request, rest: None, report }, body.len());
                 Ok(())
             }

@@ -1,6 +1,6 @@
 //! Runs a table rebuild for ALTER TABLE. See `docs/rebuild.md`.
 
-use std::{rc::Rc, sync::Arc};
+use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
 use twofold_apinode::{
     request::{Answer, Failure, Locking, Request, Scope},
@@ -11,14 +11,16 @@ use twofold_apinode::{
         expression::Context,
         parse::parse,
         sql_mode::SqlMode,
+        system::check_fit,
     },
 };
 use twofold_proto::{
     constraint::{Constraints, Revision},
-    error::ErrorCode,
+    disk_table::redis_pages_of,
+    error::{Error, ErrorCode},
     format::ClusterVersion,
-    ids::{TableId, TableSet},
-    message::{CatalogChange, Swap},
+    ids::{PartitionId, TableId, TableSet},
+    message::{CatalogChange, Report, Subject, Swap},
     operation::LockMode,
     schema::{Schema, Table},
 };
@@ -50,6 +52,9 @@ impl Runner {
             return Err(version.unsupported("rebuilding a table", ClusterVersion::V8).into());
         }
         self.check_trigger_move(&rebuild.old.name, &rebuild.new.name)?;
+        if rebuild.old.is_on_disk() && !rebuild.new.is_on_disk() {
+            self.check_memory(&rebuild).await?;
+        }
         let hidden = self.create_hidden(rebuild.new.clone(), rebuild.of_copy.clone()).await?;
         let shadow = hidden.schema()?;
         let result = self.fill_and_swap(&rebuild, &shadow, context).await;
@@ -65,6 +70,23 @@ impl Runner {
         self.thread.server.counters.discard(&handle, &rebuild.old).await;
         self.await_open(shadow.id).await?;
         Ok(rows as u64)
+    }
+
+    /// Refuses a conversion to memory that would fill it, because other sessions' writes would fail too.
+    async fn check_memory(&self, Rebuild { old, new, .. }: &Rebuild) -> Result<(), Error> {
+        let mut reports = BTreeMap::<_, Report>::new();
+        for subject in [Subject::Worker, Subject::Fragments(PartitionId(0)), Subject::DiskTables] {
+            // Without the reports, the copy itself finds out.
+            let Ok(inspected) = self.inspect(Some(subject)).await else { return Ok(()) };
+            for (worker, report) in inspected.reports {
+                reports.entry(worker).or_default().extend(report.unwrap_or_default());
+            }
+        }
+        let tables = self.handle().tables().newest();
+        let pages = |cache: &Schema| Some(tables.table(&redis_pages_of(&cache.name)?).ok()?.id);
+        let caches = tables.names().flat_map(|name| tables.table(name)).filter(|table| table.is_cache());
+        let evictable = caches.flat_map(|cache| [Some(cache.id), pages(cache)]).flatten().collect();
+        reports.iter().try_for_each(|(worker, report)| check_fit(old, new, &evictable, worker.node, report))
     }
 
     async fn fill_and_swap(

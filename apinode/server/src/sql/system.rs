@@ -1,7 +1,7 @@
 //! The rows of system tables: what the cluster's client and the data nodes tell, and this process's connections.
 
 use twofold_apinode::{
-    request::{Answer, Request},
+    request::{Answer, Inspected, Request},
     sql::{
         budget::KeptRows,
         error::SqlError,
@@ -11,12 +11,27 @@ use twofold_apinode::{
         value::Datum,
     },
 };
-use twofold_proto::error::{Error, ErrorCode};
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    message::Subject,
+};
 
 use super::run::Runner;
 use crate::monitor;
 
 impl Runner {
+    /// Asks all workers about a subject.
+    pub(super) async fn inspect(&self, subject: Option<Subject>) -> Result<Box<Inspected>, SqlError> {
+        match self.handle().submit(Request::Inspect(subject)).await {
+            Answer::Inspected(inspected) => Ok(inspected),
+            Answer::Failed(failure) => Err(failure.into()),
+            other => {
+                let text = format!("unexpected response to a cluster status request: {other:?}");
+                Err(Error::new(ErrorCode::Internal, text).into())
+            }
+        }
+    }
+
     /// The rows of a system table, but for those for which `own` does not hold: there may be far more than a statement keeps.
     pub(super) async fn system(
         &mut self,
@@ -31,14 +46,7 @@ impl Runner {
         if matches!(system, System::Transactions | System::Locks | System::Backups | System::Replication) {
             self.session.require(Privilege::Process)?;
         }
-        let inspected = match self.handle().submit(Request::Inspect(system.subject())).await {
-            Answer::Inspected(inspected) => inspected,
-            Answer::Failed(failure) => return Err(failure.into()),
-            other => {
-                let text = format!("unexpected response to a cluster status request: {other:?}");
-                return Err(Error::new(ErrorCode::Internal, text).into());
-            }
-        };
+        let inspected = self.inspect(system.subject()).await?;
         for (worker, _) in inspected.reports.iter().filter(|(_, report)| report.is_none()) {
             let text = format!("{worker} did not respond; results are incomplete");
             let warning = Error::new(ErrorCode::NotServing, text).into();

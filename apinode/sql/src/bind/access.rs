@@ -39,7 +39,10 @@ impl Binder<'_> {
     pub(super) fn is_public(&self, name: &TableName) -> bool {
         Performance::named(name).is_some()
             || name.database == OWN_DATABASE
-                && matches!(System::from_name(&name.table), Some(System::Tables | System::Fragments))
+                && matches!(
+                    System::from_name(&name.table),
+                    Some(System::Tables | System::Fragments | System::DiskUsage)
+                )
                 && !self.is_taken(name)
     }
 

@@ -1,9 +1,11 @@
-//! `twofold.disk_tables`: each worker's row cache and row files.
+//! `twofold.disk_tables` and `twofold.disk_usage`.
 
-use twofold_proto::{disk_table::DiskTableReport, ids::Endpoint};
+use std::{collections::BTreeMap, sync::Arc};
 
-use super::{NUMBER, id};
-use crate::{types::SqlType, value::Datum};
+use twofold_proto::{disk_table::DiskTableReport, ids::Endpoint, message::Report, schema::Schema};
+
+use super::{NUMBER, Part, TEXT, Take, id, names, owners};
+use crate::{bind::TableName, error::SqlError, types::SqlType, value::Datum};
 
 pub(super) const COLUMNS: &[(&str, SqlType)] = &[
     ("node_id", NUMBER),
@@ -50,4 +52,34 @@ pub(super) fn row(worker: Endpoint, report: &DiskTableReport) -> Vec<Datum> {
     row.extend(numbers.map(Datum::UInt));
     row.extend([report.is_compacting, report.is_full].map(Datum::from));
     row
+}
+
+pub(super) const USAGE_COLUMNS: &[(&str, SqlType)] = &[
+    ("table_schema", TEXT),
+    ("table_name", TEXT),
+    ("node_id", NUMBER),
+    ("cold_rows", NUMBER),
+    ("cold_bytes", NUMBER),
+];
+
+pub(super) fn usage<'r>(
+    reports: impl Iterator<Item = (&'r Endpoint, &'r Report)>,
+    tables: &[(TableName, Arc<Schema>)],
+    take: &mut Take<'_>,
+) -> Result<(), SqlError> {
+    let (owners, mut sums) = (owners(tables), BTreeMap::<_, [u64; 2]>::new());
+    for (worker, report) in reports {
+        for table in (0..tables.len()).filter(|&table| tables[table].1.is_on_disk()) {
+            sums.entry((table, worker.node)).or_default();
+        }
+        for (table, cold) in &report.cold_rows {
+            let Some((table, part)) = owners.get(table) else { continue };
+            let [rows, bytes] = sums.entry((*table, worker.node)).or_default();
+            *rows += if matches!(part, Part::Rows | Part::Copies) { cold.rows } else { 0 };
+            *bytes += cold.bytes;
+        }
+    }
+    sums.into_iter().try_for_each(|((table, node), [rows, bytes])| {
+        take([names(&tables[table].0), vec![id(node.0), Datum::UInt(rows), Datum::UInt(bytes)]].concat())
+    })
 }

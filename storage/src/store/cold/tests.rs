@@ -88,6 +88,9 @@ impl Fixture {
 fn a_checkpoint_of_stubs_is_small_and_restores_every_row() {
     let (mut source, mut target) = (Fixture::new(100), Fixture::new(0));
     let expected = source.store.contents(PARTITION);
+    let memory =
+        |fixture: &Fixture| fixture.store.fragments(PARTITION).iter().map(|of| of.bytes).sum::<u64>();
+    let in_memory = memory(&source);
     source.spill_all();
     let (mut rows, mut stubs) = (Vec::new(), Vec::new());
     assert_eq!(
@@ -100,6 +103,11 @@ fn a_checkpoint_of_stubs_is_small_and_restores_every_row() {
         target.store.apply_stub(PARTITION, &CopyRow::parse(&mut reader).unwrap()).unwrap();
     }
     target.store.check_indexes();
+    target.store.check_fragments();
+    target.store.check_cold();
+    let cold = target.store.cold_rows()[&target.schema.id];
+    assert_eq!((cold.rows, cold.bytes), (100, source.file.len() as u64));
+    assert_eq!(memory(&target) + cold.saved_bytes, in_memory);
     assert_eq!(target.store.cold_usage(), source.store.cold_usage());
     assert_eq!(target.store.contents_with(PARTITION, |address| source.read(address)), expected);
 }

@@ -66,8 +66,11 @@ fn disk_tables_are_inspected_from_cluster_version_13() {
     net.client.cluster_version = ClusterVersion::V13;
     net.submit(2, Request::Inspect(Some(Subject::DiskTables)));
     for node in [11, 12] {
-        let answer =
-            (asked(&mut net, node).request, DiskTableReport { hits: node.into(), ..Default::default() });
+        let answer = (
+            asked(&mut net, node).request,
+            DiskTableReport { hits: node.into(), ..Default::default() },
+            Report::default().cold_rows,
+        );
         net.tell(worker(node), Kind::DiskTablesConf, |out| put_control(out, &answer));
     }
     let reports = inspected(&mut net).reports.into_values();
