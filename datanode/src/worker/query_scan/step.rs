@@ -48,19 +48,26 @@ impl<'a> Visitor<'a> for Step<'a> {
     #[inline]
     fn visit(&mut self, partition: PartitionId, row: StoredRow<'a>, at_start: bool) -> bool {
         self.tables.partition = partition;
-        if row.is_stub_or_idle() && self.stubs_suffice {
-            return self.push_skeleton(row, at_start);
+        if row.is_stub_or_idle() {
+            return self.visit_cold(row, at_start);
         }
-        self.tables.live(self.schema, row).is_none_or(|row| self.push(row, at_start))
+        let current = CurrentRow::stored(self.schema, row);
+        !current.is_live(self.tables.now) || self.push(current.row, at_start)
     }
 }
 
-impl Step<'_> {
+impl<'a> Step<'a> {
+    /// Out of line, so that rows of memory tables pay for one test only.
     #[inline(never)]
-    fn push_skeleton(&mut self, row: StoredRow<'_>, at_start: bool) -> bool {
+    fn visit_cold(&mut self, row: StoredRow<'a>, at_start: bool) -> bool {
         let mut skeleton = Vec::new();
-        let current = CurrentRow::stored(self.schema, row.indexed(&mut skeleton));
-        !current.is_live(self.tables.now) || self.push(current.row, at_start)
+        let live = if self.stubs_suffice {
+            let current = CurrentRow::stored(self.schema, row.indexed(&mut skeleton));
+            current.is_live(self.tables.now).then_some(current.row)
+        } else {
+            self.tables.live(self.schema, row)
+        };
+        live.is_none_or(|row| self.push(row, at_start))
     }
 
     /// Returns whether the walk goes on.
