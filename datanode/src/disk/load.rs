@@ -12,7 +12,7 @@ use super::{
 
 /// Records that the workers have yet to take in, past which nothing more is read.
 const AHEAD_BYTES: usize = 32 << 20;
-/// Those that they are given at a time: whatever else they are told waits behind them, and who does not answer is taken for dead.
+/// Those that they are given at a time.
 const GIVEN_BYTES: usize = 4 << 20;
 
 /// A file to be read.

@@ -95,11 +95,7 @@ impl Worker {
         if tables.is_empty() {
             self.eviction = Eviction::default();
         }
-        let pages = tables
-            .iter()
-            .filter_map(|&table| self.page_table(table))
-            .filter(|&pages| !self.store.is_disk_table(pages))
-            .collect();
+        let pages = tables.iter().filter_map(|&table| self.page_table(table)).collect();
         self.store.set_caches(tables, pages);
         (self.eviction.is_exhausted, self.eviction.progressed) = (false, self.eviction.visits);
     }

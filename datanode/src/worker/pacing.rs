@@ -77,6 +77,8 @@ pub(super) struct Pacing {
     pub released: u64,
     /// Bytes that Redis commands have processed in this iteration. A command cannot be divided into slices.
     pub commands: u64,
+    /// Bytes of checkpoints and redo that this iteration has loaded.
+    pub loaded: usize,
     jobs: VecDeque<Job>,
     /// Jobs that wait for the replicas to acknowledge their last slice, by number.
     paused: BTreeMap<u64, Job>,
@@ -116,7 +118,7 @@ impl Pacing {
     }
 
     pub fn end_turn(&mut self) {
-        (self.used, self.applied, self.released, self.commands) = (0, 0, 0, 0);
+        (self.used, self.applied, self.released, self.commands, self.loaded) = (0, 0, 0, 0, 0);
     }
 
     /// Whether further Redis commands must wait for the next iteration.
@@ -194,6 +196,7 @@ impl Worker {
             || self.pacing.maintenance_slices > 0
             || self.reclaims_eagerly()
             || self.eviction.has_work.get()
+            || self.can_load()
             || self.has_disk_table_work()
             || !self.unapplied.is_empty()
             || !self.releasing.is_empty()
@@ -220,6 +223,7 @@ impl Worker {
             self.evict();
         }
         self.run_disk_table_work();
+        self.load_blocks();
         if self.reclaims_eagerly() {
             self.reclaim_memory();
         }

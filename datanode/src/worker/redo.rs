@@ -44,6 +44,8 @@ const NOTED_MAX: usize = 32;
 const COPIED_AHEAD_BYTES: u64 = 16 << 20;
 /// Bytes of rows that a checkpoint hands over at a time, but for the last row.
 const ROWS_BYTES: usize = 64 << 10;
+/// An event-loop iteration loads no further block after this many bytes, so that the worker answers its node in time.
+const LOADED_BYTES_PER_TURN: usize = 128 << 10;
 /// Images that are brought into the cache together when they are loaded.
 const RESTORED_AT_ONCE: usize = 16;
 
@@ -84,6 +86,8 @@ pub(super) struct Redo {
     /// Bytes that were handed over, and how many of them are on disk.
     handed: u64,
     flushed: u64,
+    /// Blocks that wait for the next event-loop iteration, or for memory.
+    unloaded: VecDeque<(Arc<[u8]>, Arc<Horizon>)>,
     /// Whether all that was on disk has been loaded.
     pub loaded: bool,
     /// The newest complete epoch that was logged, and those whose records are not flushed yet, with where these end.
@@ -341,9 +345,8 @@ impl Worker {
                     true => Arc::new(horizon.past()),
                     false => horizon,
                 };
-                self.load(&block, &horizon)
-                    .unwrap_or_else(|error| panic!("a checked frame has records: {error}"));
-                self.block_loaded();
+                self.redo.unloaded.push_back((block, horizon));
+                self.load_blocks();
             }
             FromDisk::LoadEnd(restored) => self.on_load_end(restored),
             FromDisk::Flushed(bytes) => self.on_flushed(bytes),
@@ -382,6 +385,21 @@ impl Worker {
             && durable >= epoch
         {
             self.tell_node(Word::Copied(view, epoch));
+        }
+    }
+
+    #[inline]
+    pub(super) fn can_load(&self) -> bool {
+        !self.redo.unloaded.is_empty() && !self.awaits_spill(0)
+    }
+
+    pub(super) fn load_blocks(&mut self) {
+        while self.pacing.loaded < LOADED_BYTES_PER_TURN && self.can_load() {
+            let (block, horizon) = self.redo.unloaded.pop_front().expect("a block waits");
+            self.pacing.loaded += block.len();
+            self.load(&block, &horizon)
+                .unwrap_or_else(|error| panic!("a checked frame has records: {error}"));
+            self.effects.push(Effect::Disk(ToDisk::Loaded(self.own.worker)));
         }
     }
 

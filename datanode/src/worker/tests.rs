@@ -36,6 +36,7 @@ mod enter;
 mod eviction;
 mod inspect;
 mod joining;
+mod loading;
 mod memory;
 mod outcomes;
 mod query_scans;

@@ -64,7 +64,7 @@ impl Worker {
             .filter(|(number, file)| file.rests_until <= self.now && !files.is_being_written(**number));
         let mut candidates: Vec<_> =
             settled.filter_map(|(&number, file)| Some((number, file, *usage.get(&number)?))).collect();
-        let all_live: u64 = usage.values().sum();
+        let all_live = self.store.cold_usage().live_bytes();
         let all_dead: u64 = candidates.iter().map(|(_, file, live)| file.bytes.saturating_sub(*live)).sum();
         let exceeds =
             |percent: u64| all_dead > all_live * percent / 100 + self.cold.limits.file_bytes_min as u64 / 2;

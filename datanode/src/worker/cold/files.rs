@@ -168,7 +168,7 @@ impl Worker {
         in_flight.push_back((stream, number, block));
 
         // The space that is reserved for a compaction must hold a whole file.
-        let live: u64 = self.store.cold_usage().files.values().sum();
+        let live = self.store.cold_usage().live_bytes();
         let most = (live / FILES).min(self.store.data_memory() / 4).min(FILE_BYTES_MAX);
         output.file.take_if(|_| file.bytes >= most.max(self.cold.limits.file_bytes_min as u64));
         self.cold.counts.written_bytes += bodies.len() as u64;

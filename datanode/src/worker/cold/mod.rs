@@ -137,7 +137,7 @@ impl Worker {
 
     pub(super) fn tick_disk_tables(&mut self) {
         if !self.store.has_disk_tables() && self.cold.files.is_empty() && !self.cold.spill.is_overflowing {
-            return self.acknowledge_loads();
+            return;
         }
         self.spill();
         let is_overflowing = self.is_overflowing();
@@ -185,7 +185,7 @@ impl Worker {
             cached_bytes: usage.cached_bytes,
             cold_rows: usage.stubs,
             file_bytes: self.cold.files.bytes(),
-            live_bytes: usage.files.values().sum(),
+            live_bytes: usage.live_bytes(),
             is_compacting: self.cold.compaction.is_some(),
             is_full: self.is_disk_full(),
             ..self.cold.counts

@@ -1,6 +1,9 @@
 //! Slowly reads all rows on disk, so that damage is repaired while a buddy still has them. A backup reads them for no other reason.
 
-use twofold_proto::time::Time;
+use twofold_proto::{
+    ids::PartitionId,
+    time::{ClusterTime, Duration, Time},
+};
 use twofold_storage::store::Hand;
 
 use super::{Waiter, spill::SLICE_ROWS};
@@ -14,13 +17,22 @@ pub(super) struct Scrub {
     pub is_fetching: bool,
 }
 
+/// Derives the starting point from the clock, so that a node that restarts often still reaches all partitions.
+fn first_partition(time: ClusterTime, period: Duration, partitions: u16) -> PartitionId {
+    let period = period.as_millis().max(1);
+    PartitionId((u128::from(time.0) % period * u128::from(partitions) / period) as u16)
+}
+
 impl Worker {
     /// Fetches the next rows, at the pace of one pass in [`SpillLimits::scrub_period`](super::SpillLimits::scrub_period).
     pub(super) fn scrub(&mut self) {
         let (scrub, limits) = (&mut self.cold.scrub, &self.cold.limits);
-        let live: u64 = self.store.cold_usage().files.values().sum();
-        if live == 0 || scrub.is_fetching || !self.redo.loaded {
+        let live = self.store.cold_usage().live_bytes();
+        if live == 0 || scrub.is_fetching || !self.redo.loaded || self.time == ClusterTime::default() {
             return;
+        }
+        if scrub.since.is_none() {
+            scrub.hand = Hand::at(first_partition(self.time, limits.scrub_period, self.config.partitions));
         }
         let elapsed = self.now.since(*scrub.since.get_or_insert(self.now));
         let due = u128::from(live) * elapsed.as_millis() / limits.scrub_period.as_millis().max(1);
@@ -32,5 +44,17 @@ impl Worker {
                 self.fetch(Waiter::Scrub, Some(rows), false);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn daily_restarts_continue_the_weekly_pass() {
+        const DAY_MS: u64 = 86_400_000;
+        let first = |day| first_partition(ClusterTime(day * DAY_MS), Duration::from_millis(7 * DAY_MS), 70).0;
+        assert_eq!([700, 701, 706, 707].map(first), [0, 10, 60, 0]);
     }
 }

@@ -74,7 +74,7 @@ impl Worker {
                 _ => continue,
             };
             let text = format!(
-                "table `{}` {refused}: the disk of node {} is full, apart from the space reserved for redo and checkpoints",
+                "table `{}` {refused}: the disk of node {} is full, apart from the space reserved for checkpoints, redo_bytes and change_retention",
                 schema.name, worker.node
             );
             return Err(Error::new(ErrorCode::DiskFull, text));

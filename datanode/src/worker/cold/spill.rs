@@ -6,12 +6,9 @@ use twofold_proto::{time::Duration, view::MemberState};
 use twofold_storage::store::Hand;
 
 use super::files::Stream;
-use crate::{
-    disk::ToDisk,
-    worker::{
-        Effect, Worker,
-        eviction::{COMPACTION_PERCENT, TARGET_PERCENT},
-    },
+use crate::worker::{
+    Worker,
+    eviction::{COMPACTION_PERCENT, TARGET_PERCENT},
 };
 
 /// Rows that one slice visits.
@@ -41,8 +38,7 @@ pub(super) struct Spill {
     next_slice: u64,
     /// Whether the last slice took part in a compaction of memory.
     compacts: bool,
-    /// Blocks that have been loaded but not acknowledged.
-    loads: usize,
+
     /// What the disk was last told.
     pub is_overflowing: bool,
 }
@@ -111,19 +107,6 @@ impl Worker {
             && self.can_spill()
     }
 
-    /// Acknowledges a loaded block as soon as there is memory for more.
-    pub(in crate::worker) fn block_loaded(&mut self) {
-        self.cold.spill.loads += 1;
-        self.acknowledge_loads();
-    }
-
-    pub(super) fn acknowledge_loads(&mut self) {
-        while self.cold.spill.loads > 0 && !self.awaits_spill(0) {
-            self.cold.spill.loads -= 1;
-            self.effects.push(Effect::Disk(ToDisk::Loaded(self.own.worker)));
-        }
-    }
-
     /// The size that the row cache should have.
     fn cache_capacity(&self, wanted: usize) -> u64 {
         let by_memory = self
@@ -168,7 +151,6 @@ impl Worker {
             self.pacing.unthrottle();
             self.continue_copy_in();
         }
-        self.acknowledge_loads();
     }
 
     /// The bytes that the clock hand should free now.
