@@ -7,7 +7,7 @@ from dataclasses import asdict, dataclass, field
 from statistics import median
 
 from servers import MIB, Server, Twofold, process_field
-from sysbench import BATCH_ROWS, ROW_BYTES, VALUE_BYTES, Client, Measurement
+from sysbench import BATCH_ROWS, ROW_BYTES, VALUE_BYTES, Client, Measurement, stolen_without_io
 
 COLUMNS = f"(id INT PRIMARY KEY, v VARBINARY({VALUE_BYTES}) NOT NULL)"
 STOLEN_MAX = 0.05
@@ -76,15 +76,18 @@ class Benchmark:
         before = self.twofold.metrics()
         rounds = [[self.measure(side, workload) for side in sides] for _ in range(self.options.rounds)]
         counts = self.twofold.metrics() - before
-        valid = [pair for pair in rounds if all(result.stolen <= STOLEN_MAX for result in pair)]
+        valid = [pair for pair in rounds if not any(result.is_void for result in pair)]
         ratios = [ours.per_second / theirs.per_second for ours, theirs in valid]
         summary, ratio = "void: a hypervisor stole too much CPU time in every round", None
         if valid:
             ratio = median(ratios)
-            mark = "✓" if ratio >= target else "✗" if ratio >= target / 2 else "✗✗"
+            # Only the other side is credited with its stolen time, and that ratio must reach the target.
+            adjusted = median(ours.per_second / theirs.per_second * (1 - theirs.stolen) for ours, theirs in valid)
+            mark = "✓" if adjusted >= target else "✗" if adjusted >= target / 2 else "✗✗"
             speeds = [median(result.per_second for result in side) for side in zip(*valid, strict=True)]
             summary = (
                 f"{ratio:.2f}× {sides[1].name} ({min(ratios):.2f} to {max(ratios):.2f}, {len(valid)} valid rounds), "
+                f"{adjusted:.2f}× adjusted for steal time, "
                 f"target {target}× {mark}; {speeds[0]:.0f} and {speeds[1]:.0f}/s; hit rate {hit_rate(counts):.1%}"
             )
         details = [[asdict(result) for result in pair] for pair in rounds]
@@ -96,8 +99,9 @@ class Benchmark:
     def measure(self, side: Side, workload: dict[str, object]) -> Measurement:
         for _ in range(self.options.attempts):
             result = self.client.measure(side.server, **self.timed(side, workload))
-            print(f"  {result}  {side.name}")
-            if result.stolen <= STOLEN_MAX:
+            result.is_void = result.stolen > STOLEN_MAX and stolen_without_io() > STOLEN_MAX
+            print(f"  {result}  {side.name}{' (void)' if result.is_void else ''}")
+            if not result.is_void:
                 break
         return result
 

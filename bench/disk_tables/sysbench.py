@@ -1,6 +1,7 @@
 """Runs workload.lua in sysbench."""
 
 import math
+import os
 import re
 from dataclasses import dataclass
 from itertools import count
@@ -23,6 +24,8 @@ class Measurement:
     retries: int
     # The share of the machine's CPU time that a hypervisor withheld.
     stolen: float
+    # Whether other guests of the hypervisor took too much of it.
+    is_void: bool = False
 
     def __str__(self) -> str:
         return (
@@ -34,6 +37,18 @@ class Measurement:
 def cpu_ticks() -> list[int]:
     """The machine's CPU time by category. Steal time is last."""
     return [int(word) for word in Path("/proc/stat").read_text().split()[1:9]]
+
+
+def stolen_since(before: list[int]) -> float:
+    ticks = [now - then for now, then in zip(cpu_ticks(), before, strict=True)]
+    return ticks[-1] / max(sum(ticks), 1)
+
+
+def stolen_without_io() -> float:
+    """Measures the competition of other guests. During disk I/O, steal time also includes the hypervisor's work on it."""
+    before = cpu_ticks()
+    run("sysbench", "cpu", f"--threads={os.cpu_count()}", "--time=1", "run")
+    return stolen_since(before)
 
 
 class Client:
@@ -64,7 +79,7 @@ class Client:
     def measure(self, server: Server, **options: object) -> Measurement:
         cpu, before = server.cpu_seconds(), cpu_ticks()
         output = run(*self.command(server, **options))
-        ticks = [now - then for now, then in zip(cpu_ticks(), before, strict=True)]
+        stolen = stolen_since(before)
         server.rest()
 
         def field(name: str) -> float:
@@ -79,5 +94,5 @@ class Client:
             p99_ms=field("99th percentile"),
             server_cpu_us=(server.cpu_seconds() - cpu) * 1e6 / events,
             retries=int(field("ignored errors")),
-            stolen=ticks[-1] / max(sum(ticks), 1),
+            stolen=stolen,
         )
