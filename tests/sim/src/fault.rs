@@ -506,7 +506,9 @@ impl Faults {
             world.lose_register();
             return Some("management loses its register");
         }
-        if places.len() > 1 && all_vote && self.random.one_in(4) {
+        // A founding member votes before it has stored anything, and its directory counts as lost if it restarts then.
+        let all_have_logs = places.iter().all(|&place| world.has_stored_log(place));
+        if places.len() > 1 && all_vote && self.random.one_in(4) && all_have_logs {
             world.lose_disk(*self.random.pick(&places));
             return Some("management loses its directory");
         }

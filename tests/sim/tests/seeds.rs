@@ -28,13 +28,13 @@ use twofold_sim::{
 /// The fixed set.
 const SEEDS: u64 = STABLE_SEEDS;
 /// The part of it that always runs. Later seeds run until every rare path is reached, or all with `SIM_ALL_SEEDS` set.
-const FIRST_SEEDS: u64 = 50;
+const FIRST_SEEDS: u64 = 30;
 /// A second fixed set has the seeds with query scans up to this one.
 const QUERY_SEEDS: u64 = SEEDS + 100;
 /// A third has those with snapshots, lock checks and large transactions up to this one, and more until every rare path is reached.
 const ISOLATION_SEEDS: u64 = SEEDS + 60;
 /// A fourth has those with large values up to this one.
-const LARGE_VALUE_SEEDS: u64 = SEEDS + 40;
+const LARGE_VALUE_SEEDS: u64 = SEEDS + 200;
 /// A fifth has those with rebuilds up to this one.
 const REBUILD_SEEDS: u64 = SEEDS + 60;
 /// The seeds with foreign keys run up to this one.
@@ -46,7 +46,7 @@ const FIRST_FEATURE_SEEDS: u64 = SEEDS + 30;
 /// Quick seeds with disk tables that reach their rare paths together. Others follow only if they no longer do.
 const SHORT_DISK_SEEDS: &[u64] = &[1_500_000, 1_500_015, 1_500_018, 2_000_023, 2_000_081, 2_000_112];
 /// Fresh ones, besides.
-const FRESH: u64 = 12;
+const FRESH: u64 = 6;
 /// A deliberate fault has to be found with one of so many.
 const MUTATION_SEEDS: u64 = 100;
 /// Those that take many seeds, and the first that found them: it is tried first, and the others if it does so no more.

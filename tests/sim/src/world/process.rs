@@ -346,6 +346,12 @@ impl World {
         process.disk = Stored::default();
     }
 
+    /// Whether a management node has a Raft entry or snapshot on its disk.
+    pub fn has_stored_log(&self, place: usize) -> bool {
+        let disk = &self.processes[place].disk;
+        !disk.entries.is_empty() || disk.snapshot.is_some()
+    }
+
     fn restart_delay(&mut self, place: usize) -> Duration {
         let millis = match self.processes[place].kind {
             Kind::Data if self.random.one_in(4) => self.random.between(700, 3000),
