@@ -312,7 +312,8 @@ impl Store {
         Ok(())
     }
 
-    /// Checks [`Store::cold_rows`] and [`Store::cold_usage`] against all rows. For tests.
+    /// Checks [`Store::cold_rows`] and [`Store::cold_usage`] against all rows. The latter is skipped while a dropped table
+    /// is still being freed. For tests.
     ///
     /// # Panics
     /// Panics if they differ.

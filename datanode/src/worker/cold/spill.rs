@@ -38,7 +38,6 @@ pub(super) struct Spill {
     next_slice: u64,
     /// Whether the last slice took part in a compaction of memory.
     compacts: bool,
-
     /// What the disk was last told.
     pub is_overflowing: bool,
 }
