@@ -57,6 +57,8 @@ impl ClusterVersion {
     pub const V12: ClusterVersion = ClusterVersion(12);
     /// Adds disk tables.
     pub const V13: ClusterVersion = ClusterVersion(13);
+    /// Adds metadata locks, locking scans that see pending rows, and the `sql_profile` setting.
+    pub const V14: ClusterVersion = ClusterVersion(14);
     /// The oldest version that this build supports.
     pub const OLDEST: ClusterVersion = ClusterVersion::V3;
     /// The newest version that this build supports. It announces this number in its handshakes.

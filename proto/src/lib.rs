@@ -41,6 +41,7 @@ pub mod reply;
 pub mod result;
 pub mod row;
 pub mod schema;
+pub mod sql_profile;
 pub mod sql_view;
 pub mod stored_program;
 pub mod time;

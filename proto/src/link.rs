@@ -489,7 +489,7 @@ pub const MAGIC: [u8; 8] = *b"TWOFOLD\x01";
 /// accept each other, and use only the messages of the active cluster version.
 ///
 /// Release 0.1.0 announces version 1 and is refused.
-pub const PROTOCOL_VERSION: u16 = 13;
+pub const PROTOCOL_VERSION: u16 = 14;
 /// Bytes of a handshake message at most, after its length.
 pub const HANDSHAKE_BYTES_MAX: usize = 64 << 10;
 

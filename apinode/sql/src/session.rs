@@ -5,7 +5,9 @@ mod variables;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use twofold_proto::{collation::Collation, format::ClusterVersion, limits::VALUE_BYTES_MAX};
+use twofold_proto::{
+    collation::Collation, format::ClusterVersion, limits::VALUE_BYTES_MAX, sql_profile::SqlProfile,
+};
 
 use self::registry::{GROUP_CONCAT_BYTES, READ_TIMEOUT, RECURSION_DEPTH, WAIT_TIMEOUT, WRITE_TIMEOUT};
 use super::{
@@ -214,6 +216,8 @@ pub struct Session {
     pub temporary_tables: TemporaryNames,
     /// Whether `repeatable_read` is `snapshot`. The first statement takes it from the cluster.
     snapshot_repeatable_read: Option<bool>,
+    /// The cluster's `sql_profile`.
+    sql_profile: SqlProfile,
     /// `time_zone`, whose text is in `variables`.
     time_zone: TimeZone,
     /// Variables that were set and have no field of their own.
@@ -253,6 +257,7 @@ impl Session {
             lock_wait_timeout: None,
             temporary_tables: None,
             snapshot_repeatable_read: None,
+            sql_profile: SqlProfile::default(),
             time_zone: TimeZone::default(),
             variables: BTreeMap::new(),
             user_variables: BTreeMap::new(),
@@ -275,6 +280,11 @@ impl Session {
     pub fn follow(&mut self, settings: ClusterSettings) {
         self.cluster = Some(settings);
         self.snapshot_repeatable_read.get_or_insert(settings.snapshot_repeatable_read);
+    }
+
+    /// Whether the session follows `sql_profile = "innodb"`.
+    pub fn has_innodb_profile(&self) -> bool {
+        self.sql_profile == SqlProfile::Innodb
     }
 
     /// Whether a read-write transaction at REPEATABLE READ reads a snapshot, as in InnoDB, instead of being serializable.
