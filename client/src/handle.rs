@@ -30,6 +30,7 @@ use twofold_proto::{
     ids::{Epoch, TableId, TableSet},
     message::{Catalog, FailedBuild},
     schema::Schema,
+    sql_profile::{SQL_SETTINGS_TABLE, SqlProfile, SqlSettings},
     sql_view::SqlView,
     stored_program::{ProgramKey, StoredProgram},
     time::ClusterTime,
@@ -126,6 +127,7 @@ pub struct Tables {
     triggers: BTreeMap<String, Vec<Arc<StoredProgram>>>,
     failed_builds: Vec<FailedBuild>,
     token_key: Option<Arc<Schema>>,
+    sql_settings: SqlSettings,
     generated: BTreeSet<TableId>,
     /// See [`Catalog::first_ids`].
     pub(crate) first_ids: BTreeMap<TableId, TableId>,
@@ -138,12 +140,14 @@ impl Tables {
     /// The first table whose definition makes no sense.
     pub fn new(begun: u32, catalog: &Catalog, partitions: u16) -> Result<Tables, Error> {
         let (mut by_name, mut constraints) = (BTreeMap::new(), twofold_proto::constraint::resolve(catalog));
+        let sql_settings = SqlSettings::of(catalog);
         for table in &catalog.tables {
             let schema =
                 Schema::new(table.clone()).map_err(|invalid| Error::new(ErrorCode::BadTable, invalid.0))?;
             let parts = catalog.parts.get(&table.id).copied();
             let schema =
                 schema.with_constraints(constraints.remove(&table.id)).with_role(catalog.role(table.id));
+            let schema = schema.with_normal_json(sql_settings.profile == SqlProfile::Innodb);
             let is_closed = catalog.closed.contains_key(&table.id);
             by_name.insert(table.name.clone(), Arc::new(schema.with_parts(parts).with_closed(is_closed)));
         }
@@ -151,6 +155,7 @@ impl Tables {
         let failed_builds = catalog.failed_builds.clone();
         let token_key = by_name.remove(TOKEN_KEY_TABLE);
         by_name.remove(twofold_stream::replication::sources::SOURCES_TABLE);
+        by_name.remove(SQL_SETTINGS_TABLE);
         let views = catalog.views.iter().map(|view| (view.name.clone(), Arc::new(view.clone()))).collect();
         let (prefixes, first_ids) = (Vec::new(), catalog.first_ids.clone());
         let generated = catalog.with_generated_columns();
@@ -172,6 +177,7 @@ impl Tables {
             views,
             failed_builds,
             token_key,
+            sql_settings,
             first_ids,
         })
     }
@@ -187,6 +193,12 @@ impl Tables {
             Some(Value::Binary(key)) => Some(key),
             _ => None,
         }
+    }
+
+    /// The cluster's `sql_profile`.
+    #[doc(hidden)]
+    pub fn sql_settings(&self) -> SqlSettings {
+        self.sql_settings
     }
 
     /// Whether this is more than nothing.

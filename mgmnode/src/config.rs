@@ -1,6 +1,7 @@
 //! Reading `twofold.toml`: one file for the whole cluster, complete with defaults, every fault with its line.
 
 mod roster;
+mod sql_profile;
 
 use std::{collections::BTreeMap, fmt, ops::RangeInclusive};
 
@@ -15,9 +16,15 @@ use twofold_proto::{
     ids::NodeId,
     limits::{DATA_NODES_MAX, REPLICAS_MAX, WORKERS_MAX},
     schema::NAME_BYTES_MAX,
+    sql_profile::SqlSettings,
 };
 
-pub(crate) use self::roster::check_nodes;
+#[doc(hidden)]
+pub use self::sql_profile::{parse_profile, write_with_sql};
+pub(crate) use self::{
+    roster::check_nodes,
+    sql_profile::{LOCK_WAIT_TIMEOUT, REPEATABLE_READ, SQL_PROFILE},
+};
 
 /// The most management nodes that a cluster can have.
 pub const MANAGEMENT_NODES_MAX: usize = 5;
@@ -70,6 +77,7 @@ settings! {
     "cluster": "snapshot_memory" = "\"256MiB\"", "memory of each data node for old row versions that snapshots need, 1MiB or more";
     "cluster": "repeatable_read" = "\"serializable\"", "default behavior of SQL's REPEATABLE READ: \"serializable\" or \"snapshot\"";
     "cluster": "change_retention" = "\"1GiB\"", "recent redo that each data node keeps on disk for change streams, backups and replication, 64MiB or more";
+    "cluster": "sql_profile" = "\"twofold\"", "defaults for SQL: \"innodb\" gives MySQL's isolation level, lock waits and JSON text; repeatable_read and lock_wait_timeout_ms override it if they are given";
     "mgm": "id" = "1", "management node ID, 1 to 255; without any [[mgm]] section, node 1 is implied";
     "mgm": "host" = "\"127.0.0.1\"", "host name or address at which other nodes reach this node";
     "mgm": "port" = "1186", "port for nodes, the command line and gRPC";
@@ -177,6 +185,7 @@ pub(crate) fn check_supported(key: &str, version: ClusterVersion) -> Result<(), 
         "transaction_memory" | "snapshot_memory" | "repeatable_read" => ClusterVersion::V6,
         "change_retention" => ClusterVersion::V10,
         "redis_port" | "http_port" => ClusterVersion::V12,
+        SQL_PROFILE => ClusterVersion::V14,
         _ => ClusterVersion::OLDEST,
     };
     if version < since { Err(version.unsupported(&format!("the setting `{key}`"), since)) } else { Ok(()) }
@@ -274,6 +283,7 @@ pub fn change<'s>(
     let section = Section { kind: "cluster", line: 1, table: Some(table.get_ref()) };
     reader.unknown_keys(&section);
     let changed = reader.settings(&section, config);
+    reader.sql_settings(&section);
     if reader.problems.is_empty() {
         reader.relations(&changed, &Lines::default());
     }
@@ -330,6 +340,15 @@ impl std::error::Error for ConfigError {}
 /// # Errors
 /// All faults that can be told from each other; those between settings only once each setting for itself is right.
 pub fn read(file: &str, text: &str) -> Result<ClusterConfig, ConfigError> {
+    read_with_sql(file, text).map(|(config, _)| config)
+}
+
+/// Like [`read`], with what the file says about SQL.
+///
+/// # Errors
+/// As [`read`].
+#[doc(hidden)]
+pub fn read_with_sql(file: &str, text: &str) -> Result<(ClusterConfig, SqlSettings), ConfigError> {
     let parsed = DeTable::parse(text);
     let mut reader = Reader { text, problems: Vec::new() };
     let config = match &parsed {
@@ -350,13 +369,29 @@ pub fn read(file: &str, text: &str) -> Result<ClusterConfig, ConfigError> {
 
 /// The config as a file that says everything. [`read`] gives the same config again. `source`: what is said beside a setting of `[cluster]`.
 pub fn write(config: &ClusterConfig, source: impl Fn(&str) -> String) -> String {
+    write_cluster(cluster_settings(config), |_| true, source) + &write_nodes(config)
+}
+
+/// The section `[cluster]`. Settings that are not given are comments.
+fn write_cluster(
+    settings: impl IntoIterator<Item = (&'static str, String)>,
+    is_given: impl Fn(&str) -> bool,
+    source: impl Fn(&str) -> String,
+) -> String {
     let mut text = String::from("[cluster]\n");
-    for (key, value) in cluster_settings(config) {
+    for (key, value) in settings {
+        let line = format!("{}{key} = {value}", if is_given(key) { "" } else { "# " });
         text += &match source(key) {
-            said if said.is_empty() => format!("{key} = {value}\n"),
-            said => format!("{:<30} # {said}\n", format!("{key} = {value}")),
+            said if said.is_empty() => line + "\n",
+            said => format!("{line:<30} # {said}\n"),
         };
     }
+    text
+}
+
+/// The sections after `[cluster]`.
+fn write_nodes(config: &ClusterConfig) -> String {
+    let mut text = String::new();
     let mut section = |head: &str, settings: &[(&str, String)]| {
         text += &format!("\n{head}\n");
         for (key, value) in settings {
@@ -451,7 +486,7 @@ impl<'a> Reader<'a> {
         self.problems.push(Problem { line, text });
     }
 
-    fn config(&mut self, root: &'a DeTable<'a>) -> Option<ClusterConfig> {
+    fn config(&mut self, root: &'a DeTable<'a>) -> Option<(ClusterConfig, SqlSettings)> {
         const KINDS: [&str; 6] = ["cluster", "mgm", "data", "api", "memcached", "nodes"];
         for (name, _) in root {
             if !KINDS.contains(&&**name.get_ref()) {
@@ -493,12 +528,13 @@ impl<'a> Reader<'a> {
             replicas: self.integer(&cluster, "replicas", 1..=REPLICAS_MAX.into(), Some(2)) as u8,
             ..self.settings(&cluster, &defaults)
         };
+        let sql = self.sql_settings(&cluster);
         self.roster(root, &mut config);
         if self.problems.is_empty() {
             self.relations(&config, &lines);
             self.addresses(&config, &lines);
         }
-        self.problems.is_empty().then_some(config)
+        self.problems.is_empty().then_some((config, sql))
     }
 
     /// What of `[cluster]` can be changed later; `others`: all that is not said.

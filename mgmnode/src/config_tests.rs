@@ -149,7 +149,7 @@ fn unknown_names_are_refused_with_the_nearest_known_one() {
             "2: unknown key `replicsa` in [cluster]; did you mean `replicas`?",
             "3: unknown key `foo` in [cluster]; [cluster] accepts name, replicas, data_memory, redo_bytes, flush_ms, heartbeat_ms, lease_ms, \
              failure_ms, epoch_ms, lock_wait_timeout_ms, idle_transaction_ms, transaction_memory, \
-             snapshot_memory, repeatable_read, change_retention",
+             snapshot_memory, repeatable_read, change_retention, sql_profile",
             "4: unknown section `cluser`; did you mean `cluster`?",
             "5: unknown section `other`; the sections are [cluster], [[mgm]], [[data]], [[api]], [[memcached]]",
             "12: unknown key `prt` in [[data]]; did you mean `port`?",

@@ -16,6 +16,7 @@ mod requests;
 mod reshape;
 mod settings;
 mod signs;
+mod sql_profile;
 mod telling;
 #[cfg(test)]
 mod tests;
@@ -35,6 +36,7 @@ use twofold_proto::{
     links::{LinkEffect, LinkId, LinkInput, Linked, Links},
     machine::Machine,
     message::{Kind, Life},
+    sql_profile::SqlSettings,
     time::{Duration, Time},
     view::{MemberState, View},
     wire::Malformed,
@@ -110,6 +112,9 @@ pub struct ManagementNode {
     id: NodeId,
     /// This node's own file, with the newest node lists that it knows. The register's config may be another.
     file: ClusterConfig,
+    /// What the file says about SQL.
+    file_sql: SqlSettings,
+    sql: sql_profile::SqlState,
     lists: lists::Lists,
     reshape: reshape::Reshape,
     links: Links,
@@ -232,6 +237,8 @@ impl ManagementNode {
             id,
             links: Links::new(Endpoint::node(id), incarnation, &config.name),
             file,
+            file_sql: SqlSettings::default(),
+            sql: Default::default(),
             lists: lists::Lists::new(&config),
             reshape: reshape::Reshape::default(),
             peers: BTreeMap::new(),
@@ -487,7 +494,8 @@ impl ManagementNode {
             self.version_raised(effects);
             // Settings of the file that the previous version lacked can now be applied, or must be refused.
             self.config_settled &= config::supported_part(&self.file, version) == self.file
-                && config::version_of_nodes(&self.file) <= version;
+                && config::version_of_nodes(&self.file) <= version
+                && self.check_profile_supported(version).is_ok();
         }
         let (config, view, catalog) = before;
         if self.register.config() != config.as_ref() {
@@ -523,6 +531,7 @@ impl ManagementNode {
             }
             Some(Applied::Catalog(origin, result)) => {
                 self.end_proposed = false;
+                self.sql_settings_applied(origin, &result, effects);
                 self.catalog_changed(origin, result);
             }
             Some(Applied::Config(Ok(()))) | None => {}
@@ -530,6 +539,7 @@ impl ManagementNode {
     }
 
     fn refuse_file(&mut self, reason: &str) {
+        self.sql.is_file_rejected = true;
         let text = format!("the twofold.toml of {} was rejected: {reason}", self.name(self.id));
         self.tell(Event::warning(text));
     }
@@ -557,6 +567,7 @@ impl ManagementNode {
             self.view_proposed = false;
             self.end_proposed = false;
             self.config_settled = false;
+            self.sql = Default::default();
             self.evaluate = true;
             self.end_topology_request(false, effects);
             self.fail_undecided_changes();
@@ -585,6 +596,7 @@ impl ManagementNode {
             return false;
         }
         if !self.config_settled {
+            self.sql.is_file_rejected = false;
             match self.usable_file().and_then(|file| Ok((self.register.config_of(&file)?, file))) {
                 Err(reason) => self.refuse_file(&reason),
                 Ok((_, file)) if self.register.goes_by(&file) => {}
@@ -608,7 +620,7 @@ impl ManagementNode {
         if self.advance_learner(now) {
             return true;
         }
-        if self.end_change(now) {
+        if self.propose_sql_settings(now) || self.end_change(now) {
             return true;
         }
         if self.view_proposed {
@@ -755,6 +767,7 @@ impl Linked for ManagementNode {
     fn end_turn(&mut self, now: Time, effects: &mut Vec<Effect>) {
         self.pump(now, effects);
         self.answer_changes(now);
+        self.finish_setting(now, effects);
         self.end_roll_calls(now, effects);
         // Management nodes take no part in epochs.
         self.links.seal(Epoch(0), false);

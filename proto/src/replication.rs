@@ -12,6 +12,7 @@ use crate::{
     operation::Refusal,
     row::{RowRef, encode_body},
     schema::{Column, ColumnType, Schema, Table},
+    sql_profile::SQL_SETTINGS_TABLE,
     time::ClusterTime,
     value::{Value, ValueRef},
     wire::Malformed,
@@ -86,8 +87,10 @@ pub enum Role {
 
 /// Whether a table describes this cluster itself. Such a table is never replaced by a restore, and is writable on a standby.
 pub fn is_cluster_local(name: &str) -> bool {
-    matches!(name, COUNTERS_TABLE | "mysql.user_locks" | "mysql.token_key" | "mysql.backups")
-        || name.starts_with("mysql.replication_")
+    matches!(
+        name,
+        COUNTERS_TABLE | "mysql.user_locks" | "mysql.token_key" | "mysql.backups" | SQL_SETTINGS_TABLE
+    ) || name.starts_with("mysql.replication_")
 }
 
 /// The error for changing `what` on a standby.

@@ -842,6 +842,7 @@ pub struct Schema {
     /// Whether rows own the parts that they refer to. The copies of a fully replicated table do not.
     owns_parts: bool,
     is_closed: bool,
+    has_normal_json: bool,
     role: Role,
     row_bytes_max: usize,
     constraints: Option<Arc<TableConstraints>>,
@@ -890,6 +891,7 @@ impl Schema {
             parts,
             owns_parts,
             is_closed: false,
+            has_normal_json: false,
             role: Role::Ordinary,
             row_bytes_max,
             constraints,
@@ -927,6 +929,19 @@ impl Schema {
     #[must_use]
     pub fn with_closed(self, is_closed: bool) -> Schema {
         self.changed(|schema| schema.is_closed = is_closed)
+    }
+
+    /// The same schema in a cluster whose `sql_profile` gives SQL the normal form of JSON columns, or does not.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_normal_json(self, has_normal_json: bool) -> Schema {
+        self.changed(|schema| schema.has_normal_json = has_normal_json)
+    }
+
+    /// See [`Schema::with_normal_json`].
+    #[doc(hidden)]
+    pub fn has_normal_json(&self) -> bool {
+        self.has_normal_json
     }
 
     /// The same schema with the role that the catalog [gives](crate::message::Catalog::role) the table.

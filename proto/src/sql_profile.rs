@@ -1,4 +1,22 @@
 //! The cluster setting `sql_profile`.
+//!
+//! The catalog holds the setting, because only the catalog and the membership view survive the loss of the metadata store.
+//! As with the key for transaction tokens, the values are the column defaults of an empty, hidden table.
+
+use crate::{
+    ids::TableId,
+    message::Catalog,
+    schema::{Column, ColumnType, Table},
+    time::Duration,
+    value::Value,
+};
+
+/// The table that holds the [`SqlSettings`]. It exists only while they differ from the default.
+#[doc(hidden)]
+pub const SQL_SETTINGS_TABLE: &str = "mysql.sql_settings";
+/// The default of `innodb_lock_wait_timeout` in MySQL.
+#[doc(hidden)]
+pub const INNODB_LOCK_WAIT: Duration = Duration::from_secs(50);
 
 /// A set of defaults for SQL sessions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -9,4 +27,81 @@ pub enum SqlProfile {
     Twofold,
     /// The behavior of MySQL with InnoDB. Requires cluster version 14.
     Innodb,
+}
+
+impl SqlProfile {
+    /// The value of the setting.
+    pub fn name(self) -> &'static str {
+        match self {
+            SqlProfile::Twofold => "twofold",
+            SqlProfile::Innodb => "innodb",
+        }
+    }
+
+    /// The profile that a value of the setting names.
+    pub fn from_name(name: &str) -> Option<SqlProfile> {
+        [SqlProfile::Twofold, SqlProfile::Innodb].into_iter().find(|profile| profile.name() == name)
+    }
+}
+
+/// The profile, and the settings that override parts of it.
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct SqlSettings {
+    /// `sql_profile`.
+    pub profile: SqlProfile,
+    /// In the catalog: whether the profile overrides the configuration files. In a file: whether the file names a profile.
+    pub is_explicit: bool,
+    /// Whether `repeatable_read` is given, in a file or online.
+    pub has_repeatable_read: bool,
+    /// Whether `lock_wait_timeout_ms` is given, in a file or online.
+    pub has_lock_wait_timeout: bool,
+}
+
+impl SqlSettings {
+    /// Whether the profile makes REPEATABLE READ read snapshots, whatever the default of `repeatable_read` is.
+    pub fn reads_snapshots(self) -> bool {
+        self.profile == SqlProfile::Innodb && !self.has_repeatable_read
+    }
+
+    /// Whether SQL has MySQL's lock timeouts instead of `lock_wait_timeout_ms`.
+    pub fn has_innodb_timeouts(self) -> bool {
+        self.profile == SqlProfile::Innodb && !self.has_lock_wait_timeout
+    }
+
+    /// The settings that a catalog holds.
+    pub fn of(catalog: &Catalog) -> SqlSettings {
+        let Some(table) = catalog.table(SQL_SETTINGS_TABLE) else { return SqlSettings::default() };
+        let flag = |name| {
+            let mut columns = table.columns.iter();
+            columns.any(|column| column.name == name && column.default == Some(Value::Bool(true)))
+        };
+        SqlSettings {
+            profile: if flag("is_innodb") { SqlProfile::Innodb } else { SqlProfile::Twofold },
+            is_explicit: flag("is_explicit"),
+            has_repeatable_read: flag("has_repeatable_read"),
+            has_lock_wait_timeout: flag("has_lock_wait_timeout"),
+        }
+    }
+
+    /// Replaces the settings of a catalog. Its `next_table` must be a free ID.
+    pub fn store(self, catalog: &mut Catalog) {
+        if let Some(old) = catalog.table(SQL_SETTINGS_TABLE) {
+            catalog.remove(old.id);
+        }
+        if self == SqlSettings::default() {
+            return;
+        }
+        let flag = |name, value| Column::new(name, ColumnType::Bool).with_default(Value::Bool(value));
+        let columns = vec![
+            Column::new("id", ColumnType::U8),
+            flag("is_innodb", self.profile == SqlProfile::Innodb),
+            flag("is_explicit", self.is_explicit),
+            flag("has_repeatable_read", self.has_repeatable_read),
+            flag("has_lock_wait_timeout", self.has_lock_wait_timeout),
+        ];
+        let id = TableId(catalog.next_table);
+        catalog.tables.push(Table { id, ..Table::new(SQL_SETTINGS_TABLE, columns, vec![0]) });
+        catalog.next_table += 1;
+    }
 }

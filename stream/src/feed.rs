@@ -31,8 +31,9 @@ use crate::{
     window::{Boundary, LogReader, WINDOW_BYTES, Window},
 };
 
-/// Their definitions or rows hold keys that must not leave the cluster.
-const SECRET_TABLES: [&str; 2] = ["mysql.token_key", "mysql.replication_sources"];
+/// Their definitions or rows hold keys and settings that must not leave the cluster.
+const SECRET_TABLES: [&str; 3] =
+    ["mysql.token_key", "mysql.replication_sources", twofold_proto::sql_profile::SQL_SETTINGS_TABLE];
 /// The pause of a reader that has caught up.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 

@@ -6,7 +6,10 @@ mod variables;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use twofold_proto::{
-    collation::Collation, format::ClusterVersion, limits::VALUE_BYTES_MAX, sql_profile::SqlProfile,
+    collation::Collation,
+    format::ClusterVersion,
+    limits::VALUE_BYTES_MAX,
+    sql_profile::{INNODB_LOCK_WAIT, SqlProfile, SqlSettings},
 };
 
 use self::registry::{GROUP_CONCAT_BYTES, READ_TIMEOUT, RECURSION_DEPTH, WAIT_TIMEOUT, WRITE_TIMEOUT};
@@ -216,8 +219,10 @@ pub struct Session {
     pub temporary_tables: TemporaryNames,
     /// Whether `repeatable_read` is `snapshot`. The first statement takes it from the cluster.
     snapshot_repeatable_read: Option<bool>,
-    /// The cluster's `sql_profile`.
-    sql_profile: SqlProfile,
+    /// The cluster's `sql_profile` when the last statement began. The server's own sessions have the default.
+    sql: SqlSettings,
+    /// Whether `isolation` has been taken from the profile, as the first statement does.
+    has_followed_profile: bool,
     /// `time_zone`, whose text is in `variables`.
     time_zone: TimeZone,
     /// Variables that were set and have no field of their own.
@@ -257,7 +262,8 @@ impl Session {
             lock_wait_timeout: None,
             temporary_tables: None,
             snapshot_repeatable_read: None,
-            sql_profile: SqlProfile::default(),
+            sql: SqlSettings::default(),
+            has_followed_profile: false,
             time_zone: TimeZone::default(),
             variables: BTreeMap::new(),
             user_variables: BTreeMap::new(),
@@ -272,6 +278,8 @@ impl Session {
             cluster: self.cluster,
             replication: self.replication,
             cluster_version: self.cluster_version,
+            sql: self.sql,
+            isolation: self.default_isolation(),
             ..Session::new(self.connection, self.identity.clone())
         }
     }
@@ -282,9 +290,28 @@ impl Session {
         self.snapshot_repeatable_read.get_or_insert(settings.snapshot_repeatable_read);
     }
 
+    /// Adopts the cluster's `sql_profile`. A change of it does not affect the isolation level of existing sessions.
+    #[doc(hidden)]
+    pub fn follow_profile(&mut self, sql: SqlSettings) {
+        self.sql = sql;
+        if !std::mem::replace(&mut self.has_followed_profile, true) {
+            self.isolation = self.default_isolation();
+        }
+    }
+
     /// Whether the session follows `sql_profile = "innodb"`.
     pub fn has_innodb_profile(&self) -> bool {
-        self.sql_profile == SqlProfile::Innodb
+        self.sql.profile == SqlProfile::Innodb
+    }
+
+    fn default_isolation(&self) -> Isolation {
+        if self.has_innodb_profile() { Isolation::RepeatableRead } else { Isolation::ReadCommitted }
+    }
+
+    /// The longest wait for a row lock, unless it is the cluster's `lock_wait_timeout_ms`.
+    #[doc(hidden)]
+    pub fn row_lock_timeout(&self) -> Option<Duration> {
+        self.lock_wait_timeout.or(self.sql.has_innodb_timeouts().then_some(INNODB_LOCK_WAIT))
     }
 
     /// Whether a read-write transaction at REPEATABLE READ reads a snapshot, as in InnoDB, instead of being serializable.

@@ -26,6 +26,7 @@ use twofold_proto::{
     config::{Address, ClusterConfig, ManagementNodeConfig},
     error::ErrorCode,
     ids::{NodeId, WorkerId},
+    sql_profile::SqlSettings,
 };
 use twofold_runtime::{
     Credentials, Directory, Driver, EXIT_DO_NOT_RESTART, Listener, Mailbox, Metrics, clock, http, listener,
@@ -112,21 +113,21 @@ fn main() -> ExitCode {
 }
 
 /// The config, and the part of it that is this node's.
-fn read_config(arguments: &Arguments) -> Result<(ClusterConfig, ManagementNodeConfig), Failure> {
+fn read_config(arguments: &Arguments) -> Result<(ClusterConfig, SqlSettings, ManagementNodeConfig), Failure> {
     let file = arguments.config.display().to_string();
     let text =
         std::fs::read_to_string(&arguments.config).map_err(|error| setting(format!("{file}: {error}")))?;
-    let config = config::read(&file, &text).map_err(setting)?;
+    let (config, sql) = config::read_with_sql(&file, &text).map_err(setting)?;
     let own = config.management_nodes.iter().find(|node| node.id == NodeId(arguments.id));
     let ids: Vec<String> = config.management_nodes.iter().map(|node| node.id.to_string()).collect();
     let missing =
         || setting(format!("{file} has no [[mgm]] with id = {}; it has {}", arguments.id, ids.join(", ")));
     let own = own.cloned().ok_or_else(missing)?;
-    Ok((config, own))
+    Ok((config, sql, own))
 }
 
 fn run(arguments: &Arguments) -> Result<(), Failure> {
-    let (config, own) = read_config(arguments)?;
+    let (config, sql, own) = read_config(arguments)?;
     let host = arguments.bind.as_ref().unwrap_or(&own.address.host);
     let address = Address { host: host.clone(), port: own.address.port };
     require(sizing::MANAGEMENT_NODE_MIN).map_err(setting)?;
@@ -150,6 +151,7 @@ fn run(arguments: &Arguments) -> Result<(), Failure> {
             _ => failure(error),
         },
     )?;
+    let machine = machine.with_sql_settings(sql);
     let config = machine.node_lists().clone();
     let directory = Directory::with_credentials(credentials.clone());
     for node in &config.management_nodes {

@@ -254,7 +254,10 @@ impl ManagementNode {
             ));
         }
         match (view.rebuilt(), rebuilt(catalog, view.number)) {
-            (Some(view), Some(catalog)) => Ok(Command::Rebuild { predecessor: own_view, view, catalog }),
+            (Some(view), Some(mut catalog)) => {
+                self.keep_profile(&mut catalog);
+                Ok(Command::Rebuild { predecessor: own_view, view, catalog })
+            }
             _ => refused("the metadata store has reached the maximum number of rebuilds".into()),
         }
     }

@@ -32,7 +32,7 @@ use crate::{
 /// Changes of the catalog under way at once.
 const CHANGES_MAX: usize = 1024;
 /// How long a change may take until all `up` nodes know it.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What people ask for.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -331,7 +331,7 @@ impl ManagementNode {
     }
 
     /// What a member of the view has reported.
-    fn report_of(&self, member: &Member) -> Option<&ReportOrd> {
+    pub(super) fn report_of(&self, member: &Member) -> Option<&ReportOrd> {
         let life = Life { node: member.node, incarnation: member.incarnation };
         self.reporters.get(&life).map(|reporter| &reporter.report)
     }

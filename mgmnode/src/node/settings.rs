@@ -5,10 +5,17 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     format::ClusterVersion,
     ids::ViewNumber,
+    sql_profile::SqlProfile,
+    time::Time,
 };
 
-use super::{AdminReply, Effect, ManagementNode};
-use crate::{config, events::Event, notice::Notice, register::Command};
+use super::{AdminReply, Effect, ManagementNode, requests::CHANGE_TIMEOUT, sql_profile::profile_note};
+use crate::{
+    config::{self, LOCK_WAIT_TIMEOUT, REPEATABLE_READ, SQL_PROFILE},
+    events::Event,
+    notice::Notice,
+    register::Command,
+};
 
 /// A change that waits to be agreed on.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -16,6 +23,18 @@ pub(super) struct PendingSetting {
     request: u64,
     /// What is so then.
     done: String,
+    key: &'static str,
+    /// For `sql_profile`: the profile to set, or `None` to follow the files again.
+    pub profile: Option<Option<SqlProfile>>,
+    /// Set once only the catalog's SQL settings are still to follow: when to stop waiting for them.
+    deadline: Option<Time>,
+}
+
+pub(super) fn describe_change(key: &str, before: &str, after: &str) -> String {
+    match before == after {
+        true => format!("{key} is {after} (unchanged)"),
+        false => format!("{key} changed from {before} to {after}"),
+    }
 }
 
 fn wrong(text: String) -> Error {
@@ -50,13 +69,19 @@ impl ManagementNode {
             return Err(Error::new(ErrorCode::Overloaded, "another setting is being changed"));
         }
         config::check_supported(key, self.register.version())?;
+        self.sql.refused = None;
+        if key == SQL_PROFILE {
+            let (profile, done) = self.request_profile(is_set.then_some(&value))?;
+            let deadline = Some(self.last_step + CHANGE_TIMEOUT);
+            self.setting = Some(PendingSetting { request, done, key, profile: Some(profile), deadline });
+            self.evaluate = true;
+            return Ok(());
+        }
         let changed = config::change(present, [(key, &*value)].into_iter()).map_err(wrong)?;
         let text = |config| config::value(config, key).unwrap_or_default();
         let (before, after) = (text(present), text(&changed));
-        let done = match before == after {
-            true => format!("{key} is {after} (unchanged)"),
-            false => format!("{key} changed from {before} to {after}"),
-        };
+        let done = describe_change(key, &before, &after);
+        let pending = PendingSetting { request, done: done.clone(), key, profile: None, deadline: None };
         let (key, version) = (key.into(), self.next_version());
         let (command, event) = match is_set {
             true => {
@@ -71,7 +96,7 @@ impl ManagementNode {
         if !self.propose(command, vec![event]) {
             return Err(self.no_leader());
         }
-        self.setting = Some(PendingSetting { request, done });
+        self.setting = Some(pending);
         Ok(())
     }
 
@@ -91,10 +116,20 @@ impl ManagementNode {
             }
             config::differences(&usable, &self.file)
                 .try_for_each(|(key, ..)| config::check_supported(key, version))
+                .and_then(|()| self.check_profile_supported(version))
                 .and_then(|()| config::check_ports_supported(&usable, version))
                 .map_err(|error| error.text.to_string())?;
         }
         Ok(usable)
+    }
+
+    /// Checks that a cluster at `version` can have the profile of this node's file.
+    pub(super) fn check_profile_supported(&self, version: ClusterVersion) -> Result<(), Error> {
+        if self.file_sql.profile == SqlProfile::default() {
+            Ok(())
+        } else {
+            config::check_supported(SQL_PROFILE, version)
+        }
     }
 
     /// The version of the next config.
@@ -105,14 +140,50 @@ impl ManagementNode {
 
     /// It was agreed on, or is void.
     pub(super) fn end_setting(&mut self, result: Result<(), Error>, effects: &mut Vec<Effect>) {
-        if let Some(PendingSetting { request, done }) = self.setting.take() {
+        if let Some(PendingSetting { request, done, .. }) = self.setting.take() {
             let reply = result.map_or_else(AdminReply::Refused, |()| AdminReply::Text(done));
             effects.push(Effect::Admin { request, reply });
         }
     }
 
     pub(super) fn answer_setting(&mut self, result: Result<(), String>, effects: &mut Vec<Effect>) {
-        self.end_setting(result.map_err(wrong), effects);
+        let overrides_profile = self.sql_settings() != self.wanted_sql_settings()
+            && self.objection_to_change(self.last_step).is_none();
+        match &mut self.setting {
+            // The result is that of a former leader's change.
+            Some(setting) if setting.deadline.is_some() => {}
+            Some(setting)
+                if result.is_ok()
+                    && overrides_profile
+                    && [REPEATABLE_READ, LOCK_WAIT_TIMEOUT].contains(&setting.key) =>
+            {
+                setting.deadline = Some(self.last_step + CHANGE_TIMEOUT);
+            }
+            _ => self.end_setting(result.map_err(wrong), effects),
+        }
+    }
+
+    /// Answers a change that affects the SQL settings, once the data nodes have them on disk.
+    pub(super) fn finish_setting(&mut self, now: Time, effects: &mut Vec<Effect>) {
+        let Some(deadline) = self.setting.as_ref().and_then(|setting| setting.deadline) else { return };
+        let version = self.register.catalog().version;
+        let is_done = self.sql_settings() == self.wanted_sql_settings()
+            && self
+                .register
+                .view()
+                .up_members()
+                .all(|member| self.report_of(member).is_some_and(|report| report.catalog >= version));
+        if is_done {
+            let overrides = self.describe_overrides();
+            if let Some(setting) = self.setting.as_mut().filter(|setting| setting.key == SQL_PROFILE) {
+                setting.done += &overrides;
+            }
+            self.end_setting(Ok(()), effects);
+        } else if now >= deadline {
+            let text =
+                "not all data nodes stored the setting in time; check its value with `twofold config show`";
+            self.end_setting(Err(Error::new(ErrorCode::OutcomePending, text)), effects);
+        }
     }
 
     /// This node has stopped leading, or begun to.
@@ -125,16 +196,24 @@ impl ManagementNode {
     /// The config by which the cluster goes, as far as it is known here, as a file; it says where each setting comes from.
     pub(super) fn describe_config(&self) -> String {
         let (config, defaults) = (&self.config().with_newer_nodes_of(&self.file), ClusterConfig::default());
-        config::write(config, |key| {
-            let value = |config: &ClusterConfig| config::value(config, key).unwrap_or_default();
-            let source = match (self.register.is_set(key), value(config) == value(&defaults)) {
+        let sql = self.shown_sql_settings();
+        config::write_with_sql(config, sql, |key| {
+            if let Some(note) = profile_note(sql, key) {
+                return note;
+            }
+            let value = |config, profile: SqlProfile| {
+                config::value(config, key).unwrap_or_else(|| format!("\"{}\"", profile.name()))
+            };
+            let is_set = if key == SQL_PROFILE { sql.is_explicit } else { self.register.is_set(key) };
+            let present = value(config, sql.profile);
+            let source = match (is_set, present == value(&defaults, SqlProfile::default())) {
                 (true, _) => "set by `twofold config set`",
                 // The file may say so, too.
                 (false, true) => "default",
                 (false, false) => "twofold.toml",
             };
-            let own = value(&self.file);
-            match own == value(config) {
+            let own = value(&self.file, self.file_sql.profile);
+            match own == present {
                 true => source.into(),
                 false => format!("{source}; the twofold.toml of {} has {own}", self.name(self.id)),
             }

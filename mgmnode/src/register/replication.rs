@@ -10,6 +10,7 @@ use twofold_proto::{
     message::{Catalog, CatalogChange},
     replication::{SITES_MAX, read_only},
     schema::Table,
+    sql_profile::SQL_SETTINGS_TABLE,
 };
 
 use super::{Origin, Register, check, first_table};
@@ -27,6 +28,13 @@ impl Register {
             let undo = CatalogDelta::between(&self.catalog, &before);
             if is_by_user {
                 check_standby(&before, &self.catalog, &undo)?;
+                if self.version >= ClusterVersion::V14
+                    && before.table(SQL_SETTINGS_TABLE) != self.catalog.table(SQL_SETTINGS_TABLE)
+                {
+                    let text =
+                        format!("table `{SQL_SETTINGS_TABLE}` is reserved for the setting `sql_profile`");
+                    return Err(Error::new(ErrorCode::NotSupported, text));
+                }
             }
             if self.version >= ClusterVersion::V12 {
                 self.catalog.check_caches()?;

@@ -6,7 +6,7 @@ use twofold_apinode::{
     request::{Answer, Request},
     sql::session::{ClusterSettings, ReplicationRole},
 };
-use twofold_proto::format::ClusterVersion;
+use twofold_proto::{format::ClusterVersion, sql_profile::SqlSettings};
 
 use super::run::Runner;
 
@@ -24,7 +24,13 @@ impl Runner {
         if !is_fresh || self.session.cluster.is_none() {
             Box::pin(self.read_settings(now)).await;
         }
-        if let Some((_, settings, replication)) = self.thread.settings.get() {
+        // The server's own sessions have no connection, and keep Twofold's defaults.
+        let is_ours = self.session.connection == 0;
+        let sql =
+            if is_ours { SqlSettings::default() } else { self.handle().tables().newest().sql_settings() };
+        self.session.follow_profile(sql);
+        if let Some((_, mut settings, replication)) = self.thread.settings.get() {
+            settings.snapshot_repeatable_read |= sql.reads_snapshots();
             self.session.follow(settings);
             self.session.replication = replication;
         }

@@ -177,6 +177,7 @@ pub(super) const VARIABLES: &[(&str, Initial, Settable)] = &[
     // There is no general log.
     ("sql_log_off", Flag(false), Switch),
     ("sql_notes", Flag(true), Switch),
+    ("sql_profile", Text("twofold"), No),
     ("sql_quote_show_create", Flag(true), Inert),
     ("sql_require_primary_key", Flag(false), Same),
     ("sql_safe_updates", Flag(false), Switch),

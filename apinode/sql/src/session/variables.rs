@@ -10,7 +10,7 @@ use super::{
     registry::{
         Initial,
         Settable::{Inert, No, Range, Same, Switch, Words},
-        VARIABLES, known,
+        VARIABLES, YEAR, known,
     },
 };
 use crate::{
@@ -59,8 +59,9 @@ impl Session {
             QUERY_MEMORY => Datum::UInt(self.query_memory() as u64),
             REPEATABLE_READ if self.is_repeatable_read_snapshot() => "SNAPSHOT".into(),
             REPEATABLE_READ => "SERIALIZABLE".into(),
+            "sql_profile" => self.sql.profile.name().into(),
             LOCK_WAIT_TIMEOUT if let Some(cluster) = self.cluster => {
-                let timeout = self.lock_wait_timeout.unwrap_or(cluster.lock_wait_timeout);
+                let timeout = self.row_lock_timeout().unwrap_or(cluster.lock_wait_timeout);
                 Datum::Int(timeout.as_millis().div_ceil(1000) as i64)
             }
             TABLE_LOCK_TIMEOUT if let Some(timeout) = self.table_lock_timeout() => {
@@ -92,13 +93,14 @@ impl Session {
         })
     }
 
-    /// The longest wait for a lock on a whole table: `lock_wait_timeout`, or the timeout for row locks if the session has
-    /// not set it. `None` before cluster version 6.
+    /// The longest wait for a lock on a whole table: `lock_wait_timeout`. Its default is MySQL's under the InnoDB profile,
+    /// and otherwise the timeout for row locks. `None` before cluster version 6.
     pub fn table_lock_timeout(&self) -> Option<Duration> {
         let default = self.cluster?.lock_wait_timeout;
         let seconds = self.variables.get(TABLE_LOCK_TIMEOUT).and_then(Datum::to_i128);
         let own = seconds.map(|seconds| Duration::from_secs(seconds as u64));
-        Some(own.or(self.lock_wait_timeout).unwrap_or(default))
+        let of_profile = self.sql.has_innodb_timeouts().then_some(Duration::from_secs(YEAR));
+        Some(own.or(of_profile).or(self.lock_wait_timeout).unwrap_or(default))
     }
 
     /// All that have a name like that of SHOW VARIABLES, ascending.
@@ -200,7 +202,7 @@ impl Session {
                 };
             }
             "transaction_isolation" | "tx_isolation" => {
-                let level = value.map_or("READ-COMMITTED".into(), Datum::text);
+                let level = value.map_or(self.default_isolation().name().into(), Datum::text);
                 self.set_isolation(Isolation::from_name(&level).ok_or_else(|| wrong(&Datum::Text(level)))?);
             }
             REPEATABLE_READ => {

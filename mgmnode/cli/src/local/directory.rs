@@ -11,7 +11,7 @@ use std::{
 
 use serde_json::{Map, Value, json};
 use twofold_mgmnode::{config, status};
-use twofold_proto::config::ClusterConfig;
+use twofold_proto::{config::ClusterConfig, sql_profile::SqlSettings};
 use twofold_runtime::Credentials;
 
 use crate::{certs, client::Failure, connect};
@@ -153,9 +153,17 @@ impl Directory {
     /// # Errors
     /// If there is none, or it has faults.
     pub fn config(&self) -> Result<ClusterConfig, Failure> {
+        self.config_with_sql().map(|(config, _)| config)
+    }
+
+    /// Its config, and what that says about SQL.
+    ///
+    /// # Errors
+    /// If there is none, or it has faults.
+    pub fn config_with_sql(&self) -> Result<(ClusterConfig, SqlSettings), Failure> {
         let path = self.config_path();
         let text = fs::read_to_string(&path).map_err(failed(&path))?;
-        config::read(&path.display().to_string(), &text).map_err(|error| Failure(error.to_string()))
+        config::read_with_sql(&path.display().to_string(), &text).map_err(|error| Failure(error.to_string()))
     }
 
     /// Its config; none if there is no cluster yet.

@@ -9,6 +9,7 @@ mod memory;
 pub mod ports;
 pub mod process;
 mod report;
+mod sql_profile;
 mod start;
 mod sync;
 
@@ -43,6 +44,9 @@ enum Command {
     Start {
         #[command(flatten)]
         shape: Shape,
+        /// Defaults for SQL: `innodb` behaves like MySQL. Changes the setting of an existing cluster [default: twofold]
+        #[arg(long, value_name = "PROFILE", value_parser = twofold_mgmnode::config::parse_profile)]
+        sql_profile: Option<twofold_proto::sql_profile::SqlProfile>,
         /// Enable TLS and generate a certificate for each node
         #[arg(long)]
         with_tls: bool,
@@ -135,8 +139,9 @@ pub async fn run(Cluster { dir, command }: Cluster) -> Result<ExitCode, Failure>
     directory::show_certificate(&dir)?;
     sync::refresh(&dir).await?;
     match command {
-        Command::Start { shape, with_tls, initial, timeout } => {
-            let options = start::Options { with_tls, initial, patience: Duration::from_secs(timeout) };
+        Command::Start { shape, sql_profile, with_tls, initial, timeout } => {
+            let options =
+                start::Options { sql_profile, with_tls, initial, patience: Duration::from_secs(timeout) };
             start::start(&dir, &shape, options).await?;
         }
         Command::Status { json } => {

@@ -13,7 +13,7 @@ use std::{
 use tokio::{net::TcpSocket, time::sleep};
 use twofold_grpc::{management::ShowResponse, show};
 use twofold_mgmnode::status::{self, NodeKind};
-use twofold_proto::{config::ClusterConfig, error::ErrorCode, ids::NodeId};
+use twofold_proto::{config::ClusterConfig, error::ErrorCode, ids::NodeId, sql_profile::SqlProfile};
 use twofold_runtime::memory::{LIMIT_VARIABLE, limit, sizing::MIB};
 
 use crate::{certs, client::Failure, connect::credentials};
@@ -38,6 +38,8 @@ const LOG_LINES_SHOWN: usize = 12;
 /// How a cluster is started.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
+    /// The `sql_profile` that it must have.
+    pub sql_profile: Option<SqlProfile>,
     /// Its nodes speak TLS.
     pub with_tls: bool,
     /// Without the rows that it has on disk.
@@ -48,7 +50,7 @@ pub struct Options {
 
 /// Starts a cluster.
 pub async fn start(path: &Path, shape: &Shape, options: Options) -> Result<(), Failure> {
-    let Options { with_tls, initial, patience } = options;
+    let Options { sql_profile, with_tls, initial, patience } = options;
     let mut directory = Directory::make(path)?;
     let config = match directory.existing_config()? {
         Some(config) => {
@@ -63,7 +65,7 @@ pub async fn start(path: &Path, shape: &Shape, options: Options) -> Result<(), F
             config
         }
         None => match new_config(shape, patience).await {
-            Ok(text) => directory.create(&text)?,
+            Ok(text) => directory.create(&super::sql_profile::add_to_file(text, sql_profile))?,
             Err(failure) => {
                 directory.abandon();
                 return Err(failure);
@@ -88,7 +90,8 @@ pub async fn start(path: &Path, shape: &Shape, options: Options) -> Result<(), F
             let initial = initial && kind == NodeKind::Data;
             nodes.push(launch(&mut directory, &config, id, kind, &reserved, initial)?);
         }
-        wait(&directory, &config, &mut nodes, patience).await
+        wait(&directory, &config, &mut nodes, patience).await?;
+        super::sql_profile::ensure(&config, sql_profile, patience).await
     };
     match started.await {
         Ok(()) => {

@@ -21,13 +21,14 @@ const PATIENCE: Duration = Duration::from_secs(2);
 pub async fn refresh(path: &Path) -> Result<(), Failure> {
     let Some(newer) = newer_config(path).await else { return Ok(()) };
     let directory = Directory::open(path)?;
-    let config = directory.config()?.with_newer_nodes_of(&newer);
+    let (config, sql) = directory.config_with_sql()?;
+    let config = config.with_newer_nodes_of(&newer);
     if directory.certificate(certs::CLIENT).is_some() {
         directory.certify(&config)?;
     }
     let file = directory.config_path();
     let new = file.with_extension("toml.new");
-    fs::write(&new, config::write(&config, |_| String::new()))
+    fs::write(&new, config::write_with_sql(&config, sql, |_| String::new()))
         .and_then(|()| fs::rename(&new, &file))
         .map_err(|error| Failure(format!("{}: {error}", file.display())))
 }
