@@ -172,7 +172,7 @@ impl Runner {
     pub(super) fn locking(&self, when_locked: WhenLocked) -> Locking {
         Locking {
             when_locked,
-            timeout: self.session.lock_wait_timeout,
+            timeout: self.session.row_lock_timeout(),
             table_locks: self.table_locks.as_ref().and_then(|locks| Some(locks.holder.as_ref()?.handle)),
             skips_foreign_keys: !self.session.checks_foreign_keys()
                 && self.handle().cluster_version() >= ClusterVersion::V8,
