@@ -6,7 +6,11 @@ use super::{
     comparison::{Construct, Counterpart},
     names::Names,
 };
-use crate::{expression::Expr, plan::local_time::localized, types::SqlType};
+use crate::{
+    expression::Expr,
+    plan::{json_text::normalized, local_time::localized},
+    types::SqlType,
+};
 
 fn convert(expr: &mut Expr, conversion: impl FnOnce(Expr) -> Expr) {
     *expr = conversion(std::mem::replace(expr, Expr::NULL));
@@ -43,12 +47,15 @@ impl Binder<'_> {
                     insert.columns.iter().map(|column| insert.table.sql_type(*column)).collect();
                 self.convert_new_rows(&insert.table, &mut insert.source, &types);
                 insert.more.bind(types, self.session.charsets.connection.charset, self.local_now());
+                insert.more.normalizes_json = self.session.has_innodb_profile();
                 self.volatile.set(self.volatile.get() || insert.more.reads_clock());
                 if let Conflict::Update(assignments) = &mut insert.conflict {
                     self.convert_assignments(&insert.table, assignments, true);
                     // These run as they are bound. The planner does the same for all other expressions.
                     for value in assignments.iter_mut().filter_map(|(_, value)| value.as_mut()) {
-                        convert(value, |expr| localized(expr, self.session.time_zone()));
+                        convert(value, |expr| {
+                            localized(normalized(expr, &insert.table.schema), self.session.time_zone())
+                        });
                     }
                 }
             }

@@ -246,7 +246,8 @@ impl Binder<'_> {
     /// Prepares a value that is stored in a column of type `to`, or cast to that type.
     pub(super) fn assigned(&self, expr: Expr, to: SqlType, names: &Names<'_>) -> Expr {
         let expr = if to.is_binary() { self.own_bytes(expr, names) } else { expr };
-        match (expr.bound_type(), to) {
+        let is_parsed = to == SqlType::Json && expr.bound_type() != to && self.session.has_innodb_profile();
+        let value = match (expr.bound_type(), to) {
             // Only a TIME needs the binder's help, to become a date.
             _ if expr.placeholder().is_some() && !to.is_temporal() && to != SqlType::Year => {
                 self.untyped(expr)
@@ -261,6 +262,7 @@ impl Binder<'_> {
             (SqlType::Year, _) if to.is_string() => expr.into_string(),
             (from, _) if to.is_string() && from.is_date_or_time() => expr.into_string(),
             _ => expr,
-        }
+        };
+        if is_parsed { crate::plan::json_text::input(value) } else { value }
     }
 }

@@ -12,14 +12,15 @@ use crate::{
     bind::{BoundTable, Insert},
     error::SqlError,
     expression::{Context, Expr, store::store},
-    plan::rows,
+    plan::{json_text, rows},
     time_zone::TimeZone,
     types::SqlType,
     value::Datum,
 };
 
-/// A stored row as a trigger sees it, with each TIMESTAMP in the session's time zone.
+/// A stored row as a trigger sees it, with each TIMESTAMP in the session's time zone and each JSON column as SQL shows it.
 fn localized(table: &BoundTable, mut row: Vec<Datum>, zone: &TimeZone) -> Vec<Datum> {
+    json_text::normalize_row(table, &mut row);
     for (value, declared) in row.iter_mut().zip(&table.columns) {
         if let (Datum::DateTime(at), SqlType::Timestamp(_)) = (value, declared.sql_type) {
             *at = zone.local(*at);

@@ -8,6 +8,7 @@ use crate::{
     bind::{checked_number, number},
     charset::Charset,
     expression::{convert::hex_number, function::unhex},
+    plan::json_text,
     types::SqlType,
     value::Datum,
 };
@@ -25,6 +26,8 @@ pub struct PlainRows {
     reads_clock: bool,
     /// The value of NOW(6), once the statement is bound.
     now: i64,
+    /// Whether JSON columns receive the normal form of a string.
+    pub(crate) normalizes_json: bool,
 }
 
 /// A value as it is written.
@@ -122,6 +125,9 @@ impl PlainRows {
         }
         if self.types.get(column).is_some_and(|to| to.is_binary()) {
             return Some(self.charset.original_bytes(&value).map_or(value, Datum::Binary));
+        }
+        if self.normalizes_json && self.types.get(column) == Some(&SqlType::Json) {
+            return Some(json_text::input_value(value));
         }
         Some(value)
     }

@@ -8,6 +8,7 @@ use twofold_proto::{collation::Collation, message::WhenLocked, operation::LockMo
 use super::{
     Wish,
     conditions::{column, integer, map_operands, split},
+    json_text::normalized,
     local_time::{localized, stored},
     tree::{
         Aggregation, Block, Bounds, ColumnId, Item, JoinKind, Node, Plan, Preference, Scan, Sort, Subquery,
@@ -367,7 +368,7 @@ impl Lowering<'_> {
             output =
                 ids.into_iter().enumerate().map(|(at, id)| Expr::Column(id, source.sql_type(at))).collect();
         }
-        let output = if source.table().is_some() { self.localized(output) } else { output };
+        let output = if let Some(table) = source.table() { self.as_seen(table, output) } else { output };
         scope.columns.splice(source.range(), output);
         match plan.node {
             Node::Block(inner)
@@ -383,8 +384,11 @@ impl Lowering<'_> {
     }
 
     /// The columns of a table as the session sees them.
-    pub fn localized(&self, columns: Vec<Expr>) -> Vec<Expr> {
-        columns.into_iter().map(|column| localized(column, self.time_zone)).collect()
+    pub fn as_seen(&self, table: &BoundTable, columns: Vec<Expr>) -> Vec<Expr> {
+        columns
+            .into_iter()
+            .map(|column| localized(normalized(column, &table.schema), self.time_zone))
+            .collect()
     }
 
     pub fn table(

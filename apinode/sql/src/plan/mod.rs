@@ -13,6 +13,7 @@ pub(crate) mod estimate;
 pub mod filter;
 mod join_graph;
 mod join_order;
+pub(crate) mod json_text;
 pub mod local_time;
 pub mod lookup;
 mod lower;

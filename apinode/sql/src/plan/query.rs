@@ -7,6 +7,7 @@ use twofold_proto::{collation::Collation, ids::TableSet, message::WhenLocked, op
 
 use super::{
     conditions::{column, integer},
+    json_text,
     local_time::stored,
     lower::{Lowered, Lowering, Purpose, Scope, sorted},
     optimize::{Facts, Optimizer},
@@ -258,7 +259,7 @@ impl Lowering<'_> {
     ) -> Result<Lowered, SqlError> {
         let Lowered { plan, output } =
             self.table(table, LockMode::Exclusive, WhenLocked::Wait, IndexHints::default())?;
-        scope.columns = self.localized(output);
+        scope.columns = self.as_seen(table, output);
         let mut block = Block::of(plan, false);
         block.conditions = self.conditions(filter.as_slice(), &mut scope, &mut block)?;
         if !order.is_empty() || limit.is_some() {
@@ -328,7 +329,9 @@ impl Lowering<'_> {
         output: &mut Vec<Expr>,
     ) -> Result<Target, SqlError> {
         let width = table.columns.len();
-        let first = column(stored(&scope.columns[offset])).expect("a table's columns are columns");
+        let first = &scope.columns[offset];
+        let first = column(json_text::column_of(first).unwrap_or(stored(first)))
+            .expect("a table's columns are columns");
         let key = output.len();
         output.push(Expr::Column(first + width, SqlType::Varbinary(u16::MAX.into())));
         let mut assignments = assignments.cloned();

@@ -7,6 +7,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use super::{
     arguments::{Arguments, binary_string, text_of},
     document::{Json, Meter, double_digits, write_string},
+    normal::{normal_column, normal_input},
     parse::{Invalid, Numbers, parse},
 };
 use crate::{
@@ -18,7 +19,18 @@ use crate::{
 };
 
 /// Parses a string. The other arguments are the number of the argument and the function that it is meant for.
+///
+/// From cluster version 14 there can instead be one other argument, which is true for the text of a column and false for a value that
+/// is about to be stored. The result is then the normal form, or the value itself if it has none.
 pub(in crate::expression) fn from_text(call: &Call<'_>) -> Result<Datum, SqlError> {
+    if let [value, is_column] = call.values {
+        let normal = match value {
+            Datum::Text(text) if is_column.truth() == Some(true) => normal_column(text),
+            Datum::Text(text) => normal_input(text),
+            _ => None,
+        };
+        return Ok(normal.map_or_else(|| value.clone(), Datum::Text));
+    }
     let (number, function) = (call.count(1)?, call.text(2));
     let text = text_of(&call.values[0], number, &function)?;
     let meter = Meter::new(call.context);

@@ -6,6 +6,7 @@ pub(super) mod create;
 mod document;
 pub(super) mod inspect;
 pub(super) mod modify;
+mod normal;
 mod parse;
 mod path;
 pub(super) mod search;
@@ -13,6 +14,8 @@ mod table;
 
 use serde_json::Value;
 
+#[doc(hidden)]
+pub use self::normal::{normal_column, normal_input};
 pub(crate) use self::path::is_simple_path;
 pub use self::table::{JsonColumn, JsonTable, ValueColumn};
 use crate::{types::SqlType, value::Datum};

@@ -79,6 +79,25 @@ impl<'t> Cursor<'t> {
         digits
     }
 
+    /// Reads the text of a number.
+    pub fn number(&mut self) -> Result<&'t str, Invalid> {
+        let start = self.at;
+        self.eat("-");
+        if !self.eat("0") && self.digits().is_empty() {
+            return self.fail("Invalid value.");
+        }
+        if self.eat(".") && self.digits().is_empty() {
+            return self.fail("Miss fraction part in number.");
+        }
+        if self.eat("e") || self.eat("E") {
+            _ = self.eat("+") || self.eat("-");
+            if self.digits().is_empty() {
+                return self.fail("Miss exponent in number.");
+            }
+        }
+        Ok(&self.text[start..self.at])
+    }
+
     /// Reads a string after its opening quote.
     pub fn string(&mut self) -> Result<Cow<'t, str>, Invalid> {
         let mut unescaped = String::new();
@@ -194,22 +213,8 @@ impl<'t> Parser<'t, '_> {
     }
 
     fn number(&mut self) -> Result<Json<'t>, Invalid> {
-        let cursor = &mut self.cursor;
-        let start = cursor.at;
-        cursor.eat("-");
-        if !cursor.eat("0") && cursor.digits().is_empty() {
-            return cursor.fail("Invalid value.");
-        }
-        if cursor.eat(".") && cursor.digits().is_empty() {
-            return cursor.fail("Miss fraction part in number.");
-        }
-        if cursor.eat("e") || cursor.eat("E") {
-            _ = cursor.eat("+") || cursor.eat("-");
-            if cursor.digits().is_empty() {
-                return cursor.fail("Miss exponent in number.");
-            }
-        }
-        let digits = &cursor.text[start..cursor.at];
+        let start = self.cursor.at;
+        let digits = self.cursor.number()?;
         Ok(Json::Number(match digits {
             "-0" => "0".into(),
             _ if self.numbers == Numbers::AsWritten
