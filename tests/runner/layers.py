@@ -176,9 +176,12 @@ def script_jobs(layers: set[str], quick: bool) -> list[Job]:
     jobs = []
     if "sql" in layers:
         jobs.append(command_job("sql recorded", "tests/sql/run recorded", **PREBUILT))
+        jobs.append(command_job("sql schedules", "tests/sql/run recorded-schedules", **PREBUILT))
+        jobs.append(command_job("sql schedules innodb", "tests/sql/run recorded-schedules --profile innodb", **PREBUILT))
     if "sql" in layers and not quick:
         count = 10000 if is_exhaustive() else 2500
         jobs.append(command_job("sql generated", f"tests/sql/run generated --seed 1 --count {count}", **PREBUILT))
+        jobs.append(command_job("sql generated schedules", "tests/sql/run generated-schedules --count 300", **PREBUILT))
     if "clients" in layers:
         jobs += [job for job in program_jobs("clients", "tests/clients") if is_exhaustive() or job.name not in SOAK_CLIENTS]
     if "lint" in layers:
@@ -233,6 +236,7 @@ def interleave(*lists: list[Job]) -> list[Job]:
 def soak_jobs() -> list[Job]:
     return [
         command_job("soak sql", "tests/sql/run generated --count 200000", **PREBUILT),
+        command_job("soak schedules", "tests/sql/run generated-schedules --count 20000", **PREBUILT),
         *program_jobs("soak clients", "tests/clients/soak"),
         command_job("soak fuzz", "scripts/fuzz --minutes 3"),
         command_job("soak install", "tests/install/run"),
