@@ -1,0 +1,74 @@
+"""Workers drain a table of jobs with SKIP LOCKED, at the server's default isolation level. The arguments are the SQL ports."""
+
+import os
+import sys
+from concurrent.futures import ThreadPoolExecutor
+
+import pymysql
+import suite
+
+PORTS = [int(port) for port in sys.argv[1:]]
+JOBS = int(os.environ.get("JOBS", "600"))
+DATABASE = f"queue_{os.getpid()}"
+WORKERS = 16
+
+
+def connect(number, database=DATABASE):
+    port = PORTS[number % len(PORTS)]
+    return pymysql.connect(host="127.0.0.1", port=port, user="root", database=database, read_timeout=180).cursor()
+
+
+def work(number, order, batch, finish):
+    """Takes jobs until a request comes back short. Returns their ids, and how many jobs were left then."""
+    cursor, taken = connect(number), []
+    with cursor.connection:
+        while True:
+            cursor.execute(f"SELECT id FROM jobs WHERE state = 0 ORDER BY {order} LIMIT {batch} FOR UPDATE SKIP LOCKED")
+            ids = [id for (id,) in cursor]
+            if ids:
+                assert cursor.execute(f"{finish} WHERE id IN ({','.join(map(str, ids))})") == len(ids)
+            cursor.connection.commit()
+            taken += ids
+            if len(ids) < batch:
+                cursor.execute("SELECT COUNT(*) FROM jobs WHERE state = 0")
+                return taken, cursor.fetchone()[0]
+
+
+def drain(keys, order, batch, finish):
+    admin = connect(0, None)
+    admin.connection.autocommit(True)
+    admin.execute(f"DROP DATABASE IF EXISTS {DATABASE}")
+    admin.execute(f"CREATE DATABASE {DATABASE}")
+    admin.execute(f"USE {DATABASE}")
+    admin.execute(f"CREATE TABLE jobs (id INT PRIMARY KEY, priority INT NOT NULL, state INT NOT NULL DEFAULT 0{keys})")
+    for first in range(0, JOBS, 5000):
+        rows = [(id, id * 7919 % 1000) for id in range(first, min(first + 5000, JOBS))]
+        admin.executemany("INSERT INTO jobs (id, priority) VALUES (%s, %s)", rows)
+    with ThreadPoolExecutor(WORKERS) as threads:
+        results = list(threads.map(lambda number: work(number, order, batch, finish), range(WORKERS)))
+    # No job is added or given back, so one that is left must be in the batch that another worker is holding.
+    left = max(left for _, left in results)
+    assert left <= (WORKERS - 1) * batch, f"a worker came back short while {left} jobs were left"
+    assert sorted(id for taken, _ in results for id in taken) == list(range(JOBS))
+    admin.execute("SELECT COUNT(*) FROM jobs WHERE state <> 1")
+    assert admin.fetchone() == (0,)
+    counts = sorted(len(taken) for taken, _ in results)
+    print(f"{JOBS} jobs in batches of {batch}, {counts[0]} to {counts[-1]} per worker")
+    admin.execute(f"DROP DATABASE {DATABASE}")
+
+
+def test_an_index_gives_the_order():
+    drain(", KEY (state, priority, id)", "priority, id", 1, "UPDATE jobs SET state = state + 1")
+
+
+def test_the_primary_key_gives_the_order():
+    drain("", "id", max(1, JOBS // 10000), "DELETE FROM jobs")
+
+
+def test_no_index_gives_the_order():
+    # Each request sorts the whole table, so a large one is drained in batches.
+    drain("", "priority, id", max(1, JOBS // 500), "UPDATE jobs SET state = state + 1")
+
+
+if __name__ == "__main__":
+    suite.run(sys.modules[__name__])
