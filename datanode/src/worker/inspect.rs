@@ -7,10 +7,17 @@ use twofold_proto::{
     limits::SCAN_BATCH_BYTES,
     links::LinkId,
     message::{InspectConf, InspectReq, Kind, LockReport, Report, Subject, WorkerReport},
+    operation::{LockMode, OperationKind, OperationRef},
+    wire::Reader,
 };
 use twofold_storage::lock::Mode;
 
-use super::{Peer, Worker};
+use super::{
+    Peer, Worker,
+    children::is_search,
+    local::{Local, Wait},
+    query::parse_operation,
+};
 
 /// Fragments, locks or transactions that an answer goes through: as many as a step of a scan looks at rows. Those of one partition
 /// are told together.
@@ -91,6 +98,7 @@ impl Worker {
                 granted,
                 transaction: transaction(owner),
             }));
+            report.locks.extend(self.locals.iter().filter_map(|(_, local)| self.unqueued_wait(local)));
         }
         let mut bytes = 0;
         for slot in from..self.locks.slots() {
@@ -110,6 +118,28 @@ impl Worker {
             }
         }
         None
+    }
+
+    /// The request of a statement that waits for another transaction without being in a lock's queue, such as a write into a
+    /// locked range.
+    fn unqueued_wait(&self, local: &Local) -> Option<LockReport> {
+        let waiting = local.statement.as_ref()?.waits.as_ref()?;
+        let Wait::Decision(_) = waiting.wait else { return None };
+        let reader = &mut Reader::new(&waiting.operations, "operations");
+        let operation = match local.is_independent() {
+            true => OperationRef::parse(reader).ok()?,
+            false => parse_operation(reader).ok()?.1,
+        };
+        let is_range = operation.kind == OperationKind::LockRange;
+        // A requested range lock is listed with the ranges.
+        (!is_range || is_search(&operation)).then(|| LockReport {
+            table: operation.table,
+            partition: operation.hash.partition(self.config.partitions),
+            key: (!is_range).then(|| operation.key.to_vec()),
+            exclusive: operation.lock == LockMode::Exclusive,
+            granted: false,
+            transaction: local.id,
+        })
     }
 
     fn report_transactions(&self, from: TransactionId, report: &mut Report) -> Option<Subject> {
