@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use twofold_proto::{
     error::{Error, ErrorCode},
     format::ClusterVersion,
-    ids::{Epoch, PartitionId},
+    ids::{Epoch, PartitionId, TableId},
     links::LinkId,
     message::{
         BEGIN, COMMIT, LockOptions, ROLLBACK, SERIALIZABLE, TransactionConf, TransactionRef,
@@ -53,6 +53,10 @@ pub(super) struct Interactive {
     token: Option<TransactionToken>,
     /// One that it has written if there is any, be it undone again: it stays a participant.
     locked: Option<Locked>,
+    /// The tables in which it has written.
+    tables: Vec<TableId>,
+    /// The version of the catalog when it began.
+    catalog: u64,
     /// The statement under way.
     call: Option<u32>,
     /// Statements that wait for it: each with its token and deadline.
@@ -267,6 +271,8 @@ impl Client {
             hint: options.hint.map(|hash| hash.partition(partitions)),
             token: None,
             locked: None,
+            tables: Vec::new(),
+            catalog: self.catalog.version,
             call: None,
             queue: VecDeque::new(),
             last_used: self.now,
@@ -376,12 +382,54 @@ impl Client {
         self.start_statement_job(token, terms, request::Statement { begin, ..statement }, later);
     }
 
+    /// Refuses the commit of a transaction that has written a table that has been dropped since. A data node that has not heard of
+    /// the drop would accept it, while another already holds the transaction's rows in a new table of that name.
+    fn check_written_tables(&self, handle: u64, last: &Operations) -> Result<(), Error> {
+        let (catalog, Interactive { tables, catalog: began, .. }) =
+            (&self.catalog, &self.transactions[&handle]);
+        let is_unknown = |table: TableId| table.0 >= catalog.next_table;
+        let is_dropped = |table: &TableId| !is_unknown(*table) && catalog.stored().all(|it| it.id != *table);
+        if *began != catalog.version && tables.iter().any(is_dropped) {
+            let text = "a table in which the transaction has written was dropped, truncated or rebuilt";
+            return Err(Error::new(ErrorCode::StaleSchema, text));
+        }
+        // Another thread has learned of a new table first, from a catalog that may also drop the older ones.
+        let written = read_operations(last).flatten().filter(OperationRef::writes).map(|write| write.table);
+        if tables.iter().any(|table| !is_unknown(*table))
+            && tables.iter().copied().chain(written).any(is_unknown)
+        {
+            let text = "the transaction has written a table that this client's catalog does not have yet";
+            return Err(Error::new(ErrorCode::StaleSchema, text));
+        }
+        Ok(())
+    }
+
+    /// Records the tables that a successful statement of an interactive transaction has written.
+    fn keep_tables(&mut self, slot: u32) {
+        let Some(interactive) = self.handle_of(slot).and_then(|handle| self.transactions.get_mut(&handle))
+        else {
+            return;
+        };
+        let mut reader = Reader::new(&self.calls.get(slot).body, "operations");
+        for operation in std::iter::from_fn(|| OperationRef::parse(&mut reader).ok()) {
+            if operation.writes() && !interactive.tables.contains(&operation.table) {
+                interactive.tables.push(operation.table);
+            }
+        }
+    }
+
     /// Sends a statement, or answers it if there is nothing to send.
     fn start_statement(&mut self, token: u64, terms: Terms, statement: request::Statement) {
         if needs_job(&statement.operations) && statement.end != End::Rollback {
             return self.start_large_statement(token, terms, statement);
         }
         let request::Statement { handle, number, undo, mut operations, end, options, .. } = statement;
+        if end == End::Commit
+            && let Err(error) = self.check_written_tables(handle, &operations)
+        {
+            self.answer(token, Answer::Failed(Failure { state: TransactionState::Aborted, ..error.into() }));
+            return self.end_interactive(handle);
+        }
         let partitions = self.partitions().expect("known since the transaction began");
         let interactive = self.transactions.get(&handle).expect("it has a statement");
         let (timestamp, serializable, known) =
@@ -496,6 +544,9 @@ impl Client {
         let results = (0..conf.results).map(|_| reader.block().map(Some)).collect::<Result<Vec<_>, _>>()?;
         reader.finish()?;
         if call.owner != Owner::Nobody {
+            if conf.state == TransactionState::Open && statement.writes {
+                self.keep_tables(slot);
+            }
             self.deliver_statement(slot, conf.state, conf.epoch, &results);
             return Ok(());
         }

@@ -666,3 +666,24 @@ fn abandoning_a_transaction_ends_its_job() {
     refuse(&mut net, 11, again.request, Aborted, ErrorCode::Timeout);
     assert!(net.client.is_idle());
 }
+
+#[test]
+fn a_transaction_does_not_commit_across_the_drop_of_a_table_that_it_has_written() {
+    let publish = |net: &mut Net, version, ids: &[u32], next_table| {
+        let tables = ids.iter().map(|id| Table { id: TableId(*id), ..table("t") }).collect();
+        let catalog = Catalog { version, tables, next_table, ..Catalog::default() };
+        net.tell(Endpoint::node(NodeId(1)), Kind::CatalogOrd, |out| put_control(out, &catalog));
+    };
+    let in_new_table = OperationRef { table: TableId(2), ..write(1) };
+    // The client knows that table 1 was dropped, or has yet to learn of table 2, or knows that both exist.
+    for (known, next_table, commits) in [(&[2][..], 3, false), (&[1], 2, false), (&[1, 2], 3, true)] {
+        let mut net = open();
+        publish(&mut net, 5, known, next_table);
+        net.submit(2, Request::Statement(statement(2, &[in_new_table], End::Commit)));
+        assert_eq!(net.one_statement(11).flags, if commits { COMMIT } else { ROLLBACK }, "{known:?}");
+        if !commits {
+            let failure = net.failure();
+            assert_eq!((failure.error.code, failure.state), (ErrorCode::StaleSchema, Aborted));
+        }
+    }
+}
