@@ -29,6 +29,8 @@ pub mod links;
 pub mod machine;
 mod md5_lanes;
 pub mod message;
+#[doc(hidden)]
+pub mod metadata_lock;
 pub mod operation;
 pub mod partition_set;
 pub mod placement;

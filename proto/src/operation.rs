@@ -4,7 +4,8 @@
 //! operation: u8 kind, u8 flags, u16 bytes of the key, u32 table, u32 version of the schema, 16 bytes hash,
 //!            u32 bytes of the body, key, body
 //! flags:     bits 0–1: lock that a Read or LockRange takes (0 none, 1 shared, 2 exclusive); the others are 0
-//! body:      nothing, or u8 parts and those that it says, in this order:
+//! body:      from cluster version 14, optionally a binding (crate::metadata_lock); then
+//!            nothing, or u8 parts and those that it says, in this order:
 //!            1   conditions: u32 bytes, list (crate::filter)
 //!            2   expiry: u64
 //!            4   columns to return of the row as it was: u16 how many, 0xFFFF all; u16 each
@@ -28,6 +29,7 @@ use crate::{
     ids::TableId,
     key::distribution_hash,
     limits::{COLUMNS_MAX, KEY_BYTES_MAX, LARGE_ROW_BYTES_MAX, ROW_BYTES_MAX},
+    metadata_lock::Binding,
     placement::KeyHash,
     range_lock::LockedRange,
     schema::Schema,
@@ -245,7 +247,7 @@ impl<'a> BodyRef<'a> {
     /// # Errors
     /// Where a part is cut short, or is none of this kind's, or is missing.
     pub fn parse(kind: OperationKind, body: &'a [u8]) -> Result<BodyRef<'a>, Malformed> {
-        let mut result = BodyRef::default();
+        let (mut result, (_, body)) = (BodyRef::default(), Binding::split(body));
         if !body.is_empty() {
             let mut reader = Reader::new(body, "operation body");
             let parts = reader.u8()?;
@@ -510,11 +512,16 @@ impl Operation {
     pub fn lock_range(schema: &Schema, hash: KeyHash, range: &LockedRange) -> Operation {
         let mut row = Vec::new();
         range.encode(&mut row);
+        Operation::lock_with(schema.id, schema.version, hash, row)
+    }
+
+    /// A [`OperationKind::LockRange`] with these bytes in the place of its range.
+    pub(crate) fn lock_with(table: TableId, schema_version: u32, hash: KeyHash, row: Vec<u8>) -> Operation {
         Operation {
             kind: OperationKind::LockRange,
             lock: LockMode::Shared,
-            table: schema.id,
-            schema_version: schema.version,
+            table,
+            schema_version,
             hash,
             key: Vec::new(),
             conditions: FilterBuilder::new(),
@@ -544,6 +551,11 @@ impl Operation {
     /// # Panics
     /// Panics if key or body exceed their limits.
     pub fn encode(&self, out: &mut Vec<u8>) {
+        self.encode_with_prefix(&[], out);
+    }
+
+    /// Like [`Operation::encode`], with these bytes at the start of the body.
+    pub(crate) fn encode_with_prefix(&self, prefix: &[u8], out: &mut Vec<u8>) {
         let list = |columns: &Columns| match columns {
             Columns::List(list) => list.iter().flat_map(|index| index.to_le_bytes()).collect(),
             _ => Vec::new(),
@@ -561,6 +573,7 @@ impl Operation {
         OperationRef { kind, lock, table, schema_version, hash, key: &self.key, body: &[] }
             .encode_head(0, out);
         let start = out.len();
+        out.put(prefix);
         BodyRef {
             conditions: self.conditions.filter(),
             expiry: self.expiry,

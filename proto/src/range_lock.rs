@@ -6,11 +6,12 @@
 //! u8 0 for all rows; 1 for an index: u32 index, range of its entries (crate::index); 2 for a gate: u64 timestamp
 //! ```
 //!
-//! It stands where other operations have their row.
+//! It stands where other operations have their row. Requests for metadata locks use the same operation.
 
 use crate::{
     ids::IndexId,
     index::EntryRange,
+    metadata_lock::{MetadataRequest, REQUEST_MARK},
     operation::{Operation, OperationRef},
     placement::KeyHash,
     schema::Schema,
@@ -52,6 +53,7 @@ impl LockedRange {
         let (of_index, gate) = match reader.u8()? {
             0 => (None, None),
             GATE => (None, Some(reader.u64()?)),
+            REQUEST_MARK => MetadataRequest::parse(&mut reader).map(|_| (None, None))?,
             _ => (Some((IndexId(reader.u32()?), EntryRange::parse(&mut reader)?)), None),
         };
         reader.finish()?;

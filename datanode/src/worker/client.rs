@@ -9,6 +9,7 @@ use twofold_proto::{
     link::Link,
     links::LinkId,
     message::{self, IndependentWrite, Kind, LockOptions, Outcome},
+    metadata_lock::Binding,
     operation::{LockMode, OperationKind, OperationRef},
     schema::Schema,
     view::View,
@@ -215,12 +216,13 @@ impl Worker {
     fn on_read(&mut self, client: LinkId, body: &[u8]) -> Result<(), Malformed> {
         let mut reader = Reader::new(body, "ReadReq");
         let request = reader.u32()?;
-        let operation = OperationRef::parse(&mut reader)?;
+        let mut operation = OperationRef::parse(&mut reader)?;
+        let binding = Binding::take(&mut operation);
         reader.finish()?;
         if operation.kind != OperationKind::Read || operation.lock != LockMode::None {
             return Err(Malformed("ReadReq"));
         }
-        if let Err(error) = self.read(client, request, &operation, body) {
+        if let Err(error) = self.read(client, request, (&operation, binding), body) {
             self.refuse_operation(client, request, &error);
         }
         Ok(())
@@ -230,13 +232,14 @@ impl Worker {
         &mut self,
         client: LinkId,
         request: u32,
-        operation: &OperationRef<'_>,
+        (operation, binding): (&OperationRef<'_>, Option<Binding>),
         body: &[u8],
     ) -> Result<(), Error> {
         let partition = operation.hash.partition(self.config.partitions);
         self.check_serving(partition)?;
         self.check_load(client)?;
         let schema = self.schema(operation.table, operation.schema_version)?;
+        self.metadata.check_independent(&schema, operation, binding)?;
         let tag = row_tag(&schema, &operation.hash, operation.key);
         let key = LockKey { table: operation.table, partition, tag, key: operation.key };
         if let Some((lock, _)) = self.undecided(&key) {

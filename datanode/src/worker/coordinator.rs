@@ -18,6 +18,7 @@ use twofold_proto::{
         TransactionReq, TransactionStage, TransactionState, UNDO, UndoOrd, WhenLocked, WoundOrd,
         WriteSetHeader, put_control,
     },
+    metadata_lock::MetadataRequest,
     operation::{OperationKind, OperationRef},
     partition_set::PartitionSet,
     placement::KeyHash,
@@ -139,6 +140,8 @@ pub(super) struct Coordinated {
     workers: BTreeSet<Endpoint>,
     pub statement: Option<Statement>,
     wrote: bool,
+    /// It has only asked for locks on tables, so nothing has checked yet whether the cluster accepts writes.
+    is_unchecked: bool,
     /// It has locked rows of all partitions, under the view of then.
     everywhere: bool,
     /// It has read or written copies of a fully replicated table.
@@ -181,6 +184,17 @@ impl Coordinated {
     }
 }
 
+/// Whether a request asks only for metadata locks or table locks.
+fn locks_only_tables(request: &TransactionReq, operations: &[u8]) -> bool {
+    let mut reader = Reader::new(operations, "operations");
+    let is_for_table = |operation: OperationRef<'_>| {
+        operation.kind == OperationKind::LockRange
+            && (request.timestamp == TABLE_LOCK_TIMESTAMP || MetadataRequest::of(&operation).is_some())
+    };
+    request.operations > 0
+        && (0..request.operations).all(|_| OperationRef::parse(&mut reader).is_ok_and(is_for_table))
+}
+
 impl Worker {
     /// A statement, a commit or a rollback (`TransactionReq`).
     pub(super) fn on_transaction(
@@ -196,11 +210,15 @@ impl Worker {
         self.counters.statements += 1;
         let now = self.now;
         if request.has(BEGIN) && !self.coordinated.contains_key(&id) && !self.disowned.contains(id) {
-            if let Err(error) = self.check_statement(client).and_then(|()| self.check_writes()) {
+            // Reads and DROP TABLE must stay possible while writes are refused.
+            let is_unchecked = locks_only_tables(&request, operations);
+            let checked = self.check_statement(client);
+            if let Err(error) = checked.and_then(|()| if is_unchecked { Ok(()) } else { self.check_writes() })
+            {
                 self.refuse_transaction(client, request.request, TransactionState::Aborted, None, error);
                 return Ok(());
             }
-            self.coordinate(client, id, &request);
+            self.coordinate(client, id, &request).is_unchecked = is_unchecked;
         }
         let Some(coordinated) = self.coordinated.get_mut(&id) else {
             let unknown =
@@ -213,6 +231,14 @@ impl Worker {
             return Err(Malformed("TransactionReq: the transaction is busy with another request"));
         }
         coordinated.last_used = now;
+        if coordinated.is_unchecked && request.operations > 0 && !locks_only_tables(&request, operations) {
+            coordinated.is_unchecked = false;
+            if let Err(error) = self.check_writes() {
+                self.abandon(id);
+                self.refuse_transaction(client, request.request, TransactionState::Aborted, None, error);
+                return Ok(());
+            }
+        }
         if request.has(ROLLBACK) {
             self.abandon(id);
             let conf = TransactionConf {
@@ -225,7 +251,7 @@ impl Worker {
             return Ok(());
         }
         if request.has(UNDO) {
-            let workers = coordinated.workers.clone();
+            let workers = self.coordinated[&id].workers.clone();
             let undo = UndoOrd { transaction: id, statement: request.statement };
             for worker in workers {
                 self.tell_worker(worker, Kind::UndoOrd, &undo, Task::Undo(self.coordinator_here(), undo));
@@ -245,7 +271,12 @@ impl Worker {
         self.begin_statement(id, &request, operations, false, options)
     }
 
-    fn coordinate(&mut self, client: LinkId, id: TransactionId, request: &TransactionReq) {
+    fn coordinate(
+        &mut self,
+        client: LinkId,
+        id: TransactionId,
+        request: &TransactionReq,
+    ) -> &mut Coordinated {
         let coordinated = Coordinated {
             client,
             timestamp: request.timestamp,
@@ -256,6 +287,7 @@ impl Worker {
             workers: BTreeSet::new(),
             statement: None,
             wrote: false,
+            is_unchecked: false,
             everywhere: false,
             uses_copies: false,
             committing: None,
@@ -266,7 +298,7 @@ impl Worker {
             last_used: self.now,
         };
         self.opened(client);
-        self.coordinated.insert(id, coordinated);
+        self.coordinated.entry(id).insert_entry(coordinated).into_mut()
     }
 
     /// An independent write that has to change entries of unique indexes, or copies: a transaction of several participants, answered
@@ -286,8 +318,7 @@ impl Worker {
         let flags = BEGIN | COMMIT;
         let request =
             TransactionReq { request, flags, number, timestamp, commit_number, statement: 1, operations: 1 };
-        self.coordinate(client, id, &request);
-        self.coordinated.get_mut(&id).expect("just begun").commit_number = commit_number;
+        self.coordinate(client, id, &request).commit_number = commit_number;
         self.begin_statement(id, &request, operation, true, options)
     }
 
@@ -656,6 +687,7 @@ impl Worker {
             workers: BTreeSet::new(),
             statement: None,
             wrote: true,
+            is_unchecked: false,
             everywhere: false,
             uses_copies: false,
             committing,

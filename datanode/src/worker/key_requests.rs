@@ -11,7 +11,8 @@ use twofold_proto::{
     limits::CLIENT_LINK_BYTES_MAX,
     link::{Message, Messages},
     links::LinkId,
-    message::{IndependentWrite, Kind},
+    message::{IndependentWrite, Kind, LockOptions},
+    metadata_lock::Binding,
     operation::{LockMode, OperationKind, OperationRef},
     replication::Role,
     schema::Schema,
@@ -19,14 +20,16 @@ use twofold_proto::{
 };
 use twofold_storage::{fragment::row_tag, lock::LockKey, store::Place};
 
-use super::{Worker, ahead::RUN, redis::is_command};
+use super::{Worker, ahead::RUN, client::parse_locking, redis::is_command};
 
 /// A well-formed request on a known table.
 struct KeyRequest<'a> {
+    kind: Kind,
     body: &'a [u8],
     /// A read has only the request number.
     head: IndependentWrite,
     operation: OperationRef<'a>,
+    binding: Option<Binding>,
     place: Place,
 }
 
@@ -74,8 +77,7 @@ impl Worker {
                         return;
                     }
                     worker.close_batches();
-                    let kind = if request.operation.writes() { Kind::WriteReq } else { Kind::ReadReq };
-                    result = worker.on_client_message(client, kind, request.body);
+                    result = worker.on_client_message(client, request.kind, request.body);
                     worker.run_tasks();
                     // The request may have raised the table's version, or be waiting.
                     table.0 = None;
@@ -91,25 +93,36 @@ impl Worker {
 
     #[inline]
     fn parse_key_request<'a>(&self, message: Message<'a>, table: &mut LatestTable) -> Option<KeyRequest<'a>> {
-        let (mut reader, is_write) =
-            (Reader::new(message.body, "request"), message.kind == Kind::WriteReq as u8);
-        let head = if is_write {
-            IndependentWrite::parse(&mut reader).ok()?
-        } else if message.kind == Kind::ReadReq as u8 {
-            IndependentWrite { request: reader.u32().ok()?, number: 0, timestamp: 0, commit_number: 0 }
-        } else {
-            return None;
+        let kind = Kind::from_number(message.kind).ok()?;
+        let mut reader = Reader::new(message.body, "request");
+        let head = match kind {
+            Kind::ReadReq => {
+                IndependentWrite { request: reader.u32().ok()?, number: 0, timestamp: 0, commit_number: 0 }
+            }
+            Kind::WriteReq => IndependentWrite::parse(&mut reader).ok()?,
+            // A batched write never waits, so its timeout does not matter.
+            Kind::LockingReq => match parse_locking(message.body).ok()? {
+                (options, Kind::WriteReq, body)
+                    if (LockOptions { timeout_ms: 0, ..options }) == LockOptions::default() =>
+                {
+                    reader = Reader::new(body, "request");
+                    IndependentWrite::parse(&mut reader).ok()?
+                }
+                _ => return None,
+            },
+            _ => return None,
         };
-        let operation = OperationRef::parse(&mut reader).ok()?;
+        let mut operation = OperationRef::parse(&mut reader).ok()?;
+        let binding = Binding::take(&mut operation);
         let is_read = operation.kind == OperationKind::Read && operation.lock == LockMode::None;
-        if !reader.is_empty() || !(if is_write { operation.writes() } else { is_read }) {
+        if !reader.is_empty() || !(if kind == Kind::ReadReq { is_read } else { operation.writes() }) {
             return None;
         }
         let (schema, _) = table.get(self, operation.table)?;
         let partition = operation.hash.partition(self.config.partitions);
         let place =
             Place { table: operation.table, partition, tag: row_tag(schema, &operation.hash, operation.key) };
-        Some(KeyRequest { body: message.body, head, operation, place })
+        Some(KeyRequest { kind, body: message.body, head, operation, binding, place })
     }
 
     /// Answers a read or batches a write, if nothing is in its way.
@@ -117,12 +130,15 @@ impl Worker {
     fn run_directly(
         &mut self,
         client: LinkId,
-        KeyRequest { body, head, operation, place }: &KeyRequest<'_>,
+        KeyRequest { body, head, operation, binding, place, .. }: &KeyRequest<'_>,
         takes_reads: bool,
         table: &mut LatestTable,
     ) -> bool {
         let Some((schema, can_batch)) = table.get(self, operation.table) else { return false };
-        if !(1..=schema.version).contains(&operation.schema_version) {
+        if !(1..=schema.version).contains(&operation.schema_version)
+            || !self.metadata.is_clear(*binding)
+                && self.metadata.check_independent(schema, operation, *binding).is_err()
+        {
             return false;
         }
         if operation.writes() {

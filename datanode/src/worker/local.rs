@@ -287,6 +287,8 @@ pub(super) struct Local {
     pub has_ended: bool,
     /// The tables in which it has locked keys exclusively, unless it is independent.
     pub tables: SmallVec<[TableId; 4]>,
+    /// The tables whose schema changes wait for it, each with whether a SQL statement has used it.
+    pub held_tables: SmallVec<[(TableId, bool); 2]>,
     pub extra: Option<Box<Extra>>,
     pub statement: Option<Statement>,
     pub prepared: bool,
@@ -299,6 +301,7 @@ impl Local {
         (self.id, self.timestamp, self.origin) = (id, timestamp, origin);
         (self.statement, self.prepared, self.has_ended, self.writes) = (None, false, false, 0);
         self.tables.clear();
+        self.held_tables.clear();
     }
 
     /// Has its cache lines brought into the cache; see [`super::ahead`].
@@ -310,6 +313,18 @@ impl Local {
         prefetch::line(&self.result);
         prefetch::line(&self.bytes);
         prefetch::line(&self.prepared);
+    }
+
+    pub fn holds_table(&self, table: TableId) -> bool {
+        self.held_tables.iter().any(|(held, _)| *held == table)
+    }
+
+    #[inline]
+    pub fn hold_table(&mut self, table: TableId, is_bound: bool) {
+        match self.held_tables.iter_mut().find(|(held, _)| *held == table) {
+            Some((_, was_bound)) => *was_bound |= is_bound,
+            None => self.held_tables.push((table, is_bound)),
+        }
     }
 
     /// Whether a statement waits.

@@ -30,6 +30,8 @@ pub(super) enum Blocker {
     /// An earlier write that waits for range locks, by the slot of its transaction.
     Writer(u32),
     WriteSet(u32),
+    /// A whole transaction, by its slot, because of a metadata lock.
+    Transaction(u32),
 }
 
 /// The transaction behind a [`Blocker`]. Slots and lock IDs are reused, so a blocker counts only while its owner is the same.
@@ -74,6 +76,7 @@ impl Worker {
         match first {
             Blocker::Lock(lock, _) => self.locks.observe(lock, ticket),
             Blocker::Range(range) => self.ranges.observe(range, ticket),
+            Blocker::Transaction(other) => self.metadata.observe(other, ticket),
             Blocker::Writer(writer) => {
                 self.lock_waits.barred.get_mut(&writer).expect("it is barred").observers.insert(ticket);
             }
@@ -156,6 +159,7 @@ impl Worker {
         match blockers[0].0 {
             Blocker::Lock(lock, _) => self.locks.forget(lock, ticket),
             Blocker::Range(range) => self.ranges.forget(range, ticket),
+            Blocker::Transaction(other) => self.metadata.forget(other, ticket),
             Blocker::Writer(writer) => {
                 self.lock_waits.barred.get_mut(&writer).map(|barred| barred.observers.remove(&ticket));
             }
@@ -191,6 +195,7 @@ impl Worker {
             }
             Blocker::Range(range) => (self.ranges.get(range)?.owner, 0),
             Blocker::Writer(writer) if self.lock_waits.barred.contains_key(&writer) => (writer, 0),
+            Blocker::Transaction(other) => (other, 0),
             Blocker::Lock(..) | Blocker::Writer(_) | Blocker::WriteSet(_) => return None,
         };
         Some(Owner { slot, transaction: self.locals.get(slot)?.id, tag })

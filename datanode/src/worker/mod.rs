@@ -24,6 +24,7 @@
 //! | `eviction` | deleting the least recently used rows of cache tables |
 //! | `cold` | disk tables |
 //! | `ranges` | range locks |
+//! | `metadata_locks` | the order of SQL statements and schema changes |
 //! | `constraints` | CHECK constraints, and the key changes that concern foreign keys |
 //! | `foreign_keys` | the TC's queue of parent locks and referential actions |
 //! | `children` | searches for the child rows of a removed parent key |
@@ -67,6 +68,7 @@ mod large;
 mod local;
 mod lock_wait;
 mod memory;
+mod metadata_locks;
 mod moves;
 #[cfg(feature = "mutations")]
 mod observe;
@@ -349,6 +351,7 @@ pub struct Worker {
     unheard: BTreeSet<TableId>,
     locks: LockTable,
     ranges: RangeLocks,
+    metadata: metadata_locks::MetadataLocks,
     woken: Woken,
     locals: Slab<Local>,
     local_ids: BTreeMap<TransactionId, u32>,
@@ -470,6 +473,7 @@ impl Worker {
             unheard: BTreeSet::new(),
             locks: LockTable::new(),
             ranges: RangeLocks::default(),
+            metadata: metadata_locks::MetadataLocks::default(),
             woken: Woken::default(),
             locals: Slab::default(),
             local_ids: BTreeMap::new(),
@@ -894,6 +898,12 @@ impl Machine for Worker {
     fn check(&self) {
         self.locks.check();
         self.ranges.check();
+        for slot in self.metadata.slots() {
+            assert!(
+                self.locals.get(slot).is_some_and(|local| !local.has_ended),
+                "metadata locks of slot {slot}"
+            );
+        }
         self.check_query_scans();
         assert!(!self.store.has_accesses(), "a reader of disk tables was not finished");
         self.store.versions().check();

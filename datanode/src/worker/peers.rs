@@ -226,10 +226,10 @@ impl Worker {
         prefetched: &mut usize,
     ) -> Result<(), Malformed> {
         match kind {
-            Kind::ReadReq | Kind::WriteReq if is_client => {
+            Kind::ReadReq | Kind::WriteReq | Kind::LockingReq if is_client => {
                 let before = messages.bytes_left();
                 self.on_key_requests(id, messages)?;
-                // Otherwise the first request is invalid, and the general handler reports why.
+                // Otherwise the general handler runs the first request, or reports why it is invalid.
                 if messages.bytes_left() < before {
                     return Ok(());
                 }

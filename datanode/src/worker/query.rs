@@ -15,6 +15,7 @@ use twofold_proto::{
         self, ALONE, Coordinator, ENTER, ExecuteConf, ExecuteRef, ExecuteReq, Image, IndependentWrite, Kind,
         LockOptions, SERIALIZABLE, TENTATIVE, WhenLocked, WoundOrd,
     },
+    metadata_lock::Binding,
     operation::{LockMode, OperationKind, OperationRef},
     replication::{Role, read_only},
     reply::PLAIN_RESULT_BYTES,
@@ -235,12 +236,13 @@ impl Worker {
             } else {
                 parse_operation(reader)
             };
-            let (index, operation) = match parsed {
+            let (index, mut operation) = match parsed {
                 Ok(parsed) => parsed,
                 Err(malformed) => {
                     return Ran::Failed { operation: 0, open: true, error: malformed.into() };
                 }
             };
+            let binding = Binding::take(&mut operation);
             if !independent && self.awaits_eviction(&operation) {
                 return Ran::Waits { wait: Wait::Memory, operations: before };
             }
@@ -252,7 +254,7 @@ impl Worker {
                 }
             }
             self.pacing.charge(ROW_WORK + (operation.body.len() / BYTES_PER_UNIT) as u64);
-            let progress = match self.run_operation(slot, index, &operation) {
+            let progress = match self.run_operation(slot, index, &operation, binding) {
                 Ok(Progress::Conflict) => self.on_conflict(slot, index, &operation),
                 progress => progress,
             };
@@ -327,12 +329,16 @@ impl Worker {
         slot: u32,
         index: u16,
         operation: &OperationRef<'_>,
+        binding: Option<Binding>,
     ) -> Result<Progress, (bool, Error)> {
         let partition = operation.hash.partition(self.config.partitions);
         self.check_serving(partition).map_err(|error| (false, error))?;
         let schema = self.schema(operation.table, operation.schema_version).map_err(|error| (true, error))?;
         if schema.is_closed() {
             self.check_closed(slot, &schema, operation).map_err(|error| (true, error))?;
+        }
+        if let Some(progress) = self.use_table((slot, index), &schema, operation, binding)? {
+            return Ok(progress);
         }
         if operation.kind == OperationKind::LockRange {
             return match is_search(operation) {

@@ -316,7 +316,7 @@ impl Worker {
     }
 
     /// The slot of the transaction that holds table locks for this one.
-    fn table_lock_holder(&self, local: &Local) -> Option<u32> {
+    pub(super) fn table_lock_holder(&self, local: &Local) -> Option<u32> {
         let number = Some(local.options().table_locks).filter(|number| *number != 0)?;
         self.local_ids.get(&TransactionId { session: local.id.session, number }).copied()
     }
@@ -340,6 +340,7 @@ impl Worker {
         let is_holder =
             |slot| self.locals.get(slot).is_some_and(|local| local.timestamp == TABLE_LOCK_TIMESTAMP);
         self.ranges.pass_on(dropped, successor, is_holder, &mut self.woken);
+        self.metadata.pass_on(dropped, successor);
         self.wake();
     }
 

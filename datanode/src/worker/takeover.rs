@@ -640,6 +640,7 @@ impl Worker {
             self.keep_table_locks(table, catalog);
             self.fail_users_of(table, &known);
         }
+        self.note_table_changes(catalog);
         let copies: BTreeSet<TableId> = catalog.tables.iter().filter_map(|table| table.copies).collect();
         let mut resolved = twofold_proto::constraint::resolve(catalog);
         self.generated = catalog.with_generated_columns();

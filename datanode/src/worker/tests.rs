@@ -38,6 +38,7 @@ mod inspect;
 mod joining;
 mod loading;
 mod memory;
+mod metadata_locks;
 mod outcomes;
 mod query_scans;
 mod ranges;

@@ -33,6 +33,7 @@ impl Worker {
             self.release(slot, here);
         }
         self.ranges.release(slot, None, &mut self.woken);
+        self.metadata.release(slot, &mut self.woken);
         self.free_if_released(slot);
         self.wake();
     }

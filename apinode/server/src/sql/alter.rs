@@ -144,6 +144,8 @@ impl Runner {
             _ = self.patiently(tables.wait_for_column(&renamed, &column.name)).await;
         }
         if let Some(index) = added_indexes(&new).next() {
+            // Indexes are built beside other transactions.
+            self.unlock_change().await;
             let built = self.patiently(tables.wait_for_index(&renamed, &index.name)).await;
             if built.is_err() {
                 // The statement was killed, and must leave nothing behind.

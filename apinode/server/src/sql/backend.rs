@@ -8,7 +8,7 @@ use std::{
 
 use twofold_apinode::{
     query::Query,
-    request::{End, Failure, Operations, Results},
+    request::{End, Failure, Results},
     sql::{
         bind::Statement,
         budget::KeptRows,
@@ -28,12 +28,14 @@ use twofold_proto::{
     ids::{TableId, TableSet},
     limits::LARGE_ROW_BYTES_MAX,
     message::WhenLocked,
+    metadata_lock::Binding,
     operation::{LARGE_OPERATION_BODY_MAX, Operation},
     schema::Schema,
 };
 
 use super::{
     SpillFile, Stop, counters,
+    metadata_locks::{Encoder, is_refusal},
     output::Output,
     run::{Outcome, Runner, uses_tables},
 };
@@ -58,6 +60,9 @@ impl Runner {
             self.check_standby(statement)?;
             self.check_table_locks(statement)?;
             self.touch(!matches!(**statement, Statement::Select(_)))?;
+            if self.must_hold_tables(statement, context) {
+                Box::pin(self.hold_tables(statement)).await?;
+            }
         }
         let execution = Execution {
             now: self.statement_time(),
@@ -80,10 +85,41 @@ impl Runner {
         };
         match result {
             Ok(done) => Ok(done.map_or(Outcome::Rows, Outcome::Done)),
-            Err(Halt::Failed(error)) => Err(Stop::Failed(error)),
+            Err(Halt::Failed(error)) => Err(Stop::Failed(self.wait_failed(error))),
             Err(Halt::Disconnected(error)) => Err(Stop::Gone(error)),
             Err(Halt::Enough) => Err(Error::new(ErrorCode::Internal, "the statement stopped early").into()),
         }
+    }
+
+    /// Sends operations of the executor once.
+    async fn send(&mut self, operations: &[Operation], route: Route) -> Result<Results, Failure> {
+        let (end, when_locked) = match route {
+            Route::Independent => (None, WhenLocked::Wait),
+            Route::Transaction(end) => (Some(end), WhenLocked::Wait),
+            Route::WithoutWaiting(when_locked) => (Some(End::Stay), when_locked),
+        };
+        let (options, scoped) = (self.options(), self.handle_for(operations, when_locked));
+        let handle = scoped.as_ref().unwrap_or(&self.thread.handle);
+        let encoder = Encoder {
+            binding: self.metadata.binding,
+            holder: self.metadata.holder.as_ref(),
+            table_locks: self.table_locks.as_ref(),
+        };
+        let (results, _held) = match (end, &mut self.open) {
+            (Some(end), Some(open)) => open.run_bound(handle, operations, end, encoder).await?,
+            (Some(_), None) => {
+                return Err(Error::new(ErrorCode::Internal, "there is no open transaction").into());
+            }
+            (None, Some(open)) => {
+                open.stay(&self.thread.handle).await?;
+                // A transaction may hold locks, so it does not wait for admission.
+                handle
+                    .execute_admitted(encoder.encode(operations.iter(), open.held()), options, Ok(None))
+                    .await
+            }
+            (None, None) => handle.execute(encoder.encode(operations.iter(), &[]), options).await,
+        };
+        Ok(results)
     }
 
     /// Whether a failed statement has left no trace and could succeed if it ran again. `in_transaction` is the state before it.
@@ -91,6 +127,7 @@ impl Runner {
         let Some(failure) = error.failure.as_ref().filter(|_| self.has_snapshots()) else { return false };
         Backend::transaction(self).is_some() == in_transaction
             && !self.runs_programs()
+            && !self.metadata.is_stale
             && match failure.error.code {
                 // It would open a newer snapshot.
                 ErrorCode::SnapshotTooOld | ErrorCode::TableChanged => {
@@ -134,6 +171,8 @@ impl Backend for Runner {
 
     fn enter(&mut self) -> Entered {
         self.open.take_if(|open| open.has_ended());
+        // Data nodes would not know that the holder waits for this transaction's locks.
+        self.metadata.holder = None;
         self.enter_statement()
     }
 
@@ -147,30 +186,26 @@ impl Backend for Runner {
         route: Route,
     ) -> Pending<'a, Result<Results, Failure>> {
         Box::pin(async move {
-            if operations.iter().any(|operation| operation.body_bytes() > LARGE_OPERATION_BODY_MAX) {
+            if operations
+                .iter()
+                .any(|operation| operation.body_bytes() + Binding::BYTES > LARGE_OPERATION_BODY_MAX)
+            {
                 let text = format!("the values of a row exceed {LARGE_ROW_BYTES_MAX} bytes");
                 return Err(Error::new(ErrorCode::RowTooLarge, text).into());
             }
-            let (end, when_locked) = match route {
-                Route::Independent => (None, WhenLocked::Wait),
-                Route::Transaction(end) => (Some(end), WhenLocked::Wait),
-                Route::WithoutWaiting(when_locked) => (Some(End::Stay), when_locked),
-            };
-            let (options, scoped) = (self.options(), self.handle_for(operations, when_locked));
-            let handle = scoped.as_ref().unwrap_or(&self.thread.handle);
-            let (results, _held) = match (end, &mut self.open) {
-                (Some(end), Some(open)) => open.run(handle, operations, end).await?,
-                (Some(_), None) => {
-                    return Err(Error::new(ErrorCode::Internal, "there is no open transaction").into());
+            loop {
+                let result = self.send(operations, route).await;
+                let is_refused = self.metadata.binding.is_some()
+                    && match &result {
+                        Err(failure) => is_refusal(failure),
+                        // Independent operations fail singly, and only reads are sent together.
+                        Ok(results) => results.iter().any(|result| result.is_err_and(is_refusal)),
+                    };
+                if !is_refused {
+                    return result;
                 }
-                (None, Some(open)) => {
-                    open.stay(&self.thread.handle).await?;
-                    // A transaction may hold locks, so it does not wait for admission.
-                    handle.execute_admitted(Operations::encode(operations), options, Ok(None)).await
-                }
-                (None, None) => handle.execute(Operations::encode(operations), options).await,
-            };
-            Ok(results)
+                Box::pin(self.await_tables(operations)).await?;
+            }
         })
     }
 

@@ -195,6 +195,7 @@ impl Runner {
         keys: &[&ForeignKey],
         checks: &[&Check],
     ) -> Result<(), SqlError> {
+        self.unlock_change().await;
         let catalog = self.handle().tables().newest();
         let parents = keys.iter().filter_map(|key| catalog.table(&key.parent).ok()).map(|parent| &**parent);
         let began = self.drain(table).await?;

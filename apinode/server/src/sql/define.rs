@@ -9,7 +9,7 @@ use std::{
 
 use tokio::time::timeout;
 use twofold_apinode::{
-    request::{Answer, Durability, End, Operations, Options, Request},
+    request::{Answer, Durability, Operations, Options, Request},
     sql::{
         bind::{
             BoundTable, Define, TableName, check_members, inherit_collation, settle_default_collation,
@@ -17,6 +17,7 @@ use twofold_apinode::{
         },
         collation,
         error::{SqlError, codes},
+        exec::Compiled,
         expression::{Context, Level},
         information::DATABASE as INFORMATION,
         plan::rows,
@@ -31,7 +32,7 @@ use twofold_proto::{
     format::ClusterVersion,
     key::encode_key,
     message::CatalogChange,
-    operation::{Columns, LockMode, Operation, OperationKind, ResultCode, ResultRef},
+    operation::{Columns, Operation, OperationKind, ResultCode, ResultRef},
     row::encode_row,
     schema::{Column, ColumnType, Schema, Table},
     value::ValueRef,
@@ -42,6 +43,7 @@ use crate::auth::SYSTEM_DATABASE;
 
 use super::{
     Outcome, Output, Stop,
+    programs::check_body,
     run::{Runner, is_own},
 };
 
@@ -200,6 +202,32 @@ fn check_missing(missing: Vec<&TableName>, if_exists: bool, context: &Context<'_
 impl Runner {
     /// Runs a schema change as a statement.
     pub(super) async fn run_define(
+        &mut self,
+        statement: &Compiled,
+        define: &Define,
+        context: &Context<'_>,
+        output: &mut Output<'_>,
+    ) -> Result<Outcome, Stop> {
+        self.check_writable()?;
+        self.check_standby(statement)?;
+        self.check_table_locks(statement)?;
+        if let (Define::Program(definition), Some(_)) = (define, &self.open) {
+            check_body(definition)?;
+        }
+        if define.commits() {
+            self.commit().await?;
+        }
+        for (level, warning) in &statement.warnings {
+            context.warnings.borrow_mut().push(*level, warning.clone());
+        }
+        let bound = statement.origin().map_or(self.version().number, |origin| origin.catalog);
+        self.lock_for_change(define, bound).await?;
+        let defined = self.apply_define(define, context, output).await;
+        self.update_table_locks();
+        defined
+    }
+
+    async fn apply_define(
         &mut self,
         define: &Define,
         context: &Context<'_>,
@@ -430,8 +458,6 @@ impl Runner {
         if self.handle().cluster_version() < ClusterVersion::V6 {
             return self.delete_all(name, &schema).await;
         }
-        // The lock waits for open writers and for WRITE locks.
-        let lock = self.take_locks(&[(&schema, LockMode::Exclusive)]).await?;
         match changed(self.handle(), truncation).await {
             Err(error) if error.code == ErrorCode::NoSuchTable => return Err(missing().into()),
             other => other?,
@@ -439,8 +465,8 @@ impl Runner {
         if let Ok(new) = self.handle().tables().newest().table(&name.catalog()) {
             self.move_table_lock(schema.id, new.id);
         }
-        // The data nodes have passed this lock on to the new table as well.
-        _ = lock.end(self.handle(), End::Rollback).await;
+        // The data nodes have passed the statement's lock on to the new table as well.
+        self.unlock_change().await;
         self.thread.server.counters.discard(self.handle(), &schema).await;
         Ok(0)
     }

@@ -2,6 +2,7 @@
 
 mod alter;
 mod backend;
+mod change_locks;
 mod connection;
 mod connections;
 mod constraints;
@@ -15,6 +16,7 @@ mod hidden;
 mod host;
 mod information;
 mod load;
+mod metadata_locks;
 mod named;
 mod output;
 mod prepared;

@@ -21,11 +21,15 @@ use twofold_proto::{
     format::ClusterVersion,
     ids::{PartitionId, TableId, TableSet},
     message::{CatalogChange, Report, Subject, Swap},
+    metadata_lock::{Barred, MetadataRequest},
     operation::LockMode,
     schema::{Schema, Table},
 };
 
-use super::{Stop, define::changed, run::Runner, snapshot::OpenSnapshot};
+use super::{
+    Stop, define::changed, metadata_locks::Encoder, run::Runner, snapshot::OpenSnapshot,
+    table_locks::request_for,
+};
 
 /// Copying this many changed rows takes a few milliseconds, for which writers wait.
 const LAST_PASS_ROWS: usize = 2000;
@@ -111,7 +115,9 @@ impl Runner {
         };
         let blocks_writes = rebuild.blocks_writes;
         let steps = exec::Rebuild { conversion, swap, blocks_writes, last_pass_rows: LAST_PASS_ROWS, now };
-        steps.run(context, &mut Host { runner: self, old: &rebuild.old, shadow }).await
+        self.open = self.take_change_lock(rebuild.old.id);
+        let (old, lock) = (&rebuild.old, if self.open.is_some() { Lock::Initial } else { Lock::None });
+        steps.run(context, &mut Host { runner: self, old, shadow, lock }).await
     }
 
     /// Waits until all data nodes accept writes to a table that has just been swapped in.
@@ -150,10 +156,56 @@ fn explain(mut error: SqlError, hidden: &str, name: &str) -> SqlError {
     }
 }
 
+/// The lock on the old table, whose transaction is the session's open one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Lock {
+    None,
+    /// The statement began with it. A small table is rebuilt without releasing it.
+    Initial,
+    /// The rebuild has asked for it.
+    Full,
+    /// It admits readers during a long copy.
+    Shared,
+}
+
 struct Host<'r> {
     runner: &'r mut Runner,
     old: &'r Schema,
     shadow: &'r Schema,
+    lock: Lock,
+}
+
+impl Host<'_> {
+    /// Keeps other sessions waiting only for as long as the present step needs.
+    async fn adjust_lock(&mut self, progress: Progress) -> Result<(), SqlError> {
+        let is_long = matches!(progress, Progress::Copying(rows) if rows > LAST_PASS_ROWS);
+        let gate = |barred| MetadataRequest::Gate { barred, admits_before: 0 };
+        let (lock, requests) = match self.lock {
+            Lock::Initial if is_long => {
+                (self.lock, self.runner.open) = (Lock::None, None);
+                return Ok(());
+            }
+            Lock::Full if is_long && self.runner.handle().cluster_version() >= ClusterVersion::V14 => {
+                (Lock::Shared, vec![gate(Barred::WritersOfRebuild)])
+            }
+            Lock::Shared if progress == Progress::Swapping => {
+                (Lock::Full, vec![gate(Barred::AllOfRebuild), MetadataRequest::Drain])
+            }
+            _ => return Ok(()),
+        };
+        self.lock = lock;
+        let mut wait = self.runner.table_wait();
+        for request in requests {
+            let open = self.runner.open.as_mut().ok_or_else(lost_lock)?;
+            let result = wait.run(open, &[request_for(self.old, request)], Encoder::default()).await;
+            result.map_err(|failure| self.runner.wait_failed(failure))?;
+        }
+        Ok(())
+    }
+}
+
+fn lost_lock() -> SqlError {
+    SqlError::new(codes::DEADLOCK, "The lock on the table was lost")
 }
 
 impl RebuildHost for Host<'_> {
@@ -188,7 +240,10 @@ impl RebuildHost for Host<'_> {
 
     fn lock<'a>(&'a mut self, table: &'a Schema) -> Pending<'a, Result<(), SqlError>> {
         Box::pin(async move {
-            self.runner.open = Some(self.runner.take_locks(&[(table, LockMode::Exclusive)]).await?);
+            if std::mem::replace(&mut self.lock, Lock::Full) == Lock::None {
+                let (locks, bound) = ([(table, LockMode::Exclusive)], self.runner.version().number);
+                self.runner.open = Some(self.runner.take_locks(&locks, Barred::All, bound).await?);
+            }
             Ok(())
         })
     }
@@ -198,7 +253,7 @@ impl RebuildHost for Host<'_> {
             self.runner.lock_copy(self.old.id, self.shadow).await?;
             match self.runner.open {
                 Some(_) => self.runner.commit().await,
-                None => Err(SqlError::new(codes::DEADLOCK, "The lock on the table was lost")),
+                None => Err(lost_lock()),
             }
         })
     }
@@ -216,7 +271,13 @@ impl RebuildHost for Host<'_> {
     }
 
     fn pause(&mut self, progress: Progress) -> Pending<'_, Result<(), SqlError>> {
-        self.runner.presence.set_state(progress.to_string());
-        Backend::pause(self.runner)
+        Box::pin(async move {
+            self.adjust_lock(progress).await?;
+            // A real wait for the lock sets its own state.
+            if progress != Progress::Locking {
+                self.runner.presence.set_state(progress.to_string());
+            }
+            Backend::pause(self.runner).await
+        })
     }
 }

@@ -36,9 +36,11 @@ use crate::auth::{
 
 use super::{
     Stop, Thread,
+    change_locks::ChangeLock,
     connections::Presence,
     define,
     hidden::HiddenNames,
+    metadata_locks::Metadata,
     named::NamedStatements,
     output::Output,
     programs::Invocations,
@@ -68,6 +70,8 @@ pub(crate) struct Runner {
     pub share: Rc<Share>,
     pub open: Option<Open>,
     pub(super) table_locks: Option<TableLocks>,
+    pub(super) change_lock: Option<ChangeLock>,
+    pub(super) metadata: Metadata,
     /// Affected rows are those that were found.
     pub found_rows: bool,
     /// Version and cipher of TLS.
@@ -101,6 +105,8 @@ impl Runner {
             share,
             open: None,
             table_locks: None,
+            change_lock: None,
+            metadata: Metadata::default(),
             found_rows: false,
             cipher: None,
             deadline: None,
@@ -245,6 +251,9 @@ impl Runner {
         context.generators = Some(&generators);
         let (told, depth) = (statement.is_diagnostic(), self.programs.depth());
         let outer_tables = std::mem::replace(&mut self.programs.tables, statement.program_tables.clone());
+        let binding = self.binding_of(statement);
+        let outer_binding = std::mem::replace(&mut self.metadata.binding, binding);
+        self.metadata.is_stale = false;
         let entered = match statement.program_tables {
             Some(_) => self.enter_with_programs(statement),
             None => self.needs_transaction(statement, &context).then(|| self.enter_statement()),
@@ -268,6 +277,7 @@ impl Runner {
             result = self.leave(entered, result).await;
         }
         self.programs.tables = outer_tables;
+        (self.metadata.binding, self.metadata.holder) = (outer_binding, None);
         self.settle_temporary(&mut result);
         if result.is_ok() && uses_tables(statement) {
             // It was, or began, the transaction that SET TRANSACTION described.
@@ -324,8 +334,13 @@ impl Runner {
             | Statement::Delete(_)
             | Statement::Modify(_)
             | Statement::Explain(_)
-            | Statement::ExplainTree { .. }
-            | Statement::Analyze(_) => self.run_query(statement, self.select_limit(), context, output).await,
+            | Statement::ExplainTree { .. } => {
+                self.run_query(statement, self.select_limit(), context, output).await
+            }
+            Statement::Analyze(_) => {
+                self.commit().await?;
+                self.run_query(statement, None, context, output).await
+            }
             Statement::Call(call) => Box::pin(self.call(call, context, output)).await,
             Statement::Signal(signal) => {
                 Ok(self.signal(signal, context).map(|()| Outcome::Done(Done::default()))?)
@@ -334,19 +349,19 @@ impl Runner {
                 Box::pin(self.get_diagnostics(get, context)).await?;
                 Ok(Outcome::Done(Done::default()))
             }
-            Statement::Load(load) => Box::pin(self.load(load, context, &mut *output.writer)).await,
+            Statement::Load(load) => {
+                // The statement cannot be bound again once the client has sent its file.
+                self.touch(true)?;
+                let entered = self.enter_statement();
+                let loaded = match Box::pin(self.hold_tables(statement)).await {
+                    Ok(()) => Box::pin(self.load(load, context, &mut *output.writer)).await,
+                    Err(error) => Err(error.into()),
+                };
+                self.leave(entered, loaded).await
+            }
             Statement::Define(define) => {
-                self.check_writable()?;
-                self.check_standby(statement)?;
-                self.check_table_locks(statement)?;
-                if define.commits() {
-                    self.commit().await?;
-                }
-                for (level, warning) in &statement.warnings {
-                    context.warnings.borrow_mut().push(*level, warning.clone());
-                }
-                let defined = Box::pin(self.run_define(define, context, output)).await;
-                self.update_table_locks();
+                let defined = Box::pin(self.run_define(statement, define, context, output)).await;
+                Box::pin(self.unlock_change()).await;
                 defined
             }
             Statement::Transaction(transaction) => {
@@ -481,7 +496,7 @@ impl Runner {
     }
 
     /// Commits the open transaction and releases the table locks, also if the commit fails.
-    async fn commit_and_unlock(&mut self) -> Result<(), SqlError> {
+    pub(super) async fn commit_and_unlock(&mut self) -> Result<(), SqlError> {
         let held = if self.open.is_some() { self.check_locks_held() } else { Ok(()) };
         let committed = self.commit().await;
         let unlocked = if self.session.locked_tables { Box::pin(self.unlock_tables()).await } else { Ok(()) };
@@ -616,7 +631,7 @@ impl Runner {
         open.or(self.session.next_read_only).unwrap_or(self.session.read_only)
     }
 
-    fn check_writable(&self) -> Result<(), SqlError> {
+    pub(super) fn check_writable(&self) -> Result<(), SqlError> {
         if self.is_read_only() {
             let text = "Cannot execute statement in a READ ONLY transaction.";
             return Err(SqlError::new(codes::READ_ONLY_TRANSACTION, text));

@@ -6,15 +6,18 @@ use tokio::time::{self, Duration};
 use twofold_apinode::{
     request::CatalogVersion,
     sql::{
-        bind::{Statement, Transaction},
+        bind::{Binder, ImplicitCommit, Statement, TableName, Transaction},
         charset::Charset,
         error::{SqlError, codes},
         exec::Compiled,
-        parse::{named::is_named, parse, parse_in, rows::take_literals},
+        parse::{Parsed, named::is_named, parse, parse_in, rows::take_literals},
         value::Datum,
     },
 };
-use twofold_proto::error::{ErrorCode, counted};
+use twofold_proto::{
+    error::{ErrorCode, counted},
+    format::ClusterVersion,
+};
 
 use super::{
     Plan, Stop, Thread,
@@ -24,6 +27,7 @@ use super::{
     output::Output,
     prepared::Prepared,
     run::{Outcome, Runner, error_warnings},
+    views::Bound,
 };
 use crate::{
     auth::{lock, logins::revoked},
@@ -208,12 +212,9 @@ impl Runner {
         if !self.take_revocation()? || self.open.take().is_none() {
             return Ok(());
         }
-        match self
-            .planned(source, &[], self.version(), &mut None)
-            .await
-            .as_ref()
-            .map(|statement| &***statement)
-        {
+        let planned = self.planned(source, &[], self.version(), &mut None).await;
+        self.change_lock = None;
+        match planned.as_ref().map(|statement| &***statement) {
             Ok(Statement::Transaction(Transaction::Rollback { .. })) => Ok(()),
             _ => Err(revoked().into()),
         }
@@ -249,7 +250,7 @@ impl Runner {
                 let digest = digest.insert(Digest::new(self.session.database.clone(), text, &parsed)).clone();
                 let placeholders = parsed.placeholders();
                 check_values(placeholders, values.len())?;
-                let (statement, keep) = self.bind(&parsed, values).await?;
+                let (statement, keep) = self.bind_to_run(&parsed, values).await?;
                 if let Some(types) = keep.filter(|_| is_shared(text)) {
                     let plan = Plan {
                         version,
@@ -272,7 +273,7 @@ impl Runner {
                     return Ok(statement.clone());
                 }
                 let current = std::mem::replace(&mut self.session.database, prepared.database.clone());
-                let bound = self.bind(&prepared.parsed, values).await;
+                let bound = self.bind_to_run(&prepared.parsed, values).await;
                 self.session.database = current;
                 let (statement, keep) = bound?;
                 if let Some(types) = keep {
@@ -281,6 +282,42 @@ impl Runner {
                 Ok(statement)
             }
         }
+    }
+
+    /// Binds a statement that is about to run. A schema change commits the open transaction even if that fails.
+    pub(super) async fn bind_to_run(&mut self, parsed: &Parsed, values: &[Datum]) -> Bound {
+        match self.bind(parsed, values).await {
+            // Functions and triggers cannot commit.
+            Err(error) if self.programs.frozen_now.is_none() => {
+                Box::pin(self.after_refusal(parsed, values, error)).await
+            }
+            bound => bound,
+        }
+    }
+
+    async fn after_refusal(&mut self, parsed: &Parsed, values: &[Datum], error: SqlError) -> Bound {
+        match ImplicitCommit::of(parsed, &error) {
+            ImplicitCommit::None => return Err(error),
+            ImplicitCommit::Commit => {
+                self.check_writable()?;
+                self.commit().await?;
+            }
+            ImplicitCommit::CommitAndUnlock => self.commit_and_unlock().await?,
+        }
+        let awaited = Binder::new(&|_| None, &self.session, 0, parsed).awaited_before(&error);
+        if awaited.is_empty() || self.session.cluster_version < ClusterVersion::V14 {
+            return Err(error);
+        }
+        let names: Vec<String> = awaited.iter().map(TableName::catalog).collect();
+        match self.lock_named(&names, self.version().number).await {
+            Err(error) if !was_overtaken(&error) => return Err(error),
+            _ => {}
+        }
+        let bound = self.bind(parsed, values).await;
+        if bound.is_err() {
+            self.unlock_change().await;
+        }
+        bound
     }
 
     /// Whether a failed statement is to be bound and run again: it has left and sent nothing, and either its tables have changed,
@@ -296,7 +333,11 @@ impl Runner {
         let has_changed = [codes::TABLE_CHANGED, codes::NO_SUCH_TABLE].contains(&error.code)
             && !is_of_program(statement, error);
         let is_over = attempt.in_transaction && self.open.is_none();
-        let is_overtaken = matches!(**statement, Statement::Define(_)) && was_overtaken(error);
+        let is_overtaken = match **statement {
+            Statement::Define(_) => was_overtaken(error),
+            Statement::Load(_) => self.metadata.is_stale && !is_of_program(statement, error) && !is_over,
+            _ => false,
+        };
         attempt.left -= 1;
         // A rollback does not undo changes of user variables and user locks.
         if attempt.side_effects != self.programs.side_effects {

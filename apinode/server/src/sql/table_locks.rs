@@ -28,11 +28,18 @@ use twofold_proto::{
     format::ClusterVersion,
     ids::TableId,
     message::WhenLocked,
+    metadata_lock::{Barred, Binding, MetadataRequest},
     operation::{LockMode, Operation, OperationKind},
+    placement::KeyHash,
     schema::Schema,
 };
 
-use super::{alter::was_overtaken, run::Runner, transaction::Open};
+use super::{
+    alter::was_overtaken,
+    metadata_locks::{Encoder, TableWait},
+    run::Runner,
+    transaction::Open,
+};
 use crate::auth::SYSTEM_DATABASE;
 
 /// The longest time between two requests that keep the holder alive, and so notice its end.
@@ -53,6 +60,13 @@ pub(super) struct TableLocks {
     version: CatalogVersion,
     /// `None` once the session has been told that the locks are lost.
     holder: Option<Holder>,
+}
+
+impl TableLocks {
+    /// Whether this table is among them.
+    pub fn has(&self, table: TableId) -> bool {
+        self.tables.contains_key(&table)
+    }
 }
 
 /// A further lock for the holder to take, and where to report the result.
@@ -127,6 +141,16 @@ fn lock_of(schema: &Schema, lock: LockMode) -> Operation {
     operation
 }
 
+/// A request about the metadata lock of a table, for all workers.
+pub(super) fn request_for(schema: &Schema, request: MetadataRequest) -> Operation {
+    request.operation(schema.id, schema.version, KeyHash::of(schema.name.as_bytes()))
+}
+
+/// The handle for requests with these options, unless they are the default ones.
+pub(super) fn scoped(handle: &Handle, locking: Locking) -> Option<Handle> {
+    (locking != Locking::default()).then(|| handle.within(Scope::Locking(locking)))
+}
+
 /// The tables whose rows a statement changes.
 pub(super) fn changed_tables(statement: &Statement) -> Vec<&TableName> {
     match statement {
@@ -149,7 +173,7 @@ pub(super) fn changed_tables(statement: &Statement) -> Vec<&TableName> {
 impl Runner {
     /// The handle for requests that take locks, if they need other options than the default ones.
     pub(super) fn locking_handle(&self, when_locked: WhenLocked) -> Option<Handle> {
-        self.handle_with(self.locking(when_locked))
+        scoped(self.handle(), self.locking(when_locked))
     }
 
     /// Like [`Runner::locking_handle`], for operations of the executor, which has computed their generated columns.
@@ -160,12 +184,7 @@ impl Runner {
             let tables = self.handle().tables().newest();
             written.any(|operation| tables.has_generated_columns(operation.table))
         };
-        self.handle_with(Locking { maintains_generated, ..self.locking(when_locked) })
-    }
-
-    /// The handle for requests with these options, unless they are the default ones.
-    pub(super) fn handle_with(&self, locking: Locking) -> Option<Handle> {
-        (locking != Locking::default()).then(|| self.handle().within(Scope::Locking(locking)))
+        scoped(self.handle(), Locking { maintains_generated, ..self.locking(when_locked) })
     }
 
     /// The session's options for requests that take locks.
@@ -238,10 +257,11 @@ impl Runner {
         // A shared range lock does not conflict with a WRITE lock. A READ lock waits for those by briefly taking one itself.
         let read = tables.values().filter(|(_, lock)| !lock.is_write);
         let read: Vec<_> = read.map(|(schema, _)| (&***schema, LockMode::Exclusive)).collect();
-        self.take_locks(&read).await?.end(self.handle(), End::Rollback).await?;
+        let bound = catalog.version.number;
+        self.take_locks(&read, Barred::Writers, bound).await?.end(self.handle(), End::Rollback).await?;
         let mode = |lock: &TableLock| if lock.is_write { LockMode::Exclusive } else { LockMode::Shared };
         let locks: Vec<_> = tables.values().map(|(schema, lock)| (&***schema, mode(lock))).collect();
-        let open = self.take_locks(&locks).await?;
+        let open = self.take_locks(&locks, self.barred_by_write_lock(), bound).await?;
         let renewal = self.session.cluster.map_or(RENEWAL_MAX, |cluster| cluster.idle_transaction / 4);
         self.table_locks = Some(TableLocks {
             tables: tables.into_iter().map(|(id, (_, lock))| (id, lock)).collect(),
@@ -251,19 +271,28 @@ impl Runner {
         Ok(())
     }
 
-    /// A new transaction that has locked these tables.
+    fn barred_by_write_lock(&self) -> Barred {
+        if self.session.has_innodb_profile() { Barred::All } else { Barred::Writers }
+    }
+
+    /// A new transaction that has locked these tables. An exclusive lock stops the statements in `barred`; if that is all of them,
+    /// it also waits for every transaction that holds the table. `bound` is the catalog version of the definitions.
     ///
     /// A table is locked at each worker separately, so this can deadlock with a writer that has rows at one worker and needs
     /// another. It then gives way and starts again, until `lock_wait_timeout` has passed. So that writers cannot starve it,
     /// each attempt first keeps new transactions out, and gives the running ones more time to finish than the last did.
     ///
     /// # Errors
-    /// One for which [`was_overtaken`] holds if a table has been dropped or replaced.
-    pub(super) async fn take_locks(&self, tables: &[(&Schema, LockMode)]) -> Result<Open, SqlError> {
-        let (began, timeout) = (Instant::now(), self.session.table_lock_timeout());
-        let (mut drain, mut stale_since) = (Duration::ZERO, None);
+    /// One for which [`was_overtaken`] holds if a table has been changed, dropped or replaced.
+    pub(super) async fn take_locks(
+        &self,
+        tables: &[(&Schema, LockMode)],
+        barred: Barred,
+        bound: u64,
+    ) -> Result<Open, SqlError> {
+        let (mut wait, mut drain, mut stale_since) = (self.table_wait(), Duration::ZERO, None);
         loop {
-            let failure = match self.try_locks(tables, drain).await {
+            let failure = match self.try_locks(tables, (barred, bound), drain, &mut wait).await {
                 Ok(open) => return Ok(open),
                 Err(failure) => failure,
             };
@@ -272,15 +301,16 @@ impl Runner {
                 self.await_catalogs(schemas, &mut stale_since, failure.error).await?;
                 continue;
             }
-            let Some(timeout) = timeout.filter(|_| failure.error.code == ErrorCode::Deadlock) else {
-                return Err(failure.into());
-            };
-            if began.elapsed() >= timeout {
-                let text = "other transactions kept writing to the table";
-                return Err(Error::new(ErrorCode::LockWaitTimeout, text).into());
+            match failure.error.code {
+                ErrorCode::Deadlock if wait.is_over() => {
+                    let text = "other transactions kept writing to the table";
+                    return Err(Error::new(ErrorCode::LockWaitTimeout, text).into());
+                }
+                ErrorCode::Deadlock => drain = (2 * drain).clamp(DRAIN_MIN, DRAIN_MAX),
+                ErrorCode::PrimaryChanged if !wait.is_over() => tokio::time::sleep(CATALOG_RETRY).await,
+                _ => return Err(self.wait_failed(failure)),
             }
             self.presence.check()?;
-            drain = (2 * drain).clamp(DRAIN_MIN, DRAIN_MAX);
         }
     }
 
@@ -304,34 +334,60 @@ impl Runner {
         self.presence.check()
     }
 
-    async fn try_locks(&self, tables: &[(&Schema, LockMode)], drain: Duration) -> Result<Open, Failure> {
-        let (timeout, default) = (
-            self.session.table_lock_timeout(),
-            self.session.cluster.map(|cluster| cluster.lock_wait_timeout),
-        );
-        let own = timeout.filter(|_| timeout != default);
-        let scoped = self.handle_with(Locking { timeout: own, ..self.locking(WhenLocked::Wait) });
-        let handle = scoped.as_ref().unwrap_or(self.handle());
+    async fn try_locks(
+        &self,
+        tables: &[(&Schema, LockMode)],
+        (barred, bound): (Barred, u64),
+        drain: Duration,
+        wait: &mut TableWait,
+    ) -> Result<Open, Failure> {
+        let version = self.handle().cluster_version();
         let mut open =
             Open::new(self.handle(), Isolation::ReadCommitted, true, Durability::Memory, None).yielding();
-        if self.handle().cluster_version() >= ClusterVersion::V9 {
-            // Closing the gates halfway tolerates clocks that are ahead as well as behind.
-            let from = Runner::now() as u64 + drain.as_micros() as u64 / 2;
-            for some in tables.chunks(TABLES_AT_ONCE) {
-                let gates: Vec<_> =
-                    some.iter().map(|(schema, _)| Operation::lock_gate(schema, from)).collect();
-                open.run(handle, &gates, End::Stay).await?;
+        let mut run = async |open: &mut Open, requests: Vec<Operation>, binding| {
+            for some in requests.chunks(TABLES_AT_ONCE) {
+                wait.run(open, some, Encoder { binding, ..Encoder::default() }).await?;
             }
+            Ok::<(), Failure>(())
+        };
+        // Closing the gates halfway tolerates clocks that are ahead as well as behind.
+        let from = Runner::now() as u64 + drain.as_micros() as u64 / 2;
+        let barred_by = |mode: LockMode| if mode == LockMode::Exclusive { barred } else { Barred::Writers };
+        let gates = |admits_before| {
+            let gate = |(schema, mode): &(&Schema, LockMode)| {
+                request_for(schema, MetadataRequest::Gate { barred: barred_by(*mode), admits_before })
+            };
+            tables.iter().filter(|_| version >= ClusterVersion::V14).map(gate).collect()
+        };
+        let drained = tables
+            .iter()
+            .filter(|(_, mode)| version >= ClusterVersion::V14 && barred_by(*mode) == Barred::All);
+        let drains: Vec<_> = drained.map(|(schema, _)| request_for(schema, MetadataRequest::Drain)).collect();
+        let binding = Some(Binding { catalog: bound, ..Binding::default() });
+        // After a deadlock, the running transactions may need tables that they do not hold yet.
+        let is_repeated = !drain.is_zero();
+        run(&mut open, gates(if is_repeated { from } else { 0 }), binding).await?;
+        if version >= ClusterVersion::V9 {
+            // Clients other than SQL cannot say which tables they hold, so this gate goes by the age of their transactions.
+            let from = if version >= ClusterVersion::V14 { from.max(Runner::now() as u64) } else { from };
+            run(
+                &mut open,
+                tables.iter().map(|(schema, _)| Operation::lock_gate(schema, from)).collect(),
+                None,
+            )
+            .await?;
             let end = Instant::now() + drain;
             while let Some(left) = end.checked_duration_since(Instant::now()) {
                 tokio::time::sleep(left.min(DRAIN_MIN * 8)).await;
-                open.stay(handle).await?;
+                open.stay(self.handle()).await?;
             }
         }
-        for some in tables.chunks(TABLES_AT_ONCE) {
-            let locks: Vec<_> = some.iter().map(|(schema, mode)| lock_of(schema, *mode)).collect();
-            open.run(handle, &locks, End::Stay).await?;
+        if is_repeated {
+            run(&mut open, drains.clone(), binding).await?;
+            run(&mut open, gates(0), binding).await?;
         }
+        run(&mut open, drains, binding).await?;
+        run(&mut open, tables.iter().map(|(schema, mode)| lock_of(schema, *mode)).collect(), None).await?;
         Ok(open)
     }
 
@@ -396,7 +452,13 @@ impl Runner {
     pub(super) async fn lock_copy(&self, table: TableId, copy: &Schema) -> Result<(), SqlError> {
         match self.table_locks.as_ref().filter(|locks| locks.tables.contains_key(&table)) {
             Some(locks) => {
-                locks.holder.as_ref().ok_or_else(lost)?.extend(lock_of(copy, LockMode::Exclusive)).await
+                let holder = locks.holder.as_ref().ok_or_else(lost)?;
+                if self.handle().cluster_version() >= ClusterVersion::V14 {
+                    let gate =
+                        MetadataRequest::Gate { barred: self.barred_by_write_lock(), admits_before: 0 };
+                    holder.extend(request_for(copy, gate)).await?;
+                }
+                holder.extend(lock_of(copy, LockMode::Exclusive)).await
             }
             None => Ok(()),
         }

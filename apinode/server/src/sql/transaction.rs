@@ -19,11 +19,13 @@ use twofold_apinode::{
 use twofold_client::handle::{Handle, Held, Transaction};
 use twofold_proto::{
     error::{Error, ErrorCode},
+    ids::TableId,
     message::TransactionState,
-    operation::Operation,
+    metadata_lock::MetadataRequest,
+    operation::{LockMode, Operation},
 };
 
-use super::snapshot::OpenSnapshot;
+use super::{metadata_locks::Encoder, snapshot::OpenSnapshot};
 
 /// How often the cluster is told that a transaction is in use.
 const STAY_EVERY: Duration = Duration::from_millis(100);
@@ -50,6 +52,10 @@ pub(crate) struct Open {
     pub(super) savepoints: Vec<(String, Position)>,
     pub written: Written,
     locked: LockedRows,
+    /// The tables whose schema changes wait for it.
+    held: Vec<TableId>,
+    /// Whether the data nodes have done more for it than to hold tables.
+    has_work: bool,
     /// When its last statement was answered.
     heard: Instant,
     /// When its commit is answered.
@@ -100,6 +106,8 @@ impl Open {
             savepoints: Vec::new(),
             written: Written::default(),
             locked: LockedRows::default(),
+            held: Vec::new(),
+            has_work: false,
             heard: Instant::now(),
             durability,
             deadline,
@@ -140,10 +148,53 @@ impl Open {
         operations: &[Operation],
         end: End,
     ) -> Result<(Results, Option<Held>), Failure> {
+        self.run_bound(handle, operations, end, Encoder::default()).await
+    }
+
+    /// Like [`Open::run`], for the operations of a SQL statement.
+    pub(super) async fn run_bound(
+        &mut self,
+        handle: &Handle,
+        operations: &[Operation],
+        end: End,
+        encoder: Encoder<'_>,
+    ) -> Result<(Results, Option<Held>), Failure> {
         if self.locked.must_flush_before(operations) {
-            Box::pin(self.carry(handle, &[], End::Stay)).await?;
+            Box::pin(self.carry(handle, &[], End::Stay, encoder)).await?;
         }
-        self.carry(handle, operations, end).await
+        loop {
+            let had_tables = !self.held.is_empty();
+            match self.carry(handle, operations, end, encoder).await {
+                Err(failure) if had_tables && self.survives(handle, &failure) => {}
+                result => return result,
+            }
+        }
+    }
+
+    /// The tables that it holds.
+    pub(super) fn held(&self) -> &[TableId] {
+        &self.held
+    }
+
+    /// Begins again if the data nodes have ended it before it did anything but hold tables. Returns whether it is open.
+    pub(super) fn restart_if_ended(&mut self, handle: &Handle) -> bool {
+        if self.has_ended() && !self.has_work {
+            self.name = Some(handle.new_transaction());
+            self.begin = Some(Begin { isolation: self.isolation, timestamp: None });
+            self.held.clear();
+        }
+        !self.has_ended()
+    }
+
+    /// A transaction that has only read its snapshot outlives a failover or a long pause, without its tables.
+    fn survives(&mut self, handle: &Handle, failure: &Failure) -> bool {
+        use ErrorCode::{NoSuchTransaction, PrimaryChanged, StaleSchema, TransactionFailed};
+        self.has_ended()
+            && matches!(
+                failure.error.code,
+                NoSuchTransaction | PrimaryChanged | StaleSchema | TransactionFailed
+            )
+            && self.restart_if_ended(handle)
     }
 
     /// Sends the deferred updates, followed by these operations.
@@ -152,13 +203,19 @@ impl Open {
         handle: &Handle,
         operations: &[Operation],
         end: End,
+        encoder: Encoder<'_>,
     ) -> Result<(Results, Option<Held>), Failure> {
-        let (number, mut held) = (self.number, None);
-        let encoded = Operations::encode(self.locked.start(operations).iter().chain(operations));
+        let (number, mut held, had_work) = (self.number, None, self.has_work);
+        let encoded = encoder.encode(self.locked.start(operations).iter().chain(operations), &self.held);
+        // This must stay set if the caller stops waiting for the answer.
+        self.has_work = had_work || !operations.iter().all(MetadataRequest::is_hold);
         let answer = self.send(handle, encoded, end, None).await.map(|(results, memory)| {
             held = memory;
             results
         });
+        if answer.is_err() && self.has_ended() {
+            self.has_work = had_work;
+        }
         let results = self.locked.finish(number, answer).map_err(|refused| match refused {
             Refused::Request(failure) => failure,
             Refused::Deferred(failure) => {
@@ -169,6 +226,17 @@ impl Open {
         })?;
         if end == End::Stay {
             self.written.record(number, operations, &results);
+            for operation in operations {
+                let is_locking =
+                    operation.lock != LockMode::None || self.isolation == Isolation::Serializable;
+                if is_locking
+                    && encoder.binding.is_some()
+                    && !MetadataRequest::is_for_change(operation)
+                    && !self.held.contains(&operation.table)
+                {
+                    self.held.push(operation.table);
+                }
+            }
         }
         Ok((results, held))
     }
@@ -176,7 +244,7 @@ impl Open {
     /// Undoes all statements from this position on.
     pub async fn undo(&mut self, handle: &Handle, from: Position) -> Result<(), Failure> {
         self.locked.undo(from, &mut self.written);
-        if from.request >= self.number || self.begin.is_some() {
+        if from.request >= self.number || !self.has_work {
             return Ok(());
         }
         self.send(handle, Operations::default(), End::Stay, Some(from.request)).await.map(drop)
@@ -192,7 +260,10 @@ impl Open {
 
     /// Restarts its idle time, and fails if it has ended.
     pub async fn renew(&mut self, handle: &Handle) -> Result<(), Failure> {
-        self.send(handle, Operations::default(), End::Stay, None).await.map(drop)
+        match self.send(handle, Operations::default(), End::Stay, None).await {
+            Err(failure) if !self.survives(handle, &failure) => Err(failure),
+            _ => Ok(()),
+        }
     }
 
     /// Ends it.
@@ -206,10 +277,14 @@ impl Open {
             }
             return Ok(());
         }
+        if !self.has_work {
+            // Dropping it releases its tables, and the client need not wait for that.
+            return Ok(());
+        }
         // Whatever became of it, nobody can go on with it.
         match end {
             End::Rollback => self.send(handle, Operations::default(), end, None).await,
-            _ => self.carry(handle, &[], end).await,
+            _ => self.carry(handle, &[], end, Encoder::default()).await,
         }
         .map(drop)
         .map_err(ended)

@@ -1,6 +1,6 @@
 //! Views: catalog changes, their rows in `information_schema`, and the privileges of their definers.
 
-use std::{collections::BTreeMap, rc::Rc, sync::Arc};
+use std::{cell::RefCell, collections::BTreeMap, rc::Rc, sync::Arc};
 
 use twofold_apinode::{
     memcached::item,
@@ -8,7 +8,7 @@ use twofold_apinode::{
         account::{Account, Grants, ROOT},
         bind::{Binder, PlaceholderTypes, Show, Statement, TableName, Views, wrong_object},
         error::{SqlError, codes},
-        exec::Compiled,
+        exec::{Compiled, Origin},
         expression::{Context, Level},
         information::{self, View},
         parse::{Parsed, parse, text::quoted},
@@ -25,7 +25,7 @@ use super::{
 };
 use crate::auth::users::read_users;
 
-type Bound = Result<(Rc<Compiled>, Option<PlaceholderTypes>), SqlError>;
+pub(super) type Bound = Result<(Rc<Compiled>, Option<PlaceholderTypes>), SqlError>;
 
 impl Runner {
     /// Binds a statement, given the privileges of some definers. Also returns the definers whose privileges were missed.
@@ -37,9 +37,12 @@ impl Runner {
     ) -> (Bound, Vec<Account>) {
         let tables = self.handle().tables().newest();
         let programs = Lookup::new(&tables, &self.thread.programs);
+        let used = RefCell::new(BTreeMap::new());
         let find_table = |name: &str| {
             programs.note_table(name);
-            tables.table(name).ok().filter(|_| self.can_see(name)).cloned()
+            let schema = tables.table(name).ok().filter(|_| self.can_see(name))?;
+            used.borrow_mut().entry(schema.id).or_insert_with(|| schema.clone());
+            Some(schema.clone())
         };
         let find_view = |name: &str| tables.view(name).cloned();
         let views = Views::new(&find_view, definers);
@@ -48,7 +51,13 @@ impl Runner {
             .with_views(&views)
             .with_programs(&programs);
         let bound = binder.bind().map(|statement| {
-            let mut compiled = Compiled::from(statement).with_program_tables(programs.program_tables());
+            let origin = Origin {
+                catalog: tables.version.number,
+                tables: used.take().into_values().collect(),
+                is_by_key: Default::default(),
+            };
+            let mut compiled =
+                Compiled::from(statement).with_program_tables(programs.program_tables()).with_origin(origin);
             compiled.warnings = binder.warnings.take();
             (Rc::new(compiled), (!binder.volatile.get()).then(|| binder.placeholder_types()))
         });

@@ -35,6 +35,7 @@ mod expression_index;
 mod from;
 mod group;
 mod hints;
+mod implicit_commit;
 pub mod index;
 mod json;
 mod json_table;
@@ -88,6 +89,8 @@ pub use twofold_expr::{
 };
 use twofold_proto::{hidden::is_hidden, schema::Schema};
 
+#[doc(hidden)]
+pub use self::implicit_commit::ImplicitCommit;
 pub(super) use self::literal::checked_number;
 pub(crate) use self::local::variable_column;
 pub use self::{

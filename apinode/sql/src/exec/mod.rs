@@ -75,6 +75,8 @@ use crate::{
         tree::{Node, Plan},
     },
 };
+#[doc(hidden)]
+pub use statement::Origin;
 
 /// The rows at which an operator passes a batch on.
 const BATCH_ROWS: usize = 1024;

@@ -46,9 +46,35 @@ pub struct Compiled {
     columns: OnceCell<Vec<ResultColumn>>,
     /// If it can call stored functions or fire triggers: the catalog names of its tables, which those must not write.
     pub program_tables: Option<Rc<[String]>>,
+    origin: Option<Origin>,
+}
+
+/// The catalog as a statement's binder saw it.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct Origin {
+    /// The catalog's version.
+    pub catalog: u64,
+    /// The tables that the statement uses, each once.
+    pub tables: Vec<std::sync::Arc<twofold_proto::schema::Schema>>,
+    /// Whether it uses only rows that it names by their keys, once an execution has found out.
+    pub is_by_key: OnceCell<bool>,
 }
 
 impl Compiled {
+    /// Records what it was bound against.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_origin(self, origin: Origin) -> Compiled {
+        Compiled { origin: Some(origin), ..self }
+    }
+
+    /// What it was bound against, if that was recorded.
+    #[doc(hidden)]
+    pub fn origin(&self) -> Option<&Origin> {
+        self.origin.as_ref()
+    }
+
     /// Sets [`Compiled::program_tables`].
     #[must_use]
     pub fn with_program_tables(self, program_tables: Option<Rc<[String]>>) -> Compiled {
@@ -65,6 +91,7 @@ impl From<Statement> for Compiled {
             latest: RefCell::default(),
             columns: OnceCell::new(),
             program_tables: None,
+            origin: None,
         }
     }
 }

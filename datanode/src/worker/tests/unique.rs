@@ -141,3 +141,26 @@ fn who_has_written_entries_of_an_index_that_is_dropped_loses_nothing() {
     cluster.settle();
     assert_eq!(cluster.counts(), (2, 0));
 }
+
+#[test]
+fn entries_of_an_index_that_is_being_dropped_are_not_read() {
+    let mut cluster = Cluster::with_users();
+    let entries = Schema::new(twofold_proto::unique::entries_table(&schema().indexes[0]).unwrap()).unwrap();
+    let (entry, _) =
+        encode_row(&entries, &[ValueRef::Binary(b"a".into()), ValueRef::Binary(b"b".into())]).unwrap();
+    let lookup = Operation::new(OperationKind::Read, &entries, entry).unwrap();
+    let look_up = |cluster: &mut Cluster| {
+        let (node, mut body) = (cluster.primary_of(&lookup), vec![0; 4]);
+        lookup.encode(&mut body);
+        cluster.send(node, Kind::ReadReq, &body);
+        cluster.hear(node).pop().expect("it is answered")
+    };
+    assert_eq!(look_up(&mut cluster).0, Kind::OperationConf);
+    let mut catalog = Catalog { version: 3, next_table: 6, ..catalog() };
+    catalog.tables.push(schema().table().clone());
+    catalog.tables[2].indexes[0].state = twofold_proto::schema::IndexState::Withdrawn;
+    (0..2).for_each(|node| cluster.tell(node, ToWorker::Catalog(Arc::new(catalog.clone()))));
+    let (kind, body) = look_up(&mut cluster);
+    assert_eq!(kind, Kind::OperationRef);
+    assert_eq!(twofold_proto::message::operation_ref(&body).unwrap().1.code, ErrorCode::StaleSchema);
+}

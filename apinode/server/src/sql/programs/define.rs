@@ -25,6 +25,16 @@ use crate::sql::{
     define::{changed, check_database, database_collation},
 };
 
+/// Reports the errors that MySQL finds while it parses a new program, and so without committing the open transaction.
+pub(in crate::sql) fn check_body(definition: &ProgramDefinition) -> Result<(), SqlError> {
+    let ProgramDefinition::Create { program, table, .. } = definition else { return Ok(()) };
+    let database_collation = collation::name(collation::DEFAULT).to_owned();
+    match Program::compile(Arc::new(StoredProgram { database_collation, ..program.clone() }), table.clone()) {
+        Err(error) if error.code != twofold_apinode::sql::error::codes::UNKNOWN_COLUMN => Err(error),
+        _ => Ok(()),
+    }
+}
+
 impl Runner {
     async fn change_programs(&self, change: ProgramChange) -> Result<(), Error> {
         changed(self.handle(), CatalogChange::Program(Box::new(change))).await

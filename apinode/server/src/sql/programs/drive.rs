@@ -271,7 +271,7 @@ impl Runner {
             return Ok(known.clone());
         }
         let parsed = &invocation.loaded.program.statements[number];
-        let (statement, keep) = Box::pin(self.bind(parsed, machine.values())).await?;
+        let (statement, keep) = Box::pin(self.bind_to_run(parsed, machine.values())).await?;
         let (scope, version) = (Rc::new(self.session.plan_scope()), invocation.version);
         let binding = Binding { scope, version, is_plain: is_plain(&statement), statement };
         cell.replace(keep.map(|_| binding.clone()));

@@ -22,6 +22,7 @@ use twofold_apinode::sql::{
 use self::frame::Frame;
 pub(super) use self::{
     cache::{Lookup, ProgramCache},
+    define::check_body,
     frame::stack_position,
 };
 
@@ -47,7 +48,7 @@ pub(super) struct Invocations {
     /// The budget that the variables and cursors of all running programs share.
     memory: Option<Kept>,
     /// The time of `NOW()`, which stands still while a function or trigger runs.
-    frozen_now: Option<i64>,
+    pub frozen_now: Option<i64>,
     /// When the innermost statement that can run functions or triggers began.
     began: i64,
     /// Whether that statement has a transaction, without which its programs must not go on.

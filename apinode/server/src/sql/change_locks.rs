@@ -1,0 +1,106 @@
+//! The lock that a schema change holds on its tables until all data nodes have the change. See `docs/metadata-locks.md`.
+
+use std::sync::Arc;
+
+use twofold_apinode::{
+    request::End,
+    sql::{
+        bind::{Define, ProgramDefinition, TableName},
+        error::SqlError,
+    },
+};
+use twofold_client::handle::Tables;
+use twofold_proto::{
+    format::ClusterVersion, hidden::is_hidden, ids::TableId, metadata_lock::Barred, operation::LockMode,
+    schema::Schema,
+};
+
+use super::{run::Runner, transaction::Open};
+
+/// Dropping it releases it.
+pub(super) struct ChangeLock {
+    tables: Vec<TableId>,
+    open: Open,
+}
+
+impl Runner {
+    /// The catalog names of the existing tables that a statement changes.
+    fn changed_by(&self, define: &Define, catalog: &Tables) -> Vec<String> {
+        let stored = |name: &TableName| self.stored_name(name).catalog();
+        match define {
+            Define::Truncate(name) => vec![stored(name)],
+            _ if self.session.cluster_version < ClusterVersion::V14 => Vec::new(),
+            Define::DropTables { names, .. } => names.iter().map(stored).collect(),
+            Define::DropDatabase { name, .. } => {
+                let is_in = |table: &&str| TableName::from_catalog(table).database == *name;
+                catalog.names().filter(is_in).map(str::to_owned).collect()
+            }
+            Define::Alter(alteration) => vec![alteration.old.name.clone()],
+            Define::Rename { tables, .. } => tables.iter().map(|change| change.old.name.clone()).collect(),
+            Define::Program(definition) => {
+                let trigger = match &**definition {
+                    ProgramDefinition::Create { program, .. } => Some(program),
+                    ProgramDefinition::Drop { key, .. } => catalog.program(key).map(|program| &**program),
+                    ProgramDefinition::Alter(..) => None,
+                };
+                trigger
+                    .and_then(|trigger| Some(trigger.activation.as_ref()?.table.clone()))
+                    .into_iter()
+                    .collect()
+            }
+            // OPTIMIZE TABLE locks each table when it replaces it.
+            Define::Optimize(_)
+            | Define::AlterTable { .. }
+            | Define::CreateDatabase { .. }
+            | Define::AlterDatabase { .. }
+            | Define::CreateTable { .. }
+            | Define::CreateHidden(_)
+            | Define::DropTemporary { .. }
+            | Define::CreateView { .. }
+            | Define::DropViews { .. } => Vec::new(),
+        }
+    }
+
+    /// Waits for the transactions that hold the tables of a schema change, and keeps others out. `bound` is the catalog version
+    /// under which the statement was bound.
+    ///
+    /// # Errors
+    /// As [`Runner::take_locks`].
+    pub(super) async fn lock_for_change(&mut self, define: &Define, bound: u64) -> Result<(), SqlError> {
+        let names = self.changed_by(define, &self.handle().tables().newest());
+        self.lock_named(&names, bound).await
+    }
+
+    /// Likewise, for those of these tables that exist. Keeps the present lock if it covers them.
+    pub(super) async fn lock_named(&mut self, names: &[String], bound: u64) -> Result<(), SqlError> {
+        let catalog = self.handle().tables().newest();
+        let existing =
+            names.iter().filter(|name| !is_hidden(name)).filter_map(|name| catalog.table(name).ok());
+        let mut schemas: Vec<&Arc<Schema>> = existing.collect();
+        schemas.sort_unstable_by_key(|schema| schema.id);
+        schemas.dedup_by_key(|schema| schema.id);
+        let tables: Vec<TableId> = schemas.iter().map(|schema| schema.id).collect();
+        let covers = |lock: &ChangeLock| tables.iter().all(|table| lock.tables.contains(table));
+        if tables.is_empty() || !self.has_snapshots() || self.change_lock.as_ref().is_some_and(covers) {
+            return Ok(());
+        }
+        self.unlock_change().await;
+        let locks: Vec<_> = schemas.iter().map(|schema| (&***schema, LockMode::Exclusive)).collect();
+        let open = self.take_locks(&locks, Barred::All, bound).await?;
+        self.change_lock = Some(ChangeLock { tables, open });
+        Ok(())
+    }
+
+    /// Hands the lock over to a rebuild of this table.
+    pub(super) fn take_change_lock(&mut self, table: TableId) -> Option<Open> {
+        self.change_lock.take_if(|lock| lock.tables == [table]).map(|lock| lock.open)
+    }
+
+    /// Releases the lock, if the statement still has it.
+    pub(super) async fn unlock_change(&mut self) {
+        if let Some(lock) = self.change_lock.take() {
+            // If it was lost, the data nodes have rolled back the transactions that came in.
+            _ = lock.open.end(self.handle(), End::Rollback).await;
+        }
+    }
+}

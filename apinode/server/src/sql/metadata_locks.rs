@@ -1,0 +1,271 @@
+//! The metadata locks of statements that read or write rows. See `docs/metadata-locks.md`.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use twofold_apinode::{
+    request::{Durability, End, Failure, Isolation, Locking, Operations},
+    sql::{
+        bind::{BoundTable, Lock, NewRows, Rows, Statement},
+        error::SqlError,
+        exec::Compiled,
+        expression::{Context, Expr},
+        plan::{Access, Wish, access},
+    },
+};
+use twofold_client::handle::Handle;
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    format::ClusterVersion,
+    hidden::is_hidden,
+    ids::TableId,
+    message::WhenLocked,
+    metadata_lock::{Binding, MetadataRequest},
+    operation::{LockMode, Operation},
+    placement::KeyHash,
+};
+
+use super::{connections::Presence, run::Runner, table_locks::TableLocks, transaction::Open};
+
+/// A wait shows in the process list after its first slice, and notices KILL after each.
+const FIRST_SLICE: Duration = Duration::from_millis(25);
+const SLICE: Duration = Duration::from_millis(100);
+
+/// What the running statement has to do with metadata locks.
+#[derive(Default)]
+pub(super) struct Metadata {
+    /// `None` before cluster version 14, and for the requests of schema changes and of internal sessions.
+    pub binding: Option<Binding>,
+    /// Holds the tables of a statement that has no transaction.
+    pub holder: Option<Open>,
+    /// Whether a data node has found the binding out of date.
+    pub is_stale: bool,
+}
+
+/// Encodes the operations of a statement.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Encoder<'e> {
+    pub binding: Option<Binding>,
+    /// These hold tables on behalf of the statement's transaction.
+    pub holder: Option<&'e Open>,
+    pub table_locks: Option<&'e TableLocks>,
+}
+
+impl Encoder<'_> {
+    /// `held` are the tables that the transaction itself holds.
+    pub fn encode<'o>(self, operations: impl Iterator<Item = &'o Operation>, held: &[TableId]) -> Operations {
+        let Some(binding) = self.binding else { return Operations::encode(operations) };
+        let mut encoded = Operations::default();
+        for operation in operations {
+            let holds_table = held.contains(&operation.table) || self.holds(operation.table);
+            Binding { holds_table, ..binding }.encode(operation, &mut encoded.bytes);
+            encoded.count += 1;
+        }
+        encoded
+    }
+
+    fn holds(self, table: TableId) -> bool {
+        self.holder.is_some_and(|holder| holder.held().contains(&table))
+            || self.table_locks.is_some_and(|locks| locks.has(table))
+    }
+}
+
+/// A wait for locks on whole tables, which lasts until `lock_wait_timeout` or KILL.
+pub(super) struct TableWait {
+    client: Handle,
+    locking: Locking,
+    presence: Arc<Presence>,
+    deadline: Option<Instant>,
+    is_shown: bool,
+}
+
+impl TableWait {
+    /// Whether its time is up.
+    pub fn is_over(&self) -> bool {
+        self.deadline.is_none_or(|deadline| deadline <= Instant::now())
+    }
+
+    /// Runs lock requests, and repeats them for as long as they have to wait. A killed statement fails with a timeout.
+    pub async fn run(
+        &mut self,
+        open: &mut Open,
+        requests: &[Operation],
+        encoder: Encoder<'_>,
+    ) -> Result<(), Failure> {
+        loop {
+            // Without metadata locks, nothing would keep the request's place between two slices.
+            let slice = match self.client.cluster_version() >= ClusterVersion::V14 {
+                true if self.is_shown => SLICE,
+                true => FIRST_SLICE,
+                false => Duration::MAX,
+            };
+            let timeout = self.deadline.map(|end| end.saturating_duration_since(Instant::now()).min(slice));
+            let handle = super::table_locks::scoped(&self.client, Locking { timeout, ..self.locking });
+            match open.run_bound(handle.as_ref().unwrap_or(&self.client), requests, End::Stay, encoder).await
+            {
+                Err(failure)
+                    if failure.error.code == ErrorCode::LockWaitTimeout
+                        && !self.is_over()
+                        && self.presence.check().is_ok() => {}
+                result => return result.map(drop),
+            }
+            if !std::mem::replace(&mut self.is_shown, true) {
+                self.presence.set_state("Waiting for table metadata lock".into());
+            }
+        }
+    }
+}
+
+impl Drop for TableWait {
+    fn drop(&mut self) {
+        if self.is_shown {
+            self.presence.set_state(String::new());
+        }
+    }
+}
+
+/// Whether a data node has refused an operation because of its binding: either a gate stops it, or its table has changed.
+pub(super) fn is_refusal(failure: &Failure) -> bool {
+    failure.error.code == ErrorCode::TableChanged
+}
+
+/// Whether a statement needs no other rows than those that its operations name by their keys.
+pub(super) fn is_by_key(statement: &Statement, context: &Context<'_>) -> bool {
+    let is_one = |table: &BoundTable, filter: &Option<Expr>| {
+        let way = access(table, filter.as_ref(), &Wish::default(), context);
+        matches!(way, Ok(Access::Keys(keys)) if keys.len() <= 1)
+    };
+    match statement {
+        Statement::Select(select) => {
+            let alone = select.given.is_empty() && select.applied.is_empty();
+            matches!(&select.from.sources[..], [source]
+                if alone && matches!(&source.rows, Rows::Table(table) if is_one(table, &select.filter)))
+        }
+        Statement::Insert(insert) => matches!(insert.source, NewRows::Rows(_)) && insert.given.is_empty(),
+        Statement::Update(update) => {
+            update.given.is_empty() && update.applied.is_empty() && is_one(&update.table, &update.filter)
+        }
+        Statement::Delete(delete) => {
+            delete.given.is_empty() && delete.applied.is_empty() && is_one(&delete.table, &delete.filter)
+        }
+        _ => false,
+    }
+}
+
+impl Runner {
+    /// The binding for the operations of a statement.
+    pub(super) fn binding_of(&self, statement: &Compiled) -> Option<Binding> {
+        let is_bound = self.session.cluster_version >= ClusterVersion::V14
+            && !matches!(**statement, Statement::Define(_));
+        statement.origin().filter(|_| is_bound).map(|origin| Binding {
+            catalog: origin.catalog,
+            holds_table: false,
+            waits_to_read: self.session.has_innodb_profile(),
+        })
+    }
+
+    pub(super) fn table_wait(&self) -> TableWait {
+        TableWait {
+            client: self.handle().clone(),
+            locking: self.locking(WhenLocked::Wait),
+            presence: self.presence.clone(),
+            deadline: self.session.table_lock_timeout().map(|timeout| Instant::now() + timeout),
+            is_shown: false,
+        }
+    }
+
+    /// The error of a statement whose wait for a lock has failed.
+    pub(super) fn wait_failed(&self, error: impl Into<SqlError>) -> SqlError {
+        let error = error.into();
+        let is_timeout = |failure: &Failure| failure.error.code == ErrorCode::LockWaitTimeout;
+        match self.presence.check() {
+            Err(killed) if error.failure.as_deref().is_some_and(is_timeout) => killed,
+            _ => error,
+        }
+    }
+
+    /// Under the InnoDB profile, whether a statement must hold its tables before it runs. Scans and snapshots carry no binding,
+    /// and a read without a lock leaves no trace at the data nodes.
+    pub(super) fn must_hold_tables(&self, statement: &Compiled, context: &Context<'_>) -> bool {
+        let is_unlocked = || match &**statement {
+            Statement::Select(select) => select.from.sources.iter().any(|source| source.lock == Lock::None),
+            _ => false,
+        };
+        self.metadata.binding.is_some_and(|binding| binding.waits_to_read)
+            && statement.origin().is_some_and(|origin| {
+                self.open.is_some() && is_unlocked()
+                    || !*origin.is_by_key.get_or_init(|| is_by_key(statement, context))
+            })
+    }
+
+    /// Holds the tables of a statement until the end of its transaction, or of the statement if it has none.
+    pub(super) async fn hold_tables(&mut self, statement: &Compiled) -> Result<(), SqlError> {
+        let Some(origin) = statement.origin().filter(|_| self.metadata.binding.is_some()) else {
+            return Ok(());
+        };
+        let writes = match &**statement {
+            Statement::Select(select) => {
+                select.from.sources.iter().any(|source| source.lock == Lock::Exclusive)
+            }
+            _ => true,
+        };
+        // No other session can use a hidden table.
+        let tables = origin.tables.iter().filter(|schema| !is_hidden(&schema.name));
+        let held = self.hold(tables.map(|schema| (schema.id, schema.version, writes)).collect()).await;
+        self.metadata.holder = held.map_err(|failure| self.wait_failed(failure))?;
+        Ok(())
+    }
+
+    /// After a [refusal](is_refusal), waits until the operations can be sent again.
+    pub(super) async fn await_tables(&mut self, operations: &[Operation]) -> Result<(), Failure> {
+        if self.open.as_mut().is_some_and(|open| !open.restart_if_ended(&self.thread.handle)) {
+            return Err(Error::new(ErrorCode::TableChanged, "a table changed during the transaction").into());
+        }
+        let mut tables: Vec<_> = operations
+            .iter()
+            .map(|operation| {
+                (operation.table, operation.schema_version, operation.lock == LockMode::Exclusive)
+            })
+            .collect();
+        tables.sort_unstable();
+        tables.dedup();
+        // A holder that stayed during this wait could be in a deadlock that no data node sees.
+        self.metadata.holder = None;
+        self.hold(tables).await.map(drop)
+    }
+
+    /// Holds tables, each given with its schema version and whether it is to be written. Returns their holder, unless that is the
+    /// open transaction.
+    async fn hold(&mut self, mut tables: Vec<(TableId, u32, bool)>) -> Result<Option<Open>, Failure> {
+        let encoder =
+            Encoder { binding: self.metadata.binding, holder: None, table_locks: self.table_locks.as_ref() };
+        let held = self.open.as_ref().map_or(&[][..], Open::held);
+        tables.retain(|(table, ..)| !held.contains(table) && !encoder.holds(*table));
+        if tables.is_empty() {
+            return Ok(None);
+        }
+        let (mut wait, mut holder) = (self.table_wait(), None);
+        let open = self.open.as_mut().unwrap_or_else(|| {
+            let client = &self.thread.handle;
+            holder.insert(Open::new(
+                client,
+                Isolation::ReadCommitted,
+                true,
+                Durability::Memory,
+                self.deadline,
+            ))
+        });
+        // One partition per transaction adds at most one participant to its commit.
+        let hash = KeyHash::of(&open.handle().unwrap_or_default().to_le_bytes());
+        let request =
+            |(table, version, writes)| MetadataRequest::Hold { writes }.operation(table, version, hash);
+        let requests: Vec<Operation> = tables.into_iter().map(request).collect();
+        let result = wait.run(open, &requests, encoder).await;
+        self.metadata.is_stale = result
+            .as_ref()
+            .is_err_and(|failure| is_refusal(failure) || super::table_locks::is_stale(&failure.error));
+        result.map(|()| holder)
+    }
+}

@@ -1,0 +1,77 @@
+//! What a statement does to the open transaction although it cannot be bound.
+
+use sqlparser::ast::Statement as Ast;
+
+use super::{Binder, TableName};
+use crate::{
+    error::{SqlError, codes},
+    parse::{Parsed, Syntax, alter::Alter, program::ProgramSyntax},
+    privilege::Privilege,
+};
+
+/// The errors that MySQL finds while it parses a statement, and so before the implicit commit.
+const PARSER_ERRORS: &[u16] = &[
+    1046, 1059, 1063, 1064, 1066, 1074, 1101, 1103, 1115, 1221, 1235, 1253, 1273, 1286, 1294, 1302, 1350,
+    1351, 1425, 1426, 1427, 1439,
+];
+
+/// How a statement that the binder has refused ends the open transaction.
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ImplicitCommit {
+    /// The transaction stays open.
+    None,
+    /// It is committed.
+    Commit,
+    /// It is committed, and the locks of LOCK TABLES are released.
+    CommitAndUnlock,
+}
+
+impl ImplicitCommit {
+    /// That of a statement whose binding has failed with this error.
+    pub fn of(parsed: &Parsed, error: &SqlError) -> ImplicitCommit {
+        let commits = match &parsed.statement {
+            _ if PARSER_ERRORS.contains(&error.number()) => false,
+            Syntax::Tree(statement) => match &**statement {
+                Ast::LockTables { .. } => return ImplicitCommit::CommitAndUnlock,
+                Ast::CreateTable(create) => !create.temporary,
+                Ast::Drop { temporary, .. } => !temporary,
+                other => matches!(
+                    other,
+                    Ast::CreateDatabase { .. } | Ast::CreateIndex(_) | Ast::Truncate(_) | Ast::CreateView(_)
+                ),
+            },
+            Syntax::CreateAs(create) => return ImplicitCommit::of(&create.create, error),
+            Syntax::Program(syntax) => {
+                matches!(
+                    **syntax,
+                    ProgramSyntax::Create(_) | ProgramSyntax::Alter(..) | ProgramSyntax::Drop(..)
+                )
+            }
+            Syntax::Analyze(_) | Syntax::View(_) | Syntax::Flush(_) | Syntax::Alter(_) => true,
+            Syntax::Account(_) | Syntax::Do(_) | Syntax::Listing(_) | Syntax::Load(_) => false,
+        };
+        if commits { ImplicitCommit::Commit } else { ImplicitCommit::None }
+    }
+}
+
+impl Binder<'_> {
+    /// The tables that a RENAME TABLE must wait for before it reports `error`, because the holder of their locks may remove the
+    /// cause. gh-ost depends on this: it drops the table that has the new name, and then unlocks the old one.
+    #[doc(hidden)]
+    pub fn awaited_before(&self, error: &SqlError) -> Vec<TableName> {
+        match &self.parsed.statement {
+            Syntax::Alter(alter)
+                if error.code == codes::TABLE_EXISTS
+                    && let Alter::Rename(pairs) = &**alter =>
+            {
+                let sources = pairs.iter().map(|(from, _)| self.changed(from));
+                let is_allowed = |name: &TableName| {
+                    self.session.require_on_table(Privilege::Alter | Privilege::Drop, name).is_ok()
+                };
+                sources.flatten().filter(is_allowed).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+}

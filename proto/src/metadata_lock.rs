@@ -1,0 +1,200 @@
+//! Metadata locks, which order SQL statements and schema changes. See `docs/metadata-locks.md`. Requires cluster version 14.
+//!
+//! ```text
+//! binding: u8 0xff, u8 flags (1 holds the table, 2 waits to read), u64 catalog version
+//! request: u8 whether for all workers, u8 16, u8 action; for a gate: u8 barred, u64 admits before
+//! ```
+//!
+//! A binding precedes the body of an operation, where no combination of parts is 0xff. A request stands where a
+//! [`LockRange`](OperationKind::LockRange) has its range.
+
+use crate::{
+    ids::TableId,
+    operation::{Operation, OperationKind, OperationRef},
+    placement::KeyHash,
+    wire::{Malformed, Reader, Writer},
+};
+
+const BINDING_MARK: u8 = 0xff;
+const HOLDS_TABLE: u8 = 1;
+const WAITS_TO_READ: u8 = 2;
+/// The second byte of a request, which distinguishes it from a range.
+pub(crate) const REQUEST_MARK: u8 = 16;
+
+/// The state of the SQL statement that has made an operation.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Binding {
+    /// The version of the catalog under which the statement was bound.
+    pub catalog: u64,
+    /// Whether its transaction or its LOCK TABLES already holds the operation's table, so that schema changes wait for it.
+    pub holds_table: bool,
+    /// Whether gates also stop the operation if it takes no lock.
+    pub waits_to_read: bool,
+}
+
+impl Binding {
+    /// Its encoded size.
+    pub const BYTES: usize = 10;
+
+    /// Its encoding, which a body follows.
+    #[inline]
+    pub fn to_bytes(self) -> [u8; Binding::BYTES] {
+        let mut bytes = [BINDING_MARK; Binding::BYTES];
+        bytes[1] = u8::from(self.holds_table) * HOLDS_TABLE + u8::from(self.waits_to_read) * WAITS_TO_READ;
+        bytes[2..].copy_from_slice(&self.catalog.to_le_bytes());
+        bytes
+    }
+
+    /// Splits the body of an operation into its binding, if it has one, and the rest.
+    #[inline]
+    pub fn split(body: &[u8]) -> (Option<Binding>, &[u8]) {
+        match body.split_first_chunk::<{ Binding::BYTES }>() {
+            Some(([BINDING_MARK, flags, catalog @ ..], rest)) => {
+                let (holds_table, waits_to_read) = (flags & HOLDS_TABLE != 0, flags & WAITS_TO_READ != 0);
+                (Some(Binding { catalog: u64::from_le_bytes(*catalog), holds_table, waits_to_read }), rest)
+            }
+            _ => (None, body),
+        }
+    }
+
+    /// Removes the binding from an operation.
+    #[inline]
+    pub fn take(operation: &mut OperationRef<'_>) -> Option<Binding> {
+        let binding;
+        (binding, operation.body) = Binding::split(operation.body);
+        binding
+    }
+
+    /// Appends an operation with this binding.
+    #[inline]
+    pub fn encode(self, operation: &Operation, out: &mut Vec<u8>) {
+        operation.encode_with_prefix(&self.to_bytes(), out);
+    }
+}
+
+/// The statements that a gate stops.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(u8)]
+pub enum Barred {
+    /// Those that write or lock rows exclusively.
+    Writers = 0,
+    /// All.
+    All = 1,
+    /// Like `Writers`, for a rebuild that has locked the table and will wait for its readers. A reader that begins to write is in
+    /// a deadlock with it. The reader loses, because the rebuild has more work to lose.
+    WritersOfRebuild = 2,
+    /// Like `All`, while such a rebuild waits for the readers.
+    AllOfRebuild = 3,
+}
+
+impl Barred {
+    /// Whether it includes statements that only read.
+    pub fn has_readers(self) -> bool {
+        matches!(self, Barred::All | Barred::AllOfRebuild)
+    }
+
+    /// Whether a transaction that holds the table fails when it writes.
+    pub fn fails_writers(self) -> bool {
+        matches!(self, Barred::WritersOfRebuild | Barred::AllOfRebuild)
+    }
+}
+
+/// A request about a table's metadata lock.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum MetadataRequest {
+    /// Holds the table until the transaction ends, after waiting for the gates that stop it.
+    Hold {
+        /// Whether the transaction is about to write or lock rows exclusively.
+        writes: bool,
+    },
+    /// Stops bound operations of transactions that do not hold the table yet. Replaces the transaction's earlier gate.
+    Gate {
+        /// What it stops.
+        barred: Barred,
+        /// Transactions with an earlier timestamp pass.
+        admits_before: u64,
+    },
+    /// Waits until no other transaction holds the table or has an earlier gate on it.
+    Drain,
+}
+
+impl MetadataRequest {
+    /// The operation that makes this request. `hash` selects the worker of a `Hold`; the others go to all workers.
+    pub fn operation(self, table: TableId, schema_version: u32, hash: KeyHash) -> Operation {
+        let mut row = vec![u8::from(!matches!(self, MetadataRequest::Hold { .. })), REQUEST_MARK];
+        match self {
+            MetadataRequest::Hold { writes } => row.put_u8(writes.into()),
+            MetadataRequest::Drain => row.put_u8(2),
+            MetadataRequest::Gate { barred, admits_before } => {
+                row.put(&[3, barred as u8]);
+                row.put_u64(admits_before);
+            }
+        }
+        Operation::lock_with(table, schema_version, hash, row)
+    }
+
+    /// The request that an operation makes, if it is a well-formed one.
+    pub fn of(operation: &OperationRef<'_>) -> Option<MetadataRequest> {
+        if operation.kind != OperationKind::LockRange || !operation.key.is_empty() {
+            return None;
+        }
+        match operation.parse_body().ok()?.row? {
+            [_, REQUEST_MARK, rest @ ..] => {
+                let mut reader = Reader::new(rest, "metadata lock");
+                MetadataRequest::parse(&mut reader).ok().filter(|_| reader.is_empty())
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether an operation is a [`MetadataRequest::Hold`].
+    pub fn is_hold(operation: &Operation) -> bool {
+        operation.kind == OperationKind::LockRange
+            && matches!(operation.row.as_deref(), Some([_, REQUEST_MARK, 0 | 1]))
+    }
+
+    /// Whether an operation is a [`MetadataRequest::Gate`] or a [`MetadataRequest::Drain`], neither of which holds the table.
+    pub fn is_for_change(operation: &Operation) -> bool {
+        operation.kind == OperationKind::LockRange
+            && matches!(operation.row.as_deref(), Some([_, REQUEST_MARK, 2 | 3, ..]))
+    }
+
+    /// Reads what follows [`REQUEST_MARK`].
+    pub(crate) fn parse(reader: &mut Reader<'_>) -> Result<MetadataRequest, Malformed> {
+        match reader.u8()? {
+            action @ (0 | 1) => Ok(MetadataRequest::Hold { writes: action == 1 }),
+            2 => Ok(MetadataRequest::Drain),
+            3 => {
+                let all = [Barred::Writers, Barred::All, Barred::WritersOfRebuild, Barred::AllOfRebuild];
+                let barred = *all.get(usize::from(reader.u8()?)).ok_or(Malformed("metadata lock: gate"))?;
+                Ok(MetadataRequest::Gate { barred, admits_before: reader.u64()? })
+            }
+            _ => Err(Malformed("metadata lock: action")),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::range_lock::LockedRange;
+
+    #[test]
+    fn bound_requests_survive_the_wire() {
+        let gate = MetadataRequest::Gate { barred: Barred::WritersOfRebuild, admits_before: 1 << 50 };
+        let binding = Binding { catalog: 1 << 40, holds_table: false, waits_to_read: true };
+        for (request, everywhere) in
+            [(MetadataRequest::Hold { writes: true }, false), (gate, true), (MetadataRequest::Drain, true)]
+        {
+            let (operation, mut bytes) = (request.operation(TableId(3), 1, KeyHash::of(b"x")), Vec::new());
+            binding.encode(&operation, &mut bytes);
+            let mut parsed = OperationRef::parse(&mut Reader::new(&bytes, "operation")).unwrap();
+            assert_eq!(MetadataRequest::of(&parsed), Some(request));
+            assert_eq!(LockedRange::of(&parsed).unwrap().everywhere, everywhere);
+            assert_eq!(Binding::take(&mut parsed), Some(binding));
+            let plain = operation.to_bytes();
+            assert_eq!(parsed, OperationRef::parse(&mut Reader::new(&plain, "operation")).unwrap());
+            assert_eq!(Binding::take(&mut parsed), None);
+        }
+    }
+}
