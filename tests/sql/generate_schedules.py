@@ -29,6 +29,7 @@ def parse_arguments():
     add("--kind", default="", metavar="REGEX", help="show only these kinds of difference")
     add("--top", type=int, default=12, help="kinds for which examples are shown (default: 12)")
     add("--examples", type=int, default=1, help="examples that are shrunk and shown per kind (default: 1)")
+    add("--output", type=argparse.FileType("w", encoding="utf-8"), help="write every difference to this file, unshrunk")
     return parser.parse_args()
 
 
@@ -62,15 +63,20 @@ def print_totals(outcomes):
 
 def main():
     options = parse_arguments()
+    output = vars(options).pop("output")  # The other options are sent to the workers.
     print(f"seed {options.seed}", flush=True)
     numbers = range(options.count) if options.replay is None else [options.replay]
     with pool(min(options.jobs, len(numbers)), [options.mysql], options.twofold) as workers:
-        outcomes = dict(zip(numbers, workers.map(partial(compare, options), numbers), strict=True))
+        outcomes = {}
+        for number, outcome in zip(numbers, workers.map(partial(compare, options), numbers), strict=True):
+            outcomes[number] = outcome
+            if output and outcome.kind:
+                print(f"# {number}: {outcome.kind}\n{outcome.text}\n", file=output, flush=True)
         print_totals(outcomes.values())
         groups = defaultdict(list)
         for number, outcome in sorted(outcomes.items(), key=lambda item: item[1].steps):
             if outcome.kind:
-                groups[outcome.kind + ("" if outcome.is_repeatable else ", not in a second run")].append(number)
+                groups[outcome.kind].append(number)
         kinds = sorted((kind for kind in groups if re.search(options.kind, kind)), key=lambda kind: -len(groups[kind]))
         examples = {
             number: workers.submit(shrink, options, number, outcomes[number])

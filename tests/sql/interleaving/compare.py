@@ -21,6 +21,7 @@ class Outcome:
     text: str = ""
     steps: int = 0
     waits: int = 0
+    # Whether it is worth shrinking.
     is_repeatable: bool = True
 
 
@@ -80,19 +81,19 @@ class Comparison:
                 if rule := divergence.rule():
                     return replace(outcome, rules=[*rules, rule])
         except Hang as hang:
-            return Outcome(rules, "hang", "\n".join([*header(schedule), *expected.lines(), str(hang)]))
+            return Outcome(rules, "hang", "\n".join([*header(schedule), *expected.lines(), str(hang)]), is_repeatable=False)
         return replace(outcome, kind=kind_of(schedule, expected, actual), text=describe(schedule, expected, actual))
 
     def run(self, schedule):
         outcome = self.once(schedule)
-        if not outcome.kind:
+        if outcome.kind in ("", "hang"):
             return outcome
         self.mysql.patience = self.twofold.patience = PATIENCE
         try:
             again = self.once(schedule)
         finally:
             self.mysql.patience = self.twofold.patience = 1
-        return again if again.kind else replace(outcome, is_repeatable=False)
+        return again if again.kind else replace(outcome, kind=f"{outcome.kind}, not in a second run", is_repeatable=False)
 
     def shrink(self, schedule, outcome):
         """Removes connections and steps for as long as the same kind of difference remains."""

@@ -9,7 +9,7 @@ from .schedule import Event, Trace, sorted_rows
 
 CHANGES_SCHEMA = re.compile(r"(CREATE|ALTER|DROP|RENAME)\b", re.IGNORECASE)
 # Only such a table is as good as new once it has been emptied.
-PLAIN_TABLE = re.compile(r"CREATE TABLE(?!.*(AUTO_INCREMENT|SELECT))", re.IGNORECASE)
+PLAIN_TABLE = re.compile(r"CREATE TABLE \w+ \((?!.*(AUTO_INCREMENT|SELECT))", re.IGNORECASE)
 # A wait counts once the server has reported it this many times in a row. Counting round trips, not seconds, makes a
 # busy machine wait longer. A wait that the other server did not have is given much more time to end.
 REPORTS_EXPECTED, REPORTS_UNCERTAIN, REPORTS_UNEXPECTED = 2, 8, 25
@@ -161,6 +161,8 @@ class Player:
         return trace
 
     def table_names(self):
+        if not self.is_altered:
+            return [sql.split()[2] for sql in self.definitions]
         return [name for name, kind in self.admin.query("SHOW FULL TABLES") if kind == "BASE TABLE"]
 
     def final_tables(self):
