@@ -133,10 +133,12 @@ class Twofold:
         waiters = {transaction for transaction, state, _, _ in locks if state == "waiting"}
         if len(waiters) + len(waits) < len(running):
             return None
-        # A transaction that has ended keeps its locks until every worker has heard of it.
+        # A transaction that has ended keeps its locks until every worker has heard of it. One that waits for a
+        # metadata lock is executing.
         if holders := {lock[0] for lock in locks} - waiters:
-            idle = monitor.query("SELECT transaction_id FROM twofold.transactions WHERE state = 'idle'")
-            if holders - {transaction for (transaction,) in idle}:
+            stages = dict(monitor.query("SELECT transaction_id, state FROM twofold.transactions"))
+            busy = [stages.get(holder) for holder in holders if stages.get(holder) != "idle"]
+            if len(busy) > len(waits) or set(busy) - {"executing"}:
                 return None
         # The lock tables do not name connections, and a statement that waits for a table can be in both reports.
         is_certain = max(len(waiters), len(waits)) >= len(running)
