@@ -12,13 +12,13 @@ use super::{
     refuse,
 };
 use crate::{
+    decimal::SCALE_MAX,
     error::{SqlError, codes},
-    expression::Expr,
+    expression::{Expr, typing::decimal_type},
     parse::{Parsed, Syntax, create_as::CreateAs, syntax_error},
     privilege::{Privilege, Privileges},
     types::{Declared, SqlType, declared_type},
     value::Datum,
-    wide::PRECISION_MAX,
     wire::result::ResultColumn,
 };
 
@@ -77,11 +77,14 @@ pub(super) fn stored_type(expr: &Expr, sql_type: SqlType) -> SqlType {
         SqlType::Char(chars) | SqlType::Enum(chars) => SqlType::Varchar(chars),
         SqlType::Varbinary(bytes @ 513..) | SqlType::Binary(bytes @ 513..) => SqlType::Blob(size(bytes)),
         SqlType::Binary(bytes) => SqlType::Varbinary(bytes),
-        SqlType::Decimal { precision, scale } => {
-            SqlType::Decimal { precision: precision.clamp(scale.max(1), PRECISION_MAX), scale }
-        }
-        other => other,
+        other => within_decimal_limits(other),
     }
+}
+
+/// Reduces a DECIMAL to the digits that a column can have. A literal can have more on either side of the point.
+pub(super) fn within_decimal_limits(sql_type: SqlType) -> SqlType {
+    let SqlType::Decimal { precision, scale } = sql_type else { return sql_type };
+    decimal_type(precision.saturating_sub(scale).max(u8::from(scale > SCALE_MAX)), scale)
 }
 
 impl Binder<'_> {
