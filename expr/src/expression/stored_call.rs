@@ -22,6 +22,20 @@ pub struct Request {
     pub arguments: Vec<Datum>,
 }
 
+/// The view whose query contains a call.
+#[doc(hidden)]
+#[derive(Clone, PartialEq, Debug)]
+pub struct CallingView {
+    /// The catalog name of the outermost view around the call, which errors name.
+    pub name: String,
+    /// The user and host of the innermost SQL SECURITY DEFINER view around the call. That account is the caller.
+    pub definer: Option<(String, String)>,
+}
+
+/// The position of a call's first argument. Before it come the result's type, the function's database and name, and the three
+/// values of a [`CallingView`].
+const FIRST_ARGUMENT: usize = 6;
+
 /// The calls that one expression makes for one row.
 #[derive(Debug, Default)]
 pub struct Calls {
@@ -31,9 +45,17 @@ pub struct Calls {
     used: usize,
     /// The call at which evaluation has stopped.
     pub pending: Option<Request>,
+    /// The view that makes that call.
+    view: Option<CallingView>,
 }
 
 impl Calls {
+    /// Takes the view that makes the pending call.
+    #[doc(hidden)]
+    pub fn take_view(&mut self) -> Option<CallingView> {
+        self.view.take()
+    }
+
     /// Stores the result of the call that was pending, for the next evaluation.
     pub fn answer(&mut self, key: ProgramKey, value: Datum) {
         self.results.truncate(self.used);
@@ -45,8 +67,27 @@ impl Calls {
 impl Expr {
     /// A call of a stored function whose result has this type.
     pub fn stored_call(key: &ProgramKey, returns: SqlType, arguments: Vec<Expr>) -> Expr {
+        Expr::stored_call_from(None, key, returns, arguments)
+    }
+
+    /// Like [`Expr::stored_call`], for a call that may be in the query of a view.
+    #[doc(hidden)]
+    pub fn stored_call_from(
+        view: Option<&CallingView>,
+        key: &ProgramKey,
+        returns: SqlType,
+        arguments: Vec<Expr>,
+    ) -> Expr {
         let name = |name: &str| Expr::Constant(name.into(), SqlType::Varchar(64));
-        let head = [Expr::Constant(Datum::Null, returns), name(&key.database), name(&key.name)];
+        let definer = view.and_then(|view| view.definer.as_ref());
+        let head: [Expr; FIRST_ARGUMENT] = [
+            Expr::Constant(Datum::Null, returns),
+            name(&key.database),
+            name(&key.name),
+            view.map_or(Expr::NULL, |view| name(&view.name)),
+            definer.map_or(Expr::NULL, |(user, _)| name(user)),
+            definer.map_or(Expr::NULL, |(_, host)| name(host)),
+        ];
         Expr::Call(Function::Stored, head.into_iter().chain(arguments).collect())
     }
 
@@ -73,6 +114,10 @@ pub(super) fn call(call: &Call<'_>) -> Result<Datum, SqlError> {
         calls.used += 1;
         return Ok(value.clone());
     }
-    calls.pending.get_or_insert_with(|| Request { key, arguments: call.values[3..].to_vec() });
+    if calls.pending.is_none() {
+        let name = |index: usize| (call.values[index] != Datum::Null).then(|| call.text(index).into_owned());
+        calls.view = name(3).map(|view| CallingView { name: view, definer: name(4).zip(name(5)) });
+        calls.pending = Some(Request { key, arguments: call.values[FIRST_ARGUMENT..].to_vec() });
+    }
     Err(SqlError::new(codes::INTERNAL, "a stored function has not been run"))
 }

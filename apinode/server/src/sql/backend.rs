@@ -17,7 +17,10 @@ use twofold_apinode::{
             self, Backend, ClusterState, Compiled, Consistency, Entered, Execution, Halt, IndexScan, Locked,
             Pending, Replies, Route, Snapshot, TempFile, Transaction,
         },
-        expression::{Context, Expr, stored_call::Request},
+        expression::{
+            Context, Expr,
+            stored_call::{CallingView, Request},
+        },
         plan::{query::Query as Plan, statistics::TableStatistics, tree::SystemSource},
         value::Datum,
     },
@@ -282,7 +285,16 @@ impl Backend for Runner {
         call: &'a Request,
         context: &'a Context<'_>,
     ) -> Pending<'a, Result<Datum, SqlError>> {
-        Box::pin(self.run_function(call, context))
+        Box::pin(self.run_function(call, None, context))
+    }
+
+    fn call_function_from<'a>(
+        &'a mut self,
+        view: &'a CallingView,
+        call: &'a Request,
+        context: &'a Context<'_>,
+    ) -> Pending<'a, Result<Datum, SqlError>> {
+        Box::pin(self.run_function_from(view, call, context))
     }
 
     fn fire_triggers<'a>(

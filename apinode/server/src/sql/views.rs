@@ -5,7 +5,7 @@ use std::{cell::RefCell, collections::BTreeMap, rc::Rc, sync::Arc};
 use twofold_apinode::{
     memcached::item,
     sql::{
-        account::{Account, Grants, ROOT},
+        account::{Account, Grants},
         bind::{Binder, PlaceholderTypes, Show, Statement, TableName, Views, wrong_object},
         error::{SqlError, codes},
         exec::{Compiled, Origin},
@@ -21,11 +21,15 @@ use twofold_proto::{error::ErrorCode, message::CatalogChange, sql_view::SqlView}
 use super::{
     Runner,
     define::{changed, check_database},
-    programs::Lookup,
+    programs::{Lookup, no_such_definer},
 };
-use crate::auth::users::read_users;
 
 pub(super) type Bound = Result<(Rc<Compiled>, Option<PlaceholderTypes>), SqlError>;
+
+/// A statement that consists of `verb` and the name of a view.
+fn about(verb: &str, name: &TableName) -> Result<Parsed, SqlError> {
+    parse(&format!("{verb} {}.{}", quoted(&name.database), quoted(&name.table)))
+}
 
 impl Runner {
     /// Binds a statement, given the privileges of some definers. Also returns the definers whose privileges were missed.
@@ -64,27 +68,32 @@ impl Runner {
         (bound, views.missing_definers())
     }
 
-    /// Binds a statement whose views need more than the user's own privileges, reading the definers' accounts as they turn up.
-    pub(super) async fn bind_as_definers(&self, parsed: &Parsed, values: &[Datum]) -> Bound {
+    /// Binds a statement whose views have other definers than the user, reading their accounts as they turn up.
+    pub(super) async fn bind_as_definers(&mut self, parsed: &Parsed, values: &[Datum]) -> Bound {
+        if self.programs.depth() == 0 {
+            self.programs.forget_statement();
+        }
         let mut definers = BTreeMap::new();
         loop {
             let missing = match self.bind_with(parsed, values, &definers) {
                 (Err(error), missing) if error.code == codes::VIEW_INVALID && !missing.is_empty() => missing,
                 (bound, _) => return bound,
             };
-            let users = read_users(self.handle(), &missing).await?;
-            for (account, user) in missing.into_iter().zip(users) {
-                // With --sql-password-file, root logs in as this account, which has no row.
-                let is_root =
-                    account == Account::new(ROOT, "%") && self.thread.server.auth.settings.password.is_some();
-                let grants = if is_root {
-                    Grants::everything()
-                } else {
-                    user?.map(|user| user.grants).unwrap_or_default()
-                };
+            for account in missing {
+                let grants = self.definer_grants(&account).await?.ok_or_else(|| self.orphaned(&account))?;
                 definers.insert(account, grants);
             }
         }
+    }
+
+    /// The error for a view whose definer does not exist. As in MySQL, only an administrator learns the account's name.
+    fn orphaned(&self, definer: &Account) -> SqlError {
+        let identity = &self.session.identity;
+        if identity.grants.has(Privilege::Super) {
+            return no_such_definer(definer);
+        }
+        let text = format!("Access denied for user {}: the view's definer does not exist", identity.account);
+        SqlError::new(codes::ACCESS_DENIED, text)
     }
 
     /// CREATE VIEW and ALTER VIEW.
@@ -163,19 +172,21 @@ impl Runner {
         table: View,
         is_wanted: impl Fn(&TableName) -> bool,
     ) -> Result<Vec<Vec<Datum>>, SqlError> {
-        let mut rows = Vec::new();
+        let (mut rows, catalog) = (Vec::new(), self.handle().tables().newest());
+        let definer = |view: &SqlView| Account::new(&*view.definer_user, &*view.definer_host);
+        let trusted: BTreeMap<_, _> =
+            catalog.views().map(|view| (definer(view), Grants::everything())).collect();
         for (name, view) in self.permitted_views().into_iter().filter(|(name, _)| is_wanted(name)) {
             match table {
                 View::Tables => rows.push(information::views::table_row(&name)),
                 View::Views => {
-                    // The answer does not depend on the user's privileges.
-                    let mut ours = Runner::of_ours(self.thread.clone());
+                    // The answer does not depend on the privileges of the user or of any definer.
+                    let ours = Runner::of_ours(self.thread.clone());
                     self.breathe().await?;
-                    let is_updatable = ours.probe("DELETE FROM", &name).await?.is_some();
+                    let is_updatable = ours.bind_with(&about("DELETE FROM", &name)?, &[], &trusted).0.is_ok();
                     let (identity, mut view) = (&self.session.identity, SqlView::clone(&view));
                     let held = identity.grants.on_table(&name.database, &name.table);
-                    let is_definer =
-                        identity.account == Account::new(&*view.definer_user, &*view.definer_host);
+                    let is_definer = identity.account == definer(&view);
                     if !is_definer && !held.contains(Privilege::Select | Privilege::ShowView) {
                         view.query.clear();
                     }
@@ -201,8 +212,7 @@ impl Runner {
     /// Binds a statement about a view without running it; `None` if the binder refuses it.
     async fn probe(&mut self, verb: &str, name: &TableName) -> Result<Option<Rc<Compiled>>, SqlError> {
         self.breathe().await?;
-        let parsed = parse(&format!("{verb} {}.{}", quoted(&name.database), quoted(&name.table)))?;
-        match self.bind_as_definers(&parsed, &[]).await {
+        match self.bind_as_definers(&about(verb, name)?, &[]).await {
             Ok((statement, _)) => Ok(Some(statement)),
             Err(error) if error.failure.is_some() => Err(error),
             Err(_) => Ok(None),

@@ -15,7 +15,7 @@ use crate::{
 };
 
 impl Binder<'_> {
-    /// The privileges on the object that a name means in this statement. In a view's query, those of the statement's user count too.
+    /// The privileges on the object that a name means in this statement.
     pub(super) fn held(&self, name: &TableName) -> Privileges {
         if self.within.is_none() && self.has_temporary(name) {
             return Privileges::GLOBAL;
@@ -28,11 +28,7 @@ impl Binder<'_> {
 
     /// The privileges that were granted on an object of the catalog.
     pub(super) fn granted(&self, name: &TableName) -> Privileges {
-        let own = self.session.identity.grants.on_table(&name.database, &name.table);
-        match self.within {
-            Some(_) => own | self.user_grants().on_table(&name.database, &name.table),
-            None => own,
-        }
+        self.session.identity.grants.on_table(&name.database, &name.table)
     }
 
     /// Whether a name means a system table whose rows depend on the reader, and which therefore needs no privilege.
@@ -48,10 +44,7 @@ impl Binder<'_> {
 
     /// Checks for some privilege in a database.
     pub(super) fn permit(&self, database: &str) -> Result<(), SqlError> {
-        match self.within.is_some() && self.user_grants().allow(database) {
-            true => Ok(()),
-            false => self.session.permit(database),
-        }
+        self.session.permit(database)
     }
 
     /// Checks for all of these privileges on a table or a view.

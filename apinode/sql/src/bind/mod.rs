@@ -122,7 +122,7 @@ pub use self::{
     select::{GROUP_ANSWERS, Group, Lock, Order, Output, ROLLUP_LEVEL, Select, WINDOWS},
     show::Show,
     subquery::{Answer, Apply, Given, Subquery},
-    view::Views,
+    view::{Views, error_in_view},
     view_statement::wrong_object,
     window::{Window, WindowFunction},
     window_frame::{FrameBound, WindowFrame},

@@ -309,7 +309,8 @@ impl<'a> Binder<'a> {
             values.push(self.assigned(self.expr(argument, names)?, parameter.sql_type, names));
         }
         let is_fixed = program.stored.deterministic && values.iter().all(needs_no_rows);
-        let expr = result.typed(Expr::stored_call(&program.stored.key(), result.value_type(), values));
+        let (view, key) = (self.calling_view(), program.stored.key());
+        let expr = result.typed(Expr::stored_call_from(view.as_ref(), &key, result.value_type(), values));
         if !program.stored.deterministic {
             self.volatile_calls.update(|count| count + 1);
         }

@@ -85,8 +85,7 @@ impl Binder<'_> {
         stored: Option<&StoredProgram>,
     ) -> Result<(), SqlError> {
         let (identity, is_function) = (&self.session.identity, kind == ProgramKind::Function);
-        // In a view's query, the privileges of the statement's user count too.
-        if self.user_grants().on_routine(is_function, database, name).contains(needed) {
+        if identity.grants.on_routine(is_function, database, name).contains(needed) {
             return Ok(());
         }
         if stored.is_some_and(|stored| is_definer(identity, stored)) && identity.grants.allow(database) {

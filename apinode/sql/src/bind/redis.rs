@@ -27,11 +27,6 @@ impl Binder<'_> {
             if self.may_read_redis(number) {
                 check_tables(number, &heads, &pages)?;
                 databases.push(Database { number, heads: BoundTable::new(name, None, heads), pages });
-            } else if self.within.is_some()
-                && self.views.is_some_and(|views| !views.missing_definers().is_empty())
-            {
-                // The statement is then bound again with the privileges of the view's definer.
-                return Err(self.session.table_denied("SELECT", &name.table));
             }
         }
         let source = RedisSource { relation, databases, locking: (LockMode::None, WhenLocked::Wait) };

@@ -11,11 +11,14 @@ use std::{
 use sqlparser::ast;
 use twofold_proto::{schema::Column, sql_view::SqlView};
 
-use super::{Binder, From, Made, Output, Source, TableName, What, names::Names};
+use super::{
+    Binder, From, Made, Output, Source, TableName, What, create_from::within_decimal_limits, names::Names,
+};
 use crate::{
     account::{Account, Grants, LOCALHOST, ROOT},
     charset::Encoding,
     error::{SqlError, codes},
+    expression::stored_call::CallingView,
     parse::{
         Syntax, parse,
         text::quoted,
@@ -35,6 +38,7 @@ pub struct Views<'a> {
     find: &'a dyn Fn(&str) -> Option<Arc<SqlView>>,
     definers: &'a BTreeMap<Account, Arc<Grants>>,
     missing: RefCell<BTreeSet<Account>>,
+    trusts_definers: Cell<bool>,
     expanded_bytes: Cell<usize>,
 }
 
@@ -44,12 +48,23 @@ impl<'a> Views<'a> {
         find: &'a dyn Fn(&str) -> Option<Arc<SqlView>>,
         definers: &'a BTreeMap<Account, Arc<Grants>>,
     ) -> Views<'a> {
-        Views { find, definers, missing: RefCell::default(), expanded_bytes: Cell::new(0) }
+        Views {
+            find,
+            definers,
+            missing: RefCell::default(),
+            trusts_definers: Cell::new(false),
+            expanded_bytes: Cell::new(0),
+        }
     }
 
     /// The definers whose privileges were unknown. After error 1356, binding may succeed with them.
     pub fn missing_definers(&self) -> Vec<Account> {
         self.missing.borrow().iter().cloned().collect()
+    }
+
+    /// Gives every definer all privileges, for a statement that shows the text of a view and runs no query.
+    pub(super) fn trust_definers(&self) {
+        self.trusts_definers.set(true);
     }
 
     fn count(&self, view: &SqlView) -> Result<(), SqlError> {
@@ -70,8 +85,8 @@ pub(super) struct Within<'a> {
     /// The database of unqualified table names.
     pub database: Option<&'a str>,
     outer: Option<&'a Within<'a>>,
-    /// The privileges of the statement's user, without those of any definer.
-    user_grants: Arc<Grants>,
+    /// Whether the view has SQL SECURITY DEFINER.
+    runs_as_definer: bool,
     /// Collects the changes that make the query's text fit for storing.
     edits: Option<&'a RefCell<Edits>>,
     /// Whether unqualified table names get `database` as their qualifier.
@@ -123,7 +138,7 @@ impl<'a> Binder<'a> {
             return Err(SqlError::new(codes::VIEW_NO_EXPLAIN, text));
         }
         views.count(&view)?;
-        let within = self.enter(name, Some(&name.database));
+        let within = Within { runs_as_definer: !view.invoker, ..self.enter(name, Some(&name.database)) };
         let bound = self.view_query(&view.query, &self.session_for(&view)?, &within);
         let mut made = bound.map_err(|error| match error.code {
             codes::VIEW_RECURSIVE | codes::STACK_OVERRUN | codes::TOO_MANY_TABLES => error,
@@ -136,19 +151,11 @@ impl<'a> Binder<'a> {
         Ok(Some(made))
     }
 
-    pub(super) fn user_grants(&self) -> &Arc<Grants> {
-        self.within.map_or(&self.session.identity.grants, |within| &within.user_grants)
-    }
-
     fn enter<'w>(&'w self, name: &'w TableName, database: Option<&'w str>) -> Within<'w> {
-        let user_grants = self.user_grants().clone();
-        Within { name, database, outer: self.within, user_grants, edits: None, qualifies: false }
+        Within { name, database, outer: self.within, runs_as_definer: false, edits: None, qualifies: false }
     }
 
-    /// The session in which a view's query is bound.
-    ///
-    /// With SQL SECURITY DEFINER, the query may use the privileges of the definer and those of the statement's user. The latter grants
-    /// nothing new, and usually saves reading the definer's account.
+    /// The session in which a view's query is bound. With SQL SECURITY DEFINER, it has only the definer's privileges.
     pub(super) fn session_for(&self, view: &SqlView) -> Result<Session, SqlError> {
         let mut session = self.session.clone();
         session.charsets.connection = Encoding::from_name(&view.collation)?;
@@ -156,25 +163,43 @@ impl<'a> Binder<'a> {
         if view.invoker {
             return Ok(session);
         }
-        (session.identity.account, session.identity.grants) = (definer(view), self.definer_grants(view));
+        let grants =
+            self.definer_grants(view).ok_or_else(|| invalid(&TableName::from_catalog(&view.name)))?;
+        (session.identity.account, session.identity.grants) = (definer(view), grants);
         Ok(session)
     }
 
-    /// The privileges of a view's definer. Until they are known, those of the statement's user stand in.
-    pub(super) fn definer_grants(&self, view: &SqlView) -> Arc<Grants> {
-        let definer = definer(view);
-        // This account can be neither dropped nor restricted.
-        if definer.user == ROOT && definer.host == LOCALHOST {
-            return Grants::everything();
+    /// The privileges of a view's definer. If they are unknown, the statement has to be bound again with them.
+    pub(super) fn definer_grants(&self, view: &SqlView) -> Option<Arc<Grants>> {
+        let (definer, views) = (definer(view), self.views?);
+        if is_unrestricted(&definer) || views.trusts_definers.get() {
+            return Some(Grants::everything());
         }
-        let Some(views) = self.views else { return Arc::default() };
+        // The plan is cached for these privileges, so it lets nobody read more than they could without the view.
+        if definer == self.session.identity.account {
+            return Some(self.session.identity.grants.clone());
+        }
         let Some(known) = views.definers.get(&definer) else {
             views.missing.borrow_mut().insert(definer);
-            return self.user_grants().clone();
+            return None;
         };
         // The definer may lose these before the next statement.
         self.volatile.set(true);
-        known.clone()
+        Some(known.clone())
+    }
+
+    /// Describes the view, if any, whose query calls a stored function.
+    pub(super) fn calling_view(&self) -> Option<CallingView> {
+        let (within, account) = (self.within?, &self.session.identity.account);
+        let is_definer = within.chain().any(|within| within.runs_as_definer);
+        // The function can pass on what the view reads, so a cached plan must not outlive the definer's privileges.
+        if is_definer && !is_unrestricted(account) {
+            self.volatile.set(true);
+        }
+        Some(CallingView {
+            name: within.chain().last()?.name.catalog(),
+            definer: is_definer.then(|| (account.user.clone(), account.host.clone())),
+        })
     }
 
     fn view_query(&self, query: &str, session: &Session, within: &Within<'_>) -> Result<Made, SqlError> {
@@ -271,7 +296,8 @@ impl<'a> Binder<'a> {
             };
             // Keeps the members and attributes of the type, and drops AUTO_INCREMENT, ON UPDATE and expressions.
             let is_stored = !column.declared.is_empty() && SqlType::of_column(&column) == *sql_type;
-            column.declared = if is_stored { declared_type(&column) } else { sql_type.to_string() };
+            column.declared =
+                if is_stored { declared_type(&column) } else { within_decimal_limits(*sql_type).to_string() };
             Column { name: name.clone(), nullable: select.describe(output, *sql_type).nullable, ..column }
         };
         made.columns.iter().enumerate().map(column).collect()
@@ -281,6 +307,28 @@ impl<'a> Binder<'a> {
 /// The account of a view's definer.
 pub(crate) fn definer(view: &SqlView) -> Account {
     Account::new(&*view.definer_user, &*view.definer_host)
+}
+
+/// Whether this is the account that can be neither dropped nor restricted.
+fn is_unrestricted(account: &Account) -> bool {
+    account.user == ROOT && account.host == LOCALHOST
+}
+
+/// The error that a statement reports when a function fails in the query of a view.
+#[doc(hidden)]
+pub fn error_in_view(view: &CallingView, error: SqlError) -> SqlError {
+    match error.code {
+        // An error of a data node makes the statement repeat or roll back.
+        _ if error.failure.is_some() => error,
+        codes::DATABASE_DENIED
+        | codes::TABLE_DENIED
+        | codes::COLUMN_DENIED
+        | codes::ROUTINE_DENIED
+        | codes::NO_SUCH_TABLE
+        | codes::UNKNOWN_COLUMN
+        | codes::UNKNOWN_FUNCTION => invalid(&TableName::from_catalog(&view.name)),
+        _ => error,
+    }
 }
 
 /// The cause is not reported, because it may name objects that the user cannot see.

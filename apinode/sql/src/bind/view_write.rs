@@ -97,14 +97,14 @@ impl Binder<'_> {
             && let Some(below) = source.view.as_ref().or(source.table().map(|table| &table.name))
         {
             if let Some(view) = self.catalog_view(above).filter(|view| !view.invoker) {
-                current = self.definer_grants(&view);
+                current = self.definer_grants(&view).ok_or_else(|| invalid(name))?;
             }
             if !uses_definers {
                 self.session.permit(&below.database)?;
                 self.session.require_on_table(needed, below)?;
             }
             let (database, table) = (&below.database, &below.table);
-            if !(grants.on_table(database, table) | current.on_table(database, table)).contains(needed) {
+            if !current.on_table(database, table).contains(needed) {
                 return Err(invalid(name));
             }
             let Rows::Made(inner) = &source.rows else { break };

@@ -24,7 +24,7 @@ use crate::{
     error::SqlError,
     expression::{
         Context, Expr,
-        stored_call::{self, Request},
+        stored_call::{self, CallingView, Request},
     },
     plan::{statistics::TableStatistics, tree::SystemSource},
     value::Datum,
@@ -124,6 +124,17 @@ pub trait Backend {
         _context: &'a Context<'_>,
     ) -> Pending<'a, Result<Datum, SqlError>> {
         Box::pin(std::future::ready(Err(stored_call::misplaced())))
+    }
+
+    /// Like [`Backend::call_function`], for a call in the query of a view. A backend that checks privileges must override this.
+    #[doc(hidden)]
+    fn call_function_from<'a>(
+        &'a mut self,
+        _view: &'a CallingView,
+        call: &'a Request,
+        context: &'a Context<'_>,
+    ) -> Pending<'a, Result<Datum, SqlError>> {
+        self.call_function(call, context)
     }
 
     /// Runs the triggers for one row as a part of the running statement. Returns NEW as they have left it.

@@ -35,7 +35,10 @@ impl Env<'_> {
             if let (Some(assigned), Some(before)) = (context.variables, variables) {
                 assigned.replace(before);
             }
-            let value = self.backend.call_function(&request, context).await?;
+            let value = match calls.take_view() {
+                Some(view) => self.backend.call_function_from(&view, &request, context).await?,
+                None => self.backend.call_function(&request, context).await?,
+            };
             calls.answer(request.key, value);
         }
     }

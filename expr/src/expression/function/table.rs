@@ -192,7 +192,7 @@ functions! {
     /// `@name := value`.
     Assign = "+ assign" => define(variable::assign, &[Any, Any], By(|call| call.types[1])).nulls(Nulls::Handled).volatile();
     /// A stored function. Its arguments follow a NULL of its result type, its database and its name.
-    Stored = "+ stored" => define(stored_call::call, &[Any, Any, Any], By(|call| call.types[0])).repeats(1).nulls(Nulls::Handled).volatile();
+    Stored = "+ stored" => define(stored_call::call, &[Any, Any, Any, Any, Any, Any], By(|call| call.types[0])).repeats(1).nulls(Nulls::Handled).volatile();
     /// The bytes of a text in latin1.
     Latin1Bytes = "+ latin1" => define(
         |call| Ok(Datum::Binary(Charset::Latin1.encode(&call.text(0)).into_owned())),

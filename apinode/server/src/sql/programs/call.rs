@@ -3,10 +3,14 @@
 use std::rc::Rc;
 
 use twofold_apinode::sql::{
-    bind::{Call, Receiver, Statement, TableName},
+    account::Account,
+    bind::{Call, Receiver, Statement, TableName, error_in_view},
     error::{SqlError, codes as common},
     exec::{Backend, Compiled, Firing},
-    expression::{Context, stored_call::Request},
+    expression::{
+        Context,
+        stored_call::{CallingView, Request},
+    },
     privilege::{Privilege, Privileges},
     program::{self, Machine, Row, Values, condition},
     value::Datum,
@@ -46,12 +50,13 @@ impl Runner {
         &mut self,
         loaded: &'p Loaded,
         arguments: &Values,
+        caller: Option<Account>,
         context: &Context<'_>,
         writer: &mut dyn Writer,
     ) -> Result<Machine<'p>, Stop> {
         // Arguments are converted under the caller's `sql_mode`.
         let (depth, passing) = (self.programs.depth(), self.assigning(&[], &context.keep()));
-        let memory = self.push_frame(&loaded.program).await?;
+        let memory = self.push_frame(&loaded.program, caller).await?;
         let mut machine = Machine::new(&loaded.program, memory.another());
         self.session.warnings = Default::default();
         let pass = |(position, value): &(usize, Datum)| {
@@ -92,7 +97,7 @@ impl Runner {
         let loaded =
             self.routine(&call.key, |loaded| positions.all(|at| *at < loaded.program.parameters.len()))?;
         self.session.row_count = 0;
-        let mut machine = self.run_routine(&loaded, &arguments, context, &mut *output.writer).await?;
+        let mut machine = self.run_routine(&loaded, &arguments, None, context, &mut *output.writer).await?;
         let (mut assigned, mut outputs) = (Vec::new(), Vec::new());
         for (position, receiver) in &call.receivers {
             let parameter = &loaded.program.parameters[*position].1;
@@ -155,10 +160,22 @@ impl Runner {
         Ok(())
     }
 
-    /// See [`Backend::call_function`].
+    /// See [`Backend::call_function_from`].
+    pub(in crate::sql) async fn run_function_from(
+        &mut self,
+        view: &CallingView,
+        request: &Request,
+        context: &Context<'_>,
+    ) -> Result<Datum, SqlError> {
+        let caller = view.definer.as_ref().map(|(user, host)| Account::new(&**user, &**host));
+        self.run_function(request, caller, context).await.map_err(|error| error_in_view(view, error))
+    }
+
+    /// See [`Backend::call_function`]. Without a `caller`, the session's current account makes the call.
     pub(in crate::sql) async fn run_function(
         &mut self,
         request: &Request,
+        caller: Option<Account>,
         context: &Context<'_>,
     ) -> Result<Datum, SqlError> {
         let loaded =
@@ -166,7 +183,7 @@ impl Runner {
         let arguments: Values = request.arguments.iter().cloned().enumerate().collect();
         self.begin_substatement(context)?;
         let mut machine = self
-            .run_routine(&loaded, &arguments, context, &mut Collected::default())
+            .run_routine(&loaded, &arguments, caller, context, &mut Collected::default())
             .await
             .map_err(failure)?;
         self.end_substatement(context)?;
@@ -209,7 +226,7 @@ impl Runner {
         firing: &mut Firing<'_>,
     ) -> Result<(), SqlError> {
         let program = &loaded.program;
-        let memory = self.push_frame(program).await?;
+        let memory = self.push_frame(program, None).await?;
         let for_rows = Privileges::from(Privilege::Select).when(program.reads_rows)
             | Privileges::from(Privilege::Update).when(program.writes_row);
         self.session.require_on_table(for_rows | Privilege::Trigger, table)?;

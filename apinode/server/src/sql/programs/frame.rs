@@ -60,7 +60,7 @@ struct Caller {
 }
 
 /// Error 1449.
-pub(super) fn no_such_definer(account: &Account) -> SqlError {
+pub(in crate::sql) fn no_such_definer(account: &Account) -> SqlError {
     SqlError::new(
         codes::NO_SUCH_DEFINER,
         format!("The user specified as a definer ({account}) does not exist"),
@@ -69,7 +69,7 @@ pub(super) fn no_such_definer(account: &Account) -> SqlError {
 
 impl Runner {
     /// The current privileges of a definer; `None` if there is no such account. They are read once for each client statement.
-    pub(super) async fn definer_grants(
+    pub(in crate::sql) async fn definer_grants(
         &mut self,
         account: &Account,
     ) -> Result<Option<Arc<Grants>>, SqlError> {
@@ -127,12 +127,22 @@ impl Runner {
     }
 
     /// Gives the session a program's settings and privileges until [`Runner::unwind`]. Returns the budget for its variables.
-    pub(super) async fn push_frame(&mut self, program: &Rc<Program>) -> Result<Kept, SqlError> {
+    ///
+    /// `invoker` is the account that calls the program, if that is not the session's current one.
+    pub(super) async fn push_frame(
+        &mut self,
+        program: &Rc<Program>,
+        invoker: Option<Account>,
+    ) -> Result<Kept, SqlError> {
         self.check_nesting(program)?;
         let (stored, environment, mut identity) = (&program.stored, program.environment, None);
         let current = &self.session.identity.account;
-        if !stored.invoker && (&current.user, &current.host) != (&stored.definer_user, &stored.definer_host) {
-            let account = definer(stored);
+        let is_definer = (&current.user, &current.host) == (&stored.definer_user, &stored.definer_host);
+        let other = match stored.invoker {
+            true => invoker.filter(|invoker| invoker != current),
+            false => (!is_definer).then(|| definer(stored)),
+        };
+        if let Some(account) = other {
             let grants = self.definer_grants(&account).await?.ok_or_else(|| no_such_definer(&account))?;
             let own = Identity { said: self.session.identity.said.clone(), account, grants };
             let outer = std::mem::replace(&mut self.session.identity, own);

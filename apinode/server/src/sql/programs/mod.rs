@@ -23,7 +23,7 @@ use self::frame::Frame;
 pub(super) use self::{
     cache::{Lookup, ProgramCache},
     define::check_body,
-    frame::stack_position,
+    frame::{no_such_definer, stack_position},
 };
 
 /// The state of a session's running programs.
