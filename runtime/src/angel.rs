@@ -31,6 +31,8 @@ pub const EXIT_RESTART: u8 = 75;
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
 const GOOD_LIFE: Duration = Duration::from_secs(30);
+/// An error within this time of a node's first start means that it cannot start.
+const START_TIME: Duration = Duration::from_secs(10);
 /// How long the news of the last child's end may take.
 const NEWS_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -44,8 +46,32 @@ const NEWS_TIMEOUT: Duration = Duration::from_secs(3);
 /// # Errors
 /// If the child cannot be started at all.
 pub fn watch(
+    command: impl FnMut(Incarnation) -> Command,
+    gone: impl Fn(Incarnation, ExitStatus) + Send + Sync + 'static,
+) -> io::Result<u8> {
+    watch_until(command, gone, |status, first_life| {
+        first_life.is_some() && status.code() == Some(EXIT_PORT_TAKEN.into())
+    })
+}
+
+/// Like [`watch`], for a node whose exit nobody has to be told of, and whose exit codes do not distinguish a failed start. It is
+/// not restarted if it exits with an error soon after its first start, or if SIGTERM or SIGINT ends it.
+///
+/// # Errors
+/// If the child cannot be started at all.
+pub fn restart_after_crashes(mut command: impl FnMut() -> Command) -> io::Result<u8> {
+    let is_final = |status: ExitStatus, first_life: Option<Duration>| match status.signal() {
+        Some(signal) => [Signal::TERM, Signal::INT].iter().any(|stop| stop.as_raw() == signal),
+        None => first_life.is_some_and(|life| life < START_TIME),
+    };
+    watch_until(|_| command(), |_, _| (), is_final)
+}
+
+/// `is_final` selects further exits after which there is no restart. For the first child, it also gets how long that has run.
+fn watch_until(
     mut command: impl FnMut(Incarnation) -> Command,
     gone: impl Fn(Incarnation, ExitStatus) + Send + Sync + 'static,
+    is_final: impl Fn(ExitStatus, Option<Duration>) -> bool,
 ) -> io::Result<u8> {
     let gone = Arc::new(gone);
     thread::run(|| async move {
@@ -60,8 +86,8 @@ pub fn watch(
             if began.elapsed() >= GOOD_LIFE {
                 backoff = BACKOFF_MIN;
             }
-            let no_start = std::mem::take(&mut is_first) && status.code() == Some(EXIT_PORT_TAKEN.into());
-            if stopped || no_start || on_purpose(status) {
+            let first_life = std::mem::take(&mut is_first).then(|| began.elapsed());
+            if stopped || is_final(status, first_life) || on_purpose(status) {
                 tracing::info!("the node exited ({status})");
                 told(news).await;
                 return Ok(exit_code(status));

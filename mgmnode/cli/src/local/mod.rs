@@ -1,5 +1,6 @@
 //! `twofold cluster`: a whole cluster on this machine, to try, develop and test.
 
+pub mod angel;
 mod commands;
 mod directory;
 mod groups;
@@ -67,7 +68,7 @@ enum Command {
     },
     /// Stops all nodes
     Stop,
-    /// Kills a node (SIGKILL). A data node is restarted by its angel; other nodes need `restart`
+    /// Kills a node (SIGKILL). A data node is restarted by its angel; other nodes lose theirs too, and need `restart`
     Kill {
         /// Node name, as shown by `status`
         node: String,

@@ -13,6 +13,7 @@ use twofold_proto::{
 use crate::client::Failure;
 
 use super::{
+    angel::is_angel,
     directory::Directory,
     health, ports,
     process::{Activity, Process},
@@ -44,7 +45,7 @@ pub struct Node {
     pub state: &'static str,
     /// Its own process.
     pub process: Option<Process>,
-    /// The parent of a data node's process.
+    /// The parent of its process.
     pub angel: Option<Process>,
     /// By the name of their setting.
     pub ports: Vec<(&'static str, u16)>,
@@ -83,9 +84,9 @@ impl Node {
 /// The process of a node and its angel, as far as they run. An angel has one child, its node.
 pub fn processes(directory: &Directory, name: &str, kind: NodeKind) -> (Option<Process>, Option<Process>) {
     let started = directory.process(name);
-    match kind {
-        NodeKind::Data => (started.and_then(|angel| angel.children().first().copied()), started),
-        _ => (started, None),
+    match started.filter(|started| kind == NodeKind::Data || is_angel(started)) {
+        Some(angel) => (angel.children().first().copied(), Some(angel)),
+        None => (started, None),
     }
 }
 

@@ -19,6 +19,7 @@ use twofold_runtime::memory::{LIMIT_VARIABLE, limit, sizing::MIB};
 use crate::{certs, client::Failure, connect::credentials};
 
 use super::{
+    angel,
     commands::{self, find},
     directory::Directory,
     health,
@@ -278,7 +279,8 @@ fn launch(
     let management: Vec<String> =
         config.management_nodes.iter().map(|node| node.address.to_string()).collect();
     let binary = binary(kind)?;
-    let mut command = Command::new(&binary);
+    // A data node's program has an angel of its own.
+    let mut command = if kind == NodeKind::Data { Command::new(&binary) } else { angel::command(&binary)? };
     command.arg("--id").arg(id.0.to_string());
     match kind {
         NodeKind::Management => command.arg("--config").arg(directory.config_path()),
