@@ -124,6 +124,7 @@ enum Verdict {
 }
 
 fn main() -> ExitCode {
+    twofold_runtime::panics::install();
     twofold_docgen::run_if_requested::<Arguments>();
     let arguments = Arguments::parse();
     if let Err(error) = logging::init(arguments.log_format, &arguments.log) {

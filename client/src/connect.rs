@@ -16,7 +16,9 @@ use tokio::{
 };
 use twofold_cluster_client::client::{Bounds, Client, Effect, Input, Setup};
 use twofold_proto::{config::ClusterConfig, ids::Endpoint};
-use twofold_runtime::{Directory, Driver, Local, Mailbox, Owner, clock::Clock, metrics::DriverMetrics};
+use twofold_runtime::{
+    Directory, Driver, Local, Mailbox, Owner, clock::Clock, metrics::DriverMetrics, panics,
+};
 
 use crate::{
     clock::SharedClock,
@@ -155,6 +157,7 @@ async fn submit(client: ThreadClient, mut submissions: mpsc::Receiver<Submission
     while let Some(submission) = submissions.recv().await {
         match submission {
             Submission::Request(request, reply) => {
+                panics::provoke("panic-in-client", &request);
                 token += 1;
                 waiting.borrow_mut().insert(token, reply);
                 client.step(Input::Submit { token, request });

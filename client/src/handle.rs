@@ -36,7 +36,7 @@ use twofold_proto::{
     time::ClusterTime,
     value::Value,
 };
-use twofold_runtime::clock::Clock;
+use twofold_runtime::{clock::Clock, panics};
 
 use crate::{
     admission::{self, Admission, Places},
@@ -518,6 +518,7 @@ impl Handle {
 
     /// Hands over a request that has been admitted, or has not.
     pub async fn begin_admitted(&self, request: Request, places: Result<Places, Error>) -> Pending {
+        panics::provoke("panic-in-request", &request);
         let request = match self.scope {
             Some(scope) => Request::Within(scope, Box::new(request)),
             None => request,

@@ -26,6 +26,7 @@ pub mod mailbox;
 pub mod memory;
 pub mod metrics;
 mod network;
+pub mod panics;
 mod queue;
 pub mod recorder;
 pub mod resolver;

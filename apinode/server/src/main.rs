@@ -44,7 +44,7 @@ use twofold_runtime::{
         sizing::{API_NODE_MIN, ApiBudgets},
     },
     metrics::DriverMetrics,
-    recorder,
+    panics, recorder,
     signals::StopRequests,
     thread, tls,
 };
@@ -108,6 +108,7 @@ fn main() -> ExitCode {
 
 fn run(arguments: &Arguments) -> Result<(), Failure> {
     recorder::install();
+    panics::install();
     durations::log_slow(Duration::from_millis(arguments.slow_ms));
     let credentials = Credentials::load(arguments.tls.as_deref()).map_err(Failure::Setting)?;
     // Refuses a bad directory without waiting for the management nodes.
@@ -277,6 +278,7 @@ fn start(
     metrics.ask(move |tell| items.figures(tell));
     metrics.ask(move |tell| statements.figures(tell));
     metrics.ask(durations::figures);
+    metrics.ask(panics::figures);
     let monitor = servers.monitor.clone();
     metrics.ask(move |tell| monitor.figures(tell));
     metrics.ask(grpc::changes::figures);

@@ -5,7 +5,7 @@ use std::{
     collections::BTreeMap,
     future::poll_fn,
     io,
-    pin::Pin,
+    pin::{Pin, pin},
     rc::Rc,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
@@ -24,7 +24,7 @@ use tokio::{
 use twofold_apinode::{
     memcached::{
         Connection, Counters, RESULT_BYTES_MAX, Step,
-        binary::{REQUEST_MAGIC, sasl},
+        binary::{self, REQUEST_MAGIC, sasl},
         item::{self, Keyspace},
         login::{Said, login},
     },
@@ -47,7 +47,10 @@ use twofold_client::{
     handle::{Handle, Tables},
 };
 
-use twofold_runtime::tls::Stream;
+use twofold_runtime::{
+    panics::{Panicked, contain},
+    tls::Stream,
+};
 
 use crate::{
     access::{Access, Permitted, Principal, Way, held, permit, require},
@@ -62,6 +65,8 @@ use crate::{
 const PROTOCOL: &[u8] = b"memcached";
 /// How long a client may take to say who it is, once it has begun to speak.
 const LOGIN_TIME: Duration = Duration::from_secs(10);
+/// How long input is discarded after a connection's last response.
+const LINGER_TIME: Duration = Duration::from_secs(1);
 /// Bytes read at once, at most.
 const READ_BYTES: usize = 16 << 10;
 /// Connections at rest whose memory a thread keeps for others.
@@ -265,10 +270,18 @@ impl Frontend for Thread {
         };
         loop {
             let (known, seat) = session;
-            let login = tokio::select! {
-                biased;
-                result = self.serve(connection, &mut stream, &known) => result?,
-                _ = known.watch.ended() => None,
+            let is_binary = connection.is_binary();
+            let ended = {
+                let commands = pin!(self.serve(connection, &mut stream, &known));
+                tokio::select! {
+                    biased;
+                    ended = contain(commands) => ended,
+                    _ = known.watch.ended() => return Ok(()),
+                }
+            };
+            let login = match ended {
+                Ok(login) => login?,
+                Err(panicked) => return Box::pin(report_panic(&mut stream, is_binary, panicked)).await,
             };
             let Some(input) = login else { return Ok(()) };
             // A login ends the previous session even if it fails.
@@ -617,6 +630,19 @@ async fn read_more(stream: &mut Stream, input: &mut Vec<u8>) -> io::Result<bool>
 async fn say(stream: &mut Stream, bytes: &[u8]) -> io::Result<()> {
     stream.write_all(bytes).await?;
     stream.flush().await
+}
+
+/// Sends the last response of a connection. Which request it answers is unknown, so a binary one has no opcode or opaque value.
+async fn report_panic(stream: &mut Stream, is_binary: bool, panicked: Panicked) -> io::Result<()> {
+    let line = format!("SERVER_ERROR {}", Error::from(panicked));
+    let response = if is_binary { binary::unattributed_error(&line) } else { format!("{line}\r\n").into() };
+    let linger = async {
+        say(stream, &response).await?;
+        stream.shutdown().await?;
+        // Unread input would reset the connection, and could destroy the response.
+        tokio::io::copy(stream, &mut tokio::io::sink()).await.map(drop)
+    };
+    time::timeout(LINGER_TIME, linger).await?
 }
 
 /// A batch that was slow: what was counted of it, by memcached's names.

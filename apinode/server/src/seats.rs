@@ -3,6 +3,7 @@
 
 use std::{
     io, net,
+    pin::pin,
     rc::Rc,
     sync::{
         Arc, OnceLock,
@@ -17,6 +18,7 @@ use tokio::{
     time::{self, Duration},
 };
 use twofold_proto::figure::{Figure, FigureKind};
+use twofold_runtime::panics::contain;
 
 /// Wait where accepting fails, for want of descriptors.
 const ACCEPT_WAIT: Duration = Duration::from_millis(100);
@@ -169,9 +171,10 @@ impl Seats {
 }
 
 impl Seat {
-    /// Serves its connection.
+    /// Serves its connection. A panic that the frontend does not report to its client just closes the connection.
     async fn serve<F: Frontend>(self, frontend: Rc<F>, stream: TcpStream) {
-        if let Err(error) = frontend.converse(stream).await {
+        let conversation = pin!(frontend.converse(stream));
+        if let Ok(Err(error)) = contain(conversation).await {
             tracing::debug!("{}: connection closed: {error}", F::NAME);
         }
     }

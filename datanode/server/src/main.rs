@@ -15,7 +15,7 @@ mod writer;
 use std::process::ExitCode;
 
 use clap::Parser;
-use twofold_runtime::{EXIT_DO_NOT_RESTART, EXIT_PORT_TAKEN, logging};
+use twofold_runtime::{EXIT_DO_NOT_RESTART, EXIT_PORT_TAKEN, logging, panics, recorder};
 
 use arguments::Arguments;
 
@@ -46,6 +46,8 @@ fn main() -> ExitCode {
         );
         return ExitCode::from(EXIT_DO_NOT_RESTART);
     }
+    recorder::install();
+    panics::install();
     let result = match arguments.incarnation {
         None => angel::run(&arguments),
         Some(incarnation) => node::run(&arguments, incarnation),

@@ -21,7 +21,7 @@ use twofold_runtime::{
     clock::{random_seed, wall_clock_ms},
     http, listener,
     memory::exit_before_oom,
-    recorder, resolver,
+    resolver,
     signals::StopRequests,
     thread,
 };
@@ -64,7 +64,6 @@ struct Exit {
 /// Runs this life of the node; returns the exit code.
 pub fn run(arguments: &Arguments, incarnation: Incarnation) -> Result<u8, Failure> {
     angel::die_with_parent()?;
-    recorder::install();
     let _lock = directory::lock(&arguments.dir, "node.lock")?;
     let credentials = Credentials::load(arguments.tls.as_deref()).map_err(Failure::Setting)?;
     let config = Arc::new(contacts::learn_config(arguments, &credentials));

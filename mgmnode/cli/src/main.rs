@@ -300,7 +300,11 @@ fn end_when_nobody_reads() {
 }
 
 fn main() -> ExitCode {
+    twofold_runtime::panics::install();
     end_when_nobody_reads();
+    if let Some(code) = local::angel::run_if_requested() {
+        return code;
+    }
     twofold_docgen::run_if_requested::<Arguments>();
     let arguments = Arguments::parse();
     match run(arguments) {

@@ -32,7 +32,7 @@ use twofold_runtime::{
     Credentials, Directory, Driver, EXIT_DO_NOT_RESTART, Listener, Mailbox, Metrics, clock, http, listener,
     logging,
     memory::{exit_before_oom, require, sizing},
-    recorder, resolver, signals, thread,
+    panics, recorder, resolver, signals, thread,
 };
 
 use crate::{
@@ -103,6 +103,7 @@ fn main() -> ExitCode {
         return ExitCode::from(EXIT_DO_NOT_RESTART);
     }
     recorder::install();
+    panics::install();
     match run(&arguments) {
         Ok(()) => ExitCode::SUCCESS,
         Err(Failure { code, text }) => {

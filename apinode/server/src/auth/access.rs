@@ -16,7 +16,7 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     schema::Schema,
 };
-use twofold_runtime::tls::Stream;
+use twofold_runtime::{panics::contain, tls::Stream};
 
 use super::{
     Authenticator, HasAuthenticator, SYSTEM_DATABASE, certificate::accept, limits::Share,
@@ -102,9 +102,10 @@ impl Access {
             while let Some((login, way, answer)) = asked.recv().await {
                 let (auth, handle) = (shared.clone(), handle.clone());
                 // A client that is gone needs no answer.
-                spawn_local(
-                    async move { answer.send(identify(&auth, &handle, login, way).await.map(Arc::new)) },
-                );
+                spawn_local(async move {
+                    let identified = contain(Box::pin(identify(&auth, &handle, login, way))).await;
+                    answer.send(identified.unwrap_or_else(|panicked| Err(panicked.into())).map(Arc::new))
+                });
             }
         });
         Access { auth, questions }

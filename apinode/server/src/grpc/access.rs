@@ -25,7 +25,7 @@ use tonic::{
 use twofold_grpc::transport::{Accepted, GRPC, is_grpc};
 use twofold_proto::error::{Error, ErrorCode};
 
-use super::status::error_status;
+use super::{contained, status::error_status};
 use crate::access::{Access, Login, Principal, Way};
 
 /// How long a login is reused while its account is unchanged. A more specific account may have been created since.
@@ -165,16 +165,16 @@ where
         let said = request.headers().get(AUTHORIZATION).cloned();
         if let Some(known) = caller.recent_user(said.as_ref()) {
             request.extensions_mut().insert(known);
-            return Box::pin(self.service.call(request));
+            return Box::pin(contained::call(self.service.call(request)));
         }
         let (mut service, access) = (self.service.clone(), self.access.clone());
-        Box::pin(async move {
+        Box::pin(contained::call(async move {
             let known = match caller.log_in(&access, said).await {
                 Ok(known) => known,
                 Err(error) => return Ok(error_status(error).into_http()),
             };
             request.extensions_mut().insert(known);
             service.call(request).await
-        })
+        }))
     }
 }

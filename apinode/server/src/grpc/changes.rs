@@ -116,7 +116,7 @@ impl changes_server::Changes for Changes {
             responses: responses.clone(),
         };
         let subscription = subscriber.open(origin).await.map_err(error_status)?;
-        tokio::spawn(async move {
+        tokio::spawn(super::contained::stream(responses.clone(), async move {
             let error = tokio::select! {
                 Err(error) = subscriber.run(subscription) => error,
                 error = caller.watch.ended() => error,
@@ -126,7 +126,7 @@ impl changes_server::Changes for Changes {
             drop(reserved);
             // The client may be gone.
             _ = responses.send((Err(error_status(error)), None)).await;
-        });
+        }));
         Ok(Response::new(Unwritten::new(ReceiverStream::new(receiver))))
     }
 }

@@ -3,6 +3,7 @@
 mod access;
 mod change_messages;
 pub mod changes;
+mod contained;
 pub mod convert;
 pub(crate) mod execute;
 mod health;

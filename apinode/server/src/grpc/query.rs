@@ -109,7 +109,10 @@ impl Queries {
         let thread = server.thread(handle);
         spawn_local(async move {
             while let Some((call, responses)) = calls.recv().await {
-                spawn_local(call.serve(thread.clone(), responses));
+                spawn_local(super::contained::stream(
+                    responses.clone(),
+                    call.serve(thread.clone(), responses),
+                ));
             }
         });
         Queries(sender)

@@ -115,7 +115,7 @@ impl Scan {
         peer: Option<SocketAddr>,
     ) -> Unwritten<pb::ScanResponse> {
         let (sender, receiver) = mpsc::channel(RESPONSES);
-        tokio::spawn(async move {
+        tokio::spawn(super::contained::stream(sender.clone(), async move {
             let (began, schema, mut sent) = (Instant::now(), self.schema.clone(), 0);
             let ended = within(limit, self.send(&sender, |response| response, &mut sent)).await;
             durations::GRPC.ended(began, || {
@@ -132,7 +132,7 @@ impl Scan {
                 // Nobody may be there to hear it.
                 let _ = sender.send((Err(status), None)).await;
             }
-        });
+        }));
         Unwritten::new(ReceiverStream::new(receiver))
     }
 

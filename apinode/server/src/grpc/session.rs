@@ -96,7 +96,7 @@ pub(super) fn open(
     peer: Option<SocketAddr>,
 ) -> Unwritten<pb::SessionResponse> {
     let (sender, receiver) = mpsc::channel(RESPONSES);
-    tokio::spawn(async move {
+    tokio::spawn(super::contained::stream(sender.clone(), async move {
         let live = async {
             let served = serve(handle, known.clone(), requests, &sender, peer);
             let Some(limit) = limit else {
@@ -115,7 +115,7 @@ pub(super) fn open(
             // Nobody may be there to hear it.
             let _ = sender.send((Err(error_status(error)), None)).await;
         }
-    });
+    }));
     Unwritten::new(ReceiverStream::new(receiver))
 }
 

@@ -29,7 +29,7 @@ pub(super) fn open(
     limit: Option<Duration>,
 ) -> Unwritten<pb::SnapshotResponse> {
     let (sender, receiver) = mpsc::channel(RESPONSES);
-    tokio::spawn(async move {
+    tokio::spawn(super::contained::stream(sender.clone(), async move {
         let ended = tokio::select! {
             biased;
             error = known.watch.ended() => Err(error_status(error)),
@@ -40,7 +40,7 @@ pub(super) fn open(
             // The client may be gone.
             let _ = sender.send((Err(status), None)).await;
         }
-    });
+    }));
     Unwritten::new(ReceiverStream::new(receiver))
 }
 

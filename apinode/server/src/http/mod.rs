@@ -17,6 +17,7 @@ mod value;
 use std::{
     convert::Infallible,
     io,
+    pin::pin,
     rc::Rc,
     sync::{
         Arc,
@@ -29,7 +30,7 @@ use axum::{
     Router,
     http::{
         HeaderValue, Request, StatusCode,
-        header::{CACHE_CONTROL, X_CONTENT_TYPE_OPTIONS},
+        header::{CACHE_CONTROL, CONNECTION, X_CONTENT_TYPE_OPTIONS},
     },
     response::{IntoResponse, Response},
     routing::{get, post},
@@ -47,7 +48,10 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     figure::{Figure, FigureKind},
 };
-use twofold_runtime::http::{HTTP, JSON};
+use twofold_runtime::{
+    http::{HTTP, JSON},
+    panics::contain,
+};
 
 use self::{call::Connection, problem::Problem};
 use crate::{
@@ -195,8 +199,17 @@ impl Frontend for Thread {
         });
         let thread = &*self;
         let service = service_fn(move |request| {
-            let response = thread.answer(connection.clone(), request);
-            async { Ok::<_, Infallible>(response.await) }
+            let connection = connection.clone();
+            async move {
+                let answer = pin!(thread.answer(connection, request));
+                let failed = |panicked| Problem::from(Error::from(panicked)).into_response();
+                let mut response = contain(answer).await.unwrap_or_else(failed);
+                // Statements and scans run in other tasks, which report a panic with this status too.
+                if response.status() == StatusCode::INTERNAL_SERVER_ERROR {
+                    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+                }
+                Ok::<_, Infallible>(response)
+            }
         });
         let served = http1::Builder::new()
             .timer(TokioTimer::new())

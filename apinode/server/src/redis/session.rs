@@ -1,17 +1,18 @@
 //! The loop of one connection: read, execute, reply.
 
-use std::{future::poll_fn, rc::Rc, sync::Arc, task::Poll, time::Instant};
+use std::{future::poll_fn, pin::pin, rc::Rc, sync::Arc, task::Poll, time::Instant};
 
 use smallvec::SmallVec;
 use tokio::task::JoinHandle;
 use twofold_apinode::redis::Stop;
-use twofold_proto::format::ClusterVersion;
+use twofold_proto::{error::Error, format::ClusterVersion};
 use twofold_redis::{
     fault::Fault,
     request::{Parser, ProtocolError, Request},
     resp::Output,
     spec::{Class, Command},
 };
+use twofold_runtime::panics::{Panicked, contain};
 
 use super::{
     Thread,
@@ -80,6 +81,28 @@ impl Session {
     }
 
     pub async fn serve(&mut self) {
+        let ended = {
+            let requests = pin!(self.serve_requests());
+            contain(requests).await
+        };
+        if let Err(panicked) = ended {
+            self.report_panic(panicked);
+        }
+        self.user = None;
+        Box::pin(self.drop_subscriptions()).await;
+        Box::pin(self.socket.close(&self.output.bytes)).await;
+    }
+
+    /// Replaces the unsent output, which may end within a reply, by an error.
+    fn report_panic(&mut self, panicked: Panicked) {
+        self.output.bytes.clear();
+        if !self.socket.is_sending() {
+            self.output.error(&format!("ERR {}", Error::from(panicked)));
+        }
+        self.client.signal(Signal::Close);
+    }
+
+    async fn serve_requests(&mut self) {
         if self.thread.handle.cluster_version() < ClusterVersion::V12 {
             self.close_with("ERR the Redis protocol requires cluster version 12; finish the upgrade first");
         } else if let Err(stop) = Box::pin(self.log_in_anonymously()).await {
@@ -99,9 +122,6 @@ impl Session {
             self.receive_messages();
             self.flush().await;
         }
-        drop((input, self.user.take()));
-        Box::pin(self.drop_subscriptions()).await;
-        Box::pin(self.socket.close(&self.output.bytes)).await;
     }
 
     /// Executes the complete requests in `input`, and returns their length.

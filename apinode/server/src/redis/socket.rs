@@ -153,6 +153,11 @@ impl Socket {
         Poll::Pending
     }
 
+    /// Whether a part of the output has been written.
+    pub fn is_sending(&self) -> bool {
+        self.written > 0
+    }
+
     fn poll_write(&mut self, context: &mut Context<'_>, output: &[u8]) -> Poll<io::Result<()>> {
         while self.written < output.len() {
             match ready!(Pin::new(&mut self.stream).poll_write(context, &output[self.written..]))? {

@@ -12,6 +12,7 @@ use twofold_grpc::replication::v1::{
     replication_server::{Replication, ReplicationServer},
 };
 use twofold_proto::error::{Error, ErrorCode};
+use twofold_runtime::panics::contain;
 use twofold_stream::{
     feed, host,
     replication::{Mode, Source},
@@ -113,7 +114,7 @@ impl Replication for Service {
         let ((messages, receiver), caller) = (mpsc::channel(1), outgoing.caller.clone());
         tokio::spawn(async move {
             let error = tokio::select! {
-                Err(error) = outgoing.run(&messages) => error,
+                Err(error) = async { contain(Box::pin(outgoing.run(&messages))).await? } => error,
                 error = caller.watch.ended() => error,
                 () = messages.closed() => return,
             };

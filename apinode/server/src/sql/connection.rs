@@ -1,6 +1,6 @@
 //! A connection: who it is, and one command after the other.
 
-use std::{io, net::SocketAddr, rc::Rc};
+use std::{io, net::SocketAddr, pin::pin, rc::Rc};
 
 use tokio::{
     io::AsyncWriteExt,
@@ -26,6 +26,9 @@ use twofold_apinode::sql::{
         status,
     },
 };
+
+use twofold_proto::error::Error;
+use twofold_runtime::panics::{Panicked, contain};
 
 use crate::auth::{host, limits::Seat, users::User};
 
@@ -93,19 +96,26 @@ pub(super) async fn converse(thread: Rc<Thread>, stream: TcpStream) -> io::Resul
         cursor_memory: Kept::default(),
     };
     // Dropped before the socket, so a client that sees it close no longer finds the connection in the process list.
-    let _place = place;
-    let live = async {
-        match time::timeout(LOGIN_TIME, connection.greet(peer)).await {
-            Ok(true) => connection.serve(peer).await,
-            Ok(false) => Ok(()),
-            Err(_) => Err(io::ErrorKind::TimedOut.into()),
+    let listed = place;
+    let ended = {
+        let live = pin!(async {
+            match time::timeout(LOGIN_TIME, connection.greet(peer)).await {
+                Ok(true) => connection.serve(peer).await,
+                Ok(false) => Ok(()),
+                Err(_) => Err(io::ErrorKind::TimedOut.into()),
+            }
+        });
+        tokio::select! {
+            biased;
+            // Its transaction ends with it.
+            () = presence.ended() => return Ok(()),
+            ended = contain(live) => ended,
         }
     };
-    tokio::select! {
-        biased;
-        // Its transaction ends with it.
-        () = presence.ended() => Ok(()),
-        result = live => result,
+    drop(listed);
+    match ended {
+        Ok(result) => result,
+        Err(panicked) => Box::pin(connection.report_panic(panicked)).await,
     }
 }
 
@@ -294,14 +304,21 @@ impl Connection {
                 self.begin_anew().await;
                 result::put_error(&mut self.packets, &error);
                 self.flush().await?;
-                tls::close(&self.stream, &mut self.tls).await?;
-                // With something unread a connection ends with a reset, which the error might not outlive.
-                self.stream.shutdown().await?;
-                // Who does not end it is not waited for.
-                let _ = time::timeout(DRAIN_TIME, drain(&self.stream)).await;
-                Ok(())
+                close(&mut self.stream, &mut self.tls).await
             }
         }
+    }
+
+    /// Discards the session, whose state cannot be trusted after a panic, and sends the client an error.
+    async fn report_panic(self, panicked: Panicked) -> io::Result<()> {
+        let Connection { mut stream, mut tls, mut packets, runner, seat, prepared, .. } = self;
+        // As when a client disappears, this rolls the transaction back and releases all locks.
+        drop((runner, seat, prepared));
+        packets.discard_unfinished();
+        let text = format!("Internal error: {}", Error::from(panicked));
+        result::put_error(&mut packets, &SqlError::new(codes::INTERNAL, text));
+        flush(&stream, &mut tls, &mut packets, DRAIN_TIME).await?;
+        close(&mut stream, &mut tls).await
     }
 
     /// Carries a command out. `false`: that was the last one.
@@ -540,6 +557,16 @@ impl Connection {
         }
         Ok(())
     }
+}
+
+/// Closes a connection after its last error.
+async fn close(stream: &mut TcpStream, tls: &mut Tls) -> io::Result<()> {
+    tls::close(stream, tls).await?;
+    // With something unread a connection ends with a reset, which the error might not outlive.
+    stream.shutdown().await?;
+    // Who does not end it is not waited for.
+    let _ = time::timeout(DRAIN_TIME, drain(stream)).await;
+    Ok(())
 }
 
 /// Reads what nobody wants, so much at most.

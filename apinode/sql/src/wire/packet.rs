@@ -27,6 +27,8 @@ pub struct Packets {
     most: usize,
     /// How often output was sent.
     times_sent: u64,
+    /// Where the packet that is being written begins.
+    unfinished: Option<usize>,
     /// The character set of text in the output; `None` leaves it unconverted.
     pub encoding: Option<Encoding>,
 }
@@ -49,6 +51,7 @@ impl Packets {
             output: Vec::new(),
             sequence: 0,
             times_sent: 0,
+            unfinished: None,
             most,
             encoding: Some(Encoding::default()),
         }
@@ -124,7 +127,9 @@ impl Packets {
     pub fn put(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         let start = self.output.len();
         self.output.extend_from_slice(&[0; HEADER]);
+        self.unfinished = Some(start);
         write(&mut self.output);
+        self.unfinished = None;
         let length = self.output.len() - start - HEADER;
         if length < PART_MAX {
             let header = (length as u32 | u32::from(self.sequence) << 24).to_le_bytes();
@@ -161,6 +166,14 @@ impl Packets {
             self.sequence = mark.sequence;
         }
         is_whole
+    }
+
+    /// Removes the packet that was being written when a panic interrupted [`Packets::put`].
+    #[doc(hidden)]
+    pub fn discard_unfinished(&mut self) {
+        if let Some(start) = self.unfinished.take() {
+            self.output.truncate(start);
+        }
     }
 
     /// What is to be sent.

@@ -23,6 +23,14 @@ use super::{
 };
 use crate::request::Results;
 
+/// A response with the error of this line of the text protocol, for no particular request.
+#[doc(hidden)]
+pub fn unattributed_error(line: &str) -> Vec<u8> {
+    let mut response = Vec::new();
+    Header::default().report(Status::of_line(line), &mut response);
+    response
+}
+
 /// The binary requests of a connection that are in flight.
 #[derive(Debug, Default)]
 pub(super) struct Pipeline {

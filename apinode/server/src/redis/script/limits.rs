@@ -30,6 +30,7 @@ pub(super) enum Abort {
     Killed,
     /// The transaction or the interpreter went away.
     Abandoned,
+    Panicked,
 }
 
 /// Shared by a transaction and its interpreter. The first reason stays.
@@ -40,6 +41,7 @@ impl Abort {
         let cause = match self {
             Abort::LuaTime => format!("exceeded the time limit of {} s in Lua", LUA_TIME.as_secs()),
             Abort::TotalTime => format!("exceeded the time limit of {} s in total", TOTAL_TIME.as_secs()),
+            Abort::Panicked => "hit an internal error, which the API node has logged".into(),
             Abort::Heap => format!("exceeded the memory limit of {} MiB", HEAP_BYTES >> 20),
             Abort::Buffer => {
                 format!("exceeded the memory limit of {} MiB for arguments or a result", BUFFER_BYTES >> 20)

@@ -7,8 +7,9 @@ use std::thread;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use twofold_redis::resp::Protocol;
+use twofold_runtime::panics;
 
-use super::limits::{INTERPRETERS, Signal};
+use super::limits::{Abort, INTERPRETERS, Signal};
 use super::lock;
 use super::lua::Interpreter;
 use super::source::Script;
@@ -67,7 +68,14 @@ fn spawn() -> io::Result<mpsc::Sender<(Job, Permit)>> {
             let (events, signal) = (job.link.events.clone(), job.link.signal.clone());
             let result = match reusable.take().map_or_else(Interpreter::new, Ok) {
                 Ok(interpreter) => {
-                    let result = interpreter.run(job);
+                    let run = || {
+                        panics::provoke("panic-in-script", &job.input.as_ref().map(|input| &input.arguments));
+                        interpreter.run(job)
+                    };
+                    let result = panics::catch(run).unwrap_or_else(|_| {
+                        let _ = signal.set(Abort::Panicked);
+                        Err(Abort::Panicked.fault().text().to_owned())
+                    });
                     reusable = (signal.get().is_none() && interpreter.is_small()).then_some(interpreter);
                     result
                 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use mlua::{BorrowedBytes, Error, IntoLuaMulti, Lua, MultiValue, Result, Table, Value};
 use twofold_redis::resp::Protocol;
+use twofold_runtime::panics::catch;
 
 use super::super::limits::{Abort, BUFFER_BYTES};
 use super::super::pool::Link;
@@ -97,7 +98,10 @@ impl<'a> Library<'a> {
         let function = self.lua.create_function(move |lua, args| {
             let run = Run::current(lua)?;
             run.check()?;
-            body(&Call { lua, run: &run, name, args }).map_err(|error| run.note(error))
+            // Otherwise `pcall` could catch a panic, and the script would go on to commit.
+            catch(|| body(&Call { lua, run: &run, name, args }))
+                .map_err(|_| run.abort(Abort::Panicked))?
+                .map_err(|error| run.note(error))
         })?;
         self.table.raw_set(name, function)
     }
