@@ -14,7 +14,7 @@ use twofold_apinode::sql::{
     error::SqlError,
     exec::{self, Execution, Halt, Pending, ResultWriter},
     expression::{Context, Expr},
-    parse::{parse, rows::take_literals, text},
+    parse::{Parsed, parse, rows::take_literals, text},
     session::{Identity, PACKET_MAX, Session},
     value::Datum,
     wire::{
@@ -22,19 +22,32 @@ use twofold_apinode::sql::{
         result::{self, ResultColumn},
     },
 };
-use twofold_proto::{ids::TableId, schema::Schema};
+use twofold_proto::{schema::Schema, sql_view::SqlView};
 
 use crate::tables::Tables;
 
 const NOW_MICROS: i64 = 1_700_000_000_000_000;
 
+const SETUP: &str = r#"
+    CREATE TABLE t (id INT PRIMARY KEY AUTO_INCREMENT, a BIGINT, b BIGINT UNSIGNED, p DECIMAL(18,4), w DECIMAL(38,10),
+        f DOUBLE, s VARCHAR(20), x VARBINARY(20), d DATE, dt DATETIME(6), tm TIME(3), e ENUM('a','b'), j JSON,
+        KEY (a, s), KEY (p), KEY (dt), KEY (f), UNIQUE (x));
+    CREATE TABLE u (k VARCHAR(9) COLLATE utf8mb4_general_ci, c TINYINT, g FLOAT, ts TIMESTAMP, PRIMARY KEY (k, c));
+    INSERT INTO t VALUES (1, 2, 3, 4.5, 6.7, 0.5, 'é1', 'x', '2024-02-29', '2024-01-31 01:02:03.4', '1:2:3', 'a', '[1]'),
+        (2, -9223372036854775808, 18446744073709551615, -99999999999999.9999, 9999999999999999999999999999.9999999999,
+        1.7e308, '', x'ff00', '9999-12-31', '9999-12-31 23:59:59.999999', '-838:59:59', 'b', '{"a": null}');
+    INSERT INTO t (id) VALUES (3);
+    INSERT INTO u VALUES ('a', 1, 1.5, '2024-01-01'), ('B ', -128, NULL, NULL)
+"#;
+
 type Row = Vec<Datum>;
-type Result<T = ()> = std::result::Result<T, SqlError>;
+pub type Result<T = ()> = std::result::Result<T, SqlError>;
 
 #[derive(Clone, Default)]
 pub struct Database {
-    schemas: BTreeMap<String, Arc<Schema>>,
-    tables: Tables,
+    pub schemas: BTreeMap<String, Arc<Schema>>,
+    pub views: BTreeMap<String, Arc<SqlView>>,
+    pub tables: Tables,
 }
 
 /// Encodes each row in both protocols, and discards it.
@@ -59,6 +72,13 @@ impl ResultWriter for Encoder {
 }
 
 impl Database {
+    /// The tables that the grammar names.
+    pub fn sample() -> Database {
+        let mut database = Database::default();
+        database.run(SETUP.as_bytes()).unwrap();
+        database
+    }
+
     /// Runs statements up to the first error.
     pub fn run(&mut self, query: &[u8]) -> Result {
         let mut session = Session::new(1, Identity::root());
@@ -76,19 +96,25 @@ impl Database {
         Ok(())
     }
 
-    fn statement(&mut self, text: &str, values: &[Datum], session: &mut Session) -> Result {
+    pub fn bind(&self, parsed: &Parsed, values: &[Datum], session: &Session) -> Result<Statement> {
+        let tables = |name: &str| self.schemas.get(name).cloned();
+        let (view, definers) = (|name: &str| self.views.get(name).cloned(), BTreeMap::new());
+        let views = Views::new(&view, &definers);
+        Binder::new(&tables, session, NOW_MICROS, parsed).with_values(values).with_views(&views).bind()
+    }
+
+    pub fn statement(&mut self, text: &str, values: &[Datum], session: &mut Session) -> Result {
         let parsed = parse(text)?;
         let values: Row = values.iter().cycle().take(parsed.placeholders()).cloned().collect();
-        let tables = |name: &str| self.schemas.get(name).cloned();
         if !values.is_empty()
-            && let Ok(Statement::Select(prepared)) = Binder::new(&tables, session, NOW_MICROS, &parsed).bind()
+            && let Ok(Statement::Select(prepared)) = self.bind(&parsed, &[], session)
         {
             prepared.columns(&[]);
         }
-        let statement = Binder::new(&tables, session, NOW_MICROS, &parsed).with_values(&values).bind()?;
+        let statement = self.bind(&parsed, &values, session)?;
         let context = &Context::new(&values, Kept::default());
         match statement {
-            Statement::Define(define) => self.define(*define, session),
+            Statement::Define(define) => self.define(*define, session)?,
             Statement::Set(settings) => {
                 settings.iter().try_for_each(|setting| set(setting, session, context))?
             }
@@ -111,18 +137,6 @@ impl Database {
             }
             other => panic!("the backend never waits or disconnects: {other:?}"),
         }
-    }
-
-    fn define(&mut self, define: Define, session: &Session) {
-        let Define::CreateTable { mut table, .. } = define else { return };
-        settle_default_collation(&mut table, session.database_collation);
-        table.id = TableId(self.tables.schemas.len() as u32);
-        // The backend has no tables of unique entries, so every index is an ordinary one.
-        table.indexes.iter_mut().for_each(|index| index.entries = None);
-        let Ok(schema) = Schema::new(table).map(Arc::new) else { return };
-        _ = (show_create(&schema.name, &schema), describe(&schema));
-        self.tables.schemas.push(schema.clone());
-        self.schemas.insert(schema.name.clone(), schema);
     }
 }
 

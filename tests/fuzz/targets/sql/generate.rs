@@ -1,6 +1,10 @@
 //! Seeds, and a mutation that keeps statements valid. Byte mutations alone seldom get past the parser.
 
-use std::{collections::BTreeMap, fs, sync::LazyLock};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    sync::LazyLock,
+};
 
 use twofold_proto::random::Random;
 
@@ -84,10 +88,11 @@ pub fn mutate(text: &[u8], seed: u32) -> Option<Vec<u8>> {
 
 /// The statements of the recorded SQL tests, each preceded by the definitions of the tables that it names.
 pub fn seeds() -> Vec<Vec<u8>> {
+    let files = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../sql/cases")).unwrap();
     let mut seeds = Vec::new();
-    for file in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../sql/cases")).unwrap() {
+    for file in files.map(|file| file.unwrap().path()).collect::<BTreeSet<_>>() {
         let mut tables = BTreeMap::<String, String>::new();
-        for record in fs::read_to_string(file.unwrap().path()).unwrap().split("\n\n") {
+        for record in fs::read_to_string(file).unwrap().split("\n\n") {
             let lines = record.lines().filter(|line| !line.starts_with('#')).skip(1);
             let statement = lines.take_while(|line| *line != "----").collect::<Vec<_>>().join("\n") + ";";
             let words: Vec<_> = statement.split([' ', '(', ')', ',', ';']).collect();
