@@ -14,6 +14,7 @@ use self::state::States;
 use crate::{
     aggregate::Aggregate,
     batch::Batch,
+    budget::STATEMENT_MAX,
     error::{SqlError, codes},
     expression::{Context, Expr},
     key::{self, Folding, KeyTable},
@@ -91,10 +92,14 @@ impl<'g> Groups<'g> {
     /// # Errors
     /// Those of the expressions, and 1690 if a sum overflows.
     pub fn add(&mut self, row: &[Datum], context: &Context<'_>) -> Result<usize, SqlError> {
-        let group = self.group_of_row(row, context)?;
+        let (group, before) = (self.group_of_row(row, context)?, self.bytes);
         for (aggregate, states) in self.grouping.aggregates.iter().zip(&mut self.states) {
             if !aggregate.distinct {
                 states.add(aggregate, group, row, context, &mut self.bytes)?;
+            }
+            // The caller checks its budget only between rows, and each aggregate can keep a large value of this one.
+            if self.bytes > before + STATEMENT_MAX {
+                context.keep().more(self.bytes - before)?;
             }
         }
         Ok(group)

@@ -14,6 +14,7 @@ import subprocess
 import sys
 import time
 import urllib.request
+from functools import partial
 from pathlib import Path
 
 import grpc
@@ -95,9 +96,9 @@ def test_sql_releases_the_transaction_and_all_locks():
     for start, statement in [("BEGIN", write), ("BEGIN", "CALL p()"), ("LOCK TABLES t WRITE", write)]:
         victim = connect()
         run(victim, "SET autocommit = 0", start, "UPDATE t SET n = 1", "DO GET_LOCK('held', 0)")
-        error = suite.raises(pymysql.MySQLError, lambda: run(victim, statement))  # noqa: B023
+        error = suite.raises(pymysql.MySQLError, partial(run, victim, statement))
         assert error.args[0] == 1815, error
-        suite.raises(pymysql.OperationalError, lambda: run(victim, "SELECT 1"))  # noqa: B023
+        suite.raises(pymysql.OperationalError, partial(run, victim, "SELECT 1"))
         listed = run(bystander, "SHOW PROCESSLIST")
         assert victim.thread_id() not in [row[0] for row in listed]
         assert run(connect(), f"SELECT GET_LOCK('held', {PATIENCE}), RELEASE_LOCK('held')") == ((1, 1),)
@@ -151,6 +152,35 @@ def test_grpc():
     ]:
         assert suite.raises(grpc.RpcError, call).code() == grpc.StatusCode.INTERNAL
     assert "t" in stub.ListTables(tf.ListTablesRequest()).names
+
+
+def peak_memory():
+    status = Path(f"/proc/{node('api1')['pid']}/status").read_text()
+    return int(re.search(r"VmHWM:\s+(\d+)", status)[1]) << 10
+
+
+def test_repeating_a_large_value_takes_bounded_memory():
+    """Each statement would take more than 1 GiB if it kept a copy for each use."""
+
+    def repeated(text):
+        return ", ".join(text.replace("#", str(number)) for number in range(600))
+
+    connection, large = connect(), "REPEAT(x'61', 2000000)"
+    run(connection, "CREATE TABLE wide (k VARBINARY(9) PRIMARY KEY, b LONGBLOB)", f"SET @large = {large}")
+    run(connection, f"PREPARE many FROM 'DO {repeated('?')}'")
+    before = peak_memory()
+    assert run(connection, f"SELECT 1 FROM wide WHERE k IN ({repeated(large)})") == ()
+    run(connection, f"DELETE FROM wide WHERE b IN ({repeated(large)})")
+    run(connection, "INSERT INTO wide VALUES ('a', @large)")
+    columns = repeated("c# JSON PATH '$'")
+    for statement in [
+        f"DO {repeated('@large')}",
+        f"EXECUTE many USING {repeated('@large')}",
+        f"SELECT {repeated('LENGTH(MAX(CONCAT(b, #)))')} FROM wide",
+        f"SELECT 1 FROM JSON_TABLE(JSON_ARRAY(REPEAT('a', 2000000)), '$[*]' COLUMNS ({columns})) j",
+    ]:
+        assert suite.raises(pymysql.MySQLError, partial(run, connection, statement)).args[0] == 1038, statement[:40]
+    assert peak_memory() - before < 700 << 20
 
 
 def serves():

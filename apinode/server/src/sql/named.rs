@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use twofold_apinode::sql::{
+    budget::Kept,
     error::{SqlError, codes},
     parse::named::{self, Action, Named},
     value::Datum,
@@ -70,8 +71,14 @@ impl Runner {
                 if variables.len() != prepared.parsed.placeholders() {
                     return Err(SqlError::new(codes::WRONG_ARGUMENTS, "Incorrect arguments to EXECUTE"));
                 }
-                let values: Vec<Datum> =
-                    variables.iter().map(|variable| self.session.user_variable(variable)).collect();
+                // USING can name one large variable many times.
+                let mut memory = Kept::default();
+                let read = |variable: &String| {
+                    let value = self.session.user_variable(variable);
+                    memory.more(value.bytes()).map(|()| value)
+                };
+                let values: Vec<Datum> = variables.iter().map(read).collect::<Result<_, _>>()?;
+                drop(memory);
                 let executed = Box::pin(self.statement(Source::Prepared(prepared), &values, output)).await;
                 for (position, _, value) in std::mem::take(&mut self.programs.outputs) {
                     self.set_user(&variables[position], value)?;

@@ -5,7 +5,11 @@
 use std::cell::Cell;
 
 use super::Binder;
-use crate::error::{SqlError, codes};
+use crate::{
+    budget::STATEMENT_MAX,
+    error::{SqlError, codes},
+    value::Datum,
+};
 
 /// The total size of all copies, in expression nodes.
 const SIZE_MAX: usize = 1 << 20;
@@ -22,6 +26,7 @@ pub(super) struct Expansion {
     size: Cell<usize>,
     depth: Cell<usize>,
     is_copying: Cell<bool>,
+    variable_bytes: Cell<usize>,
     /// The number of references to common table expressions so far.
     pub references: Cell<usize>,
 }
@@ -54,6 +59,17 @@ impl Binder<'_> {
         let bound = bind();
         self.expansion.depth.set(depth);
         bound
+    }
+
+    /// Counts the value of a user variable, of which each reference has a copy.
+    pub(super) fn count_variable(&self, value: &Datum) -> Result<(), SqlError> {
+        self.expansion.variable_bytes.update(|bytes| bytes + value.bytes());
+        if self.expansion.variable_bytes.get() <= STATEMENT_MAX {
+            return Ok(());
+        }
+        let text =
+            format!("Out of memory: a statement's references to user variables exceed {STATEMENT_MAX} bytes");
+        Err(SqlError::new(codes::OUT_OF_SORT_MEMORY, text))
     }
 
     /// Counts nodes toward the limit if they belong to a copy.

@@ -274,7 +274,7 @@ impl Binder<'_> {
                 return self.variable(name);
             }
             if ident.value.starts_with('@') {
-                return Ok(self.user_variable(&ident.value[1..]));
+                return self.user_variable(&ident.value[1..]);
             }
         }
         if ident.quote_style == Some('"') {

@@ -15,11 +15,12 @@ const TEXT: SqlType = SqlType::Varchar(16_383);
 
 impl Binder<'_> {
     /// `@name`. Its type is that of the last assignment that was bound, or else that of its value before the statement.
-    pub(super) fn user_variable(&self, name: &str) -> Expr {
+    pub(super) fn user_variable(&self, name: &str) -> Result<Expr, SqlError> {
         self.volatile.set(true);
         let (name, value) = (name.to_lowercase(), self.session.user_variable(name));
+        self.count_variable(&value)?;
         if !self.parsed.assigned.contains(&name) {
-            return constant(&value);
+            return Ok(constant(&value));
         }
         let sql_type = self.variable_types.borrow().get(&name).copied().unwrap_or_else(|| datum_type(&value));
         let read = |sql_type| {
@@ -28,14 +29,14 @@ impl Binder<'_> {
                 vec![constant(&Datum::Text(name)), Expr::Constant(value, sql_type)],
             )
         };
-        match sql_type {
+        Ok(match sql_type {
             SqlType::Bool | SqlType::Integer { unsigned: false, .. } => read(SqlType::BIGINT),
             SqlType::Integer { .. } | SqlType::Year | SqlType::Bit(_) => read(SqlType::UNSIGNED),
             SqlType::Decimal { scale, .. } => read(SqlType::Decimal { precision: 65, scale }),
             SqlType::Float | SqlType::Double => read(SqlType::Double),
             _ if sql_type.is_binary() => Expr::Cast(Box::new(read(sql_type)), SqlType::Varbinary(u32::MAX)),
             _ => Expr::Cast(Box::new(read(TEXT)), SqlType::Varchar(u32::MAX)),
-        }
+        })
     }
 
     /// `@name := value`.

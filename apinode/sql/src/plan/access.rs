@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{
     bind::BoundTable,
+    budget::STATEMENT_MAX,
     decimal::Decimal,
     error::SqlError,
     expression::{Binary, Context, Expr},
@@ -257,7 +258,17 @@ pub(super) fn values_of(
                 vec![evaluate(left)?]
             }
             Expr::In(of, list) if is_column(of) && list.iter().all(Expr::is_constant) => {
-                list.iter().map(evaluate).collect::<Result<_, SqlError>>()?
+                // A short call such as REPEAT can have a large value. A scan computes them one at a time.
+                let (mut values, mut bytes) = (Vec::with_capacity(list.len()), 0);
+                for expr in list {
+                    let value = evaluate(expr)?;
+                    bytes += value.bytes();
+                    if bytes > STATEMENT_MAX {
+                        return Ok(None);
+                    }
+                    values.push(value);
+                }
+                values
             }
             Expr::Among(quantified, _) if is_column(&quantified.of) => match context.set_of(part) {
                 Some(set)

@@ -43,12 +43,16 @@ pub fn push(
 ) -> Result<Pushed, SqlError> {
     let Some(filter) = filter else { return Ok(Pushed::All) };
     let pushed = conjunction(table, filter.conjuncts(), context, builder, DEPTH_MAX)?;
-    // Comparisons with large values would not fit a request.
-    if builder.filter().0.len() > twofold_proto::limits::ROW_BYTES_MAX {
+    if is_too_large(builder) {
         *builder = FilterBuilder::new();
         return Ok(Pushed::Nothing);
     }
     Ok(pushed)
+}
+
+/// Comparisons with large values would not fit a request. Such a filter must stop growing, because no budget covers it.
+fn is_too_large(builder: &FilterBuilder) -> bool {
+    builder.filter().0.len() > twofold_proto::limits::ROW_BYTES_MAX
 }
 
 fn conjunction(
@@ -80,7 +84,9 @@ fn condition(
     builder: &mut FilterBuilder,
     depth: usize,
 ) -> Result<Pushed, SqlError> {
-    let Some(deeper) = depth.checked_sub(1) else { return Ok(Pushed::Nothing) };
+    let Some(deeper) = depth.checked_sub(1).filter(|_| !is_too_large(builder)) else {
+        return Ok(Pushed::Nothing);
+    };
     match as_own(table, expr) {
         Expr::All(parts) => {
             let mut list = FilterBuilder::new();
@@ -97,7 +103,7 @@ fn condition(
                 // Each is one condition of the list, or the list would not hold as often as it should.
                 let mut one = FilterBuilder::new();
                 least = least.min(condition(table, part, context, &mut one, deeper)?);
-                if least == Pushed::Nothing {
+                if least == Pushed::Nothing || is_too_large(&list) {
                     return Ok(Pushed::Nothing);
                 }
                 list.condition(&twofold_proto::filter::Condition::All(one.filter()));
@@ -169,7 +175,9 @@ fn condition(
             Expr::Column(column, _) if values.iter().all(Expr::is_constant) => {
                 let mut list = FilterBuilder::new();
                 for value in values {
-                    if comparison(table, *column, Binary::Equal, value, context, &mut list)? != Pushed::All {
+                    if comparison(table, *column, Binary::Equal, value, context, &mut list)? != Pushed::All
+                        || is_too_large(&list)
+                    {
                         return Ok(Pushed::Nothing);
                     }
                 }

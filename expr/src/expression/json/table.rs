@@ -8,7 +8,7 @@ use super::{
     path::Path,
 };
 use crate::{
-    budget::KeptRows,
+    budget::{Kept, KeptRows},
     error::{SqlError, codes},
     expression::{Context, store::store},
     types::SqlType,
@@ -77,6 +77,7 @@ impl JsonTable {
             strict: &strict,
             row: vec![Datum::Null; width],
             rows: KeptRows::new(context.keep()),
+            memory: context.keep(),
         };
         if let Datum::Text(text) = document {
             expansion.expand(&level, &read(text, Numbers::AsWritten, &meter)?)?;
@@ -147,6 +148,8 @@ struct Expansion<'e> {
     /// The values of the enclosing levels, and NULL elsewhere.
     row: Vec<Datum>,
     rows: KeptRows,
+    /// The budget of the values in `row`.
+    memory: Kept,
 }
 
 impl Expansion<'_> {
@@ -155,8 +158,10 @@ impl Expansion<'_> {
         for (number, item) in (1..).zip(level.path.find(parent, self.meter)?) {
             self.meter.step(self.row.len())?;
             level.ordinals.iter().for_each(|position| self.row[*position] = Datum::UInt(number));
+            let mut memory = self.memory.another();
             for cell in &level.cells {
                 self.row[cell.position] = self.value(cell, item)?;
+                memory.more_for(&self.row[cell.position])?;
             }
             let before = self.rows.rows.len();
             level.nested.iter().try_for_each(|nested| self.expand(nested, item))?;
