@@ -1,9 +1,10 @@
 //! Converts the values of a bound statement for their destination: a table's columns, a UNION, or the comparison with a subquery.
 
 use super::{
-    Binder, BoundTable, Conflict, From, Made, NewRows, Select, Statement, What,
+    Binder, BoundTable, Conflict, From, Made, NewRows, Select, SetOperation, Statement, What,
     coerce::enum_position,
     comparison::{Construct, Counterpart},
+    float_scale::{rounded_to, scale_of_parts, with_decimals},
     names::Names,
 };
 use crate::{
@@ -70,7 +71,13 @@ impl Binder<'_> {
         for (index, &to) in types.iter().enumerate() {
             match rows {
                 NewRows::Select(select) => {
-                    select.convert_output(index, to, |expr, names| self.assigned(expr, to, names))
+                    let item = &select.output[index].expr;
+                    let scale =
+                        (to.is_long() && to != SqlType::Json).then(|| select.float_scale(item)).flatten();
+                    select.convert_output(index, to, |expr, names| match scale {
+                        Some(scale) => with_decimals(expr, scale),
+                        None => self.assigned(expr, to, names),
+                    })
                 }
                 NewRows::Rows(rows) => {
                     for value in rows.iter_mut().filter_map(|row| row.get_mut(index)?.as_mut()) {
@@ -101,6 +108,16 @@ impl Binder<'_> {
     /// Converts what each part of a UNION selects to the types of the result.
     pub(super) fn with_common_types(&self, mut union: Made) -> Made {
         let What::Parts(parts) = &mut union.what else { return union };
+        // Values that show the same digits are duplicates.
+        let merges_rows = parts.iter().any(|part| !part.all || part.operation != SetOperation::Union);
+        for (at, _) in
+            union.columns.iter().enumerate().filter(|(_, (_, of))| merges_rows && *of == SqlType::Double)
+        {
+            let Some(scale) = scale_of_parts(parts, at) else { continue };
+            for value in parts.iter_mut().map(|part| &mut part.select.output[at].expr) {
+                convert(value, |value| rounded_to(value, scale));
+            }
+        }
         for part in parts {
             for (output, (_, to)) in part.select.output.iter_mut().zip(&union.columns) {
                 convert(&mut output.expr, |expr| self.widened(expr, *to));
@@ -111,6 +128,10 @@ impl Binder<'_> {
 
     /// Converts an operand of IN, ANY or ALL and the values of its subquery, so that they compare as a pair of operands would.
     pub(super) fn match_subquery(&self, of: &mut Expr, select: &mut Select, names: &Names<'_>) {
+        if let Some(scale) = names.float_scale_with(of, select) {
+            convert(of, |of| rounded_to(of, scale));
+            return convert(&mut select.output[0].expr, |item| rounded_to(item, scale));
+        }
         let (outer, item) = (names.counterpart(of), &select.output[0]);
         let inner = Counterpart {
             sql_type: item.expr.bound_type(),

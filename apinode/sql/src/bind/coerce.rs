@@ -6,7 +6,11 @@
 
 use twofold_proto::collation::Collation;
 
-use super::{Binder, BoundTable, constant, names::Names};
+use super::{
+    Binder, BoundTable, constant,
+    float_scale::{computed_format, is_float, with_decimals},
+    names::Names,
+};
 use crate::{
     collation::Coercibility,
     error::SqlError,
@@ -63,15 +67,17 @@ impl Names<'_> {
         }
     }
 
-    /// Converts a column with ZEROFILL or FLOAT(M,D) to the text that it displays. Returns other operands unchanged.
+    /// Converts a ZEROFILL column or a float with a scale to the text that it displays. Returns other operands unchanged.
     pub(super) fn formatted(&self, expr: Expr) -> Expr {
         let of = expr.bound_type();
         let origin = of.is_number().then(|| self.origin(&expr)).flatten();
-        let Some(format) = origin.map(|(table, column)| table.columns[column].format) else { return expr };
+        let format = match origin {
+            Some((table, column)) => table.columns[column].format,
+            None if is_float(of) => computed_format(self.float_scale([&expr])),
+            None => return expr,
+        };
         let text = match (of, format.digits) {
-            (SqlType::Float | SqlType::Double, Some((_, scale))) => {
-                Expr::Cast(Box::new(expr), SqlType::Decimal { precision: 65, scale }).into_string()
-            }
+            (SqlType::Float | SqlType::Double, Some((_, scale))) => with_decimals(expr, scale),
             _ if format.zerofill => expr.into_string(),
             _ => return expr,
         };
@@ -190,6 +196,10 @@ impl Binder<'_> {
             _ => expr,
         };
         match (expr.bound_type(), to) {
+            // A converted literal would no longer show its scale.
+            (from, _) if is_float(to) && from.is_number() && !is_float(from) => {
+                Expr::Convert(Box::new(expr), Conversion::Widen(to))
+            }
             (from, SqlType::Decimal { precision, scale }) if from.is_integer() => {
                 expr.converted(Conversion::Widen(typing::decimal_type(precision.saturating_sub(scale), 0)))
             }
@@ -258,7 +268,8 @@ impl Binder<'_> {
             _ if to.is_temporal() => self.dated(expr),
             (SqlType::Year, SqlType::Enum(_)) => expr,
             (SqlType::Bit(_), _) if to.is_binary() => expr.into_string(),
-            (SqlType::Float, _) if to.is_long() => expr.into_string(),
+            (SqlType::Float, _) if to.is_long() => names.string(expr),
+            (SqlType::Double, _) if to.is_long() && to != SqlType::Json => names.formatted(expr),
             (SqlType::Year, _) if to.is_string() => expr.into_string(),
             (from, _) if to.is_string() && from.is_date_or_time() => expr.into_string(),
             _ => expr,

@@ -5,6 +5,7 @@
 //! | JSON and anything | JSON values |
 //! | an integer, YEAR, date or time column and a constant | the column's type, if the constant converts to it |
 //! | a DECIMAL and a string constant, or a DECIMAL column and a DOUBLE constant | exact numbers |
+//! | a FLOAT(M,D) or DOUBLE(M,D) and a number with a scale | DOUBLE at the larger scale; see `float_scale.rs` |
 //! | a date and a string or a TIME | DATETIME |
 //! | a TIME and a string | strings |
 //! | a number and anything | exact numbers if both are exact or temporal, otherwise DOUBLE |
@@ -178,6 +179,10 @@ impl Binder<'_> {
                 item.converted(Conversion::ColumnConstant(SqlType::Time(6)))
             }
             other => other,
+        };
+        let (left, right) = match construct {
+            Construct::Operator | Construct::NullSafe => self.at_float_scale(left, right, names)?,
+            _ => (left, right),
         };
         let (a, b) = (left.bound_type(), right.bound_type());
         let both = self

@@ -8,6 +8,7 @@ use super::{
     alter_columns::as_new,
     charset::{default_collation, is_binary_table, record_binary, record_default, split_comment},
     constraint::{check_temporary, copied_declarations},
+    float_scale::is_float,
     names::same_name,
     refuse,
 };
@@ -17,7 +18,7 @@ use crate::{
     expression::{Expr, typing::decimal_type},
     parse::{Parsed, Syntax, create_as::CreateAs, syntax_error},
     privilege::{Privilege, Privileges},
-    types::{Declared, SqlType, declared_type},
+    types::{Declared, NumberFormat, SqlType, declared_type},
     value::Datum,
     wire::result::ResultColumn,
 };
@@ -259,8 +260,13 @@ impl Binder<'_> {
             }
             None => {
                 let sql_type = stored_type(&output.expr, result.sql_type);
+                let digits = result.details.format.digits.filter(|_| is_float(sql_type));
+                let declared = Declared {
+                    format: NumberFormat { digits, ..NumberFormat::default() },
+                    ..Declared::new(sql_type)
+                };
                 let mut column =
-                    Column { declared: sql_type.to_string(), ..Column::new("", sql_type.column_type()) };
+                    Column { declared: declared.type_text(), ..Column::new("", sql_type.column_type()) };
                 if sql_type.is_text() && sql_type != SqlType::Json {
                     column.collation = self.collation(output.coercibility);
                 }

@@ -2,6 +2,7 @@
 
 use super::{
     AggregateKind, BoundTable, Item, Made, Output, Rows, Select, Source, WINDOWS, What, WindowFunction,
+    float_scale::{computed_format, is_float},
 };
 use crate::{
     collation::Coercibility,
@@ -30,6 +31,9 @@ impl Select {
         };
         if let Coercibility::Implicit(collation) | Coercibility::Explicit(collation) = output.coercibility {
             column.details.collation = Some(collation);
+        }
+        if is_float(sql_type) {
+            column.details.format = computed_format(self.float_scale(&output.expr));
         }
         let Some((source, index)) = output.column.and_then(|column| self.from.source_of(column)) else {
             return column;

@@ -32,6 +32,7 @@ mod describe;
 mod expansion;
 mod expr;
 mod expression_index;
+mod float_scale;
 mod from;
 mod group;
 mod hints;
