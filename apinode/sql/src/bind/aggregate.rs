@@ -169,6 +169,10 @@ impl Binder<'_> {
                 other => return Err(syntax_error(format_args!("{other} in group_concat()"))),
             }
         }
+        // MySQL finds the distinct values by sorting them.
+        if concat.order.is_empty() {
+            concat.order = concat.parts.iter().map(|part| (part.clone(), false)).collect();
+        }
         Ok(concat)
     }
 

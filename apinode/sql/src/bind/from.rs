@@ -272,7 +272,7 @@ impl Source {
     }
 
     /// The query of a derived table; `None` for a UNION and for other sources.
-    pub(super) fn derived(&self) -> Option<&Select> {
+    pub(crate) fn derived(&self) -> Option<&Select> {
         match &self.rows {
             Rows::Made(Made { what: What::Parts(parts), .. }) if parts.len() == 1 => Some(&parts[0].select),
             _ => None,
@@ -280,7 +280,7 @@ impl Source {
     }
 
     /// The table column that a column passes on unchanged, through any derived tables.
-    pub(super) fn origin(&self, column: usize) -> Option<(&BoundTable, usize)> {
+    pub(crate) fn origin(&self, column: usize) -> Option<(&BoundTable, usize)> {
         let Some(select) = self.derived() else { return Some((self.table()?, column)) };
         let (source, at) = select.from.source_of(select.output[column].column?)?;
         source.origin(at)

@@ -124,7 +124,8 @@ impl Grouper<'_> {
             WINDOWS.. => Ok(expr),
             GROUPINGS.. => self.grouping(index - GROUPINGS),
             AGGREGATES.. => Ok(Expr::Column(self.group.keys.len() + index - AGGREGATES, sql_type)),
-            _ if self.determined.contains(&index) => Ok(self.any(expr)),
+            // All rows of the group have the same value.
+            _ if self.determined.contains(&index) => Ok(self.aggregated(AggregateKind::Min, expr)),
             _ => match self.from.source_of(index) {
                 None => Ok(Expr::Column(self.answer(index)?, sql_type)),
                 Some(_) if self.is_lenient => Ok(self.aggregated(AggregateKind::SameRow, expr)),
@@ -143,7 +144,7 @@ impl Grouper<'_> {
             let mut reads_groups = uses_aggregate(&expr) || uses_window(&expr);
             expr.each_column(&mut |column| reads_groups |= self.reads_aggregate(column));
             match expr {
-                _ if !reads_groups => Ok(self.any(expr)),
+                _ if !reads_groups => Ok(self.aggregated(AggregateKind::SameRow, expr)),
                 Expr::Column(..) => Err(error),
                 _ => expr.map_children(&mut |child| self.rewrite_any(child)),
             }
@@ -154,11 +155,6 @@ impl Grouper<'_> {
     fn reads_aggregate(&self, column: usize) -> bool {
         let earlier = column.checked_sub(self.from.width()).and_then(|last| self.applied.get(..=last));
         earlier.is_some_and(|applied| applied.iter().flat_map(Apply::inputs).any(uses_aggregate))
-    }
-
-    /// The value of an expression for some row of the group. The least one serves.
-    fn any(&mut self, expr: Expr) -> Expr {
-        self.aggregated(AggregateKind::Min, expr)
     }
 
     /// The column of a group's row that has this aggregate, whose type is that of its argument.

@@ -15,11 +15,15 @@ use super::{
     spill::{Partitions, check_growth, must_spill},
 };
 use crate::{
-    bind::Aggregate,
+    bind::{Aggregate, AggregateKind},
     budget::Kept,
     error::SqlError,
     expression::{Context, Expr},
-    plan::tree::{Aggregation, Plan},
+    plan::{
+        sequence::follows_input,
+        tree::{Aggregation, Node, Plan},
+    },
+    types::SqlType,
     value::Datum,
 };
 
@@ -31,11 +35,12 @@ pub(super) async fn open<'e>(
 ) -> Result<Opened<'e>, Halt> {
     let Aggregation { input, grouping, takes_first, .. } = aggregation;
     // GROUP_CONCAT without ORDER BY shows the order of its input.
-    let visible = grouping
-        .aggregates
-        .iter()
-        .any(|aggregate| aggregate.concat.as_ref().is_some_and(|concat| concat.order.is_empty()));
-    let pushes = !visible && grouping.aggregates.iter().all(|aggregate| !aggregate.distinct);
+    let shows_order =
+        |aggregate: &Aggregate| aggregate.concat.as_ref().is_some_and(|concat| concat.order.is_empty());
+    let pushes = grouping.aggregates.iter().all(|aggregate| !aggregate.distinct && !shows_order(aggregate));
+    let visible = matches!(input.node, Node::Scan(_)) && has_traces_of_order(grouping, env)
+        || grouping.aggregates.iter().any(follows_input)
+        || demand.visible && is_set_operation(aggregation);
     let keys = through_groups(demand.keys, &grouping.keys, &input.columns);
     let mut input =
         super::open(input, env, Demand { keys, rows: takes_first.then_some(1), visible, pushes }).await?;
@@ -48,7 +53,8 @@ pub(super) async fn open<'e>(
         for aggregate in &mut partial.aggregates {
             aggregate.each_expr_mut(&mut |expr| *expr = pipeline.inline(expr, &env.context));
         }
-        merges = pushes && pipeline.close(program::Output::Groups(partial));
+        merges =
+            pushes && !pipeline.keeps_order(env).await? && pipeline.close(program::Output::Groups(partial));
     }
     if merges {
         env.note(plan, || "Using groups at data nodes".into());
@@ -68,6 +74,26 @@ pub(super) async fn open<'e>(
         }
         aggregator.finish(env, sink).await
     }))
+}
+
+/// Whether the order of the rows decides the last digits of a sum, or which spelling of a text key is stored.
+fn has_traces_of_order(grouping: &Grouping, env: &Env<'_>) -> bool {
+    let sums_floats = |aggregate: &Aggregate| {
+        matches!(aggregate.kind, AggregateKind::Sum | AggregateKind::Avg)
+            && aggregate.sql_type(env.context.parameters) == SqlType::Double
+    };
+    let is_folded =
+        |(_, folding): &(Expr, Folding)| matches!(folding, Folding::Collation(by) if !by.is_binary());
+    grouping.aggregates.iter().any(sums_floats)
+        || env.footprint.is_write && grouping.keys.iter().any(is_folded)
+}
+
+/// Whether it counts the rows of the operands of INTERSECT or EXCEPT, whose result has the order of the first.
+fn is_set_operation(Aggregation { input, grouping, .. }: &Aggregation) -> bool {
+    let counts =
+        |aggregate: &Aggregate| aggregate.kind == AggregateKind::Count && aggregate.argument.is_some();
+    matches!(input.node, Node::Union { .. })
+        && matches!(&grouping.aggregates[..], [a, b] if counts(a) && counts(b))
 }
 
 /// The key under which a DISTINCT aggregate counts a row once: the group's, and its own value.

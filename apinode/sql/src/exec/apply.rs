@@ -6,6 +6,7 @@ use twofold_expr::key::KeyTable;
 
 use super::{
     Demand, Env, Flow, Halt, Opened, Output, Sink, finished, join::several_rows, rows::evaluate_into,
+    spill::Spool,
 };
 use crate::{
     bind::Answer,
@@ -51,6 +52,17 @@ pub(super) async fn answer<'e>(
         .await;
     finished(flow, gave_up)?;
     Ok((!gave_up).then(|| GivenValue::Set(Rc::new(set))))
+}
+
+/// Runs a derived table, and keeps its rows for [`Node::Previous`](crate::plan::tree::Node::Previous) with this ID.
+pub(super) async fn spool<'e>(plan: &'e Plan, id: usize, env: &mut Env<'e>) -> Flow {
+    let input = super::open(plan, env, Demand { visible: true, ..Demand::default() }).await?;
+    let mut rows = Spool::new(env);
+    if !env.is_dry() {
+        input.each(env, async |env, batch| Ok(rows.push(env, batch).await?)).await?;
+    }
+    env.previous.insert(id, Rc::new(rows));
+    Ok(())
 }
 
 /// Runs a scalar or an EXISTS subquery.

@@ -8,7 +8,6 @@ use twofold_expr::{
 use super::{
     Demand, Env, Flow, Halt, Opened, Pending, Sink,
     lookup::through_groups,
-    pipeline::Pipeline,
     rows::evaluate_into,
     spill::{Partitions, check_growth, must_spill},
 };
@@ -26,17 +25,15 @@ pub(super) async fn open<'e>(
 ) -> Result<Opened<'e>, Halt> {
     // If the rows are all that matters, each worker can remove its own duplicates first.
     let pushes = demand.rows.is_none() && plan.rows.is_none_or(|rows| rows <= PUSHED_ROWS_MAX);
-    let visible = demand.visible && !(pushes && matches!(input.node, crate::plan::tree::Node::Scan(_)));
-    let demand = Demand {
-        keys: through_groups(demand.keys, keys, &input.columns),
-        pushes,
-        visible,
-        rows: demand.rows,
-    };
+    let demand = Demand { keys: through_groups(demand.keys, keys, &input.columns), pushes, ..demand };
     let mut input = super::open(input, env, demand).await?;
     env.note(plan, || "Using temporary".into());
-    if pushes && input.pipeline().is_some_and(Pipeline::close_distinct) {
-        env.note(plan, || "Using groups at data nodes".into());
+    if let Some(pipeline) = input.pipeline().filter(|_| pushes) {
+        if pipeline.keeps_order(env).await? {
+            pipeline.prefer_index_of_values();
+        } else if pipeline.close_distinct() {
+            env.note(plan, || "Using groups at data nodes".into());
+        }
     }
     Ok(Opened::new(async move |env, sink| {
         let mut seen = Deduplicator::new(env, keys, 0);

@@ -10,11 +10,14 @@ use twofold_expr::{
 };
 use twofold_proto::{format::ClusterVersion, operation::Operation};
 
-use super::{Env, Flow, Opened, Sink, isolation::Extent, read::lock_ranges, trace::timed};
+use super::{Env, Flow, Opened, Sink, isolation::Extent, read::lock_ranges, sample, trace::timed};
 use crate::{
+    error::SqlError,
     expression::{Context, Expr},
     plan::{
-        conditions::fold,
+        conditions::{column, fold},
+        estimate::matching_rows,
+        nesting::index_led_by,
         tree::{Plan, Scan},
     },
     value::Datum,
@@ -27,6 +30,8 @@ const STAGES_BYTES_MAX: usize = PROGRAM_BYTES_MAX / 4;
 /// A result of up to this many rows is put into the order of its index, as applications often assume.
 const TIDY_ROWS_MAX: usize = 2048;
 const TIDY_BYTES_MAX: usize = 1 << 20;
+/// The estimated rows up to which their order is worth more than grouping them on the data nodes. It allows for a poor estimate.
+const UNGROUPED_ROWS_MAX: f64 = 4.0 * TIDY_ROWS_MAX as f64;
 
 /// A scan that has not started.
 pub(super) struct Pipeline<'e> {
@@ -108,6 +113,41 @@ impl<'e> Pipeline<'e> {
     pub fn close(&mut self, output: Output) -> bool {
         self.is_closed = self.extend(|program| program.output = output);
         self.is_closed
+    }
+
+    /// Whether the rows are probably few enough to come in the order of their index. If not, gives up that order.
+    pub async fn keeps_order(&mut self, env: &mut Env<'_>) -> Result<bool, SqlError> {
+        if self.index_order.is_empty() {
+            return Ok(false);
+        }
+        let statistics = sample::current(&self.scan.table, env.backend).await?;
+        if statistics.rows <= UNGROUPED_ROWS_MAX
+            || matching_rows(self.scan, &statistics, &env.context) <= UNGROUPED_ROWS_MAX
+        {
+            return Ok(true);
+        }
+        self.index_order.clear();
+        if self.program.joins.is_empty() {
+            self.width = self.scan.read.len();
+            self.program.columns.truncate(self.width);
+            self.program.output = Output::Rows(self.values.clone());
+        }
+        Ok(false)
+    }
+
+    /// Orders the rows of a table scan by an index that begins with its values, as MySQL's DISTINCT does.
+    pub fn prefer_index_of_values(&mut self) {
+        let (table, columns) = (&self.scan.table, &self.program.columns);
+        let own = |value: &Expr| Some(usize::from(columns.get(column(value)?)?.0));
+        let Some(own) = self.values.iter().map(own).collect::<Option<Vec<_>>>() else { return };
+        let is_scan = matches!(self.source, QuerySource::Table);
+        let key = |at: &u16| {
+            let value = &self.values[own.iter().position(|own| *own == usize::from(*at))?];
+            Some(value.clone().sort_key(table.schema.columns[usize::from(*at)].collation))
+        };
+        let index = index_led_by(table, &own).filter(|_| is_scan).unwrap_or_default();
+        let keys: Vec<Expr> = index.iter().filter_map(key).collect();
+        self.index_order.splice(..0, keys);
     }
 
     /// Makes each step remove its duplicate rows.

@@ -10,6 +10,7 @@ use crate::{
     expression::{Context, Expr},
     plan::{
         conditions::{column, conjunction},
+        sequence::uses_variables,
         tree::{Bounds, ColumnId, Plan, SystemSource},
     },
     value::Datum,
@@ -111,10 +112,21 @@ pub(super) fn filter<'e>(mut input: Opened<'e>, conditions: &'e [Expr], env: &En
             return input;
         }
     }
-    let sorted = input.sorted;
+    // The consumer can assign a variable that the next row's condition reads.
+    let (sorted, is_row_by_row) = (input.sorted, conditions.iter().any(uses_variables));
     let filtered = Opened::new(async move |env, sink| {
         input
             .each(env, async |env, mut batch| {
+                if is_row_by_row {
+                    for index in 0..batch.len() {
+                        if all_hold(conditions, batch.row(index), &env.context)? {
+                            let mut row = Batch::new(batch.width());
+                            row.push(batch.row_mut(index).iter_mut().map(std::mem::take));
+                            sink.push(env, row).await?;
+                        }
+                    }
+                    return Ok(());
+                }
                 batch.retain(|row| all_hold(conditions, row, &env.context))?;
                 sink.push(env, batch).await
             })

@@ -195,6 +195,10 @@ async fn run_subqueries<'e>(
     env: &mut Env<'e>,
 ) -> Result<bool, Halt> {
     for subquery in &query.subqueries {
+        if let Some(spooled) = query.spooled.iter().find(|spooled| spooled.slot == subquery.slot) {
+            Box::pin(apply::spool(&subquery.plan, spooled.id(), env)).await?;
+            continue;
+        }
         let Some(answer) = Box::pin(apply::answer(subquery, may_give_up, env)).await? else {
             return Ok(false);
         };

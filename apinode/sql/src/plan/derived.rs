@@ -6,6 +6,7 @@ use twofold_proto::collation::Collation;
 use super::{
     conditions::integer,
     lower::{Lowered, Lowering, Purpose, Scope, sorted},
+    sequence::{aggregate_of, ascending, assigns_variables, in_order},
     tree::{Block, Bounds, ColumnId, Node, Plan, Recursive, SystemSource},
 };
 use crate::{
@@ -43,6 +44,21 @@ impl Lowering<'_> {
         block: &mut Block,
         purpose: Purpose,
     ) -> Result<Lowered, SqlError> {
+        match &made.what {
+            What::Parts(parts) if parts.iter().any(|part| assigns_variables(&part.select)) => {
+                self.assigning_table(made, parts, scope, block, purpose)
+            }
+            _ => self.made_rows(made, scope, block, purpose),
+        }
+    }
+
+    pub(super) fn made_rows(
+        &mut self,
+        made: &Made,
+        scope: &mut Scope<'_>,
+        block: &mut Block,
+        purpose: Purpose,
+    ) -> Result<Lowered, SqlError> {
         let types: Vec<SqlType> = made.columns.iter().map(|(_, sql_type)| *sql_type).collect();
         let collations = types.iter().zip(made.collations(self.literals));
         let foldings = collations.map(|(sql_type, collation)| Folding::of(*sql_type, collation)).collect();
@@ -65,7 +81,7 @@ impl Lowering<'_> {
                 let columns = self.new_columns(made.columns.len())?;
                 (Plan { columns: columns.clone(), ..node.into() }, columns)
             }
-            What::Recursive(recursive) => self.recursive(recursive, &signature, scope, block)?,
+            What::Recursive(recursive) => self.recursive(recursive, &signature, purpose, scope, block)?,
             What::Parts(parts) if let [Part { select, .. }] = &parts[..] => {
                 let outer = self.outer_values(select, scope, block)?;
                 let mut lowered = self.select(select, outer, purpose)?;
@@ -76,11 +92,20 @@ impl Lowering<'_> {
                 return Ok(lowered);
             }
             What::Parts(parts) => {
-                let purpose = if purpose == Purpose::Visible { purpose } else { Purpose::Unordered };
+                let purpose = if matches!(purpose, Purpose::Sequence | Purpose::Visible) {
+                    purpose
+                } else {
+                    Purpose::Unordered
+                };
                 self.set_operations(parts, &signature, purpose, scope, block)?
             }
         };
-        Ok(Lowered { plan, output: signature.columns(&ids) })
+        match made.what {
+            What::Parts(_) | What::Recursive(_) | What::Json(..) => {
+                self.ordered(plan, signature.columns(&ids), purpose)
+            }
+            _ => Ok(Lowered::of(plan, signature.columns(&ids))),
+        }
     }
 
     fn all_converted(&self, output: Vec<Expr>, signature: &Signature) -> Vec<Expr> {
@@ -96,8 +121,8 @@ impl Lowering<'_> {
         block: &mut Block,
     ) -> Result<Operand, SqlError> {
         let outer = self.outer_values(select, scope, block)?;
-        let Lowered { plan, output } = self.select(select, outer, purpose)?;
-        self.project(plan, self.all_converted(output, signature))
+        let Lowered { plan, output, sequence } = self.select(select, outer, purpose)?;
+        self.project(in_order(plan, &sequence), self.all_converted(output, signature))
     }
 
     fn union(&mut self, mut inputs: Vec<Operand>) -> Result<Operand, SqlError> {
@@ -122,7 +147,7 @@ impl Lowering<'_> {
             let operand = self.operand(&part.select, signature, purpose, scope, block)?;
             if part.operation != SetOperation::Union {
                 let left = self.union(result)?;
-                result = vec![self.counted([left, operand], part, signature)?];
+                result = vec![self.counted([left, operand], part, signature, purpose)?];
                 continue;
             }
             result.push(operand);
@@ -131,8 +156,9 @@ impl Lowering<'_> {
                 parts[index + 1..].iter().take_while(|part| part.operation == SetOperation::Union);
             if !part.all && later.all(|part| part.all) {
                 let (plan, ids) = self.union(result)?;
-                result =
-                    vec![(Node::Distinct { input: Box::new(plan), keys: signature.keys(&ids) }.into(), ids)];
+                let Lowered { plan, sequence, .. } = self.ordered(plan, Vec::new(), purpose)?;
+                let distinct = Node::Distinct { input: Box::new(plan), keys: signature.keys(&ids) };
+                result = vec![(in_order(distinct.into(), &sequence), ids)];
             }
         }
         self.union(result)
@@ -144,6 +170,7 @@ impl Lowering<'_> {
         operands: [Operand; 2],
         part: &Part,
         signature: &Signature,
+        purpose: Purpose,
     ) -> Result<Operand, SqlError> {
         let mut inputs = Vec::new();
         for (side, (plan, mut ids)) in operands.into_iter().enumerate() {
@@ -160,8 +187,13 @@ impl Lowering<'_> {
             collation: Collation::Binary,
             concat: None,
         };
-        let aggregates = ids.split_off(signature.types.len()).into_iter().map(count).collect();
-        let (plan, columns) = self.aggregate(plan, Grouping { keys: signature.keys(&ids), aggregates })?;
+        let Lowered { plan, sequence, .. } = self.ordered(plan, Vec::new(), purpose)?;
+        let first_row = sequence.iter().map(|key| aggregate_of(key, AggregateKind::Min));
+        let aggregates =
+            ids.split_off(signature.types.len()).into_iter().map(count).chain(first_row).collect();
+        let (plan, mut columns) =
+            self.aggregate(plan, Grouping { keys: signature.keys(&ids), aggregates })?;
+        let plan = in_order(plan, &columns.drain(ids.len() + 2..).map(ascending).collect::<Vec<_>>());
         let [left, right] = [0, 1].map(|side| {
             let count = columns[ids.len() + side].clone();
             if part.all { count } else { Expr::binary(Binary::Greater, count, integer(0)) }
@@ -177,10 +209,12 @@ impl Lowering<'_> {
         &mut self,
         bound: &bind::Recursive,
         signature: &Signature,
+        purpose: Purpose,
         scope: &mut Scope<'_>,
         block: &mut Block,
     ) -> Result<Operand, SqlError> {
-        let anchor = self.set_operations(&bound.anchor, signature, Purpose::Visible, scope, block)?;
+        let purpose = if purpose == Purpose::Sequence { purpose } else { Purpose::Visible };
+        let anchor = self.set_operations(&bound.anchor, signature, purpose, scope, block)?;
         let steps =
             bound.steps.iter().map(|step| self.operand(step, signature, Purpose::Unordered, scope, block));
         let steps = steps.collect::<Result<_, _>>()?;

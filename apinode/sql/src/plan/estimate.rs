@@ -104,6 +104,16 @@ fn selectivity(statistics: &TableStatistics, conditions: &[&Expr], context: &Con
     fraction.min(1.0)
 }
 
+/// The number of rows that a scan's filter keeps.
+pub fn matching_rows(scan: &Scan, statistics: &TableStatistics, context: &Context<'_>) -> f64 {
+    let conditions: Vec<&Expr> = scan.filter.iter().flat_map(Expr::conjuncts).collect();
+    let (earlier, assigned_id) = (context.warnings.take(), context.assigned_id());
+    let fraction = selectivity(statistics, &conditions, context);
+    context.warnings.replace(earlier);
+    context.assign_id(assigned_id);
+    statistics.rows * fraction
+}
+
 /// The indexes that a filter restricts, each with the restricted columns. One whose columns another's include is left out.
 fn candidates(scan: &Scan, context: &Context<'_>) -> Vec<(usize, Vec<usize>)> {
     let (table, choice) = (&scan.table, Choice { ignored: &scan.hints.ignored, ..Choice::default() });

@@ -7,9 +7,16 @@ use twofold_proto::{collation::Collation, message::WhenLocked, operation::LockMo
 
 use super::{
     Wish,
+    assigning::Spooled,
     conditions::{column, integer, map_operands, split},
     json_text::normalized,
     local_time::{localized, stored},
+    nesting::Nesting,
+    sequence::{
+        SequenceKeys, ascending, assigns_variables, first_row_aggregates, follows_input, in_order,
+        index_order, primary_key_order, sequenced_sources, sorted_with_ties, uses_variables,
+        values_follow_input, without_merged_order,
+    },
     tree::{
         Aggregation, Block, Bounds, ColumnId, Item, JoinKind, Node, Plan, Preference, Scan, Sort, Subquery,
     },
@@ -48,6 +55,12 @@ pub(super) struct Lowering<'p> {
     pub slots: usize,
     /// By column ID.
     pub columns: Vec<ColumnFacts>,
+    /// Whether the statement stores what its queries return.
+    pub is_write: bool,
+    /// Whether the ORDER BY of a derived table that can be merged has no effect, as in MySQL's INSERT … SELECT without variables.
+    pub ignores_merged_order: bool,
+    pub sequence_keys: SequenceKeys,
+    pub spooled: Vec<Spooled>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -62,11 +75,21 @@ pub(super) struct Lowered {
     pub plan: Plan,
     /// The select list, as expressions of the plan's columns.
     pub output: Vec<Expr>,
+    /// For [`Purpose::Sequence`], the keys that put the rows in order.
+    pub sequence: Vec<Order>,
+}
+
+impl Lowered {
+    pub fn of(plan: Plan, output: Vec<Expr>) -> Lowered {
+        Lowered { plan, output, sequence: Vec::new() }
+    }
 }
 
 /// What the reader of a query needs from it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
+    /// Its rows, and the keys that put any number of them in MySQL's order.
+    Sequence,
     /// The client sees its rows and their order.
     Visible,
     /// Its rows, in the order of its ORDER BY.
@@ -94,6 +117,8 @@ pub(super) struct Scope<'s> {
     pub first_answer: usize,
     /// The answers, window functions and the rollup level, by bound column number.
     pub extra: BTreeMap<usize, Expr>,
+    /// The sources that determine the order of the rows, outermost first, each with its keys once it is translated.
+    pub sequenced: Vec<(usize, Vec<Order>)>,
 }
 
 impl<'s> Scope<'s> {
@@ -109,6 +134,16 @@ impl<'s> Scope<'s> {
             first_answer: width,
             ..Scope::default()
         }
+    }
+
+    /// Asks these sources for their order.
+    pub fn sequence_by(&mut self, sources: impl IntoIterator<Item = usize>) {
+        self.sequenced = sources.into_iter().map(|source| (source, Vec::new())).collect();
+    }
+
+    /// The keys that put the joined rows in order.
+    pub fn take_sequence(&mut self) -> Vec<Order> {
+        self.sequenced.drain(..).flat_map(|(_, keys)| keys).collect()
     }
 }
 
@@ -203,22 +238,48 @@ impl Lowering<'_> {
         let is_limited = bounds.limit.is_some() || bounds.offset.is_some();
         let has_effects = |expr: &Expr| expr.is_volatile() && (expr.assigns() || expr.calls_stored());
         let assigns = select.output.iter().any(|output| has_effects(&output.expr));
-        let is_ordered = is_limited || assigns || matches!(purpose, Purpose::Visible | Purpose::Ordered);
+        let is_ordered = is_limited
+            || assigns
+            || matches!(purpose, Purpose::Sequence | Purpose::Visible | Purpose::Ordered);
         let is_visible = is_limited || purpose == Purpose::Visible;
+        let has_variables = assigns_variables(select) || select.filter.as_ref().is_some_and(uses_variables);
+        self.ignores_merged_order &= !has_variables;
+        let picks_rows = is_limited && select.order.is_empty() && purpose != Purpose::Exists;
+        let is_sequenced = purpose == Purpose::Sequence
+            || has_variables
+            || self.is_write && (picks_rows || assigns || values_follow_input(select));
         // As in MySQL, a query that only reads one derived table returns the rows in that table's order.
         let inherited = match select.from.sources.len() == 1 && select.order.is_empty() {
+            _ if is_sequenced => {
+                scope.sequence_by(sequenced_sources(select, &Nesting::of(select)));
+                Purpose::Unordered
+            }
+            // MySQL drops the ORDER BY of a derived table that it merges into such a query.
+            true if (select.group.is_some() || select.distinct.is_some())
+                && select.from.sources[0].derived().is_some_and(Select::is_mergeable) =>
+            {
+                Purpose::Unordered
+            }
             true if is_visible && select.group.is_none() => Purpose::Visible,
             true if is_ordered || select.group.is_some() => Purpose::Ordered,
             _ => Purpose::Unordered,
         };
         let mut block = self.joined_rows(select, &mut scope, &|_| select.lock, inherited)?;
-        let mut group_order = Vec::new();
-        if let Some(group) = &select.group {
-            (block, group_order) = self.group(group, block, &mut scope)?;
+        let (mut sequence, mut group_order) = (scope.take_sequence(), Vec::new());
+        if select.order.is_empty() && (is_limited || has_variables) {
+            self.follow_access_path(&sequence);
         }
-        block = self.windows(&select.windows, block, &mut scope)?;
+        block = self.test_in_order(block, &mut sequence)?;
+        if let Some(group) = &select.group {
+            (block, group_order) = self.group(select, group, block, &sequence, &mut scope)?;
+            sequence = if is_sequenced { std::mem::take(&mut group_order) } else { Vec::new() };
+        } else if select.distinct.is_some() && is_sequenced {
+            let values = select.output.iter().map(|output| &output.expr);
+            sequence.splice(..0, index_order(select, values, &scope.columns).unwrap_or_default());
+        }
+        block = self.windows(&select.windows, block, &mut sequence, &mut scope)?;
         if purpose == Purpose::Exists && !is_limited {
-            return Ok(Lowered { plan: block.into_plan(), output: Vec::new() });
+            return Ok(Lowered::of(block.into_plan(), Vec::new()));
         }
         let mut order = self.order(if is_ordered { &select.order } else { &[] }, &mut scope, &mut block)?;
         if is_visible && (select.distinct.is_none() || order.is_empty()) {
@@ -230,14 +291,17 @@ impl Lowering<'_> {
         // Variables are assigned, and stored functions called, in the order of the result.
         let assigns_in_order = assigns && !order.iter().any(|key| key.expr.is_volatile());
         if (is_limited && !is_volatile || assigns_in_order) && select.distinct.is_none() {
-            block = Block::of(sorted(block.into_plan(), order, bounds), true);
+            block = Block::of(sorted_with_ties(block.into_plan(), order, sequence, bounds), true);
             let mut output = self.select_list(select, &mut scope, &mut block)?;
             let plan = block.into_plan();
             let plan = if assigns { self.computed_once(plan, &mut output, &mut [])? } else { plan };
-            return Ok(Lowered { plan, output });
+            return self.ordered(plan, output, purpose);
         }
         let mut output = self.select_list(select, &mut scope, &mut block)?;
         let mut plan = block.into_plan();
+        if is_volatile || select.distinct.is_some() {
+            plan = in_order(plan, &sequence);
+        }
         if is_volatile {
             plan = self.computed_once(plan, &mut output, &mut order)?;
         }
@@ -246,7 +310,14 @@ impl Lowering<'_> {
                 output.iter().zip(collations).map(|(expr, collation)| self.key(expr.clone(), *collation));
             plan = Node::Distinct { input: Box::new(plan), keys: keys.collect() }.into();
         }
-        Ok(Lowered { plan: sorted(plan, order, bounds), output })
+        if purpose == Purpose::Sequence && order.is_empty() && !is_limited && !is_volatile {
+            return Ok(Lowered { plan, output, sequence });
+        }
+        // Only a DISTINCT that spills disturbs rows that are sorted already.
+        if !is_ordered || is_volatile && select.distinct.is_none() {
+            sequence.clear();
+        }
+        self.ordered(sorted_with_ties(plan, order, sequence, bounds), output, purpose)
     }
 
     /// Makes each volatile item of a select list a column, so that DISTINCT, ORDER BY and outer queries see one value of it.
@@ -315,7 +386,9 @@ impl Lowering<'_> {
             scope,
             &mut block,
         )?;
-        let is_sorted = |item: &Item| matches!(item.plan.node, Node::Sort(_) | Node::Limit { .. });
+        let is_sorted = |item: &Item| {
+            matches!(item.plan.node, Node::Sort(_) | Node::Limit { .. } | Node::Previous { .. })
+        };
         block.keeps_order = purpose != Purpose::Unordered && block.items.first().is_some_and(is_sorted);
         let conditions = self.conditions(select.filter.as_slice(), scope, &mut block)?;
         block.conditions.extend(conditions);
@@ -354,13 +427,23 @@ impl Lowering<'_> {
         block: &mut Block,
     ) -> Result<(), SqlError> {
         let source = &sources.from.sources[position];
-        let Lowered { mut plan, mut output } = match &source.rows {
+        let sequenced = scope.sequenced.iter().position(|(own, _)| *own == position);
+        let purpose = if sequenced.is_some() { Purpose::Sequence } else { sources.purpose };
+        let Lowered { mut plan, mut output, sequence } = match &source.rows {
             Rows::Table(table) => {
                 let lock = source.lock.max((sources.locks)(position));
                 self.table(table, lock, source.when_locked, source.hints.clone())?
             }
-            Rows::Made(made) => self.derived(made, scope, block, sources.purpose)?,
+            // A query in parentheses has no alias.
+            Rows::Made(made) if self.ignores_merged_order && !source.alias.is_empty() => {
+                self.derived(&without_merged_order(made), scope, block, purpose)?
+            }
+            Rows::Made(made) => self.derived(made, scope, block, purpose)?,
         };
+        if let Some(at) = sequenced {
+            scope.sequenced[at].1 =
+                source.table().map_or(sequence, |table| primary_key_order(table, &output));
+        }
         // An outer join replaces a computed value by NULL, so the value must be computed below the join.
         if sources.nullable || output.iter().any(|expr| expr.size() > INLINED_SIZE_MAX) {
             let ids;
@@ -420,14 +503,17 @@ impl Lowering<'_> {
             conditions: Vec::new(),
             output: Vec::new(),
         };
-        Ok(Lowered { plan: Plan { columns, ..Node::Scan(Box::new(scan)).into() }, output })
+        Ok(Lowered::of(Plan { columns, ..Node::Scan(Box::new(scan)).into() }, output))
     }
 
-    /// Groups the rows, and makes the scope that of a group. Also returns the order of the groups' keys.
+    /// Groups the rows, and makes the scope that of a group. Also returns the order of the groups: that of their keys, unless
+    /// `sequence` has the order of the rows and MySQL would order the groups by their first rows.
     fn group<'s>(
         &mut self,
+        select: &Select,
         group: &'s Group,
         mut block: Block,
+        sequence: &[Order],
         scope: &mut Scope<'s>,
     ) -> Result<(Block, Vec<Order>), SqlError> {
         let mut keys = Vec::with_capacity(group.keys.len());
@@ -442,9 +528,30 @@ impl Lowering<'_> {
             if aggregate.distinct {
                 aggregate.argument = aggregate.argument.take().map(|argument| self.rounded(argument));
             }
+            // Of rows that its ORDER BY does not tell apart, MySQL's GROUP_CONCAT puts the last one first.
+            if let (Some(concat), Some(table)) = (&mut aggregate.concat, select.from.only_table())
+                && !concat.order.is_empty()
+                && !concat.order.iter().map(|(key, _)| key).eq(&concat.parts)
+            {
+                for key in primary_key_order(table, &scope.columns) {
+                    if concat.order.iter().all(|(own, _)| *own != key.expr) {
+                        concat.order.push((key.expr, true));
+                    }
+                }
+            }
         }
-        let mut input = block.into_plan();
+        let first_rows = first_row_aggregates(select, group, sequence, &scope.columns);
+        aggregates.extend(first_rows.iter().cloned());
+        let (mut input, needs_order) = (block.into_plan(), aggregates.iter().any(follows_input));
+        if needs_order {
+            input = in_order(input, sequence);
+        }
         if group.rollup {
+            // MySQL computes a total from the rows of its groups in turn.
+            if aggregates.iter().any(|aggregate| aggregate.concat.is_some() && follows_input(aggregate)) {
+                let by_key = keys.iter().zip(&group.collations).map(|((key, _), by)| self.sort_key(key, *by));
+                input = in_order(input, &by_key.collect::<Vec<_>>());
+            }
             let ordinal = self.new_column()?;
             let level = Expr::Column(ordinal, SqlType::BIGINT);
             input = Node::Repeat { input: Box::new(input), count: integer(keys.len() + 1), ordinal }.into();
@@ -456,20 +563,31 @@ impl Lowering<'_> {
         }
         let (plan, mut columns) = self.aggregate(input, Grouping { keys, aggregates })?;
         let level = group.rollup.then(|| columns.remove(group.keys.len()));
-        let mut order = Vec::new();
+        let firsts = columns.split_off(columns.len() - first_rows.len());
+        let mut order: Vec<Order> = firsts
+            .iter()
+            .zip(&first_rows)
+            .map(|(value, first)| self.sort_key(value, first.collation))
+            .collect();
         for (position, (key, collation)) in columns.iter().zip(&group.collations).enumerate() {
             // A subtotal follows the groups that it sums.
             let is_total =
                 level.clone().map(|level| Expr::binary(Binary::LessOrEqual, level, integer(position)));
-            let key =
-                if self.type_of(key).is_text() { key.clone().sort_key(*collation) } else { key.clone() };
-            order.extend(is_total.into_iter().chain([key]).map(|expr| Order { expr, descending: false }));
+            order.extend(is_total.map(ascending).into_iter().chain([self.sort_key(key, *collation)]));
         }
         (scope.columns, scope.applied, scope.first_answer) = (columns, &group.applied, GROUP_ANSWERS);
         scope.extra = level.map(|level| (ROLLUP_LEVEL, level)).into_iter().collect();
         let mut block = Block::of(plan, false);
         block.conditions = self.conditions(group.having.as_slice(), scope, &mut block)?;
         Ok((block, order))
+    }
+
+    fn sort_key(&self, value: &Expr, collation: Collation) -> Order {
+        ascending(if self.type_of(value).is_text() {
+            value.clone().sort_key(collation)
+        } else {
+            value.clone()
+        })
     }
 
     /// An aggregation, and its columns: the keys, then the aggregates.
@@ -491,6 +609,7 @@ impl Lowering<'_> {
         &mut self,
         windows: &[Window],
         mut block: Block,
+        sequence: &mut Vec<Order>,
         scope: &mut Scope<'_>,
     ) -> Result<Block, SqlError> {
         if windows.is_empty() {
@@ -508,7 +627,7 @@ impl Lowering<'_> {
             scope.extra.insert(WINDOWS + index, Expr::Column(id, window.sql_type));
             pending.push((window, id));
         }
-        let mut plan = block.into_plan();
+        let mut plan = in_order(block.into_plan(), sequence);
         while let Some((first, _)) = pending.first() {
             let (partition, order) = (first.partition.clone(), first.order.clone());
             let shares_sort =
@@ -517,6 +636,9 @@ impl Lowering<'_> {
             let keys = partition.into_iter().map(|expr| Order { expr, descending: false }).chain(order);
             let input = Box::new(sorted(plan, keys.collect(), Bounds::default()));
             plan = Node::Window { input, windows, ids }.into();
+        }
+        if !sequence.is_empty() {
+            (plan, *sequence) = self.numbered(plan)?;
         }
         Ok(Block::of(plan, true))
     }

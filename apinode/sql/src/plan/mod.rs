@@ -2,9 +2,11 @@
 //!
 //! [`query::Query`] drives three steps. Lowering (`lower`, `derived`, `subquery`) merges derived tables and turns subqueries into
 //! joins. [`optimize`] pushes conditions down and orders the joins (`join_graph`, `join_order`) by estimates from [`statistics`].
+//! Where the order of a table's rows decides what is stored, `sequence` adds the sorts that give MySQL's.
 //! `resolve` drops unused columns. A scan's access path ([`mod@access`], [`range`], [`lookup`]) is chosen when it runs.
 
 pub mod access;
+mod assigning;
 pub mod band;
 pub mod change;
 pub mod conditions;
@@ -17,6 +19,7 @@ pub(crate) mod json_text;
 pub mod local_time;
 pub mod lookup;
 mod lower;
+pub(crate) mod nesting;
 pub mod optimize;
 pub(crate) mod point;
 pub mod query;
@@ -24,6 +27,7 @@ pub mod range;
 mod redis;
 mod resolve;
 pub mod rows;
+pub(crate) mod sequence;
 pub mod statistics;
 mod stored_calls;
 mod subquery;

@@ -6,16 +6,18 @@ use std::{
 };
 
 use twofold_expr::key::Folding;
-use twofold_proto::{collation::Collation, ids::TableId};
+use twofold_proto::{collation::Collation, ids::TableId, operation::LockMode};
 
 use super::{
-    Wish,
-    access::is_by_own,
+    Access, Wish,
+    access::{Choice, choose, is_by_own},
     conditions::{all_columns, column, conjunction, reads_only, split, uncollated},
     estimate::{self, HANDLE_ROW, SHIP_ROW, UNKNOWN_ROWS, guess},
     local_time::restated,
     lookup::Lookup,
     lower::INLINED_SIZE_MAX,
+    range::columns_of,
+    sequence::{SequenceKeys, ascending},
     statistics::TableStatistics,
     tree::{Aggregation, Bounds, ColumnId, JoinKind, Node, Plan, Scan, Sort},
 };
@@ -47,6 +49,7 @@ pub(super) struct Optimizer<'o> {
     pub second_passes: usize,
     /// The tables seen so far, by the ID of their first column.
     tables: BTreeMap<ColumnId, Arc<TableStatistics>>,
+    sequence_keys: SequenceKeys,
 }
 
 /// What a node's consumer would like.
@@ -97,7 +100,12 @@ fn take(plan: &mut Plan) -> Plan {
 }
 
 impl<'o> Optimizer<'o> {
-    pub fn new(facts: &'o Facts, context: &'o Context<'o>, slots: usize) -> Optimizer<'o> {
+    pub fn new(
+        facts: &'o Facts,
+        context: &'o Context<'o>,
+        slots: usize,
+        sequence_keys: SequenceKeys,
+    ) -> Optimizer<'o> {
         Optimizer {
             facts,
             context,
@@ -105,6 +113,7 @@ impl<'o> Optimizer<'o> {
             uses_statistics: false,
             second_passes: 64,
             tables: BTreeMap::new(),
+            sequence_keys,
         }
     }
 
@@ -167,6 +176,9 @@ impl<'o> Optimizer<'o> {
                 Estimate { rows: self.groups(keys, input.rows), ..input.unordered() }
             }
             Node::Aggregate(aggregation) => self.aggregation(aggregation, &mut conditions, want),
+            Node::Window { input, ids, .. } if self.sequence_keys.ordinals.contains(&ids[0]) => {
+                self.input(input, std::mem::take(&mut conditions), &Want::default()).unordered()
+            }
             Node::Window { input, windows, .. } => {
                 let keys = windows[0].partition.iter().map(|key| {
                     let (key, collation) = key.sorted();
@@ -186,6 +198,11 @@ impl<'o> Optimizer<'o> {
             }
             Node::Join(_) | Node::Apply(_) => unreachable!("only the optimizer makes joins"),
         };
+        if let Node::Sort(sort) = &mut plan.node
+            && sort.order.is_empty()
+        {
+            plan = take(&mut sort.input);
+        }
         let cost = input.cost + input.rows * HANDLE_ROW;
         plan.rows = self.shown(input.rows);
         self.filtered(
@@ -299,7 +316,14 @@ impl<'o> Optimizer<'o> {
         total
     }
 
+    /// Leaves a sort without keys if it is redundant.
     fn sort(&mut self, sort: &mut Sort, conditions: &mut Vec<Expr>, want: &Want) -> Estimate {
+        // Sorts are stable, so one directly below this one only decides ties. An index that gives the order may decide them instead.
+        let mut ties = Vec::new();
+        while let Node::Sort(below) = &mut sort.input.node {
+            ties.append(&mut below.order);
+            sort.input = take(&mut below.input);
+        }
         let key = |order: &Order| {
             let (expr, collation) = order.expr.sorted();
             Some((column(expr)?, collation, order.descending))
@@ -315,6 +339,25 @@ impl<'o> Optimizer<'o> {
         };
         let input = self.input(&mut sort.input, std::mem::take(conditions), &want);
         sort.requested = input.ordered;
+        let first =
+            sort.order.first().and_then(|key| column(key.expr.sorted().0).filter(|_| !key.descending));
+        if first
+            .is_some_and(|id| self.sequence_keys.ordinals.contains(&id) && is_numbered_by(&sort.input, id))
+        {
+            sort.order.clear();
+            return input.unordered();
+        }
+        if ties.is_empty() && first.is_some_and(|id| self.sequence_keys.by_access_path.contains(&id)) {
+            self.follow_access_path(sort);
+        }
+        if sort.order.is_empty() {
+            return input.unordered();
+        }
+        for tie in ties {
+            if sort.order.iter().all(|key| key.expr != tie.expr) {
+                sort.order.push(tie);
+            }
+        }
         // Workers reply in any order, so ties would make the pages of a LIMIT overlap from one execution to the next.
         if let (Node::Scan(scan), Some(_)) = (&sort.input.node, rows) {
             for &at in &scan.table.schema.primary_key {
@@ -325,6 +368,35 @@ impl<'o> Optimizer<'o> {
             }
         }
         input.unordered()
+    }
+
+    /// Changes the sort of a lone table to the order of the index that its filter selects.
+    fn follow_access_path(&self, sort: &mut Sort) {
+        let Node::Scan(scan) = &mut sort.input.node else { return };
+        let choice =
+            Choice { ignored: &scan.hints.ignored, preference: scan.preference, batches_ranges: true };
+        let earlier = self.context.warnings.take();
+        let access = choose(&scan.table, scan.filter.as_ref(), &Wish::default(), choice, self.context);
+        self.context.warnings.replace(earlier);
+        let index = match access {
+            // Keys are locked one after the other, in their order.
+            Ok(Access::Keys(_) | Access::Unique(_)) if scan.lock == LockMode::Exclusive => {
+                (sort.order, scan.wish) = (Vec::new(), Wish::default());
+                return;
+            }
+            Ok(Access::Unique(unique)) => unique.index,
+            Ok(Access::Ranges(ranges)) => ranges.index,
+            _ => return,
+        };
+        let table = &scan.table;
+        let columns: Vec<usize> = columns_of(table, &table.schema.indexes[index]).collect();
+        let key = |&at: &usize| {
+            let value = Expr::Column(scan.first + at, table.sql_type(at));
+            let is_text = table.sql_type(at).is_text();
+            ascending(if is_text { value.sort_key(table.schema.columns[at].collation) } else { value })
+        };
+        sort.order = columns.iter().map(key).collect();
+        scan.wish = Wish { order: columns.into_iter().map(|at| (at, false)).collect(), first: false };
     }
 
     fn aggregation(
@@ -432,6 +504,17 @@ impl Estimate {
 
     fn unordered(self) -> Estimate {
         Estimate { ordered: false, ..self }
+    }
+}
+
+/// Whether the rows of a plan are still in the order in which they were given the row number `id`.
+fn is_numbered_by(plan: &Plan, id: ColumnId) -> bool {
+    match &plan.node {
+        Node::Window { ids, .. } => ids[0] == id,
+        Node::Project { input, .. } | Node::Filter { input, .. } | Node::Limit { input, .. } => {
+            is_numbered_by(input, id)
+        }
+        _ => false,
     }
 }
 

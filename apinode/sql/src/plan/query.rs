@@ -6,12 +6,18 @@ use twofold_expr::key::Folding;
 use twofold_proto::{collation::Collation, ids::TableSet, message::WhenLocked, operation::LockMode};
 
 use super::{
-    conditions::{column, integer},
+    assigning::Spooled,
+    conditions::{all_columns, column, integer},
     json_text,
     local_time::stored,
-    lower::{Lowered, Lowering, Purpose, Scope, sorted},
+    lower::{Lowered, Lowering, Purpose, Scope},
+    nesting::{Deletion, Nesting, is_transparent},
     optimize::{Facts, Optimizer},
     resolve::resolve_exactly,
+    sequence::{
+        SequenceKeys, ascending, changes_in_order, in_order, inserts_in_order, primary_key_order,
+        sequenced_sources, sorted_with_ties, uses_variables,
+    },
     stored_calls::Hoisting,
     tree::{Block, Bounds, ColumnId, Node, Plan, Scan, Subquery},
 };
@@ -47,6 +53,11 @@ pub struct Query {
     pub is_single_scan: bool,
     /// What it reads and locks.
     pub footprint: Footprint,
+    /// See `Deletion::immediate`.
+    pub(crate) immediate_targets: usize,
+    sequence_keys: SequenceKeys,
+    /// Those of `subqueries` that are derived tables.
+    pub(crate) spooled: Vec<Spooled>,
 }
 
 /// The properties of a plan that decide on its snapshot and its locks.
@@ -102,16 +113,23 @@ impl Query {
             subqueries: Vec::new(),
             slots: 0,
             columns: Vec::new(),
+            is_write: !matches!(statement, Statement::Select(_)),
+            ignores_merged_order: matches!(statement, Statement::Insert(_)),
+            sequence_keys: SequenceKeys::default(),
+            spooled: Vec::new(),
         };
-        let mut targets = Vec::new();
-        let Lowered { plan, output } = match statement {
+        let (mut targets, mut immediate_targets) = (Vec::new(), 0);
+        let Lowered { plan, output, sequence } = match statement {
             Statement::Select(select) => lowering.select(select, Vec::new(), Purpose::Visible)?,
             Statement::Insert(insert) => {
                 let mut scope = lowering.statement_scope(&insert.given, 0, &[]);
                 lowering.all_given(&mut scope)?;
                 match &insert.source {
+                    NewRows::Select(select) if inserts_in_order(insert, select) => {
+                        lowering.select(select, Vec::new(), Purpose::Sequence)?
+                    }
                     NewRows::Select(select) => lowering.select(select, Vec::new(), Purpose::Visible)?,
-                    NewRows::Rows(_) => Lowered { plan: Node::Single.into(), output: Vec::new() },
+                    NewRows::Rows(_) => Lowered::of(Node::Single.into(), Vec::new()),
                 }
             }
             Statement::Update(update) => {
@@ -131,13 +149,13 @@ impl Query {
                     &mut targets,
                 )?
             }
-            Statement::Modify(modify) => lowering.modify(modify, &mut targets)?,
+            Statement::Modify(modify) => lowering.modify(modify, &mut targets, &mut immediate_targets)?,
             _ => return Err(SqlError::not_supported("EXPLAIN for this type of statement")),
         };
-        let (root, columns) = lowering.project(plan, output)?;
+        let (root, columns) = lowering.project(in_order(plan, &sequence), output)?;
         let mut scans = 0;
         root.each_node(&mut |plan| scans += usize::from(matches!(plan.node, Node::Scan(_))));
-        let Lowering { subqueries, slots, .. } = lowering;
+        let Lowering { subqueries, slots, sequence_keys, spooled, .. } = lowering;
         let may_move =
             |target: &Target| target.assignments.as_ref().is_some_and(|list| target.table.may_move(list));
         // A scan could meet a row again under its new key.
@@ -151,6 +169,9 @@ impl Query {
             targets,
             is_single_scan,
             footprint: Footprint::default(),
+            immediate_targets,
+            sequence_keys,
+            spooled,
         };
         if query.plans().any(|plan| depth(plan) > DEPTH_MAX) {
             let text = format!(
@@ -207,7 +228,8 @@ impl Query {
     /// # Errors
     /// 1815 if the plan is inconsistent.
     pub fn optimized(mut self, facts: &Facts, context: &Context<'_>) -> Result<(Query, bool), SqlError> {
-        let mut optimizer = Optimizer::new(facts, context, self.slots);
+        let mut optimizer =
+            Optimizer::new(facts, context, self.slots, std::mem::take(&mut self.sequence_keys));
         let mut hoisting = facts.calls_functions.then(|| Hoisting::new(context.parameters));
         let mut finish = |plan: &mut Plan, columns: &[ColumnId], rows: Option<f64>| {
             let mut optimized = optimizer.optimize_root(std::mem::replace(plan, Node::Single.into()), rows);
@@ -216,7 +238,14 @@ impl Query {
             Ok::<_, SqlError>(())
         };
         for subquery in &mut self.subqueries {
-            finish(&mut subquery.plan, subquery.value.as_slice(), subquery.value.is_none().then_some(1.0))?;
+            match self.spooled.iter().find(|spooled| spooled.slot == subquery.slot) {
+                Some(spooled) => finish(&mut subquery.plan, &spooled.columns, None)?,
+                None => finish(
+                    &mut subquery.plan,
+                    subquery.value.as_slice(),
+                    subquery.value.is_none().then_some(1.0),
+                )?,
+            }
         }
         finish(&mut self.root, &self.columns, None)?;
         self.slots = optimizer.slots;
@@ -257,32 +286,66 @@ impl Lowering<'_> {
         assignments: Option<&Assignments>,
         targets: &mut Vec<Target>,
     ) -> Result<Lowered, SqlError> {
-        let Lowered { plan, output } =
+        let Lowered { plan, output, .. } =
             self.table(table, LockMode::Exclusive, WhenLocked::Wait, IndexHints::default())?;
+        let is_sequenced = limit.is_some() && order.is_empty()
+            || filter.as_ref().is_some_and(uses_variables)
+            || changes_in_order(table, assignments.map(Vec::as_slice));
+        let mut sequence = if is_sequenced { primary_key_order(table, &output) } else { Vec::new() };
+        if order.is_empty() {
+            self.follow_access_path(&sequence);
+        }
         scope.columns = self.as_seen(table, output);
         let mut block = Block::of(plan, false);
         block.conditions = self.conditions(filter.as_slice(), &mut scope, &mut block)?;
+        block = self.test_in_order(block, &mut sequence)?;
         if !order.is_empty() || limit.is_some() {
             let order = self.order(order, &mut scope, &mut block)?;
             block = Block::of(
-                sorted(block.into_plan(), order, Bounds { limit: limit.clone(), offset: None }),
+                sorted_with_ties(
+                    block.into_plan(),
+                    order,
+                    std::mem::take(&mut sequence),
+                    Bounds { limit: limit.clone(), offset: None },
+                ),
                 true,
             );
         }
         let mut output = Vec::new();
         targets.push(self.target(table, 0, assignments, &mut scope, &mut block, &mut output)?);
-        Ok(Lowered { plan: block.into_plan(), output })
+        Ok(Lowered { plan: block.into_plan(), output, sequence })
     }
 
     /// An UPDATE or DELETE of joined tables: one row for each changed row of each target.
-    fn modify(&mut self, modify: &Modify, targets: &mut Vec<Target>) -> Result<Lowered, SqlError> {
+    fn modify(
+        &mut self,
+        modify: &Modify,
+        targets: &mut Vec<Target>,
+        immediate_targets: &mut usize,
+    ) -> Result<Lowered, SqlError> {
         let select = &modify.select;
         let mut scope = Scope::new(&select.given, Vec::new(), select.from.width(), &select.applied);
         let is_target = |source| modify.targets.iter().any(|target| target.source == source);
         let lock = |source| if is_target(source) { LockMode::Exclusive } else { select.lock };
+        let (sources, nesting) = (&select.from.sources, Nesting::of(select));
+        let is_sequenced = modify.targets.iter().any(|target| {
+            sources[target.source]
+                .table()
+                .is_some_and(|table| changes_in_order(table, target.assignments.as_deref()))
+        });
+        // A row with several matches takes its values from the first.
+        let picks_match = modify.targets.iter().any(|target| {
+            let mut values = target.assignments.iter().flatten().filter_map(|(_, value)| value.as_ref());
+            values.any(|value| !all_columns(value, |id| sources[target.source].range().contains(&id)))
+        });
+        let counts = |source: &usize| is_sequenced || picks_match && is_transparent(&sources[*source]);
+        scope.sequence_by(sequenced_sources(select, &nesting).into_iter().filter(counts));
         let mut block = self.joined_rows(select, &mut scope, &lock, Purpose::Unordered)?;
-        let mut output = Vec::new();
-        for target in &modify.targets {
+        let (mut output, mut sequence) = (Vec::new(), scope.take_sequence());
+        let deletion = Deletion::of(modify, &nesting);
+        *immediate_targets = deletion.as_ref().map_or(0, |deletion| deletion.immediate);
+        let is_by_table = deletion.is_some();
+        for target in deletion.map_or_else(|| modify.targets.iter().collect(), |deletion| deletion.targets) {
             let source = &select.from.sources[target.source];
             let table = source.table().ok_or_else(|| SqlError::not_supported("changing a derived table"))?;
             targets.push(self.target(
@@ -294,13 +357,19 @@ impl Lowering<'_> {
                 &mut output,
             )?);
         }
-        let mut plan = block.into_plan();
+        let mut plan = in_order(block.into_plan(), if picks_match { &sequence } else { &[] });
+        if !is_sequenced {
+            sequence.clear();
+        }
         let keys = match &targets[..] {
             [target] => vec![output[target.key].clone()],
             _ => {
                 let ordinal = self.new_column()?;
                 plan = Node::Repeat { input: Box::new(plan), count: integer(targets.len()), ordinal }.into();
                 output.push(Expr::Column(ordinal, SqlType::BIGINT));
+                if is_by_table {
+                    sequence.insert(0, ascending(Expr::Column(ordinal, SqlType::BIGINT)));
+                }
                 let by_target = |value: &dyn Fn(usize, &Target) -> Expr| {
                     let cases =
                         targets.iter().enumerate().map(|(at, target)| (integer(at), value(at, target)));
@@ -315,7 +384,7 @@ impl Lowering<'_> {
             }
         };
         let keys = keys.into_iter().map(|key| (key, Folding::None)).collect();
-        Ok(Lowered { plan: Node::Distinct { input: Box::new(plan), keys }.into(), output })
+        Ok(Lowered { plan: Node::Distinct { input: Box::new(plan), keys }.into(), output, sequence })
     }
 
     /// Appends to `output` what is needed to change the table whose columns begin at `offset` in the joined row.

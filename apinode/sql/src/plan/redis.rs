@@ -41,7 +41,7 @@ impl Lowering<'_> {
         database: &Database,
     ) -> Result<(Plan, Vec<ColumnId>), SqlError> {
         let RedisSource { relation, locking: (lock, when_locked), .. } = *source;
-        let Lowered { plan, output } =
+        let Lowered { plan, output, .. } =
             self.table(&database.heads, lock, when_locked, IndexHints::default())?;
         let (db, key, ids) = (self.new_column()?, plan.columns[0], self.new_columns(relation.fields.len())?);
         let input =

@@ -5,6 +5,7 @@ use super::{
     tree::{Apply, ColumnId, Join, JoinKind, Node, Plan, Scan},
 };
 use crate::{
+    bind::{Window, WindowFunction},
     error::{SqlError, codes},
     expression::Expr,
     types::SqlType,
@@ -72,6 +73,12 @@ fn resolve(mut plan: Plan, wanted: &[ColumnId]) -> Result<Plan, SqlError> {
         if exprs.is_empty() {
             return resolve(std::mem::replace(input, Node::Single.into()), wanted);
         }
+    }
+    if let Node::Window { input, windows, ids } = &mut plan.node
+        && let ([Window { function: WindowFunction::RowNumber, .. }], [id]) = (&windows[..], &ids[..])
+        && !wanted.contains(id)
+    {
+        return resolve(std::mem::replace(input, Node::Single.into()), wanted);
     }
     if let Node::Redis { decoding, .. } = &mut plan.node {
         decoding.fields.retain(|(id, _)| wanted.contains(id));

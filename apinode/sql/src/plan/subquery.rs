@@ -61,6 +61,7 @@ pub(super) fn decorrelate(plan: &mut Plan) -> Option<Vec<Expr>> {
         match &mut plan.node {
             Node::Block(block) => Some(&mut block.conditions),
             Node::Project { input, .. } => conditions(input),
+            Node::Sort(sort) => conditions(&mut sort.input),
             _ => None,
         }
     }
@@ -257,7 +258,7 @@ impl Lowering<'_> {
         matches!(expr, Expr::Column(id, _) if self.columns[*id].not_null)
     }
 
-    fn new_slot(&mut self) -> usize {
+    pub(super) fn new_slot(&mut self) -> usize {
         self.slots += 1;
         self.slots - 1
     }
