@@ -140,10 +140,17 @@ pub(super) fn direct_write(
 /// Changes the rows of the plan, which has locked them.
 async fn change_all<'e>(query: &'e Query, now: i64, counts: &mut Counts, env: &mut Env<'e>) -> Flow {
     let rows = open(&query.root, env, Demand { visible: true, ..Demand::default() }).await?;
+    let mut has_rows = vec![false; query.immediate_targets];
     let mut write = async |env: &mut Env<'e>, mut batch: Batch| {
         for (number, target) in query.targets.iter().enumerate() {
             let own = (query.targets.len() > 1).then_some(Datum::Int(number as i64));
+            let before = *counts;
             write_rows(target, own, &mut batch, now, counts, env).await?;
+            if let Some(has_rows) = has_rows.get_mut(number).filter(|_| counts.found > before.found) {
+                let is_first = !std::mem::replace(has_rows, true);
+                counts.changed +=
+                    u64::from(is_first && counts.changed == before.changed && !counts.skips_conflicts);
+            }
         }
         Ok(())
     };
