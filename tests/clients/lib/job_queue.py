@@ -18,13 +18,16 @@ def connect(number, database=DATABASE):
     return pymysql.connect(host="127.0.0.1", port=port, user="root", database=database, read_timeout=180).cursor()
 
 
-def work(number, order, batch, finish):
-    """Takes jobs until a request comes back short. Returns their ids, and how many jobs were left then."""
-    cursor, taken = connect(number), []
+def claim(cursor, order, batch):
+    cursor.execute(f"SELECT id FROM jobs WHERE state = 0 ORDER BY {order} LIMIT {batch} FOR UPDATE SKIP LOCKED")
+    return [id for (id,) in cursor]
+
+
+def work(cursor, ids, order, batch, finish):
+    """Finishes these jobs, and takes more until a request comes back short. Returns all ids, and how many jobs were left."""
+    taken = []
     with cursor.connection:
         while True:
-            cursor.execute(f"SELECT id FROM jobs WHERE state = 0 ORDER BY {order} LIMIT {batch} FOR UPDATE SKIP LOCKED")
-            ids = [id for (id,) in cursor]
             if ids:
                 assert cursor.execute(f"{finish} WHERE id IN ({','.join(map(str, ids))})") == len(ids)
             cursor.connection.commit()
@@ -32,6 +35,7 @@ def work(number, order, batch, finish):
             if len(ids) < batch:
                 cursor.execute("SELECT COUNT(*) FROM jobs WHERE state = 0")
                 return taken, cursor.fetchone()[0]
+            ids = claim(cursor, order, batch)
 
 
 def drain(keys, order, batch, finish):
@@ -44,10 +48,14 @@ def drain(keys, order, batch, finish):
     for first in range(0, JOBS, 5000):
         rows = [(id, id * 7919 % 1000) for id in range(first, min(first + 5000, JOBS))]
         admin.executemany("INSERT INTO jobs (id, priority) VALUES (%s, %s)", rows)
+    # Claims that run at once can share out the rows even if each locks too many, so the first ones are made in turn.
+    cursors = [connect(number) for number in range(WORKERS)]
+    claims = [claim(cursor, order, batch) for cursor in cursors]
     with ThreadPoolExecutor(WORKERS) as threads:
-        results = list(threads.map(lambda number: work(number, order, batch, finish), range(WORKERS)))
+        results = list(threads.map(lambda cursor, ids: work(cursor, ids, order, batch, finish), cursors, claims))
     # No job is added or given back, so one that is left must be in the batch that another worker is holding.
     left = max(left for _, left in results)
+    assert all(len(ids) == batch for ids in claims), f"the first claims were {claims}"
     assert left <= (WORKERS - 1) * batch, f"a worker came back short while {left} jobs were left"
     assert sorted(id for taken, _ in results for id in taken) == list(range(JOBS))
     admin.execute("SELECT COUNT(*) FROM jobs WHERE state <> 1")

@@ -3,7 +3,7 @@
 from dataclasses import replace
 from functools import cached_property
 
-from .schedule import DEADLOCK, LOCK_NOWAIT, REPEATABLE_READ, Result, Step, sorted_rows
+from .schedule import DEADLOCK, LOCK_NOWAIT, REPEATABLE_READ, Result, Step, Wait, sorted_rows
 from .sessions import DATA, SCHEMA_CHANGES, Region, returned_rows, sessions_at
 
 
@@ -24,10 +24,19 @@ class Divergence:
         # On MySQL, a statement that closes a cycle finishes only because another one fails.
         closer = self.actual.step.connection if self.victims[0] and self.actual.step.kind in DATA else None
         for name in sorted(self.expected.finished | self.actual.finished):
-            if self.expected.finished.get(name) == self.actual.finished.get(name) and name != closer:
+            is_alike = self.expected.finished.get(name) == self.actual.finished.get(name)
+            if is_alike and name != closer and not self.follows_change(name):
                 self.sessions[name].finish(self.actual.finished[name])
             else:
                 self.names.append(name)
+
+    def follows_change(self, name):
+        """Whether a statement has queued behind a schema change that only Twofold has finished."""
+        if len(self.events) < 2 or self.events[-2].waiting.get(name, Wait("row")).kind != "metadata":
+            return False
+        changes = [self.sessions[other] for other in self.actual.finished.keys() & self.expected.waiting.keys()]
+        position = self.sessions[name].position
+        return any(change.running.kind == "alter" and change.position < position for change in changes)
 
     def others(self, name):
         return [session for other, session in self.sessions.items() if other != name]
@@ -38,24 +47,22 @@ class Divergence:
 
     def missing_key(self):
         """Twofold waits for the very key that a FOR UPDATE by key did not find, in this or in another transaction."""
-        waits = [self.actual.waiting.get(name) for name in self.names]
-        for name, wait in zip(self.names, waits, strict=True):
-            session, result = self.sessions[name], self.actual.finished.get(name, Result())
-            reads = [done[1:] for other in self.others(name) for done in other.statements + other.undone]
-            if name in self.expected.finished:
-                reads.append((session.running, self.expected.finished[name]))
-            for step, found in reads:
-                if not is_missing_key(step, found):
+        keys = ("id", "u") if any("UNIQUE" in sql for sql in self.schedule.setup) else ("id",)
+        for name in self.names:
+            session, wait = self.sessions[name], self.actual.waiting.get(name)
+            theirs = self.expected.finished.get(name)
+            own = theirs and missing_key(session.running, theirs, keys)
+            if own and wait and (own.table, str(own.low)) in wait.keys:
+                return "missing-key"
+            # A wait also shows as the error of NOWAIT, or as the edge that closes a cycle.
+            error = self.actual.finished.get(name, Result()).error
+            is_refused = error == LOCK_NOWAIT or (self.victims[1] and session.running is self.actual.step)
+            for done in [done for other in self.others(name) for done in other.statements + other.undone]:
+                if not (key := missing_key(done.step, done.result, keys)):
                     continue
-                claim = step.claims[0]
-                is_named = step is session.running or names_key(session, claim)
-                if wait and (
-                    (claim.table, str(claim.low)) in wait.keys or (is_named and (claim.table, None) in wait.keys)
-                ):
+                if wait and (key.table, str(key.low)) in wait.keys:
                     return "missing-key"
-                # The same wait, as NOWAIT reports it, or as the edge that closes a cycle.
-                is_refused = result.error == LOCK_NOWAIT and step is not session.running
-                if is_named and (is_refused or (result.error == DEADLOCK and self.actual.step is session.running)):
+                if asks_for(session, key) and (is_refused or (wait and (key.table, None) in wait.keys)):
                     return "missing-key"
         return None
 
@@ -98,7 +105,9 @@ class Divergence:
         elif not session.takes_locks(step):
             rule = "read-passes-queue"
         else:
-            is_user = any(set(step.tables) & set(done.step.tables) for done in session.statements + session.undone)
+            changes = [other.running for other in self.others(name) if other.running and other.running.kind not in DATA]
+            used = {table for done in session.statements for table in done.step.tables}
+            is_user = any(used & set(change.tables) for change in changes)
             rule = "user-passes-queue" if is_user else None
         if not rule:
             return None
@@ -109,7 +118,8 @@ class Divergence:
 
     def table_rule(self, name):
         """A schema change or LOCK TABLES may pass transactions that hold no lock in its tables."""
-        step, rule = self.sessions[name].running, "idle-reader"
+        step = self.sessions[name].running
+        rule = "change-goes-first" if any(self.follows_change(other) for other in self.names) else "idle-reader"
         for other in self.others(name):
             is_ahead = other.running and other.position < self.sessions[name].position
             if is_ahead and other.takes_locks(other.running) and set(step.tables) & set(other.running.tables):
@@ -241,13 +251,15 @@ def is_empty(step, result):
     return result.affected == 0 or result.rows in ((), (("0", None),))
 
 
-def is_missing_key(step, result):
+def missing_key(step, result, keys):
+    """Returns the claim of a FOR UPDATE that has asked for one key and not found it."""
     if step.kind != "lock" or "FOR UPDATE" not in step.sql or not is_empty(step, result):
-        return False
-    return step.claims[0].column in ("id", "u") and step.claims[0].low == step.claims[0].high
+        return None
+    (claim,) = step.claims
+    return claim if claim.column in keys and claim.low == claim.high else None
 
 
-def names_key(session, missing):
+def asks_for(session, missing):
     """Whether the session's statement asks for the key, or locks a range that can hold it."""
     return any(
         (claim.table, claim.column) == (missing.table, missing.column) and claim.low <= missing.low <= claim.high

@@ -81,7 +81,9 @@ class Comparison:
                 if rule := divergence.rule():
                     return replace(outcome, rules=[*rules, rule])
         except Hang as hang:
-            return Outcome(rules, "hang", "\n".join([*header(schedule), *expected.lines(), str(hang)]), is_repeatable=False)
+            return Outcome(
+                rules, "hang", "\n".join([*header(schedule), *expected.lines(), str(hang)]), is_repeatable=False
+            )
         return replace(outcome, kind=kind_of(schedule, expected, actual), text=describe(schedule, expected, actual))
 
     def run(self, schedule):
@@ -93,7 +95,9 @@ class Comparison:
             again = self.once(schedule)
         finally:
             self.mysql.patience = self.twofold.patience = 1
-        return again if again.kind else replace(outcome, kind=f"{outcome.kind}, not in a second run", is_repeatable=False)
+        return (
+            again if again.kind else replace(outcome, kind=f"{outcome.kind}, not in a second run", is_repeatable=False)
+        )
 
     def shrink(self, schedule, outcome):
         """Removes connections and steps for as long as the same kind of difference remains."""
