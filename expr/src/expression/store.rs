@@ -98,6 +98,15 @@ pub fn missing_value(
     if context.warnings.borrow().kept.iter().all(|(_, earlier)| *earlier != error) {
         context.warnings.borrow_mut().push(Level::Warning, error);
     }
+    implicit_value(column, sql_type, context)
+}
+
+/// The zero or empty value of a column's type.
+///
+/// # Errors
+/// 1235 for a date, if the cluster cannot store zero dates yet.
+#[doc(hidden)]
+pub fn implicit_value(column: &Column, sql_type: SqlType, context: &Context<'_>) -> Result<Value, SqlError> {
     let implicit = match sql_type {
         _ if sql_type.is_temporal() => return stored_date(temporal::ZERO, sql_type, context),
         SqlType::Enum(_) => return Ok(String::new().into()),
@@ -106,6 +115,13 @@ pub fn missing_value(
         _ => Datum::Int(0),
     };
     store(&implicit, column, sql_type, 1, context)
+}
+
+/// The position in an ENUM for which a text stands, if it is not a member.
+#[doc(hidden)]
+pub fn position(text: &str) -> Option<usize> {
+    let text = text.trim_end_matches(' ');
+    text.trim_start().parse().ok().filter(|_| text.len() <= 5)
 }
 
 /// The value of a DATE, DATETIME or TIMESTAMP column for a time in microseconds since 1970.
@@ -155,6 +171,11 @@ impl Target<'_> {
         Ok(())
     }
 
+    /// Like [`Target::misfit`], for the cases in which MySQL's warning is not its error.
+    fn misfit_as(&self, error: SqlError, warning: SqlError) -> Result<(), SqlError> {
+        self.misfit(if self.context.ignore.get() { warning } else { error })
+    }
+
     /// Checks the storage limit, which is lower than the declared length of the long types.
     fn fitted(&self, value: Value) -> Result<Value, SqlError> {
         self.column.column_type.fit(value).map_err(|_| self.too_long())
@@ -199,6 +220,7 @@ impl Target<'_> {
         let number = match datum {
             Datum::Int(value) => Some(*value as u64),
             Datum::Double(value) => Some(*value as i64 as u64),
+            Datum::Time(_) => datum.to_i128().map(|number| number as u64),
             _ => datum
                 .as_bytes()
                 .map_or(Some(datum.clone()), hex_number)
@@ -207,7 +229,14 @@ impl Target<'_> {
         let most = u64::MAX >> (64 - bits);
         match number.filter(|number| *number <= most) {
             Some(number) => Ok(Value::UInt(number)),
-            None => self.misfit(self.too_long()).map(|()| Value::UInt(most)),
+            None if number.is_none() && !datum.is_string() => {
+                self.misfit(self.out_of_range())?;
+                Ok(Value::UInt(if datum.to_f64() < 0.0 { 0 } else { most }))
+            }
+            None if self.context.ignore.get() && self.context.sql_mode.has(SqlMode::STRICT) => {
+                self.context.warn(codes::DATA_TOO_LONG, self.too_long().text).map(|()| Value::UInt(most))
+            }
+            None => self.misfit_as(self.too_long(), self.out_of_range()).map(|()| Value::UInt(most)),
         }
     }
 
@@ -222,8 +251,11 @@ impl Target<'_> {
                 let text = datum.text();
                 let (number, complete) = split_number(&text);
                 let exact = if number.is_empty() { Some(Datum::Int(0)) } else { Datum::parse_exact(number) };
-                if !complete || exact.is_none() {
-                    self.misfit(self.incorrect(codes::WRONG_VALUE_FOR_COLUMN, "decimal", datum))?;
+                let incorrect = || self.incorrect(codes::WRONG_VALUE_FOR_COLUMN, "decimal", datum);
+                if number.is_empty() || exact.is_none() {
+                    self.misfit(incorrect())?;
+                } else if !complete {
+                    self.misfit_as(incorrect(), self.truncated())?;
                 }
                 exact
             }
@@ -271,9 +303,11 @@ impl Target<'_> {
         let mut most = if self.sql_type == SqlType::Float { f32::MAX.into() } else { f64::MAX };
         let format = self.format();
         let is_negative = format.unsigned && value < 0.0;
-        if let Some((precision, scale)) = format.digits.filter(|_| value.is_finite()) {
+        if let Some((precision, scale)) = format.digits {
             let unit = 10f64.powi(scale.into());
-            value = value.floor() + ((value - value.floor()) * unit).round_ties_even() / unit;
+            if value.is_finite() {
+                value = value.floor() + ((value - value.floor()) * unit).round_ties_even() / unit;
+            }
             most = most.min(10f64.powi(i32::from(precision) - i32::from(scale)) - 1.0 / unit).abs();
         }
         if value.abs() > most || is_negative {
@@ -290,7 +324,10 @@ impl Target<'_> {
                 Charset::Latin1.decode(bytes).unwrap_or_default().into_owned()
             }
             Datum::Binary(bytes) => {
-                let valid = bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+                let mut valid = bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+                if repertoire == Repertoire::Ascii {
+                    valid = valid.split(|char: char| !char.is_ascii()).next().unwrap_or_default();
+                }
                 if valid.len() < bytes.len() {
                     let rest = Datum::Text(escaped(&bytes[valid.len()..]));
                     self.misfit(self.incorrect(codes::WRONG_VALUE_FOR_COLUMN, "string", &rest))?;
@@ -309,7 +346,7 @@ impl Target<'_> {
             SqlType::Text(_) if repertoire != Repertoire::Latin1 => text.floor_char_boundary(length),
             _ => text.char_indices().nth(length).map_or(text.len(), |(end, _)| end),
         };
-        if text[end..].bytes().any(|byte| byte != b' ') {
+        if !text[end..].trim_ascii_start().is_empty() {
             self.misfit(self.too_long())?;
         }
         text.truncate(end);
@@ -341,9 +378,11 @@ impl Target<'_> {
             numbered(datum.to_f64() as usize)
         } else {
             let named = members.iter().find(|member| self.column.collation.compare(member, text).is_eq());
-            named.or_else(|| numbered(text.trim_start().parse().ok()?))
+            named.or_else(|| numbered(position(text)?))
         };
-        if member.is_none() {
+        // LOAD DATA has already reported the value that it has replaced by the empty string.
+        let is_reported = text.is_empty() && self.context.loaded_rows.is_some() && self.context.ignore.get();
+        if member.is_none() && !is_reported {
             self.misfit(self.truncated())?;
         }
         Ok(member.cloned().unwrap_or_default().into())
@@ -354,7 +393,11 @@ impl Target<'_> {
         let (text, members) = (datum.text(), members(&self.column.declared));
         let (mut chosen, mut is_valid) = (0u128, true);
         if super::datum_type(datum).is_number() {
-            chosen = datum.to_i128().unwrap_or(0) as u128;
+            chosen = match datum {
+                Datum::Int(_) | Datum::UInt(_) => datum.to_i128().unwrap_or(0) as u64,
+                _ => datum.to_f64() as i64 as u64,
+            }
+            .into();
         } else if !text.trim_end_matches(' ').is_empty() {
             for item in text.trim_end_matches(' ').split(',') {
                 match members.iter().position(|member| self.column.collation.compare(member, item).is_eq()) {
@@ -362,7 +405,9 @@ impl Target<'_> {
                     None => is_valid = false,
                 }
             }
-            if let (0, Ok(number)) = (chosen, text.parse()) {
+            if let (0, Ok(number)) = (chosen, text.trim_start().parse::<u128>())
+                && number >> members.len().min(127) == 0
+            {
                 (chosen, is_valid) = (number, true);
             }
         }
@@ -386,7 +431,9 @@ impl Target<'_> {
         let read = read_span(datum);
         let is_blank = datum.as_bytes().is_some_and(|text| text.trim_ascii().is_empty());
         if !is_blank && !read.is_some_and(|read| read.complete) {
-            self.misfit(self.incorrect(codes::WRONG_VALUE, "time", datum))?;
+            let is_clamped = read.map_or(!datum.is_string(), |read| read.value.abs() == temporal::SPAN_MAX);
+            let warning = if is_clamped { self.out_of_range() } else { self.truncated() };
+            self.misfit_as(self.incorrect(codes::WRONG_VALUE, "time", datum), warning)?;
         }
         let span = match read {
             Some(read) => read.value,
@@ -419,11 +466,9 @@ impl Target<'_> {
             || read.is_some_and(|read| !read.complete)
             || is_zero && mode.has(SqlMode::NO_ZERO_DATE)
         {
-            self.misfit(self.incorrect(
-                codes::WRONG_VALUE,
-                if is_date { "date" } else { "datetime" },
-                datum,
-            ))?;
+            let error = self.incorrect(codes::WRONG_VALUE, if is_date { "date" } else { "datetime" }, datum);
+            let is_malformed = read.is_none_or(|read| !read.complete);
+            self.misfit_as(error, if is_malformed { self.truncated() } else { self.out_of_range() })?;
         }
         if let Some(at) = at
             && is_timestamp

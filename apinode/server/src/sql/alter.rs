@@ -104,8 +104,15 @@ impl Runner {
             }
             Method::InPlace(new) => self.alter_in_place(old, *new, Some(revision)).await.map(|()| 0)?,
             Method::Rebuild { copied, blocks_writes } => {
-                let rebuild =
-                    Rebuild { old: old.clone(), new: new.clone(), copied, blocks_writes, revision, of_copy };
+                let rebuild = Rebuild {
+                    old: old.clone(),
+                    new: new.clone(),
+                    copied,
+                    blocks_writes,
+                    revision,
+                    of_copy,
+                    next_id: alteration.next_id,
+                };
                 self.rebuild(rebuild, context).await.map_err(|stop| of_rebuild(stop, &alteration))?
             }
         };

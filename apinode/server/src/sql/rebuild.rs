@@ -46,6 +46,8 @@ pub(super) struct Rebuild {
     pub revision: Revision,
     /// The constraints that the copy has while it is filled.
     pub of_copy: Constraints,
+    /// The value of the option AUTO_INCREMENT.
+    pub next_id: Option<u64>,
 }
 
 impl Runner {
@@ -117,7 +119,7 @@ impl Runner {
         let steps = exec::Rebuild { conversion, swap, blocks_writes, last_pass_rows: LAST_PASS_ROWS, now };
         self.open = self.take_change_lock(rebuild.old.id);
         let (old, lock) = (&rebuild.old, if self.open.is_some() { Lock::Initial } else { Lock::None });
-        steps.run(context, &mut Host { runner: self, old, shadow, lock }).await
+        steps.run(context, &mut Host { runner: self, old, shadow, lock, next_id: rebuild.next_id }).await
     }
 
     /// Waits until all data nodes accept writes to a table that has just been swapped in.
@@ -172,6 +174,7 @@ struct Host<'r> {
     runner: &'r mut Runner,
     old: &'r Schema,
     shadow: &'r Schema,
+    next_id: Option<u64>,
     lock: Lock,
 }
 
@@ -268,6 +271,10 @@ impl RebuildHost for Host<'_> {
             }
             Ok(())
         })
+    }
+
+    fn first_id(&self) -> u64 {
+        self.next_id.unwrap_or(1)
     }
 
     fn pause(&mut self, progress: Progress) -> Pending<'_, Result<(), SqlError>> {

@@ -1,5 +1,7 @@
 //! Converts the values of a bound statement for their destination: a table's columns, a UNION, or the comparison with a subquery.
 
+use twofold_proto::collation::Repertoire;
+
 use super::{
     Binder, BoundTable, Conflict, From, Made, NewRows, Select, SetOperation, Statement, What,
     coerce::enum_position,
@@ -8,7 +10,8 @@ use super::{
     names::Names,
 };
 use crate::{
-    expression::Expr,
+    collation::Coercibility,
+    expression::{Expr, Function},
     plan::{json_text::normalized, local_time::localized},
     types::SqlType,
 };
@@ -17,7 +20,35 @@ fn convert(expr: &mut Expr, conversion: impl FnOnce(Expr) -> Expr) {
     *expr = conversion(std::mem::replace(expr, Expr::NULL));
 }
 
+/// Whether a column of type `to` stores a string of type `from` as its bytes.
+pub(super) fn takes_bytes(from: SqlType, to: SqlType) -> bool {
+    to.is_binary() || matches!(to, SqlType::Bit(_)) && !matches!(from, SqlType::Enum(_))
+}
+
+/// MySQL's rules for a numeric column that is copied to a string column. `origin` is the column that `expr` holds, if any.
+pub(super) fn copied_column(origin: Option<(&BoundTable, usize)>, expr: Expr, to: SqlType) -> Expr {
+    let Some((table, column)) = origin else { return expr };
+    match expr.bound_type() {
+        from if !from.is_number() || !to.is_string() || to == SqlType::Json => expr,
+        _ if to.is_long() => Names::formatted_as(expr, table.columns[column].format).into_string(),
+        SqlType::Bit(_) | SqlType::Year => Expr::Cast(Box::new(expr), SqlType::UNSIGNED),
+        _ => expr,
+    }
+}
+
 impl Select {
+    /// Applies the rules of [`Binder::assigned`] that need the query's names, which its select list no longer has.
+    fn prepare_copy(&mut self, index: usize, to: SqlType) {
+        let output = &mut self.output[index];
+        let source = output.column.and_then(|column| self.from.source_of(column));
+        let origin = source.and_then(|(source, column)| source.origin(column));
+        let is_latin1 = matches!(output.coercibility, Coercibility::Implicit(of) if of.repertoire() == Repertoire::Latin1);
+        convert(&mut output.expr, |expr| match is_latin1 && takes_bytes(expr.bound_type(), to) {
+            true => Expr::Call(Function::Latin1Bytes, vec![expr]),
+            false => copied_column(origin, expr, to),
+        });
+    }
+
     /// Converts an item of the select list for use with a value of type `other`.
     pub(super) fn convert_output(
         &mut self,
@@ -71,6 +102,7 @@ impl Binder<'_> {
         for (index, &to) in types.iter().enumerate() {
             match rows {
                 NewRows::Select(select) => {
+select.prepare_copy(index, to);
                     let item = &select.output[index].expr;
                     let scale =
                         (to.is_long() && to != SqlType::Json).then(|| select.float_scale(item)).flatten();

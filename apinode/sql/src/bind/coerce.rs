@@ -7,6 +7,7 @@
 use twofold_proto::collation::Collation;
 
 use super::{
+    assign::{copied_column, takes_bytes},
     Binder, BoundTable, constant,
     float_scale::{computed_format, is_float, with_decimals},
     names::Names,
@@ -17,7 +18,7 @@ use crate::{
     expression::{Binary, Conversion, Expr, Function, function::Strings, typing},
     sql_mode::SqlMode,
     temporal,
-    types::{SqlType, members},
+    types::{NumberFormat, SqlType, members},
     value::Datum,
 };
 
@@ -76,6 +77,12 @@ impl Names<'_> {
             None if is_float(of) => computed_format(self.float_scale([&expr])),
             None => return expr,
         };
+        Names::formatted_as(expr, format)
+    }
+
+    /// Like [`Names::formatted`], for a number that has this format.
+    pub(super) fn formatted_as(expr: Expr, format: NumberFormat) -> Expr {
+        let of = expr.bound_type();
         let text = match (of, format.digits) {
             (SqlType::Float | SqlType::Double, Some((_, scale))) => with_decimals(expr, scale),
             _ if format.zerofill => expr.into_string(),
@@ -255,7 +262,8 @@ impl Binder<'_> {
 
     /// Prepares a value that is stored in a column of type `to`, or cast to that type.
     pub(super) fn assigned(&self, expr: Expr, to: SqlType, names: &Names<'_>) -> Expr {
-        let expr = if to.is_binary() { self.own_bytes(expr, names) } else { expr };
+        let expr = if takes_bytes(expr.bound_type(), to) { self.own_bytes(expr, names) } else { expr };
+        let expr = copied_column(names.origin(&expr), expr, to);
         let is_parsed = to == SqlType::Json && expr.bound_type() != to && self.session.has_innodb_profile();
         let value = match (expr.bound_type(), to) {
             // Only a TIME needs the binder's help, to become a date.

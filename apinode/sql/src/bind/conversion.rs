@@ -5,7 +5,11 @@ use std::sync::Arc;
 use twofold_proto::schema::Schema;
 
 use super::{Binder, BoundTable, From, TableName, names::Names};
-use crate::{expression::Expr, plan::local_time::localized, types::members};
+use crate::{
+    expression::Expr,
+    plan::{json_text::normalized, local_time::localized},
+    types::{SqlType, members},
+};
 
 /// How a row of one table becomes a row of another.
 #[derive(Clone, Debug)]
@@ -30,7 +34,7 @@ pub enum ColumnSource {
 }
 
 impl Binder<'_> {
-    /// Converts values as `INSERT INTO new SELECT … FROM old` does. `copied` pairs new columns with old ones.
+    /// Binds the conversion of rows. `copied` pairs new columns with old ones.
     pub fn conversion(&self, old: &Arc<Schema>, new: &Arc<Schema>, copied: &[(u16, u16)]) -> Conversion {
         let name = TableName::from_catalog(&old.name);
         let renamed =
@@ -40,6 +44,7 @@ impl Binder<'_> {
         // The definition has been checked. If an expression is missing nevertheless, the first row fails.
         new.computed = self.computed_columns(&new, |_| true).unwrap_or_default();
         let from = From::of_table(old.clone());
+        let names = Names::of(&from, "field list");
         let mut sources = vec![ColumnSource::Added; new.columns.len()];
         for (to, source) in copied.iter().map(|&(to, source)| (usize::from(to), usize::from(source))) {
             let (before, after) = (&old.schema.columns[source], &new.schema.columns[to]);
@@ -56,8 +61,14 @@ impl Binder<'_> {
                 ColumnSource::Unchanged(source)
             } else {
                 let column = Expr::Column(source, old.sql_type(source));
-                let assigned = self.assigned(column, new.sql_type(to), &Names::of(&from, "field list"));
-                ColumnSource::Converted(localized(assigned, self.session.time_zone()))
+                // The executor has the other rules, which need no binder.
+                let value = match (old.sql_type(source), new.sql_type(to)) {
+                    (SqlType::Enum(_), to) if to.is_number() => names.number(column),
+                    (SqlType::Json, SqlType::Decimal { .. } | SqlType::Bit(_)) => names.number(column),
+                    (SqlType::Time(_), to) if to.is_temporal() => self.dated(column),
+                    _ => column,
+                };
+                ColumnSource::Converted(localized(normalized(value, &old.schema), self.session.time_zone()))
             };
         }
         Conversion { old, new, sources }

@@ -1,5 +1,6 @@
 //! Copies a table into a shadow with another definition while it serves, and swaps the two. See `docs/rebuild.md`.
 
+mod convert;
 mod rows;
 
 use std::{fmt, rc::Rc};
@@ -24,7 +25,11 @@ use super::{
     IndexScan, Pending, Replies, Snapshot,
     transaction::{head, refused},
 };
-use crate::{bind::Conversion, error::SqlError, expression::Context};
+use crate::{
+    bind::{Conversion, is_keyless},
+    error::SqlError,
+    expression::Context,
+};
 
 /// The rows, and their bytes, at which writes to the shadow are sent.
 const WRITE_ROWS: usize = 1024;
@@ -53,6 +58,11 @@ pub trait RebuildHost {
 
     /// Moves the shadow's AUTO_INCREMENT counter past `largest_id` and past the old table's counter.
     fn carry_counter(&mut self, largest_id: u64) -> Pending<'_, Result<(), SqlError>>;
+
+    /// The value of the statement's AUTO_INCREMENT option, from which a column that starts to count is filled.
+    fn first_id(&self) -> u64 {
+        1
+    }
 
     /// Publishes the progress, keeps the lock alive and lets other sessions run. Fails if the statement was killed.
     fn pause(&mut self, progress: Progress) -> Pending<'_, Result<(), SqlError>>;
@@ -105,7 +115,7 @@ impl Rebuild {
     /// table is intact unless the error says that the outcome is unknown.
     pub async fn run(&self, context: &Context<'_>, host: &mut dyn RebuildHost) -> Result<usize, SqlError> {
         let (conversion, old) = (&self.conversion, &self.conversion.old.schema);
-        let converter = Converter::new(conversion, context, self.now);
+        let converter = Converter::new(conversion, context, self.now, host.first_id());
         let is_online = !self.blocks_writes && converter.is_repeatable();
         let mut copier = Copier { converter, host, pending: Vec::new(), pending_bytes: 0 };
         if !is_online {
@@ -162,6 +172,21 @@ fn unexpected(answer: Answer) -> Failure {
     }
 }
 
+/// A scan of all rows in the order in which InnoDB stores them; `None` if no index has that order.
+fn clustered_order(table: &Schema) -> Option<Ranges> {
+    let mut indexes = table.indexes.iter().filter(|index| index.is_public());
+    // Without a primary key, the first unique key of NOT NULL columns takes its place.
+    let is_required = |&column: &u16| !table.columns[usize::from(column)].nullable;
+    let stand_in = indexes
+        .clone()
+        .find(|index| is_keyless(table) && index.is_unique() && index.columns.iter().all(is_required));
+    let index = stand_in.or_else(|| indexes.find(|index| index.columns.is_empty()))?;
+    let columns = if index.columns.is_empty() { &table.primary_key } else { &index.columns };
+    let descending =
+        columns.iter().all(|&column| table.columns[usize::from(column)].key_part(&index.name).descending);
+    Some(Ranges { index: index.id, ranges: vec![EntryRange::default()], descending, partition: None })
+}
+
 struct Copier<'a> {
     converter: Converter<'a>,
     host: &'a mut dyn RebuildHost,
@@ -187,15 +212,8 @@ impl Copier<'_> {
 
     /// Copies all rows of a snapshot, and returns their number.
     async fn copy(&mut self, snapshot: &dyn Snapshot) -> Result<usize, SqlError> {
-        // Generated ids follow the old primary key, as in MySQL.
-        let indexes = &self.converter.conversion.old.schema.indexes;
-        let by_key = indexes.iter().find(|index| index.columns.is_empty() && index.is_public());
-        let ranges = by_key.filter(|_| !self.converter.is_repeatable()).map(|index| Ranges {
-            index: index.id,
-            ranges: vec![EntryRange::default()],
-            descending: false,
-            partition: None,
-        });
+        let ranges =
+            clustered_order(&self.converter.conversion.old.schema).filter(|_| self.converter.needs_order());
         let mut replies = self.scan(snapshot, self.converter.program(), ranges);
         while let Some(results) = replies.next(0).await? {
             for result in results.iter() {

@@ -3,7 +3,19 @@
 from collections.abc import Callable
 from typing import NamedTuple
 
-from . import collations, columns, expressions, functions, names, plans, precedence, queries, relational, writes
+from . import (
+    collations,
+    columns,
+    conversions,
+    expressions,
+    functions,
+    names,
+    plans,
+    precedence,
+    queries,
+    relational,
+    writes,
+)
 
 
 class Family(NamedTuple):
@@ -21,6 +33,7 @@ FAMILIES = {
     "aggregates": Family(expressions.aggregates, 3),
     "derived": Family(expressions.derived, 2),
     "store": Family(columns.store, 7),
+    "conversions": Family(conversions.generate, 5),
     "metadata": Family(columns.metadata, 1),
     "collations": Family(collations.generate, 3),
     "names": Family(names.generate, 6),

@@ -8,10 +8,11 @@ use twofold_proto::{
     wire::Reader,
 };
 
+use super::convert::{Change, Side};
 use crate::{
     auto_increment::{exhausted, type_max},
     bind::{ColumnSource, Conversion},
-    error::{SqlError, codes},
+    error::SqlError,
     expression::{
         Context,
         store::{missing_value, store},
@@ -47,10 +48,17 @@ pub(super) struct Converter<'a> {
     pub largest_id: u64,
     /// Whether a column becomes AUTO_INCREMENT. One that already was keeps its values, including 0.
     generates_ids: bool,
+    /// For each converted column, the old column that it reads.
+    origins: Vec<Option<usize>>,
 }
 
 impl<'a> Converter<'a> {
-    pub fn new(conversion: &'a Conversion, context: &'a Context<'a>, now: i64) -> Converter<'a> {
+    pub fn new(
+        conversion: &'a Conversion,
+        context: &'a Context<'a>,
+        now: i64,
+        first_id: u64,
+    ) -> Converter<'a> {
         let Conversion { old, new, sources } = conversion;
         let generates_ids = new.auto_increment().is_some_and(|column| match &sources[column] {
             ColumnSource::Unchanged(_) => false,
@@ -59,7 +67,20 @@ impl<'a> Converter<'a> {
             }
             ColumnSource::Added => true,
         });
-        Converter { conversion, context, now, rows: 0, largest_id: 0, generates_ids }
+        let origin = |source: &ColumnSource| match source {
+            ColumnSource::Converted(value) => rows::needed([value]).first().map(|&column| column.into()),
+            _ => None,
+        };
+        let (origins, largest_id) = (
+            sources.iter().map(origin).collect(),
+            if generates_ids { first_id.saturating_sub(1) } else { 0 },
+        );
+        Converter { conversion, context, now, rows: 0, largest_id, generates_ids, origins }
+    }
+
+    /// Whether the order of the rows decides their ids, or which value is reported as invalid.
+    pub fn needs_order(&self) -> bool {
+        !self.is_repeatable() || self.origins.iter().any(Option::is_some)
     }
 
     /// Whether converting a row again gives the same key, so that its copy can be found later.
@@ -134,7 +155,12 @@ impl<'a> Converter<'a> {
                 ColumnSource::Unchanged(source) => Some(row.values[*source].clone()),
                 ColumnSource::Converted(value) => match value.evaluate(&datums, context)? {
                     Datum::Null if is_id => None,
-                    datum => Some(stored(&datum).map_err(invalid_null)?),
+                    datum => {
+                        let to = Side::of(new, column);
+                        let from = self.origins[column].map_or(to, |origin| Side::of(old, origin));
+                        let (row, now, normalizes_json) = (self.rows, self.now, old.schema.has_normal_json());
+                        Some(Change { from, to, row, now, normalizes_json, context }.apply(datum)?)
+                    }
                 },
                 ColumnSource::Added if new.computed.iter().any(|(computed, _)| *computed == column) => {
                     Some(Value::Null)
@@ -167,12 +193,5 @@ impl<'a> Converter<'a> {
             values[computed.0] = rows::compute(new, computed, &mut datums, self.rows, context)?;
         }
         Ok(values)
-    }
-}
-
-fn invalid_null(error: SqlError) -> SqlError {
-    match error.code == codes::NULL_VALUE {
-        true => SqlError::new(codes::INVALID_NULL, "Invalid use of NULL value"),
-        false => error,
     }
 }
