@@ -156,6 +156,8 @@ codes! {
     TOO_FEW_FIELDS = 1261, "01000";
     /// A line of a loaded file has too many fields.
     TOO_MANY_FIELDS = 1262, "01000";
+    /// A loaded file has NULL for a NOT NULL column.
+    NULL_FIELD = 1263, "22004";
     /// The client does not send local files.
     LOCAL_FILES_DISABLED = 3948, "42000";
     /// An INTO clause where there can be none.

@@ -1,6 +1,9 @@
 //! Splits the file of a LOAD DATA into lines and fields, by MySQL's rules, as its parts arrive.
 
-use crate::error::{SqlError, codes};
+use crate::{
+    error::{SqlError, codes},
+    file_charset::{FileCharset, Unit},
+};
 
 /// The FIELDS and LINES clauses.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -45,6 +48,7 @@ pub struct Line {
 #[derive(Debug)]
 pub struct Reader {
     format: Format,
+    charset: FileCharset,
     width: usize,
     line_bytes_max: usize,
     buffer: Vec<u8>,
@@ -63,6 +67,7 @@ impl Reader {
     pub fn new(format: Format, width: usize, line_bytes_max: usize) -> Reader {
         Reader {
             format,
+            charset: FileCharset::default(),
             width,
             line_bytes_max,
             buffer: Vec::new(),
@@ -70,6 +75,13 @@ impl Reader {
             insufficient: 0,
             is_complete: false,
         }
+    }
+
+    /// Keeps the bytes of each character together, even if a later one is also the escape or a terminator.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_charset(self, charset: FileCharset) -> Reader {
+        Reader { charset, ..self }
     }
 
     /// Appends a part of the file. An empty part marks its end.
@@ -90,7 +102,12 @@ impl Reader {
             if input.is_empty() || input.len() < 2 * self.insufficient && !is_overdue {
                 return Ok(None);
             }
-            let mut cursor = Cursor { format: &self.format, rest: input, is_complete: self.is_complete };
+            let mut cursor = Cursor {
+                format: &self.format,
+                charset: self.charset,
+                rest: input,
+                is_complete: self.is_complete,
+            };
             let read = match self.format.skipped_lines {
                 0 => cursor.line(self.width),
                 _ => cursor.skip_line().map(|_| None),
@@ -118,18 +135,31 @@ impl Reader {
 
 struct Cursor<'c> {
     format: &'c Format,
+    charset: FileCharset,
     rest: &'c [u8],
     /// Whether `rest` reaches the end of the file.
     is_complete: bool,
 }
 
-impl Cursor<'_> {
+impl<'c> Cursor<'c> {
     fn at_end(&self) -> Result<bool, Incomplete> {
         if self.rest.is_empty() && !self.is_complete { Err(Incomplete) } else { Ok(self.rest.is_empty()) }
     }
 
     fn byte(&mut self) -> Result<Option<u8>, Incomplete> {
         self.at_end().map(|_| self.rest.split_off_first().copied())
+    }
+
+    /// Consumes a character of several bytes if one comes next.
+    fn wide_character(&mut self) -> Result<Option<&'c [u8]>, Incomplete> {
+        if self.rest.first().is_none_or(u8::is_ascii) {
+            return Ok(None);
+        }
+        match self.charset.measure(self.rest) {
+            Unit::Character(length @ 2..) => Ok(self.rest.split_off(..length)),
+            Unit::Cut if !self.is_complete => Err(Incomplete),
+            _ => Ok(None),
+        }
     }
 
     /// Consumes `wanted` if it comes next.
@@ -165,11 +195,9 @@ impl Cursor<'_> {
     /// Skips to the next line, without regard to quotes. Returns whether there was data before it.
     fn skip_line(&mut self) -> Result<bool, Incomplete> {
         let mut has_data = false;
-        while !self.take(&self.format.line_end)?
-            && let Some(byte) = self.byte()?
-        {
+        while !self.take(&self.format.line_end)? && !self.at_end()? {
             has_data = true;
-            if Some(byte) == self.format.escape {
+            if self.wide_character()?.is_none() && self.byte()? == self.format.escape {
                 self.byte()?;
             }
         }
@@ -193,12 +221,23 @@ impl Cursor<'_> {
             if !is_quoted && let Some(ends_line) = self.terminator()? {
                 break ends_line;
             }
+            if let Some(character) = self.wide_character()? {
+                value.extend_from_slice(character);
+                continue;
+            }
             let Some(byte) = self.byte()? else {
                 // The quote was not closed, so it is data.
                 value.splice(..0, quote);
                 break true;
             };
             if Some(byte) == escape && escape != quote {
+                // SELECT INTO OUTFILE escapes both bytes of a character whose second is the escape. In any other, that has no effect.
+                if self.rest.get(1) != Some(&byte)
+                    && let Some(character) = self.wide_character()?
+                {
+                    value.extend_from_slice(character);
+                    continue;
+                }
                 let escaped = self.byte()?;
                 has_null_escape |= escaped == Some(b'N');
                 value.push(escaped.map_or(byte, unescaped));
@@ -244,7 +283,9 @@ mod tests {
         part_bytes: usize,
         line_bytes_max: usize,
     ) -> Result<Vec<Line>, SqlError> {
-        let (mut reader, mut lines) = (Reader::new(format.clone(), 2, line_bytes_max), Vec::new());
+        let charset = FileCharset::from_name("gb18030")?;
+        let (mut reader, mut lines) =
+            (Reader::new(format.clone(), 2, line_bytes_max).with_charset(charset), Vec::new());
         for part in file.chunks(part_bytes).chain([&[][..]]) {
             reader.push(part);
             while let Some(line) = reader.line()? {
@@ -265,7 +306,7 @@ mod tests {
     proptest! {
         #[test]
         fn the_parts_of_a_file_do_not_matter(
-            file in "[a,;\"\\\\N\r\n>]{0,40}",
+            file in "[a0,;\"\\\\N\r\n>é表]{0,40}",
             part_bytes in 1..5usize,
             escape in prop::sample::select(vec![None, Some(b'"'), Some(b'\\')]),
             line_start in ">{0,2}",

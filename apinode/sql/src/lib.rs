@@ -12,7 +12,11 @@ pub mod delimited;
 #[cfg(test)]
 mod evaluate_tests;
 pub mod exec;
+#[doc(hidden)]
+pub mod file_charset;
 pub mod information;
+#[doc(hidden)]
+pub mod loader;
 pub mod parse;
 pub mod plan;
 pub mod privilege;

@@ -354,7 +354,7 @@ impl Runner {
                 self.touch(true)?;
                 let entered = self.enter_statement();
                 let loaded = match Box::pin(self.hold_tables(statement)).await {
-                    Ok(()) => Box::pin(self.load(load, context, &mut *output.writer)).await,
+                    Ok(()) => Box::pin(self.load(load, statement, context, &mut *output.writer)).await,
                     Err(error) => Err(error.into()),
                 };
                 self.leave(entered, loaded).await

@@ -63,6 +63,7 @@ impl Runner {
             let mut compiled =
                 Compiled::from(statement).with_program_tables(programs.program_tables()).with_origin(origin);
             compiled.warnings = binder.warnings.take();
+            compiled.loader = binder.take_loader();
             (Rc::new(compiled), (!binder.volatile.get()).then(|| binder.placeholder_types()))
         });
         (bound, views.missing_definers())

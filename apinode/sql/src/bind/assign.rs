@@ -102,7 +102,7 @@ impl Binder<'_> {
         for (index, &to) in types.iter().enumerate() {
             match rows {
                 NewRows::Select(select) => {
-select.prepare_copy(index, to);
+                    select.prepare_copy(index, to);
                     let item = &select.output[index].expr;
                     let scale =
                         (to.is_long() && to != SqlType::Json).then(|| select.float_scale(item)).flatten();

@@ -7,8 +7,9 @@
 use twofold_proto::collation::Collation;
 
 use super::{
+    Binder, BoundTable,
     assign::{copied_column, takes_bytes},
-    Binder, BoundTable, constant,
+    constant,
     float_scale::{computed_format, is_float, with_decimals},
     names::Names,
 };

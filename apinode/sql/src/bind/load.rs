@@ -1,24 +1,35 @@
-//! LOAD DATA LOCAL INFILE, as an INSERT whose rows are computed from the fields of each line.
+//! LOAD DATA LOCAL INFILE, as an INSERT whose rows a [`Loader`] computes from the fields of each line.
 
 use sqlparser::ast;
 use twofold_proto::collation::Collation;
 
 use super::{
-    Binder, Conflict, From, Insert, Made, NewRows, Rows, Source, Statement, What, constant, names::Names,
-    refuse, write::column,
+    Answer, Apply, Binder, BoundTable, Conflict, From, Given, Insert, Made, NewRows, Output, Rows, Select,
+    Source, Statement, What, constant,
+    names::Names,
+    refuse,
+    subquery::Frame,
+    write::{column, refuse_reading},
 };
 use crate::{
     charset::Charset,
-    collation,
+    collation::{self, Coercibility},
     delimited::{Format, Line},
     error::{SqlError, codes},
+    exec::Compiled,
     expression::{Context, Conversion, Expr, Level},
+    file_charset::FileCharset,
     information::View,
+    loader::{Assigned, Loader, Usage, Variable},
     parse::{load::LoadData, rows::PlainRows},
+    plan::rows,
     privilege::{Privilege, Privileges},
     types::SqlType,
     value::Datum,
 };
+
+/// The type of a field.
+const TEXT: SqlType = SqlType::Text(u32::MAX);
 
 /// LOAD DATA LOCAL INFILE.
 #[derive(Clone, PartialEq, Debug)]
@@ -31,7 +42,7 @@ pub struct Load {
     pub charset: Option<Charset>,
     /// For each field, whether it is read as bytes.
     pub is_binary: Vec<bool>,
-    /// An INSERT of one row, whose values read the fields as columns.
+    /// An INSERT of one row, whose values read the fields as columns. It has no row if the statement needs more than that.
     pub insert: Insert,
 }
 
@@ -46,7 +57,7 @@ impl Load {
     /// The values to insert for line number `number`. A column without a field gets its default.
     ///
     /// # Errors
-    /// 1300 for text that is not valid UTF-8, and those of the SET clause.
+    /// 1300 for text that is not valid UTF-8, 1235 if [`Load::insert`] has no row, and those of the SET clause.
     pub fn row(
         &self,
         line: Line,
@@ -86,7 +97,8 @@ impl Load {
         let NewRows::Rows(rows) = &self.insert.source else { return Ok(Vec::new()) };
         let evaluate = |expr: &Expr| expr.evaluate(&fields, context).map(|value| constant(&value));
         let is_present = |expr: &&Expr| !matches!(expr, Expr::Column(field, _) if *field >= present);
-        rows[0].iter().map(|expr| expr.as_ref().filter(is_present).map(evaluate).transpose()).collect()
+        let row = rows.first().ok_or_else(|| SqlError::not_supported("this form of LOAD DATA"))?;
+        row.iter().map(|expr| expr.as_ref().filter(is_present).map(evaluate).transpose()).collect()
     }
 
     /// The statement that inserts these results of [`Load::row`].
@@ -102,67 +114,205 @@ impl Binder<'_> {
         self.require(Privilege::Insert | Privileges::from(Privilege::Delete).when(load.replace), &name)?;
         refuse([(self.stored_view(&name).is_some(), "LOAD DATA into a view")])?;
         let table = self.table_of(name, None)?;
-        let of_table = From::of_table(table.clone());
+        let loader = self.bind_loader(load, &table)?;
+        let is_required = |column: usize| {
+            let is_enum = matches!(table.sql_type(column), SqlType::Enum(_)) && !table.columns[column].is_set;
+            !is_enum && rows::default(&table, column, self.now).is_err()
+        };
+        let is_given = |column: &usize| {
+            loader.fields.contains(column)
+                || loader.assignments.iter().any(|(assigned, _)| assigned == column)
+                || is_required(*column)
+        };
+        let columns: Vec<usize> = (0..table.columns.len()).filter(is_given).collect();
+        let is_binary =
+            |&slot: &usize| table.columns.get(slot).is_some_and(|column| column.sql_type.is_binary());
+        let conflict = if load.replace { Conflict::Replace } else { Conflict::Ignore };
+        let source = NewRows::Rows(Vec::from_iter(single_row(&loader, &columns)));
+        let bound = Load {
+            file: load.file.clone(),
+            format: load.format.clone(),
+            charset: loader.charset.and_then(FileCharset::native),
+            is_binary: loader.fields.iter().map(is_binary).collect(),
+            insert: Insert {
+                table,
+                columns,
+                source,
+                more: PlainRows::default(),
+                conflict,
+                given: Vec::new(),
+            },
+        };
+        self.loader.replace(Some(Box::new(loader)));
+        Ok(Statement::Load(Box::new(bound)))
+    }
+
+    /// The rules of the LOAD DATA that has been bound.
+    #[doc(hidden)]
+    pub fn take_loader(&self) -> Option<Box<Loader>> {
+        self.loader.take()
+    }
+
+    fn bind_loader(&self, load: &LoadData, table: &BoundTable) -> Result<Loader, SqlError> {
+        let (of_table, width) = (From::of_table(table.clone()), table.columns.len());
         let columns = Names::of(&of_table, "field list");
-        let mut targets: Vec<&str> = load.targets.iter().map(|target| &*target.value).collect();
-        if targets.is_empty() {
-            targets.extend(table.visible_columns().map(|column| &*table.schema.columns[column].name));
-        }
-        super::select::check_width(targets.len())?;
-        // The column that each field is stored in, and the fields as the SET clause sees them.
-        let (mut stored, mut fields) = (Vec::new(), Vec::new());
-        for &target in &targets {
-            let column = (!target.starts_with('@') || load.targets.is_empty())
-                .then(|| columns.column(&[], target))
-                .transpose()?;
-            fields.push((
-                target.to_owned(),
-                column.map_or(SqlType::Text(u32::MAX), |column| table.sql_type(column)),
-            ));
-            stored.push(column);
-        }
-        let is_binary = fields.iter().map(|(_, sql_type)| sql_type.is_binary()).collect();
-        let field = |index: usize| Expr::Column(index, SqlType::Text(u32::MAX));
-        let mut values: Vec<(usize, Option<Expr>)> = Vec::new();
-        let mut assign = |column: usize, value: Option<Expr>| {
-            values.retain(|(earlier, _)| *earlier != column);
-            values.push((column, value));
+        super::select::check_width(load.targets.len())?;
+        let mut loader = Loader {
+            charset: load.charset.as_deref().map(FileCharset::from_name).transpose()?,
+            fields: if load.targets.is_empty() { table.visible_columns().collect() } else { Vec::new() },
+            variables: Vec::new(),
+            assigns_variables: !self.parsed.assigned.is_empty(),
+            invariants: Vec::new(),
+            assignments: Vec::new(),
         };
-        for (index, column) in stored.iter().enumerate() {
-            if let Some(column) = column {
-                assign(*column, Some(field(index)));
+        for target in &load.targets {
+            let Some(name) = target.value.strip_prefix('@').map(str::to_lowercase) else {
+                loader.fields.push(columns.column(&[], &target.value)?);
+                continue;
+            };
+            let known = loader.variables.iter().position(|variable| variable.name == name);
+            loader.fields.push(width + known.unwrap_or(loader.variables.len()));
+            if known.is_none() {
+                let usage = if self.parsed.assigned.contains(&name) { Usage::Text } else { Usage::None };
+                self.variable_types.borrow_mut().insert(name.clone(), TEXT);
+                loader.variables.push(Variable { name, usage });
             }
         }
-        let made = Made { columns: fields, what: What::View(View::Tables) };
-        let of_fields = From::of_source(Source::new(table.alias.clone(), 0, Rows::Made(made)));
-        let names = Names::of(&of_fields, "field list");
-        // A column has the value that it will store, and a variable the text of its field.
-        let read = |index: usize, sql_type: SqlType| match stored[index] {
-            Some(_) if !sql_type.is_string() => {
-                Expr::Convert(Box::new(field(index)), Conversion::Store(sql_type))
-            }
-            _ => field(index),
-        };
+
+        let variables = loader.variables.iter().map(|variable| (format!("@{}", variable.name), TEXT));
+        let made = Made { columns: variables.collect(), what: What::View(View::Tables) };
+        let mut line = of_table.clone();
+        line.sources.push(Source::new(table.alias.clone(), width, Rows::Made(made)));
+        line.star.extend(width..line.width());
         for assignment in &load.assignments {
             let ast::AssignmentTarget::ColumnName(name) = &assignment.target else {
                 return Err(SqlError::not_supported("row values"));
             };
-            let column = column(&columns, name)?;
-            let value = self.or_default(&assignment.value, &names)?;
-            assign(
-                column,
-                value.map(|value| self.assigned(value, table.sql_type(column), &names).with_columns(&read)),
-            );
+            let (column, frame) = (column(&columns, name)?, Frame::default());
+            frame.width.set(Some(line.width()));
+            let names = Names { frame: Some(&frame), ..Names::of(&line, "field list") };
+            let Some(value) = self.or_default(&assignment.value, &names)? else {
+                loader.assignments.push((column, Assigned::Default));
+                continue;
+            };
+            let value = self.assigned(value, table.sql_type(column), &names);
+            let (given, applied) = (frame.given.take(), frame.applied.take());
+            refuse_reading(table, &given, &applied)?;
+            let is_copy = matches!(value, Expr::Column(..)) && table.sql_type(column).is_binary();
+            for slot in rows::needed(applied.iter().flat_map(Apply::inputs).chain([&value])) {
+                let variable =
+                    usize::from(slot).checked_sub(width).and_then(|at| loader.variables.get_mut(at));
+                if let Some(Variable { usage, .. }) = variable {
+                    *usage =
+                        (*usage).max(if is_copy && applied.is_empty() { Usage::Bytes } else { Usage::Text });
+                }
+            }
+            let value = of_slots(value, given, applied, line.width(), &mut loader.invariants)?;
+            loader.assignments.push((column, value));
         }
-        let (columns, row) = values.into_iter().unzip();
-        let conflict = if load.replace { Conflict::Replace } else { Conflict::Ignore };
-        let (source, more) = (NewRows::Rows(vec![row]), PlainRows::default());
-        Ok(Statement::Load(Box::new(Load {
-            file: load.file.clone(),
-            format: load.format.clone(),
-            charset: load.charset.as_deref().map(Charset::from_name).transpose()?,
-            is_binary,
-            insert: Insert { table, columns, source, more, conflict, given: Vec::new() },
-        })))
+        Ok(loader)
     }
+}
+
+/// Restates a value that reads `width` columns and the answers of subqueries in terms of a [`Loader`]'s slots.
+fn of_slots(
+    value: Expr,
+    given: Vec<Given>,
+    applied: Vec<Apply>,
+    width: usize,
+    invariants: &mut Vec<Compiled>,
+) -> Result<Assigned, SqlError> {
+    let is_set = |given: &Given| matches!(given, Given::Subquery(subquery) if subquery.answer == Answer::Set);
+    let is_query = !applied.is_empty() || given.iter().any(is_set) || value.calls_stored();
+    let mut slots =
+        Slots { width, is_query, given: &given, invariants, applied: Vec::new(), answers: Vec::new() };
+    for mut apply in applied {
+        for input in apply.inputs_mut() {
+            *input = slots.restate(std::mem::replace(input, Expr::NULL))?;
+        }
+        slots.answers.push(slots.applied.len());
+        slots.applied.push(apply);
+    }
+    let value = slots.restate(value)?;
+    Ok(match is_query {
+        true => Assigned::Query(Box::new(value_query(value, Vec::new(), slots.applied))),
+        false => Assigned::Expr(value),
+    })
+}
+
+struct Slots<'s> {
+    width: usize,
+    /// Whether slots are read as parameters, instead of as columns.
+    is_query: bool,
+    given: &'s [Given],
+    invariants: &'s mut Vec<Compiled>,
+    /// The subqueries that run for each line. An uncorrelated IN is one too, so that it looks up a value instead of reading all rows.
+    applied: Vec<Apply>,
+    /// The position there of each correlated subquery so far.
+    answers: Vec<usize>,
+}
+
+impl Slots<'_> {
+    fn slot(&self, slot: usize, of: SqlType) -> Expr {
+        match self.is_query {
+            true => Expr::Convert(Box::new(Expr::Parameter(slot)), Conversion::Declare(of)),
+            false => Expr::Column(slot, of),
+        }
+    }
+
+    fn restate(&mut self, expr: Expr) -> Result<Expr, SqlError> {
+        Ok(match expr.map_children(&mut |child| self.restate(child))? {
+            Expr::Column(at, of) if at < self.width => self.slot(at, of),
+            Expr::Column(at, of) => Expr::Column(self.answers[at - self.width], of),
+            Expr::Given(at, of) => {
+                self.invariants.push(value_query(
+                    Expr::Given(0, of),
+                    vec![self.given[at].clone()],
+                    Vec::new(),
+                ));
+                self.slot(self.width + self.invariants.len() - 1, of)
+            }
+            Expr::Among(quantified, at) if let Given::Subquery(subquery) = &self.given[at] => {
+                self.applied.push(Apply { subquery: (**subquery).clone(), quantified: Some(*quantified) });
+                Expr::Column(self.applied.len() - 1, SqlType::BIGINT)
+            }
+            other => other,
+        })
+    }
+}
+
+fn value_query(expr: Expr, given: Vec<Given>, applied: Vec<Apply>) -> Compiled {
+    let output =
+        vec![Output { name: String::new(), expr, column: None, coercibility: Coercibility::Coercible }];
+    Statement::Select(Box::new(Select { given, applied, output, ..Select::of(From::default()) })).into()
+}
+
+/// The row of [`Load::insert`]; `None` unless every value follows from the fields alone.
+fn single_row(loader: &Loader, columns: &[usize]) -> Option<Vec<Option<Expr>>> {
+    if loader.charset.is_some_and(|charset| charset.native().is_none()) {
+        return None;
+    }
+    let field =
+        |slot: usize| Some(Expr::Column(loader.fields.iter().rposition(|field| *field == slot)?, TEXT));
+    let mut row: Vec<Option<Expr>> = columns.iter().map(|&column| field(column)).collect();
+    // A column has the value that it will store, and a variable the text of its field.
+    let read = |slot: usize, of: SqlType| match field(slot).unwrap_or(Expr::NULL) {
+        field if of.is_string() => field,
+        field => Expr::Convert(Box::new(field), Conversion::Store(of)),
+    };
+    for (at, (column, value)) in loader.assignments.iter().enumerate() {
+        let is_field = |slot: u16| {
+            let slot = usize::from(slot);
+            loader.fields.contains(&slot)
+                && loader.assignments[..at].iter().all(|(earlier, _)| *earlier != slot)
+        };
+        row[columns.iter().position(|listed| listed == column)?] = match value {
+            Assigned::Default => None,
+            Assigned::Expr(value) if rows::needed([value]).into_iter().all(is_field) => {
+                Some(value.with_columns(&read))
+            }
+            _ => return None,
+        };
+    }
+    Some(row)
 }

@@ -376,6 +376,7 @@ pub struct Binder<'a> {
     /// The values of the placeholders; empty while a statement is only prepared.
     values: &'a [Datum],
     placeholder_types: RefCell<PlaceholderTypes>,
+    loader: RefCell<Option<Box<crate::loader::Loader>>>,
 }
 
 impl<'a> Binder<'a> {
@@ -406,6 +407,7 @@ impl<'a> Binder<'a> {
             written_view: RefCell::new(None),
             values: &[],
             placeholder_types: RefCell::default(),
+            loader: RefCell::default(),
         }
     }
 

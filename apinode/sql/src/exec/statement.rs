@@ -46,6 +46,9 @@ pub struct Compiled {
     columns: OnceCell<Vec<ResultColumn>>,
     /// If it can call stored functions or fire triggers: the catalog names of its tables, which those must not write.
     pub program_tables: Option<Rc<[String]>>,
+    /// The rules of a LOAD DATA.
+    #[doc(hidden)]
+    pub loader: Option<Box<crate::loader::Loader>>,
     origin: Option<Origin>,
 }
 
@@ -91,6 +94,7 @@ impl From<Statement> for Compiled {
             latest: RefCell::default(),
             columns: OnceCell::new(),
             program_tables: None,
+            loader: None,
             origin: None,
         }
     }

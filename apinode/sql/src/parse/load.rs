@@ -54,8 +54,12 @@ pub(super) fn prepare(tokens: &mut [TokenWithSpan]) -> Result<(), SqlError> {
         .map(|token| &token.token)
         .take_while(|token| **token != Token::Eq)
         .any(|token| *token == Token::LParen);
-    let variables: BTreeSet<String> =
+    let mut variables: BTreeSet<String> =
         list.filter(|_| has_list).filter_map(user_variable).map(str::to_lowercase).collect();
+    // One that `:=` changes stays a variable of the session.
+    for pair in tokens.windows(2).filter(|pair| pair[1].token == Token::Assignment) {
+        variables.remove(&user_variable(&pair[0].token).unwrap_or_default().to_lowercase());
+    }
     for token in tokens {
         if let Some(name) =
             user_variable(&token.token).filter(|name| variables.contains(&name.to_lowercase()))
@@ -85,7 +89,7 @@ pub(super) fn load_data(parser: &mut Parser<'_>) -> Result<Result<LoadData, SqlE
     let format = format(parser)?;
     let mut targets = Vec::new();
     if parser.consume_token(&Token::LParen) {
-        targets = parser.parse_comma_separated0(Parser::parse_identifier, Token::RParen)?;
+        targets = parser.parse_comma_separated0(|parser| target(parser, &table), Token::RParen)?;
         parser.expect_token(&Token::RParen)?;
     }
     let has_set = take(parser, &["set"]);
@@ -94,6 +98,14 @@ pub(super) fn load_data(parser: &mut Parser<'_>) -> Result<Result<LoadData, SqlE
         .transpose()?
         .unwrap_or_default();
     Ok(format.map(|format| LoadData { file, replace, table, charset, format, targets, assignments }))
+}
+
+/// Reads a variable, or a column that may be qualified by the table's name.
+fn target(parser: &mut Parser<'_>, table: &ObjectName) -> Result<ast::Ident, ParserError> {
+    let name = parser.parse_identifier()?;
+    let is_table =
+        table.0.last().and_then(|part| part.as_ident()).is_some_and(|table| table.value == name.value);
+    if is_table && parser.consume_token(&Token::Period) { parser.parse_identifier() } else { Ok(name) }
 }
 
 fn format(parser: &mut Parser<'_>) -> Result<Result<Format, SqlError>, ParserError> {
