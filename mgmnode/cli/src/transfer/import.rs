@@ -27,7 +27,7 @@ use crate::{client::Failure, data::Api, sql::Session};
 /// MySQL's error for a transaction that exceeds `transaction_memory`.
 const TRANSACTION_TOO_LARGE: u32 = 1197;
 /// MySQL's warnings that a value was changed.
-const VALUE_CHANGED: [u32; 5] = [1264, 1265, 1292, 1299, 1366];
+const VALUE_CHANGED: [u32; 6] = [1264, 1265, 1292, 1299, 1366, 1406];
 
 /// Adds the rows of a CSV file to an existing table
 ///

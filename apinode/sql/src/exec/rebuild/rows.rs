@@ -78,9 +78,11 @@ impl<'a> Converter<'a> {
         Converter { conversion, context, now, rows: 0, largest_id, generates_ids, origins }
     }
 
-    /// Whether the order of the rows decides their ids, or which value is reported as invalid.
+    /// Whether the order of the rows decides their ids, or which value is reported as invalid. That alone is not worth
+    /// reading a disk table out of the order of its files.
     pub fn needs_order(&self) -> bool {
-        !self.is_repeatable() || self.origins.iter().any(Option::is_some)
+        !self.is_repeatable()
+            || self.origins.iter().any(Option::is_some) && !self.conversion.old.schema.is_on_disk()
     }
 
     /// Whether converting a row again gives the same key, so that its copy can be found later.
