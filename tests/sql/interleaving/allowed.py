@@ -71,7 +71,7 @@ class Divergence:
         theirs, ours = self.victims
         if len(theirs) != 1 or len(ours) != 1 or theirs == ours:
             return None
-        return "deadlock-victim" if is_younger(self.sessions[ours[0]], self.sessions[theirs[0]]) else None
+        return "deadlock-victim" if start(self.sessions[ours[0]]) > start(self.sessions[theirs[0]]) else None
 
     def is_metadata_wait(self, name):
         """Whether MySQL holds a statement up for a metadata lock, or has failed it in a deadlock of such locks."""
@@ -275,15 +275,9 @@ def blocks(table_lock, step):
     return table_lock.sql.endswith("WRITE") or not is_shared
 
 
-def is_younger(session, other):
-    """A transaction's age counts from its first lock. A statement that finds no row may or may not take one."""
-
-    def start(session, skips_empty):
-        statements = [done for done in session.statements + session.undone if session.takes_locks(done.step)]
-        statements = [done for done in statements if not (skips_empty and is_empty(done.step, done.result))]
-        return min([session.position, *(done.position for done in statements)])
-
-    return start(session, skips_empty=True) > start(other, skips_empty=False)
+def start(session):
+    """A transaction's age counts from its first statement that uses a table."""
+    return min([session.position, *(done.position for done in session.statements + session.undone)])
 
 
 def at_read_committed(schedule):
