@@ -1,14 +1,19 @@
 //! The flight recorder, seen from outside.
 
-use std::{env, process::Command, time::Duration};
+use std::{
+    env,
+    os::unix::process::ExitStatusExt,
+    process::{Command, Output},
+    time::Duration,
+};
 
 use twofold_proto::{
     ids::{Endpoint, Incarnation, NodeId, WorkerId},
     link::{Hello, PROTOCOL_VERSION},
 };
 use twofold_runtime::{
-    Credentials, Directory, Driver, Listener, Mailbox, listener, metrics::DriverMetrics, recorder, send_once,
-    thread,
+    Credentials, Directory, Driver, Listener, Mailbox, listener, metrics::DriverMetrics, panics, recorder,
+    send_once, thread,
 };
 
 use crate::toy::{CLUSTER, Tell, Toy};
@@ -16,17 +21,32 @@ use crate::toy::{CLUSTER, Tell, Toy};
 /// Set in the process that is to panic.
 const PANIC: &str = "TWOFOLD_TEST_PANIC";
 
+/// Runs the test of this name in a process that is to panic.
+fn run_child(name: &str) -> Output {
+    let mut command = Command::new(env::current_exe().unwrap());
+    command.args([name, "--exact", "--nocapture"]).env(PANIC, "1").output().unwrap()
+}
+
+#[test]
+fn only_an_uncontained_panic_aborts_the_process() {
+    if env::var_os(PANIC).is_some() {
+        recorder::install();
+        panics::install();
+        assert!(panics::catch(|| panic!("contained")).is_err());
+        return panic_at_a_frame();
+    }
+    let output = run_child("panics::only_an_uncontained_panic_aborts_the_process");
+    assert_eq!(output.status.signal(), Some(rustix::process::Signal::ABORT.as_raw()));
+    assert!(String::from_utf8(output.stderr).unwrap().contains("last inputs of thread toy"));
+}
+
 #[test]
 fn a_panic_tells_the_last_inputs_of_its_thread() {
     if env::var_os(PANIC).is_some() {
+        recorder::install();
         return panic_at_a_frame();
     }
-    let name = "panics::a_panic_tells_the_last_inputs_of_its_thread";
-    let output = Command::new(env::current_exe().unwrap())
-        .args([name, "--exact", "--nocapture"])
-        .env(PANIC, "1")
-        .output()
-        .unwrap();
+    let output = run_child("panics::a_panic_tells_the_last_inputs_of_its_thread");
     let stderr = String::from_utf8(output.stderr).unwrap();
     let (_, inputs) = stderr
         .split_once("last inputs of thread toy, oldest first:\n")
@@ -41,7 +61,6 @@ fn a_panic_tells_the_last_inputs_of_its_thread() {
 }
 
 fn panic_at_a_frame() {
-    recorder::install();
     let (sender, address) = std::sync::mpsc::channel();
     let worker = WorkerId(0);
     let thread = thread::spawn("toy", move || async move {
