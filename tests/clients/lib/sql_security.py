@@ -63,6 +63,7 @@ STATEMENTS = {
     "delete": "DELETE FROM nest_2.filtered; SELECT COUNT(*) FROM nest_2.t",
     "trigger": "INSERT INTO nest_2.fired VALUES (1); SELECT @seen",
     "orphan": "SELECT * FROM nest_2.orphan",
+    "described": "SELECT COUNT(*) FROM information_schema.columns WHERE table_name = 'orphan'",
 }
 
 
@@ -182,6 +183,7 @@ def observe(discards_plans):
     callers = {caller: connect(caller) for caller in ("c", "root")}
     for connection in callers.values():
         connection.query("PREPARE listed FROM 'SELECT who FROM nest_2.listed'")
+    triggered = ", ".join(object_name(chain) for chain in chains() if chain[:2] in [("Td", "Vd"), ("Td", "Vi")])
     for caller, user, lacks in ROUNDS:
         taken = grants(user, lacks) if user else []
         for grant in taken:
@@ -189,7 +191,7 @@ def observe(discards_plans):
         for name, script in scripts.items():
             connection = callers[caller]
             if discards_plans and name != "prepared":
-                root.query("FLUSH TABLES nest_2.Td_Vd, nest_2.Td_Vi")
+                root.query(f"FLUSH TABLES {triggered}")
                 connection = connect(caller)
             is_undone = name in STATEMENTS and script.startswith(("INSERT", "UPDATE", "DELETE"))
             outcomes[name].append(outcome(connection, f"BEGIN; {script}" if is_undone else script))

@@ -225,7 +225,7 @@ impl Binder<'_> {
     ) -> Result<Show, SqlError> {
         let name = self.table_name(name)?;
         self.require_any(Privileges::COLUMN, "SELECT", &name)?;
-        Ok(match self.view(&name)? {
+        Ok(match self.trusting_definers(|| self.view(&name))? {
             Some(view) if self.stored_view(&name).is_some() => {
                 let columns = Table::new(name.catalog(), self.view_columns(&view), Vec::new());
                 Show::DescribeView(Box::new(columns), like, full)

@@ -62,11 +62,6 @@ impl<'a> Views<'a> {
         self.missing.borrow().iter().cloned().collect()
     }
 
-    /// Gives every definer all privileges, for a statement that shows the text of a view and runs no query.
-    pub(super) fn trust_definers(&self) {
-        self.trusts_definers.set(true);
-    }
-
     fn count(&self, view: &SqlView) -> Result<(), SqlError> {
         self.expanded_bytes.set(self.expanded_bytes.get() + view.query.len());
         if self.expanded_bytes.get() > EXPANDED_BYTES_MAX {
@@ -186,6 +181,15 @@ impl<'a> Binder<'a> {
         // The definer may lose these before the next statement.
         self.volatile.set(true);
         Some(known.clone())
+    }
+
+    /// Binds views as if their definers had all privileges. The result may be described, but must not be run.
+    pub(super) fn trusting_definers<T>(&self, bind: impl FnOnce() -> T) -> T {
+        let Some(views) = self.views else { return bind() };
+        let was_trusting = views.trusts_definers.replace(true);
+        let bound = bind();
+        views.trusts_definers.set(was_trusting);
+        bound
     }
 
     /// Describes the view, if any, whose query calls a stored function.

@@ -132,9 +132,8 @@ impl Binder<'_> {
         let (mut shown, mut query) = (quoted(&name.table), view.query.clone());
         if self.session.database.as_ref() != Some(&name.database) {
             shown = format!("{}.{shown}", quoted(&name.database));
-            self.views.inspect(|views| views.trust_definers());
-            let qualified = self.session_for(view).and_then(|session| {
-                self.normalize_query(name, &view.query, &session, Some(&name.database), true)
+            let qualified = self.trusting_definers(|| {
+                self.normalize_query(name, &view.query, &self.session_for(view)?, Some(&name.database), true)
             });
             // An invalid view is shown as it is stored.
             query = qualified.map_or(query, |(_, qualified)| qualified);
