@@ -26,6 +26,8 @@ pub mod large;
 pub mod limits;
 pub mod link;
 pub mod links;
+#[doc(hidden)]
+pub mod locking_scan;
 pub mod machine;
 mod md5_lanes;
 pub mod message;

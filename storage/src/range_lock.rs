@@ -19,6 +19,8 @@ use crate::lock::{Age, Owner, Woken};
 
 /// Ranges of a table that an owner may have locked here; with one more it has locked all of its rows.
 const RANGES_OF_OWNER_MAX: usize = 64;
+/// Likewise, counting those that the owner's next range covers, as when a scan with a LIMIT extends its lock.
+const EXTENSIONS_OF_OWNER_MAX: usize = 512;
 /// Bytes of the bounds of a range; who asks for one with longer ones locks all rows of the table.
 const BOUNDS_BYTES_MAX: usize = 2048;
 /// Ranges that may be locked here in all; whoever comes then locks all rows of a table, which takes less memory.
@@ -152,7 +154,9 @@ impl RangeLocks {
         mut for_update: bool,
     ) -> (RangeId, bool) {
         let own = self.of_owner(owner).filter(|(of, _)| *of == table).collect::<Vec<_>>();
-        let is_full = own.len() >= RANGES_OF_OWNER_MAX;
+        let is_extended = |pair: &&[RangeId]| self.locks[&pair[1]].rows.cover(&self.locks[&pair[0]].rows);
+        let is_full = own.len() >= EXTENSIONS_OF_OWNER_MAX
+            || own.len() - own.windows(2).filter(is_extended).count() >= RANGES_OF_OWNER_MAX;
         let covers = |lock: &RangeLock| {
             lock.gate.is_none()
                 && (lock.for_update || !for_update || is_full || !lock.granted)

@@ -214,6 +214,7 @@ impl Worker {
         let key = LockKey { table, partition, tag, key: operation.key };
         if self.batches.find(place).is_some()
             || self.locks.find(&key).is_some()
+            || self.has_range_locks(table)
             || self.store.is_disk_table(table) && self.bars_batching(place, operation)
         {
             return false;
@@ -331,8 +332,6 @@ impl Worker {
     fn new_batch(&mut self, client: LinkId, backup: Option<LinkId>) -> Option<u32> {
         let lag = backup.and_then(|link| self.links.get(link)).map_or(0, |link| link.kept_bytes());
         let is_clear = self.has_lease()
-            && self.ranges.is_empty()
-            && self.lock_waits.barred.is_empty()
             && !self.is_unheard_of()
             && lag <= LINK_BYTES_MAX
             && self.check_load(client).is_ok()

@@ -6,7 +6,7 @@
 //! A search first waits for other transactions that have put a row into the range. The lock on the parent should keep them out, but
 //! shared locks do not survive the failure of the parent's primary. No range stays locked: any later writer waits for the parent.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::Bound};
 
 use twofold_proto::{
     error::{Error, ErrorCode},
@@ -110,24 +110,32 @@ fn entry_of(schema: &Schema, index: &Index, image: &Image<'_>) -> Option<Vec<u8>
     encode_entry(schema, index, &row, &mut entry).ok().map(|()| entry)
 }
 
+/// A pending version in a [`PendingIndex`].
+pub(super) struct PendingEntry<'a> {
+    pub entry: &'a [u8],
+    pub partition: PartitionId,
+    pub image: Image<'a>,
+    lock: LockId,
+}
+
 impl Local {
-    /// The entry, key and lock of each pending version in a range.
-    fn pending_in<'a>(
+    /// The pending versions in a range.
+    pub(super) fn pending_in<'a>(
         &'a self,
         index: IndexId,
         range: &'a EntryRange,
-    ) -> impl Iterator<Item = (&'a [u8], &'a [u8], LockId)> {
+    ) -> impl DoubleEndedIterator<Item = PendingEntry<'a>> {
         let pending = self.extra.as_ref().and_then(|extra| extra.pending_indexes.get(&index));
-        let entries =
-            pending.into_iter().flat_map(|pending| pending.entries.range((range.from.clone(), 0)..));
-        entries.take_while(|((entry, _), _)| range.contains(entry)).filter_map(
-            |((entry, position), partition)| {
-                let here = self.partitions.get(*partition)?;
-                let write = here.writes.get(*position as usize)?;
-                let key = here.image(write).key;
-                entry.ends_with(key).then_some((&entry[..], key, write.lock))
-            },
-        )
+        let entries = pending.filter(|_| !range.is_empty()).into_iter().flat_map(|pending| {
+            let end = range.to.clone().map_or(Bound::Unbounded, |to| Bound::Excluded((to, 0)));
+            pending.entries.range((Bound::Included((range.from.clone(), 0)), end))
+        });
+        entries.filter_map(|((entry, position), &partition)| {
+            let here = self.partitions.get(partition)?;
+            let write = here.writes.get(*position as usize)?;
+            let image = here.image(write);
+            entry.ends_with(image.key).then_some(PendingEntry { entry, partition, image, lock: write.lock })
+        })
     }
 }
 
@@ -180,7 +188,7 @@ impl Worker {
     }
 
     /// Brings a transaction's [`PendingIndex`] up to date. Returns false if the slice that began at `start` ends first.
-    fn index_pending(&mut self, slot: u32, schema: &Schema, index: &Index, start: u64) -> bool {
+    pub(super) fn index_pending(&mut self, slot: u32, schema: &Schema, index: &Index, start: u64) -> bool {
         let local = self.locals.get_mut(slot).expect("it has written");
         let pending = local.extra.get_or_insert_default().pending_indexes.entry(index.id).or_default();
         if pending.complete_at == Some(local.writes) {
@@ -212,7 +220,7 @@ impl Worker {
         range: &EntryRange,
     ) -> Vec<Blocker> {
         let blocker =
-            |slot| Some(Blocker::Lock(self.locals.get(slot)?.pending_in(index.id, range).next()?.2, slot));
+            |slot| Some(Blocker::Lock(self.locals.get(slot)?.pending_in(index.id, range).next()?.lock, slot));
         let mut blockers: Vec<Blocker> = open.filter_map(blocker).collect();
         let mut examined = 0;
         let prepared = self.write_sets.iter().find(|(_, write_set)| {
@@ -264,7 +272,7 @@ impl Worker {
         let own = local.pending_in(index, &range);
         #[cfg(feature = "mutations")]
         let own = own.filter(|_| self.mutation != Some(crate::mutation::Mutation::ForgetOwnChildren));
-        { own }.all(|(entry, key, _)| visit(&mut pending, entry, Some(key)));
+        { own }.all(|row| visit(&mut pending, row.entry, Some(row.image.key)));
         self.pacing.charge(work);
         found
     }

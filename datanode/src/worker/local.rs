@@ -175,7 +175,7 @@ pub(super) struct Extra {
     pub undo_from: Option<u32>,
     /// The latest time at which it can be prepared, if it has stamped a row.
     pub commit_by: Option<ClusterTime>,
-    /// Its pending versions in the indexes that foreign keys have searched.
+    /// Its pending versions in the indexes that foreign keys or locking scans have searched.
     pub pending_indexes: BTreeMap<IndexId, PendingIndex>,
 }
 

@@ -67,6 +67,7 @@ mod key_requests;
 mod large;
 mod local;
 mod lock_wait;
+mod locking_scan;
 mod memory;
 mod metadata_locks;
 mod moves;

@@ -214,6 +214,14 @@ impl Worker {
         writers
     }
 
+    /// Whether a range of this table is locked or requested, or a write still waits for one.
+    #[inline]
+    pub(super) fn has_range_locks(&self, table: TableId) -> bool {
+        !self.ranges.is_empty() && self.ranges.of_table(table).next().is_some()
+            || !self.lock_waits.barred.is_empty()
+                && self.lock_waits.barred.values().any(|barred| barred.place.table == table)
+    }
+
     /// The ranges of others that keep a transaction from changing a row. `versions` are the row as it was and as it becomes.
     pub(super) fn barring(
         &self,

@@ -5,6 +5,7 @@ use twofold_proto::{
     ids::{Epoch, PartitionId, TableId},
     limits::SCAN_BATCH_BYTES,
     links::LinkId,
+    locking_scan::LockingProgram,
     message::{Kind, RangeConf, RangeReq, ScanConf, ScanReq},
     operation::Refusal,
     schema::Schema,
@@ -193,6 +194,11 @@ impl Worker {
 
     pub(super) fn range_now(&mut self, client: LinkId, body: &[u8]) -> Result<(), Malformed> {
         let range = RangeReq::parse(body)?;
+        let prepared = self.unexaminable(range.table, range.program);
+        if !prepared.is_empty() {
+            self.observe_all(client, Kind::RangeReq, None, body, prepared);
+            return Ok(());
+        }
         let answered = self.range_rows(client, &range);
         if let Err(error) = answered.and(
             self.finish_read(client, (Kind::RangeReq, None, body), |worker| worker.store.is_step_short()),
@@ -232,16 +238,17 @@ impl Worker {
         };
         let mut rows = std::mem::take(&mut self.scratch);
         rows.clear();
-        let (as_of, time) =
-            (as_of(&self.store, schema.id, moment), moment.map_or(self.time, |moment| moment.time));
-        let scanned = self.store.scan_range_as_of(
-            as_of,
-            schema,
-            &step,
-            |partition| is_read(self, partition),
-            time,
-            &mut rows,
-        );
+        let scanned = match LockingProgram::parse(range.program).filter(|_| moment.is_none()) {
+            Some(program) => self.scan_candidates(client, schema, (&step, &program), is_read, &mut rows),
+            None => self.store.scan_range_as_of(
+                as_of(&self.store, schema.id, moment),
+                schema,
+                &step,
+                |partition| is_read(self, partition),
+                moment.map_or(self.time, |moment| moment.time),
+                &mut rows,
+            ),
+        };
         let answered = match scanned {
             _ if self.store.has_missed() => Ok(()),
             Ok((rest, count)) => {

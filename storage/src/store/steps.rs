@@ -13,6 +13,7 @@ use twofold_proto::{
 
 use super::{RangeStep, ScanStep, Store};
 use crate::{
+    arena::StoredRow,
     scan::Taken,
     versions::{AsOf, OldEntry, fragment_position},
 };
@@ -153,5 +154,39 @@ impl Store {
                 })?;
             }
         }
+    }
+
+    /// Like [`Store::scan_range`], but passes over the rows that `is_read` rejects.
+    ///
+    /// # Errors
+    /// As there.
+    #[doc(hidden)]
+    pub fn scan_range_where(
+        &self,
+        schema: &Schema,
+        step: &RangeStep<'_>,
+        mut is_read: impl FnMut(PartitionId, StoredRow<'_>) -> bool,
+        now: ClusterTime,
+        out: &mut Vec<u8>,
+    ) -> Result<(Option<EntryRange>, u32), Option<Refusal>> {
+        let index = self.indexes.get_built(schema.id, step.index).ok_or(None)?;
+        let mut taken = Taken::new(step.program, step.schema_version, step.limit, out)?;
+        let mut entries = index.entries(step.range, &self.arena);
+        while let Some(entry) = if step.descending { entries.next_back() } else { entries.next() } {
+            if taken.is_full() {
+                let mut key = Vec::new();
+                index.key(entry, &self.arena, &mut key);
+                return Ok((Some(step.range.rest(key, step.descending)), taken.end(true)));
+            }
+            taken.pass();
+            let row = self.arena.row(entry.row);
+            if is_read(entry.partition, row) {
+                index.count_read();
+                taken.look_stored((self, schema, entry.partition), row, now, |out| {
+                    put_block_with(out, |out| index.key(entry, &self.arena, out))
+                })?;
+            }
+        }
+        Ok((None, taken.end(true)))
     }
 }

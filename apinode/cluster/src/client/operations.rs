@@ -11,6 +11,7 @@ use twofold_proto::{
     ids::{Epoch, PartitionId, TableId},
     limits::{KEY_BYTES_MAX, REQUEST_OPERATIONS_MAX, TRANSACTION_BYTES_MAX},
     links::LinkId,
+    locking_scan::LockingProgram,
     message::{self, ScanConf, TransactionState},
     operation::{BodyRef, LockMode, OPERATION_BODY_MAX, OperationKind, OperationRef, ResultCode},
     wire::{Malformed, Reader, Writer},
@@ -479,6 +480,9 @@ impl Client {
         }
         match message::changes_through(program) {
             Some(_) => self.require(ClusterVersion::V8, "scans for changed keys")?,
+            None if LockingProgram::parse(program).is_some() => {
+                self.require(ClusterVersion::V14, "locking scans")?
+            }
             None => drop(BodyRef::parse(OperationKind::Read, program)?),
         }
         Ok(())

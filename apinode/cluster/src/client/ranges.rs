@@ -14,6 +14,7 @@ use twofold_proto::{
     ids::{PartitionId, ViewNumber},
     index::EntryRange,
     links::LinkId,
+    locking_scan::LockingProgram,
     message::{RangeConf, RangeReq},
     operation::{BodyRef, OperationKind},
     wire::{Malformed, Reader},
@@ -85,7 +86,7 @@ impl Ranges {
 }
 
 impl Client {
-    pub(super) fn submit_range(&mut self, token: u64, step: RangeStep, within: Within) {
+    pub(super) fn submit_range(&mut self, token: u64, mut step: RangeStep, within: Within) {
         let checked = self.check_scan(step.partition.unwrap_or_default(), &step.program);
         let fits = || match step.range.fits() {
             true => Ok(()),
@@ -96,6 +97,10 @@ impl Client {
         };
         if let Err(error) = checked.and_then(|()| fits()) {
             return self.answer_error(token, error);
+        }
+        if let Some(program) = LockingProgram::parse(&step.program) {
+            let transaction = self.transaction_number(program.transaction).unwrap_or(0);
+            step.program = LockingProgram { transaction, ..program }.to_bytes();
         }
         let body = BodyRef::parse(OperationKind::Read, &step.program);
         let grouped = body.is_ok_and(|body| body.aggregates.is_some());

@@ -163,6 +163,11 @@ impl Client {
         }
     }
 
+    /// The number by which data nodes know a transaction, once it has begun.
+    pub(super) fn transaction_number(&self, handle: u64) -> Option<u64> {
+        Some(self.transactions.get(&handle)?.token?.transaction.number)
+    }
+
     pub(super) fn lock_options(&self, locking: Locking) -> Result<LockOptions, Error> {
         let skips_foreign_keys = locking.skips_foreign_keys && self.cluster_version >= ClusterVersion::V8;
         if (Locking { skips_foreign_keys, ..locking }) != Locking::default() {
@@ -172,9 +177,8 @@ impl Client {
             self.require(ClusterVersion::V10, "verbatim writes")?;
         }
         let number = |handle| {
-            let token = self.transactions.get(&handle).and_then(|holder| holder.token);
             let lost = || Error::new(ErrorCode::TransactionFailed, "the session's table locks were lost");
-            token.map(|token| token.transaction.number).ok_or_else(lost)
+            self.transaction_number(handle).ok_or_else(lost)
         };
         Ok(LockOptions {
             when_locked: locking.when_locked,

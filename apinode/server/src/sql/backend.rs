@@ -158,6 +158,10 @@ impl Backend for Runner {
         Some(Transaction { isolation: open.isolation, written: &open.written })
     }
 
+    fn transaction_handle(&self) -> Option<u64> {
+        self.open.as_ref()?.handle()
+    }
+
     fn locked(&mut self) -> Option<Locked<'_>> {
         // A commit does not name the session's table locks, so an update that it carried would wait for them.
         let may_defer = self.open.is_some() && self.table_locks.is_none() && self.has_snapshots();

@@ -42,8 +42,12 @@ pub(super) async fn open<'e>(
         || grouping.aggregates.iter().any(follows_input)
         || demand.visible && is_set_operation(aggregation);
     let keys = through_groups(demand.keys, &grouping.keys, &input.columns);
-    let mut input =
-        super::open(input, env, Demand { keys, rows: takes_first.then_some(1), visible, pushes }).await?;
+    let mut input = super::open(
+        input,
+        env,
+        Demand { keys, rows: takes_first.then_some(1), visible, pushes, sorting: None },
+    )
+    .await?;
     let takes_first = *takes_first && input.sorted;
     let mut merges = false;
     if let Some(pipeline) = input.pipeline() {

@@ -39,6 +39,12 @@ pub trait Backend {
     /// The session's open transaction.
     fn transaction(&self) -> Option<Transaction<'_>>;
 
+    /// The cluster client's handle of the open transaction. Without it, locking scans see only committed rows.
+    #[doc(hidden)]
+    fn transaction_handle(&self) -> Option<u64> {
+        None
+    }
+
     /// The rows that the open transaction has locked, if the backend sends deferred updates.
     fn locked(&mut self) -> Option<Locked<'_>> {
         None

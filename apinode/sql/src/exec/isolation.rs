@@ -3,12 +3,15 @@
 use std::rc::Rc;
 
 use twofold_cluster_client::request::Isolation;
-use twofold_proto::{message::WhenLocked, operation::LockMode};
+use twofold_proto::{
+    format::ClusterVersion, locking_scan::Contended, message::WhenLocked, operation::LockMode, schema::Schema,
+};
 
 use super::{Backend, Consistency, Env, Snapshot};
 use crate::{
     error::SqlError,
-    plan::{query::Footprint, tree::Scan},
+    expression::Expr,
+    plan::{conditions::contains, query::Footprint, tree::Scan},
 };
 
 /// How rows are read by key.
@@ -51,16 +54,58 @@ pub(super) fn locks_plain_reads(backend: &dyn Backend, is_write: bool) -> bool {
 pub(super) fn needs_transaction(backend: &dyn Backend, footprint: &Footprint) -> bool {
     footprint.has_locking_reads
         && backend.transaction().is_none()
-        && match backend.consistency() {
-            Consistency::Latest => false,
-            Consistency::Statement => footprint.is_write || footprint.avoids_waits,
-            Consistency::StrictStatement | Consistency::Transaction => true,
+        && backend.consistency() != Consistency::Latest
+}
+
+/// Whether a column is in the primary key or in an index.
+pub(super) fn is_indexed(schema: &Schema, column: u16) -> bool {
+    schema.primary_key.contains(&column)
+        || schema.indexes.iter().any(|index| index.is_public() && index.columns.contains(&column))
+}
+
+/// Whether one of a scan's conditions only compares such columns with values, so that InnoDB could serve it from an index.
+pub(super) fn is_index_condition(scan: &Scan, condition: &Expr, is_usable: impl Fn(u16) -> bool) -> bool {
+    !contains(condition, &|part| match part {
+        Expr::Column(at, _) => !is_usable(scan.read[*at]),
+        Expr::Binary(operator, ..) if operator.is_comparison() => false,
+        Expr::Binary(..) | Expr::Call(..) | Expr::Cast(..) | Expr::Case(..) => {
+            contains(part, &|operand| matches!(operand, Expr::Column(..)))
         }
+        _ => false,
+    })
 }
 
 impl Env<'_> {
     pub(super) fn locks_plain_reads(&self) -> bool {
-        locks_plain_reads(self.backend, self.footprint.is_write && !self.is_dry())
+        !self.reads_latest && locks_plain_reads(self.backend, self.footprint.is_write && !self.is_dry())
+    }
+
+    /// Whether scans can report locked and uncommitted rows to the open transaction.
+    pub(super) fn has_locking_scans(&self) -> bool {
+        self.backend.transaction_handle().is_some() && self.backend.cluster().version >= ClusterVersion::V14
+    }
+
+    /// Which versions of other transactions' rows a locking scan considers. `key_columns` is the number of columns that restrict
+    /// it, if it reads the primary key's index and its rows are changed as they come.
+    pub(super) fn contended(&self, scan: &Scan, key_columns: Option<usize>) -> Contended {
+        let leads_index = |column| {
+            let indexes = &scan.table.schema.indexes;
+            indexes.iter().any(|index| index.is_public() && index.columns.first() == Some(&column))
+        };
+        let has_index =
+            || scan.conditions.iter().any(|condition| is_index_condition(scan, condition, leads_index));
+        if scan.when_locked == WhenLocked::Skip {
+            Contended::Omitted
+        } else if self.is_update
+            && scan.returns_key()
+            && self.range_lock(scan) == LockMode::None
+            && key_columns.is_some_and(|columns| columns > 0 || !has_index())
+        {
+            // InnoDB's semi-consistent read.
+            Contended::Committed
+        } else {
+            Contended::AllVersions
+        }
     }
 
     /// The lock on the ranges that a scan searches, which prevents phantoms.
@@ -83,12 +128,20 @@ impl Env<'_> {
 
     /// Whether a scan keeps locks on the rows that it returns.
     pub(super) fn locks_rows(&self, scan: &Scan) -> bool {
-        scan.lock != LockMode::None && (self.in_transaction() || scan.returns_key())
+        // The sources of a write need no more than the locks that their ranges get anyway.
+        let is_covered = scan.lock == LockMode::Shared
+            && scan.when_locked == WhenLocked::Wait
+            && self.footprint.is_write
+            && self.locks_plain_reads();
+        scan.lock != LockMode::None && !is_covered && (self.in_transaction() || scan.returns_key())
     }
 
     /// Whether a scan without a locking clause must show the same moment as the statement's other reads.
     pub(super) fn is_consistent(&self) -> bool {
-        self.backend.consistency() != Consistency::Latest && !self.locks_plain_reads() && !self.is_dry()
+        self.backend.consistency() != Consistency::Latest
+            && !self.locks_plain_reads()
+            && !self.is_dry()
+            && !self.reads_latest
     }
 
     /// Whether a consistent scan needs no snapshot, provided that one reply completes it.

@@ -13,9 +13,11 @@ mod backend;
 mod band;
 mod client;
 mod constraint;
+mod cursor;
 mod distinct;
 mod duplicate_entry;
 mod explain;
+mod first_unlocked;
 mod hash_table;
 mod insert;
 mod isolation;
@@ -68,6 +70,7 @@ pub use self::{
 };
 use self::{client::Client, lookup::KeySet, pipeline::Pipeline, spill::Spool, trace::Trace};
 use crate::{
+    bind::Order,
     error::SqlError,
     expression::Context,
     plan::{
@@ -143,6 +146,10 @@ struct Env<'e> {
     footprint: Footprint,
     /// Whether a table may be changed only through a condition on a key.
     requires_key: bool,
+    /// Whether the statement is an UPDATE.
+    is_update: bool,
+    /// Whether reads without a locking clause use neither a snapshot nor locks, whatever the isolation level.
+    reads_latest: bool,
     /// Set by the first read that needs it.
     snapshot: Option<Rc<dyn Snapshot>>,
 }
@@ -192,6 +199,17 @@ struct Demand {
     visible: bool,
     /// The consumer would add work to a query scan, so one is worth using even for a few rows.
     pushes: bool,
+    /// Set by a sort whose input is a scan.
+    sorting: Option<Sorting>,
+}
+
+/// The sort above a scan.
+#[derive(Clone)]
+struct Sorting {
+    /// Its order, by the columns that the scan returns.
+    order: Vec<Order>,
+    /// The [`Demand::rows`] of its consumer.
+    rows: Option<u64>,
 }
 
 /// An operator that is ready to run.

@@ -32,7 +32,7 @@ use crate::{
     bind::BoundTable,
     budget::Kept,
     error::{SqlError, codes},
-    expression::Context,
+    expression::{Context, Expr},
     plan::{Unique, rows, tree::Scan},
     value::Datum,
 };
@@ -42,7 +42,7 @@ pub const KEYS_AT_ONCE: usize = 512;
 /// The least rows of a step that should complete a scan whose filter runs on the API node.
 const TRIAL_ROWS_MIN: u64 = 64;
 /// The memory of a key in a set, beside its bytes.
-const KEY_OVERHEAD: usize = 64;
+pub(super) const KEY_OVERHEAD: usize = 64;
 
 /// Where a scan's rows are.
 pub(super) enum Path {
@@ -178,11 +178,30 @@ pub(super) fn needs_fewer_rows(error: &SqlError, in_transaction: bool, env: &Env
 }
 
 /// The columns of all these lists, ascending.
-fn union_of(lists: &[&[u16]]) -> Vec<u16> {
+pub(super) fn union_of(lists: &[&[u16]]) -> Vec<u16> {
     let mut columns = lists.concat();
     columns.sort_unstable();
     columns.dedup();
     columns
+}
+
+/// Whether a row may pass these tests. They run again on the locked row, and report their warnings and errors then.
+pub(super) fn may_pass(
+    conditions: &[Expr],
+    filters: &[KeyFilter],
+    row: &[Datum],
+    context: &Context<'_>,
+) -> bool {
+    let (earlier, assigned_id) = (context.warnings.take(), context.assigned_id());
+    let has_key = |test: &KeyFilter| {
+        let values: Result<Vec<Datum>, _> =
+            test.values.iter().map(|value| value.evaluate(row, context)).collect();
+        values.map_or(true, |values| test.filter.contains(key::hash(&values)))
+    };
+    let passes = filters.iter().all(has_key) && all_hold(conditions, row, context).unwrap_or(true);
+    context.warnings.replace(earlier);
+    context.assign_id(assigned_id);
+    passes
 }
 
 /// A scan that is ready to run.
@@ -201,11 +220,13 @@ pub(super) struct Reader<'e> {
     pub key_filters: Vec<KeyFilter>,
     /// The rows that the consumer still expects to need.
     pub rows: Option<u64>,
+    /// The rows that have been passed on.
+    pub returned: u64,
     pub mode: ReadMode,
 }
 
 /// The rows of one reply of an ordered scan.
-struct Found {
+pub(super) struct Found {
     /// The columns that the scan reads.
     rows: Batch,
     /// Their keys, if they are to be locked.
@@ -216,7 +237,7 @@ struct Found {
 
 /// Keeps a locking scan from returning a row twice. A locked row cannot move, so a scan of a secondary index can meet it again
 /// only if it moved between the scan and the lock.
-struct Moves {
+pub(super) struct Moves {
     /// The columns of the index, ascending. Empty if rows cannot move in it.
     columns: Vec<u16>,
     /// The keys of the rows that have moved.
@@ -243,16 +264,16 @@ impl<'e> Reader<'e> {
         }
     }
 
-    fn new_batch(&self, rows: usize) -> Batch {
+    pub fn new_batch(&self, rows: usize) -> Batch {
         Batch::with_capacity(self.scan.read.len() + usize::from(self.scan.returns_key()), rows)
     }
 
-    fn key_value(&self, key: &[u8]) -> Option<Datum> {
+    pub fn key_value(&self, key: &[u8]) -> Option<Datum> {
         self.scan.returns_key().then(|| Datum::Binary(key.to_vec()))
     }
 
     /// Passes on the rows that satisfy the filter.
-    async fn emit(
+    pub async fn emit(
         &mut self,
         mut batch: Batch,
         is_filtered: bool,
@@ -267,13 +288,41 @@ impl<'e> Reader<'e> {
             Some(own) => batch = own.merge(batch),
             None => {}
         }
-        // A consumer that goes on past its estimate gets full batches.
-        self.rows = self.rows.and_then(|rows| rows.checked_sub(batch.len() as u64)).filter(|rows| *rows > 0);
+        // A consumer that goes on past its estimate gets full batches, or slowly growing ones if their rows stay locked.
+        self.returned += batch.len() as u64;
+        let further = (self.mode.lock != LockMode::None).then_some(self.returned / 2 + 1);
+        self.rows = self
+            .rows
+            .and_then(|rows| rows.checked_sub(batch.len() as u64).filter(|rows| *rows > 0).or(further));
         sink.push(env, pick(batch, &self.scan.output)).await
     }
 
+    /// The most rows of the next request. It locks no more than a LIMIT will return.
+    pub fn request_rows(&self, most: usize) -> usize {
+        self.rows.filter(|_| self.locks).map_or(most, |rows| rows.clamp(1, most as u64) as usize)
+    }
+
+    /// Reads at most `most` of the first keys in one request, and lowers that number if the rows are too large.
+    pub async fn read_some(
+        &self,
+        keys: &[Vec<u8>],
+        columns: &[u16],
+        most: &mut usize,
+        env: &mut Env<'e>,
+    ) -> Result<Results, SqlError> {
+        loop {
+            let (some, in_transaction) = (&keys[..keys.len().min(*most)], env.in_transaction());
+            match env.read_keys(&self.scan.table.schema, some, columns, &self.mode).await {
+                Err(error) if some.len() > 1 && needs_fewer_rows(&error, in_transaction, env) => {
+                    *most = some.len().div_ceil(4);
+                }
+                results => return results,
+            }
+        }
+    }
+
     /// Reads rows by key. `seen` has the rows as an ordered scan found them; in a sorted scan, one that has moved since is skipped.
-    async fn by_keys(
+    pub async fn by_keys(
         &mut self,
         keys: &[Vec<u8>],
         mut seen: Option<(&Found, &mut Moves)>,
@@ -285,17 +334,9 @@ impl<'e> Reader<'e> {
         let columns = extended.as_ref().unwrap_or(read);
         let (mut done, mut most) = (0, if seen.is_some() { LARGE_REQUEST_ROWS } else { KEYS_AT_ONCE });
         while done < keys.len() {
-            // Lock no more rows than a LIMIT will return.
-            let wanted = self.rows.filter(|_| self.locks).map_or(most, |rows| rows.min(most as u64) as usize);
-            let some = &keys[done..keys.len().min(done + wanted.max(1))];
-            let in_transaction = env.in_transaction();
-            let results = match env.read_keys(&table.schema, some, columns, &self.mode).await {
-                Err(error) if some.len() > 1 && needs_fewer_rows(&error, in_transaction, env) => {
-                    most = some.len().div_ceil(4);
-                    continue;
-                }
-                results => results?,
-            };
+            let wanted = &keys[done..keys.len().min(done + self.request_rows(most))];
+            let results = self.read_some(wanted, columns, &mut most, env).await?;
+            let some = &wanted[..results.len()];
             let mut batch = self.new_batch(some.len());
             for (index, key) in some.iter().enumerate() {
                 let result = results.get(index)?;
@@ -339,7 +380,8 @@ impl<'e> Reader<'e> {
         let Scan { table, read, .. } = self.scan;
         let (mut left, mut most) = (&unique.entries[..], KEYS_AT_ONCE);
         while !left.is_empty() {
-            let (entries, in_transaction) = (&left[..most.min(left.len())], env.in_transaction());
+            let (entries, in_transaction) =
+                (&left[..self.request_rows(most).min(left.len())], env.in_transaction());
             let rows = match env.read_unique(table, unique.index, entries.to_vec(), read, &self.mode).await {
                 Err(error) if entries.len() > 1 && needs_fewer_rows(&error, in_transaction, env) => {
                     most = entries.len().div_ceil(4);
@@ -361,19 +403,14 @@ impl<'e> Reader<'e> {
         Ok(())
     }
 
-    /// Whether a row is worth locking. The filter runs again on the locked row, and reports its warnings and errors then.
+    /// The conditions that the rows of an ordered scan may still fail.
+    pub fn residual(&self) -> &'e [Expr] {
+        if self.is_filtered { &[] } else { &self.scan.conditions }
+    }
+
+    /// Whether a row is worth locking.
     fn may_match(&self, row: &[Datum], context: &Context<'_>) -> bool {
-        let (earlier, assigned_id) = (context.warnings.take(), context.assigned_id());
-        let has_key = |test: &KeyFilter| {
-            let values: Result<Vec<Datum>, _> =
-                test.values.iter().map(|value| value.evaluate(row, context)).collect();
-            values.map_or(true, |values| test.filter.contains(key::hash(&values)))
-        };
-        let matches = self.key_filters.iter().all(has_key)
-            && (self.is_filtered || all_hold(&self.scan.conditions, row, context).unwrap_or(true));
-        context.warnings.replace(earlier);
-        context.assign_id(assigned_id);
-        matches
+        may_pass(self.residual(), &self.key_filters, row, context)
     }
 
     /// Decodes a reply that has these columns, without the rows that the transaction has written or that are not worth locking.

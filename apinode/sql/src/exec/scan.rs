@@ -4,10 +4,13 @@ use std::collections::BTreeSet;
 
 use twofold_cluster_client::query::QuerySource;
 use twofold_expr::program::{KeyFilter, Output, Program, is_pushable_at};
-use twofold_proto::{error::counted, filter::FilterBuilder, index::EntryRange, key::distribution_hash};
+use twofold_proto::{
+    error::counted, filter::FilterBuilder, index::EntryRange, key::distribution_hash, message::WhenLocked,
+    operation::LockMode,
+};
 
 use super::{
-    Demand, Env, Halt, Opened, Source,
+    Demand, Env, Halt, Opened, Source, cursor, first_unlocked,
     isolation::Extent,
     lookup::{self, Chosen},
     own_rows::OwnRows,
@@ -17,6 +20,7 @@ use super::{
     trace::AccessReport,
 };
 use crate::{
+    bind::Order,
     error::{SqlError, codes},
     expression::{Context, Expr},
     plan::{
@@ -36,6 +40,9 @@ const FEW_KEYS: usize = 32;
 const SHORT_RANGE_ROWS: f64 = 1000.0;
 /// The values of a subquery that are sent to the data nodes as an IN list.
 const SET_VALUES_MAX: usize = 4096;
+
+/// A read that locks no rows locks its whole ranges if its LIMIT is larger than this, and can then be a query scan.
+const PREFIX_ROWS_MAX: u64 = 16_384;
 
 /// The way to a scan's rows.
 struct Way {
@@ -70,10 +77,32 @@ pub(super) fn open<'e>(
         && Program::can_return(scan.read.iter().map(|column| scan.table.sql_type((*column).into())));
     // The rows that the transaction has written are read separately. Merging them into the order is worthwhile under a LIMIT.
     let wants_order = !scan.wish.order.is_empty();
-    let own = (has_written && wants_order && demand.rows.is_some()).then(|| OwnRows::for_scan(scan, env));
-    let own = own.flatten();
-    let can_sort = wants_order && (!has_written || own.is_some());
-    let way = find_way(scan, env, &demand, can_query, can_sort, locks)?;
+    let key_index =
+        scan.table.schema.indexes.iter().position(|index| index.columns.is_empty() && index.is_public());
+    let locks_ranges = env.range_lock(scan) != LockMode::None;
+    // A cursor finds uncommitted rows, the transaction's own included, and locks no further than it has read.
+    let may_walk = match locks_ranges {
+        true => demand.rows.is_some_and(|rows| locks || rows <= PREFIX_ROWS_MAX),
+        false => locks,
+    } && key_index.is_some()
+        && env.has_locking_scans();
+    let merges = has_written && wants_order && demand.rows.is_some() && !may_walk;
+    let own = merges.then(|| OwnRows::for_scan(scan, env)).flatten();
+    let can_sort = wants_order && (!has_written || own.is_some() || may_walk);
+    let mut way = find_way(scan, env, &demand, can_query, can_sort, locks)?;
+    let own = own.filter(|_| way.sorted);
+    if locks && demand.rows.is_some() {
+        way.sort_keys(scan);
+    }
+    let is_sorted_later = !way.sorted && (wants_order || demand.sorting.is_some());
+    let walked = match &way.path {
+        _ if !may_walk || locks_ranges && is_sorted_later => None,
+        Path::Ranges { index, ranges, .. } => {
+            Some(*index).filter(|_| locks || way.sorted || ranges.len() <= FEW_KEYS)
+        }
+        Path::Table => key_index,
+        Path::Keys(_) | Path::Unique(_) => None,
+    };
     if env.requires_key && scan.returns_key() && !way.is_lookup {
         check_uses_key(scan, &env.context)?;
     }
@@ -83,6 +112,7 @@ pub(super) fn open<'e>(
         _ => push(&scan.table, scan.filter.as_ref(), &env.context, &mut conditions)?,
     };
     let is_query = can_query
+        && walked.is_none()
         && match &way.path {
             Path::Keys(keys) => keys.len() > FEW_KEYS && !env.locks_plain_reads(),
             Path::Unique(_) => false,
@@ -118,19 +148,60 @@ pub(super) fn open<'e>(
     if is_query {
         return Ok(query(plan, scan, way, &demand, env));
     }
-    let Way { path, sorted, key_filters, .. } = way;
-    let reader = Reader {
+    let Way { path, sorted, key_filters, is_lookup, columns } = way;
+    let mut reader = Reader {
         scan,
         locks,
         sorted,
-        own: own.filter(|_| sorted),
+        own,
         conditions,
         is_filtered: pushed == Pushed::All,
         key_filters,
-        rows: demand.rows,
+        rows: demand.rows.filter(|_| !(locks && is_sorted_later)),
+        returned: 0,
         mode: env.latest(scan),
     };
+    if locks
+        && is_sorted_later
+        && scan.when_locked == WhenLocked::Skip
+        && !env.is_dry()
+        && let Some((order, rows)) = limited_order(scan, &demand)
+    {
+        reader.rows = Some(rows);
+        let run = async move |env: &mut Env<'e>, sink: &mut dyn super::Sink<'e>| {
+            Box::pin(first_unlocked::run(reader, order, demand.keys, env, sink)).await
+        };
+        return Ok(Opened::new(run).sorted(true));
+    }
+    if let Some(index) = walked {
+        let is_streamed = walked == key_index && !is_lookup && !is_sorted_later;
+        let contended = env.contended(scan, is_streamed.then_some(columns));
+        let run = async move |env: &mut Env<'e>, sink: &mut dyn super::Sink<'e>| {
+            Box::pin(cursor::run(reader, (path, index), contended, env, sink)).await
+        };
+        return Ok(Opened::new(run).sorted(sorted));
+    }
     Ok(Opened::new(async move |env, sink| reader.run(path, env, sink).await).sorted(sorted))
+}
+
+/// The order that the consumer wants, by positions in [`Scan::read`], if it needs only so many of the first rows.
+fn limited_order(scan: &Scan, demand: &Demand) -> Option<(Vec<Order>, u64)> {
+    if let Some(sorting) = &demand.sorting {
+        let as_read = |key: &Order| Order {
+            expr: key.expr.with_columns(&|at, sql_type| Expr::Column(scan.output[at], sql_type)),
+            descending: key.descending,
+        };
+        return Some((sorting.order.iter().map(as_read).collect(), sorting.rows?));
+    }
+    let as_read = |&(column, descending): &(usize, bool)| {
+        let value =
+            Expr::Column(scan.read.binary_search(&(column as u16)).ok()?, scan.table.sql_type(column));
+        Some(Order { expr: value.sort_key(scan.table.schema.columns[column].collation), descending })
+    };
+    Some((
+        scan.wish.order.iter().map(as_read).collect::<Option<_>>()?,
+        demand.rows.filter(|_| !scan.wish.first)?,
+    ))
 }
 
 /// Fails unless an index could serve the scan's filter, whichever path the statistics favor.
@@ -240,6 +311,16 @@ fn is_narrow(scan: &Scan, way: &Way) -> bool {
 impl Way {
     fn of(path: Path, columns: usize) -> Way {
         Way { path, sorted: false, is_lookup: false, columns, key_filters: Vec::new() }
+    }
+
+    /// Puts a list of keys into the order that the planner asked for, if that is the primary key's.
+    fn sort_keys(&mut self, scan: &Scan) {
+        let (order, key) = (&scan.wish.order, &scan.table.schema.primary_key);
+        let (Path::Keys(keys), Some(&(_, descending))) = (&mut self.path, order.first()) else { return };
+        if order.iter().zip(key).all(|(wanted, column)| *wanted == (usize::from(*column), descending)) {
+            keys.sort_unstable_by(|a, b| if descending { b.cmp(a) } else { a.cmp(b) });
+            self.sorted = true;
+        }
     }
 }
 

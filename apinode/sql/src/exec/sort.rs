@@ -9,7 +9,7 @@ use twofold_expr::{
 };
 
 use super::{
-    BATCH_BYTES, Demand, Env, Flow, Halt, Opened, Output, Sink,
+    BATCH_BYTES, Demand, Env, Flow, Halt, Opened, Output, Sink, Sorting,
     pipeline::leading_columns,
     rows::{evaluate_into, window_of},
     spill::{Block, SpillFile, block_bytes},
@@ -20,7 +20,7 @@ use crate::{
     expression::Expr,
     plan::{
         conditions::column,
-        tree::{Plan, Sort},
+        tree::{Node, Plan, Sort},
     },
     value::Datum,
 };
@@ -41,9 +41,12 @@ pub(super) async fn open<'e>(
     let (_, last) = window_of(&sort.bounds, &env.context)?;
     let is_top = last.is_some_and(|last| last <= TOP_ROWS_MAX);
     let rows = demand.rows.filter(|_| sort.requested);
-    let input_demand = Demand { keys: demand.keys, rows, visible: demand.visible && !is_top, pushes: is_top };
+    let locks = matches!(&sort.input.node, Node::Scan(scan) if env.locks_rows(scan));
+    let sorting = locks.then(|| Sorting { order: sort.order.clone(), rows: demand.rows });
+    let input_demand =
+        Demand { keys: demand.keys, rows, visible: demand.visible && !is_top, pushes: is_top, sorting };
     let mut input = super::open(&sort.input, env, input_demand).await?;
-    if sort.requested && input.sorted {
+    if (sort.requested || locks) && input.sorted {
         env.note(plan, || "provided by an index".into());
         return Ok(input.sorted(false));
     }

@@ -169,8 +169,17 @@ pub async fn execute(
         let entered =
             (is_dry != Some(true) && needs_transaction(backend, &footprint)).then(|| backend.enter());
         let (previous, trace) = (BTreeMap::new(), is_dry.map(Trace::new));
-        let mut env =
-            Env { backend, context: inner, previous, trace, footprint, requires_key, snapshot: None };
+        let mut env = Env {
+            backend,
+            context: inner,
+            previous,
+            trace,
+            footprint,
+            requires_key,
+            is_update: query.targets.iter().any(|target| target.assignments.is_some()),
+            reads_latest: false,
+            snapshot: None,
+        };
         let mut memory = env.context.keep();
         let mut result = match run_subqueries(&query, !joins_sets, &mut memory, &mut env).await {
             Ok(true) => run(compiled, statement, &query, execution, &mut env, writer).await,

@@ -154,8 +154,11 @@ async fn change_all<'e>(query: &'e Query, now: i64, counts: &mut Counts, env: &m
         }
         Ok(())
     };
+    // A scan that sees the transaction's earlier writes would also meet a row again that this statement has moved in an index.
+    let may_revisit =
+        env.is_update && env.has_locking_scans() && env.may_have_written(query.targets[0].table.schema.id);
     // Stored programs can take longer than a scan stays open.
-    if query.is_single_scan && !env.backend.runs_programs() {
+    if query.is_single_scan && !may_revisit && !env.backend.runs_programs() {
         return rows.run(env, &mut write).await;
     }
     // A join or a subquery could read a row after it was changed.

@@ -203,6 +203,11 @@ impl Backend for SimulatedBackend {
         self.open.as_ref().map(|open| Transaction { isolation: open.isolation, written: &open.written })
     }
 
+    fn transaction_handle(&self) -> Option<u64> {
+        // That fault lies in the merging of written keys, which locking scans do not need.
+        self.open.as_ref().filter(|_| !self.revisits).map(|_| self.id)
+    }
+
     fn locked(&mut self) -> Option<Locked<'_>> {
         let open = self.open.as_mut().filter(|_| !self.revisits)?;
         Some(Locked { rows: &mut open.locked, written: &mut open.written, request: open.next_statement })
@@ -362,6 +367,10 @@ impl Replies<Results> for PlainScan {
             }
             Ok(results)
         })
+    }
+
+    fn is_finished(&self) -> bool {
+        self.cursors.is_empty()
     }
 }
 

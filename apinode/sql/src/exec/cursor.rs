@@ -1,0 +1,475 @@
+//! Locks the rows of an index range in the index's order. See `docs/sql-transactions.md`.
+//!
+//! Rows are locked in batches, but the result is that of a cursor which locks one row before it looks for the next. After each
+//! batch, the range is scanned again from the batch's first row. A locked row is returned once that scan has reached it without
+//! meeting a row that is not locked.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use twofold_cluster_client::{
+    request::Results,
+    scan::{self, Ranges},
+};
+use twofold_expr::{batch::Batch, program::KeyFilter};
+use twofold_proto::{
+    error::Error,
+    ids::PartitionId,
+    index::{EntryRange, truncation},
+    locking_scan::{self, Claim, Contended, LockingProgram},
+    operation::{LockMode, ResultCode, ResultRef},
+    schema::Index,
+    wire::Reader as Bytes,
+};
+
+use super::{
+    Env, Flow, IndexScan, Replies, Sink,
+    isolation::{ReadMode, is_index_condition, is_indexed},
+    read::{KEY_OVERHEAD, Path, Reader, decode, lock_ranges, may_pass, union_of},
+    transaction::LARGE_REQUEST_ROWS,
+};
+use crate::{
+    budget::Kept,
+    error::SqlError,
+    expression::Expr,
+    plan::{rows, tree::Scan},
+    value::Datum,
+};
+
+/// The most rows of a step: a batch to confirm, and the next one to lock.
+const STEP_ROWS_MAX: u64 = 2 * LARGE_REQUEST_ROWS as u64;
+/// The rows that a step asks for beyond those that a LIMIT needs, because other transactions may lock some first.
+const SPARE_ROWS: u64 = 16;
+/// How often the end of a range may recede before the scan ignores later rows. Steady inserts would otherwise keep it running.
+const CHASES_MAX: u32 = 16;
+/// How often a range lock is extended by just the rows that are missing. It then grows faster, and after twice as many extensions
+/// covers the whole range.
+const EXACT_EXTENSIONS: u32 = 8;
+
+/// An index entry whose row is worth locking.
+struct Candidate {
+    entry: Vec<u8>,
+    key: Vec<u8>,
+    claim: Claim,
+    /// Its committed row, if that can be returned without a lock on its key.
+    row: Option<Vec<Datum>>,
+}
+
+impl Candidate {
+    fn is_contended(&self) -> bool {
+        matches!(self.claim, Claim::Busy | Claim::Pending)
+    }
+}
+
+/// A row that is locked and passes the filter, but has not been returned.
+struct Held {
+    row: Vec<Datum>,
+    /// The start of its entry, unless the index is truncated.
+    place: Option<Vec<u8>>,
+    /// Whether the transaction had locked it before this scan.
+    is_own: bool,
+}
+
+impl Held {
+    fn may_be_at(&self, entry: &[u8]) -> bool {
+        self.place.as_ref().is_none_or(|place| entry.starts_with(place))
+    }
+}
+
+/// A running scan.
+struct Cursor<'e> {
+    reader: Reader<'e>,
+    index: &'e Index,
+    descending: bool,
+    program: Vec<u8>,
+    /// The columns that a step returns of committed rows, and of the versions of locked ones.
+    columns: Vec<u16>,
+    indexed: Vec<u16>,
+    /// The tests that a version of a locked row must pass to be waited for. They read only `indexed`.
+    index_conditions: Vec<Expr>,
+    index_filters: Vec<KeyFilter>,
+    /// Whether rows can appear between a step and its locks, and must be found.
+    rescans: bool,
+    held: BTreeMap<Vec<u8>, Held>,
+    /// The keys of locked rows that have left the entry where they were found, and have not been met again.
+    strays: BTreeSet<Vec<u8>>,
+    /// The keys that were returned, if a row can appear at several entries that cannot be told apart.
+    returned: Option<BTreeSet<Vec<u8>>>,
+    memory: Kept,
+    /// The most rows of a request for locks.
+    batch_rows: usize,
+}
+
+/// The table's columns that these tests of a scan's rows read.
+fn columns_of(scan: &Scan, conditions: &[Expr], filters: &[KeyFilter]) -> Vec<u16> {
+    let mut columns = Vec::new();
+    for expr in conditions.iter().chain(filters.iter().flat_map(|filter| &filter.values)) {
+        expr.each_column(&mut |at| columns.push(scan.read[at]));
+    }
+    union_of(&[&columns])
+}
+
+/// Runs a scan of the index at this position, which is the primary key's for [`Path::Table`].
+pub(super) async fn run<'e>(
+    reader: Reader<'e>,
+    (path, index): (Path, usize),
+    contended: Contended,
+    env: &mut Env<'e>,
+    sink: &mut dyn Sink<'e>,
+) -> Flow {
+    let (scan, is_table) = (reader.scan, matches!(path, Path::Table));
+    let (mut ranges, descending) = match path {
+        Path::Ranges { ranges, descending, .. } => (ranges, descending),
+        _ => (vec![(EntryRange::default(), None)], false),
+    };
+    if descending {
+        ranges.reverse();
+    }
+    let mut cursor = Cursor::new(reader, &scan.table.schema.indexes[index], descending, contended, env);
+    for (range, partition) in ranges {
+        match env.range_lock(scan) {
+            LockMode::None => cursor.walk(range, partition, env, sink).await?,
+            _ => Box::pin(cursor.walk_prefixes(range, partition, is_table, env, sink)).await?,
+        }
+    }
+    // These rows have moved behind the cursor, so only an unsorted scan can still return them.
+    cursor.release(&[])?;
+    let strays: Vec<Vec<u8>> = cursor.strays.into_iter().filter(|_| !cursor.reader.sorted).collect();
+    cursor.reader.by_keys(&strays, None, env, sink).await
+}
+
+impl<'e> Cursor<'e> {
+    fn new(
+        reader: Reader<'e>,
+        index: &'e Index,
+        descending: bool,
+        contended: Contended,
+        env: &Env<'e>,
+    ) -> Cursor<'e> {
+        let (scan, schema) = (reader.scan, &reader.scan.table.schema);
+        let index_conditions: Vec<Expr> = (scan.conditions.iter())
+            .filter(|condition| is_index_condition(scan, condition, |column| is_indexed(schema, column)))
+            .cloned()
+            .collect();
+        let is_index_filter = |filter: &&KeyFilter| {
+            columns_of(scan, &filter.values, &[]).into_iter().all(|column| is_indexed(schema, column))
+        };
+        let index_filters: Vec<KeyFilter> =
+            reader.key_filters.iter().filter(is_index_filter).cloned().collect();
+        let indexed = columns_of(scan, &index_conditions, &index_filters);
+        let tested = columns_of(scan, reader.residual(), &reader.key_filters);
+        let columns = union_of(&[if reader.locks { &tested } else { &scan.read }, &schema.primary_key]);
+        let includes_own = env.may_have_written(schema.id);
+        let program = LockingProgram {
+            transaction: env.backend.transaction_handle().unwrap_or_default(),
+            is_exclusive: reader.mode.lock == LockMode::Exclusive,
+            includes_own,
+            contended,
+            indexed: &indexed.iter().flat_map(|column| column.to_le_bytes()).collect::<Vec<u8>>(),
+            body: &scan::program(&columns, &reader.conditions, None),
+        }
+        .to_bytes();
+        Cursor {
+            index,
+            descending,
+            program,
+            columns,
+            indexed,
+            index_conditions,
+            index_filters,
+            rescans: contended != Contended::Omitted && env.range_lock(scan) == LockMode::None,
+            held: BTreeMap::new(),
+            strays: BTreeSet::new(),
+            returned: (includes_own && truncation(schema, index).is_some()).then(BTreeSet::new),
+            memory: env.context.keep(),
+            batch_rows: LARGE_REQUEST_ROWS,
+            reader,
+        }
+    }
+
+    fn ranges(&self, range: EntryRange, partition: Option<PartitionId>) -> Ranges {
+        Ranges { index: self.index.id, ranges: vec![range], descending: self.descending, partition }
+    }
+
+    fn steps(&self, range: &EntryRange, partition: Option<PartitionId>, env: &mut Env<'e>) -> Steps {
+        let (schema, ranges) = (self.reader.scan.table.schema.clone(), self.ranges(range.clone(), partition));
+        let replies =
+            env.backend.scan(IndexScan { schema, program: self.program.clone(), ranges: Some(ranges) });
+        let rows = self.reader.rows.map_or(STEP_ROWS_MAX, |rows| 2 * rows.min(STEP_ROWS_MAX) + SPARE_ROWS);
+        Steps { replies, rows }
+    }
+
+    /// The part of a range up to and including an entry.
+    fn through(&self, range: &EntryRange, entry: &[u8]) -> EntryRange {
+        range.rest(entry.to_vec(), !self.descending)
+    }
+
+    /// Locks ever longer prefixes of a range against phantoms, and returns their rows, until the consumer has enough.
+    async fn walk_prefixes(
+        &mut self,
+        range: EntryRange,
+        partition: Option<PartitionId>,
+        is_table: bool,
+        env: &mut Env<'e>,
+        sink: &mut dyn Sink<'e>,
+    ) -> Flow {
+        let (scan, mut rest) = (self.reader.scan, range.clone());
+        for extension in 0.. {
+            let last = self.last_needed(&rest, partition, extension, env).await?;
+            let prefix = last.as_ref().map_or_else(|| range.clone(), |last| self.through(&range, last));
+            let prefix = (last.is_some() || !is_table).then(|| self.ranges(prefix, partition));
+            let mut locks = scan::locks(&scan.table.schema, prefix.as_ref());
+            locks.iter_mut().for_each(|operation| operation.lock = env.range_lock(scan));
+            lock_ranges(env, &locks, scan.when_locked).await?;
+            let Some(last) = last else { break };
+            self.walk(self.through(&rest, &last), partition, env, sink).await?;
+            rest = rest.after(&last, self.descending);
+        }
+        self.walk(rest, partition, env, sink).await
+    }
+
+    /// The entry at which the consumer will probably have enough, or at which the scan has to wait. `None` stands for the end.
+    async fn last_needed(
+        &self,
+        range: &EntryRange,
+        partition: Option<PartitionId>,
+        extension: u32,
+        env: &mut Env<'e>,
+    ) -> Result<Option<Vec<u8>>, SqlError> {
+        let Some(rows) = self.reader.rows.filter(|_| extension < 2 * EXACT_EXTENSIONS && !range.is_empty())
+        else {
+            return Ok(None);
+        };
+        let mut wanted = rows.max(1).saturating_mul(4u64.pow(extension.saturating_sub(EXACT_EXTENSIONS)));
+        let mut steps = self.steps(range, partition, env);
+        while let Some(results) = steps.next(env).await? {
+            for candidate in self.candidates(&results, env).await? {
+                wanted -= 1;
+                if wanted == 0 || candidate.is_contended() && extension < EXACT_EXTENSIONS {
+                    return Ok(Some(candidate.entry));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Locks and returns the rows of a range.
+    async fn walk(
+        &mut self,
+        mut range: EntryRange,
+        partition: Option<PartitionId>,
+        env: &mut Env<'e>,
+        sink: &mut dyn Sink<'e>,
+    ) -> Flow {
+        // What lay beyond the last entry when a step last reached the end.
+        let (mut beyond, mut chases) = (range.clone(), 0);
+        'scan: while !range.is_empty() {
+            let mut steps = self.steps(&range, partition, env);
+            while let Some(results) = steps.next(env).await? {
+                let mut candidates = self.candidates(&results, env).await?;
+                if let Some(last) = candidates.back()
+                    && steps.replies.is_finished()
+                    && beyond.contains(&last.entry)
+                {
+                    (beyond, chases) = (beyond.after(&last.entry, self.descending), chases + 1);
+                    if chases > CHASES_MAX {
+                        range = self.through(&range, &last.entry);
+                    }
+                }
+                loop {
+                    let held = candidates.iter().take_while(|row| self.held.contains_key(&row.key)).count();
+                    self.emit(candidates.drain(..held), env, sink).await?;
+                    if candidates.is_empty() {
+                        break;
+                    }
+                    let count = self.batch_length(&candidates);
+                    let count = self.lock(&mut candidates.make_contiguous()[..count], env).await?;
+                    if !self.rescans || candidates.iter().take(count).all(|row| row.claim == Claim::Own) {
+                        self.emit(candidates.drain(..count), env, sink).await?;
+                        continue;
+                    }
+                    let entry = candidates[0].entry.clone();
+                    let first = self.held.get(&candidates[0].key).filter(|held| held.may_be_at(&entry));
+                    // A lone row needs no confirmation, which spares LIMIT 1 the second scan.
+                    if first.is_none_or(|held| count == 1 && held.place.is_some()) {
+                        self.emit(candidates.drain(..1), env, sink).await?;
+                        range = range.after(&entry, self.descending);
+                    } else {
+                        range = range.rest(entry, self.descending);
+                    }
+                    continue 'scan;
+                }
+            }
+            break;
+        }
+        Ok(())
+    }
+
+    /// Decodes a step, without the rows that are not worth locking.
+    async fn candidates(
+        &self,
+        results: &Results,
+        env: &mut Env<'e>,
+    ) -> Result<VecDeque<Candidate>, SqlError> {
+        let (reader, mut candidates) = (&self.reader, VecDeque::with_capacity(results.len()));
+        for result in results.iter() {
+            let locking_scan::Candidate { claim, entry, key, versions } =
+                locking_scan::Candidate::parse(result?).map_err(Error::from)?;
+            let (mut key, mut row) = (key.to_vec(), None);
+            let mut is_wanted = false;
+            if let (Claim::Free | Claim::Busy, [version]) = (claim, &versions[..]) {
+                let head = ResultRef::parse(&mut Bytes::new(version, "row")).map_err(Error::from)?.head;
+                if head.code == ResultCode::RowTooBig {
+                    key = head.key.unwrap_or_default().to_vec();
+                    is_wanted = !reader.locks || Box::pin(self.large_row_may_match(&key, env)).await?;
+                } else {
+                    key = rows::key(&reader.scan.table, &self.columns, version)?;
+                    let values = self.spread(&self.columns, version)?;
+                    is_wanted = may_pass(reader.residual(), &reader.key_filters, &values, &env.context);
+                    row = Some(values).filter(|_| !reader.locks);
+                }
+            } else {
+                for version in &versions {
+                    let values = self.spread(&self.indexed, version)?;
+                    is_wanted |= may_pass(&self.index_conditions, &self.index_filters, &values, &env.context);
+                }
+                is_wanted |= versions.is_empty();
+            }
+            if is_wanted && !self.returned.as_ref().is_some_and(|returned| returned.contains(&key)) {
+                candidates.push_back(Candidate { entry: entry.to_vec(), key, claim, row });
+            }
+        }
+        Ok(candidates)
+    }
+
+    /// Tests a row whose filter needs a value that is stored in parts, without locking it.
+    async fn large_row_may_match(&self, key: &[u8], env: &mut Env<'e>) -> Result<bool, SqlError> {
+        let (scan, filters) = (self.reader.scan, &self.reader.key_filters);
+        let columns = columns_of(scan, &scan.conditions, filters);
+        let mode = ReadMode { lock: LockMode::None, ..ReadMode::EXCLUSIVE };
+        let results = env.read_keys(&scan.table.schema, &[key.to_vec()], &columns, &mode).await?;
+        Ok(may_pass(&scan.conditions, filters, &self.spread(&columns, results.get(0)?)?, &env.context))
+    }
+
+    /// A result with these columns as a row of the scan. The other columns are NULL.
+    fn spread(&self, columns: &[u16], result: &[u8]) -> Result<Vec<Datum>, SqlError> {
+        let Scan { table, read, .. } = self.reader.scan;
+        let (mut row, mut batch) = (vec![Datum::Null; read.len()], Batch::new(columns.len()));
+        if decode(table, [columns, columns], result, None, &mut batch)? {
+            for (column, value) in columns.iter().zip(batch.row_mut(0)) {
+                if let Ok(at) = read.binary_search(column) {
+                    row[at] = std::mem::take(value);
+                }
+            }
+        }
+        Ok(row)
+    }
+
+    /// How many of the first candidates to lock together. The scan waits for a row with no later one locked.
+    fn batch_length(&self, candidates: &VecDeque<Candidate>) -> usize {
+        let all = candidates.iter().take(self.batch_rows);
+        // The transaction's own rows are locked already, so a LIMIT need not split them.
+        let own = all.clone().take_while(|row| row.claim == Claim::Own).count();
+        let wanted = self.reader.rows.map_or(usize::MAX, |rows| usize::try_from(rows).unwrap_or(usize::MAX));
+        let free = all.take(wanted).take_while(|row| !(self.rescans && row.is_contended())).count();
+        if own > 0 && self.reader.rows.is_some() { own } else { free.max(1) }
+    }
+
+    /// Forgets the held rows that are not among these candidates.
+    fn release(&mut self, kept: &[Candidate]) -> Result<(), SqlError> {
+        if self.held.is_empty() {
+            return Ok(());
+        }
+        let kept: BTreeSet<&Vec<u8>> = kept.iter().map(|candidate| &candidate.key).collect();
+        // Each version of an own row is a candidate, so the scan does not miss it.
+        for (key, _) in
+            self.held.extract_if(.., |key, _| !kept.contains(key)).filter(|(_, held)| !held.is_own)
+        {
+            self.memory.more(key.len() + KEY_OVERHEAD)?;
+            self.strays.insert(key);
+        }
+        Ok(())
+    }
+
+    /// Locks the first of these candidates, and holds those that pass the filter. Returns how many it has handled.
+    async fn lock(&mut self, candidates: &mut [Candidate], env: &mut Env<'e>) -> Result<usize, SqlError> {
+        self.release(candidates)?;
+        let (scan, mut missing, mut keys) = (self.reader.scan, Vec::new(), Vec::new());
+        for (at, candidate) in candidates.iter_mut().enumerate() {
+            if let Some(row) = candidate.row.take() {
+                self.held.insert(candidate.key.clone(), Held { row, place: None, is_own: false });
+            } else if !self.held.contains_key(&candidate.key) {
+                missing.push(at);
+                keys.push(candidate.key.clone());
+            }
+        }
+        if keys.is_empty() {
+            return Ok(candidates.len());
+        }
+        let (schema, is_exact) = (&scan.table.schema, truncation(&scan.table.schema, self.index).is_none());
+        let placing: &[u16] = if is_exact { &self.index.columns } else { &[] };
+        let columns = union_of(&[&scan.read, placing]);
+        let results = self.reader.read_some(&keys, &columns, &mut self.batch_rows, env).await?;
+        for ((key, at), result) in keys.into_iter().zip(&missing).zip(results.iter()) {
+            let (result, mut batch) = (result?, Batch::new(scan.read.len()));
+            let is_own = !self.strays.remove(&key) && candidates[*at].claim == Claim::Own;
+            if !decode(&scan.table, [&columns, &scan.read], result, None, &mut batch)?
+                || !may_pass(&scan.conditions, &self.reader.key_filters, batch.row(0), &env.context)
+            {
+                continue;
+            }
+            let place = || {
+                let stored = ResultRef::parse(&mut Bytes::new(result, "row")).ok()?.before?;
+                let values = stored.values().collect::<Result<Vec<_>, _>>().ok()?;
+                let value = |column| Some(values.get(columns.binary_search(column).ok()?)?.borrowed());
+                let (equal, all) =
+                    (placing.iter().map(value).collect::<Option<Vec<_>>>()?, std::ops::Bound::Unbounded);
+                Some(EntryRange::new(schema, self.index, &equal, all, all).ok()?.from)
+            };
+            let place = if placing.is_empty() { is_exact.then(Vec::new) } else { place() };
+            let row = batch.row_mut(0).iter_mut().map(std::mem::take).collect();
+            self.held.insert(key, Held { row, place, is_own });
+        }
+        Ok(missing.get(results.len()).copied().unwrap_or(candidates.len()))
+    }
+
+    /// Returns the held rows that are at these entries.
+    async fn emit(
+        &mut self,
+        candidates: impl Iterator<Item = Candidate>,
+        env: &mut Env<'e>,
+        sink: &mut dyn Sink<'e>,
+    ) -> Flow {
+        let mut batch = self.reader.new_batch(candidates.size_hint().0);
+        for Candidate { entry, key, .. } in candidates {
+            if self.held.get(&key).is_some_and(|held| held.may_be_at(&entry))
+                && let Some(Held { row, .. }) = self.held.remove(&key)
+            {
+                if let Some(returned) = &mut self.returned {
+                    self.memory.more(key.len() + KEY_OVERHEAD)?;
+                    if !returned.insert(key.clone()) {
+                        continue;
+                    }
+                }
+                batch.push(row.into_iter().chain(self.reader.key_value(&key)));
+            }
+        }
+        if batch.is_empty() { Ok(()) } else { self.reader.emit(batch, false, env, sink).await }
+    }
+}
+
+/// The steps of one pass over a range. They grow while the filter keeps a LIMIT from being reached.
+struct Steps {
+    replies: Box<dyn Replies<Results>>,
+    rows: u64,
+}
+
+impl Steps {
+    async fn next(&mut self, env: &mut Env<'_>) -> Result<Option<Results>, SqlError> {
+        env.pause().await?;
+        let rows = self.rows.min(STEP_ROWS_MAX);
+        self.rows = 4 * rows;
+        let results = self.replies.next(rows as u32).await?;
+        results.iter().for_each(|results| env.allow_for(results));
+        Ok(results)
+    }
+}
