@@ -49,6 +49,8 @@ pub(super) struct Lowering<'p> {
     pub time_zone: &'p TimeZone,
     /// Whether every IN subquery becomes a join, because the values of one have not fit in memory.
     pub joins_sets: bool,
+    /// The lock on the rows of tables that have no stronger locking clause.
+    pub least_lock: LockMode,
     /// The uncorrelated subqueries, each after those that it needs.
     pub subqueries: Vec<Subquery>,
     /// The slots of `Context::given` in use.
@@ -492,7 +494,7 @@ impl Lowering<'_> {
             first: columns[0],
             filter: None,
             preconditions: Vec::new(),
-            lock,
+            lock: lock.max(self.least_lock),
             when_locked,
             hints,
             wish: Wish::default(),

@@ -110,6 +110,7 @@ impl Query {
             literals,
             time_zone,
             joins_sets,
+            least_lock: source_lock(statement),
             subqueries: Vec::new(),
             slots: 0,
             columns: Vec::new(),
@@ -262,6 +263,20 @@ impl Query {
         self.footprint.has_exact_limit = !discards;
         Ok((self, optimizer.uses_statistics))
     }
+}
+
+/// The lock that a statement takes at every isolation level on the rows that it only reads, as in InnoDB.
+fn source_lock(statement: &Statement) -> LockMode {
+    let locks = match statement {
+        Statement::Delete(_) => true,
+        Statement::Modify(modify) => {
+            modify.select.from.sources.len() > 1
+                || modify.targets.iter().all(|target| target.assignments.is_none())
+        }
+        Statement::Insert(insert) => matches!(insert.source, NewRows::Rows(_)),
+        _ => false,
+    };
+    if locks { LockMode::Shared } else { LockMode::None }
 }
 
 /// The most levels that a plan can have once its blocks are chains of joins.
