@@ -3,7 +3,8 @@
 //!
 //! ```text
 //! u8 whether of all partitions, else of that of the operation's hash
-//! u8 0 for all rows; 1 for an index: u32 index, range of its entries (crate::index); 2 for a gate: u64 timestamp
+//! u8 0 for all rows; 1 for an index: u32 index, range of its entries (crate::index); 2 for a gate: u64 timestamp;
+//!    3 for a release: u32 first request, key
 //! ```
 //!
 //! It stands where other operations have their row. Requests for metadata locks use the same operation.
@@ -11,14 +12,16 @@
 use crate::{
     ids::IndexId,
     index::EntryRange,
+    key::distribution_hash,
     metadata_lock::{MetadataRequest, REQUEST_MARK},
-    operation::{Operation, OperationRef},
+    operation::{Operation, OperationKind, OperationRef},
     placement::KeyHash,
     schema::Schema,
     wire::{Malformed, Reader, Writer},
 };
 
 const GATE: u8 = 2;
+const RELEASE: u8 = 3;
 
 /// Which rows of a table.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -52,6 +55,7 @@ impl LockedRange {
         let everywhere = reader.u8()? != 0;
         let (of_index, gate) = match reader.u8()? {
             0 => (None, None),
+            RELEASE => return Ok((LockedRange { everywhere, of_index: None }, None)),
             GATE => (None, Some(reader.u64()?)),
             REQUEST_MARK => MetadataRequest::parse(&mut reader).map(|_| (None, None))?,
             _ => (Some((IndexId(reader.u32()?), EntryRange::parse(&mut reader)?)), None),
@@ -71,6 +75,39 @@ impl Operation {
         let mut operation = Operation::lock_range(schema, KeyHash::of(schema.name.as_bytes()), &all);
         operation.row = Some(row);
         operation
+    }
+}
+
+/// Gives up the lock on a key that the transaction has not written. Requires cluster version 14.
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Release<'a> {
+    /// A lock that the transaction already held before the request with this number stays.
+    pub since: u32,
+    /// The key, in the operation's table.
+    pub key: &'a [u8],
+}
+
+impl<'a> Release<'a> {
+    /// Its operation.
+    pub fn operation(self, schema: &Schema) -> Result<Operation, Malformed> {
+        let mut row = vec![0, RELEASE];
+        row.put_u32(self.since);
+        row.put(self.key);
+        let (hash, range) =
+            (distribution_hash(schema, self.key)?, LockedRange { everywhere: false, of_index: None });
+        let mut operation = Operation::lock_range(schema, hash, &range);
+        operation.row = Some(row);
+        Ok(operation)
+    }
+
+    /// The release that an operation of this kind and with this row is, if it is one.
+    pub fn of(kind: OperationKind, row: Option<&'a [u8]>) -> Option<Release<'a>> {
+        let (since, key) = row
+            .filter(|_| kind == OperationKind::LockRange)?
+            .strip_prefix(&[0, RELEASE])?
+            .split_first_chunk()?;
+        Some(Release { since: u32::from_le_bytes(*since), key })
     }
 }
 

@@ -80,6 +80,8 @@ struct Holder {
     prepared: bool,
     /// See [`LockTable::list`].
     listed: bool,
+    /// See [`LockTable::list_at`].
+    since: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -278,8 +280,25 @@ impl LockTable {
     /// Notes that the owner has put a lock that it holds on its list. Returns false if it had done so before.
     #[inline]
     pub fn list(&mut self, id: LockId, owner: Owner) -> bool {
-        let holder = self.slots.get_mut(id.0).holders.iter_mut().find(|holder| holder.owner == owner);
-        holder.is_some_and(|holder| !std::mem::replace(&mut holder.listed, true))
+        self.list_at(id, owner, 0)
+    }
+
+    /// Like [`LockTable::list`], and the first call also records a position in the owner's transaction.
+    #[doc(hidden)]
+    #[inline]
+    pub fn list_at(&mut self, id: LockId, owner: Owner, position: u64) -> bool {
+        let mut holders = self.slots.get_mut(id.0).holders.iter_mut();
+        let Some(holder) = holders.find(|holder| holder.owner == owner && !holder.listed) else {
+            return false;
+        };
+        (holder.listed, holder.since) = (true, position);
+        true
+    }
+
+    /// That position, if the owner holds the lock.
+    #[doc(hidden)]
+    pub fn held_since(&self, id: LockId, owner: Owner) -> Option<u64> {
+        self.slots.get(id.0).holders.iter().find(|holder| holder.owner == owner).map(|holder| holder.since)
     }
 
     /// Turns an exclusive lock without a pending write into a shared one, and says who can go on.
@@ -319,7 +338,7 @@ impl LockTable {
     fn hold(lock: &mut Lock, owner: Owner, mode: Mode, age: Age) {
         match lock.holders.iter_mut().find(|holder| holder.owner == owner) {
             Some(holder) => holder.mode = holder.mode.max(mode),
-            None => lock.holders.push(Holder { owner, mode, age, prepared: false, listed: false }),
+            None => lock.holders.push(Holder { owner, mode, age, prepared: false, listed: false, since: 0 }),
         }
     }
 
@@ -338,7 +357,14 @@ impl LockTable {
             lock.holders.is_empty(),
             "two prepared transactions write one key: {lock:?}, {owner} {age:?}"
         );
-        lock.holders.push(Holder { owner, mode: Mode::Exclusive, age, prepared: true, listed: true });
+        lock.holders.push(Holder {
+            owner,
+            mode: Mode::Exclusive,
+            age,
+            prepared: true,
+            listed: true,
+            since: 0,
+        });
         lock.pending = Some(pending);
         id
     }

@@ -173,6 +173,8 @@ pub(super) struct Extra {
     pub steps: Vec<Step>,
     /// The first statement of an undo that is not finished.
     pub undo_from: Option<u32>,
+    /// How often an undo has freed statement numbers under which it had taken locks.
+    pub rewinds: u32,
     /// The latest time at which it can be prepared, if it has stamped a row.
     pub commit_by: Option<ClusterTime>,
     /// Its pending versions in the indexes that foreign keys or locking scans have searched.
@@ -380,10 +382,20 @@ impl Local {
         self.partitions.iter().flat_map(|here| here.locks.iter().copied())
     }
 
+    /// The position of a statement among all that it has sent, including undone ones with the same number.
+    #[inline]
+    pub fn position(&self, statement: u32) -> u64 {
+        u64::from(self.extra.as_ref().map_or(0, |extra| extra.rewinds)) << 32 | u64::from(statement)
+    }
+
     /// It has been granted a lock, in a partition in which its operations were counted. `slot` is its own.
     #[inline]
     pub fn hold(&mut self, slot: u32, lock: LockId, locks: &mut LockTable) {
-        if locks.list(lock, slot) {
+        if locks.list_at(
+            lock,
+            slot,
+            self.position(self.statement.as_ref().map_or(0, |statement| statement.number)),
+        ) {
             let here = self.partitions.get_mut(locks.key(lock).partition);
             here.expect("operations are counted before they run").locks.push(lock);
             self.bytes += LOCKED_KEY_BYTES;

@@ -25,6 +25,8 @@
 //! | `cold` | disk tables |
 //! | `ranges` | range locks |
 //! | `metadata_locks` | the order of SQL statements and schema changes |
+//! | `locking_scan` | scan steps that report locked and uncommitted rows |
+//! | `release` | key locks that end or weaken before their transaction |
 //! | `constraints` | CHECK constraints, and the key changes that concern foreign keys |
 //! | `foreign_keys` | the TC's queue of parent locks and referential actions |
 //! | `children` | searches for the child rows of a removed parent key |
@@ -84,6 +86,7 @@ mod ranges;
 mod reclaim;
 mod redis;
 mod redo;
+mod release;
 mod replication;
 mod scan;
 mod slab;

@@ -370,6 +370,11 @@ impl Worker {
             tag: row_tag(&schema, &operation.hash, operation.key),
             key: operation.key,
         };
+        let is_futile = role == Role::Ordinary
+            && !is_verbatim
+            && !is_command(operation)
+            && self.is_futile(slot, operation, &key, binding.is_some());
+        let mode = if is_futile { Some(Mode::Shared) } else { mode };
         let lock = match mode {
             Some(mode) => match self.lock(slot, index, &key, mode).map_err(|error| (true, error))? {
                 Ok(lock) => Some(lock),
@@ -424,7 +429,9 @@ impl Worker {
             true => evaluate_verbatim(&schema, operation, current.is_some(), &mut new_body, &mut results),
             false => evaluate(&schema, operation, current.as_ref(), self.time, &mut new_body, &mut results),
         };
-        if role != Role::Ordinary && action.is_ok() && is_noop_update(operation, &results[start..]) {
+        if action.is_ok()
+            && (is_futile || role != Role::Ordinary && is_noop_update(operation, &results[start..]))
+        {
             action = Ok(Action::Nothing);
         }
         // Only a transaction's last write of a key is logged, so the stream knows the key as it was committed.

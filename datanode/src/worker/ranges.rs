@@ -8,7 +8,7 @@ use twofold_proto::{
     ids::{PartitionId, TableId, TransactionId},
     message::{Catalog, Image, TABLE_LOCK_TIMESTAMP, WhenLocked},
     operation::{LockMode, OperationRef, ResultCode},
-    range_lock::LockedRange,
+    range_lock::{LockedRange, Release},
     row::RowRef,
     schema::Schema,
     time::ClusterTime,
@@ -54,6 +54,11 @@ impl Worker {
         schema: &Schema,
         operation: &OperationRef<'_>,
     ) -> Result<Progress, (bool, Error)> {
+        if let Some(release) =
+            operation.parse_body().ok().and_then(|body| Release::of(operation.kind, body.row))
+        {
+            return Ok(self.release_key((slot, index), schema, operation, release));
+        }
         let partition = operation.hash.partition(self.config.partitions);
         let (wanted, gate) =
             LockedRange::with_gate(operation).map_err(|malformed| (true, malformed.into()))?;
@@ -82,7 +87,13 @@ impl Worker {
         if had {
             return Ok(self.plain_result(slot, index, ResultCode::Ok));
         }
-        let mut blockers: Vec<Blocker> = self.ranges.rivals(id).map(Blocker::Range).collect();
+        let is_sql = local.held_tables.contains(&(schema.id, true));
+        let mut blockers: Vec<Blocker> = self
+            .ranges
+            .rivals(id)
+            .filter(|rival| !is_sql || self.share_a_row(id, *rival))
+            .map(Blocker::Range)
+            .collect();
         blockers.extend(self.writers_among(slot, schema, id));
         if !self.locks.is_in_arrival_order() {
             self.wound_writers(slot, schema, &mut blockers);
@@ -101,6 +112,21 @@ impl Worker {
             return Ok(Progress::Conflict);
         }
         Ok(Progress::Waits(self.await_end(slot, blockers)))
+    }
+
+    /// Whether two overlapping ranges may have a committed row of this worker in common. Like InnoDB's gap locks, the ranges of SQL
+    /// statements do not exclude each other where they are empty.
+    fn share_a_row(&self, own: RangeId, rival: RangeId) -> bool {
+        let of_index = |id| self.ranges.get(id)?.rows.of_index.as_ref();
+        let (Some((index, a)), Some((_, b))) = (of_index(own), of_index(rival)) else { return true };
+        let Some(mut reader) = self.store.index_reader(own.0, *index) else { return true };
+        let (to, mut has_row) = (a.to.iter().chain(&b.to).min(), false);
+        // A backup's copy counts too. Its primary finds the same row.
+        reader.visit((&a.from).max(&b.from), to.map(Vec::as_slice), |_, _, _| {
+            has_row = true;
+            false
+        });
+        has_row
     }
 
     /// Under wound-wait, removes the younger writers from these blockers.

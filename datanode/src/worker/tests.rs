@@ -37,6 +37,7 @@ mod eviction;
 mod inspect;
 mod joining;
 mod loading;
+mod locking_scans;
 mod memory;
 mod metadata_locks;
 mod outcomes;

@@ -8,7 +8,7 @@ use twofold_storage::lock::Mode;
 
 use super::{
     Task, Worker,
-    local::{LOCKED_KEY_BYTES, LocalPartition, Origin, Taken},
+    local::{LOCKED_KEY_BYTES, LocalPartition, Origin, PendingWrite, Taken},
     pacing::{BYTES_PER_UNIT, Job, LOCK_WORK},
     slab::spare,
 };
@@ -144,10 +144,14 @@ impl Worker {
         self.tasks.extend(self.woken.observers.drain(..).map(Task::Observer));
     }
 
-    /// Takes back the pending versions of all statements from this one on. The locks stay.
+    /// Takes back the pending versions of all statements from this one on. The locks stay, except those of new keys.
     pub(super) fn undo_from(&mut self, slot: u32, statement: u32) {
         let local = self.locals.get_mut(slot).expect("it is undone");
+        let newest =
+            local.partitions.iter().filter_map(|here| self.locks.held_since(*here.locks.last()?, slot));
+        let rewinds = newest.max().is_some_and(|since| since > local.position(statement));
         let (transaction, extra) = (local.id, local.extra.get_or_insert_default());
+        extra.rewinds += u32::from(rewinds);
         extra.steps.clear();
         let earlier = extra.undo_from.replace(extra.undo_from.map_or(statement, |from| from.min(statement)));
         if !self.continue_undo(slot) && earlier.is_none() {
@@ -175,14 +179,15 @@ impl Worker {
                 if self.pacing.is_over(start) {
                     return false;
                 }
-                self.pop_write(slot, partition);
+                let write = self.pop_write(slot, partition);
+                self.release_undone(slot, partition, write);
             }
         }
         self.locals.get_mut(slot).and_then(|local| local.extra.as_mut()).expect("just seen").undo_from = None;
         true
     }
 
-    fn pop_write(&mut self, slot: u32, partition: PartitionId) {
+    fn pop_write(&mut self, slot: u32, partition: PartitionId) -> PendingWrite {
         let local = self.locals.get_mut(slot).expect("it is undone");
         let here = local.partitions.get_mut(partition).expect("it has written there");
         let write = here.writes.pop().expect("it has written there");
@@ -198,6 +203,7 @@ impl Worker {
         self.reserved_bytes -= reserved as usize;
         self.locks.set_pending(write.lock, write.previous);
         self.pacing.charge(LOCK_WORK);
+        write
     }
 
     /// What a TC's transaction has here. One of another TC with its id is a client's mistake, and not for this one to end.

@@ -148,6 +148,7 @@ const RARE_IN_QUERIES: &[&str] = &[
     "an SQL query was checked",
     "an SQL transfer was checked",
     "an SQL audit was checked",
+    "an SQL ledger was checked",
     "an SQL update was deferred",
     "an SQL statement was undone",
     "an SQL statement ran a query scan",

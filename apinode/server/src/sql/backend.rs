@@ -162,6 +162,10 @@ impl Backend for Runner {
         self.open.as_ref()?.handle()
     }
 
+    fn next_request(&self) -> Option<u32> {
+        Some(self.open.as_ref()?.position().request)
+    }
+
     fn locked(&mut self) -> Option<Locked<'_>> {
         // A commit does not name the session's table locks, so an update that it carried would wait for them.
         let may_defer = self.open.is_some() && self.table_locks.is_none() && self.has_snapshots();

@@ -45,6 +45,12 @@ pub trait Backend {
         None
     }
 
+    /// The number of the open transaction's next request. Without it, every lock lasts until the transaction ends.
+    #[doc(hidden)]
+    fn next_request(&self) -> Option<u32> {
+        None
+    }
+
     /// The rows that the open transaction has locked, if the backend sends deferred updates.
     fn locked(&mut self) -> Option<Locked<'_>> {
         None

@@ -132,7 +132,7 @@ pub(super) async fn run<'e>(
         }
     }
     // These rows have moved behind the cursor, so only an unsorted scan can still return them.
-    cursor.release(&[])?;
+    cursor.forget_held(&[])?;
     let strays: Vec<Vec<u8>> = cursor.strays.into_iter().filter(|_| !cursor.reader.sorted).collect();
     cursor.reader.by_keys(&strays, None, env, sink).await
 }
@@ -375,7 +375,7 @@ impl<'e> Cursor<'e> {
     }
 
     /// Forgets the held rows that are not among these candidates.
-    fn release(&mut self, kept: &[Candidate]) -> Result<(), SqlError> {
+    fn forget_held(&mut self, kept: &[Candidate]) -> Result<(), SqlError> {
         if self.held.is_empty() {
             return Ok(());
         }
@@ -392,7 +392,7 @@ impl<'e> Cursor<'e> {
 
     /// Locks the first of these candidates, and holds those that pass the filter. Returns how many it has handled.
     async fn lock(&mut self, candidates: &mut [Candidate], env: &mut Env<'e>) -> Result<usize, SqlError> {
-        self.release(candidates)?;
+        self.forget_held(candidates)?;
         let (scan, mut missing, mut keys) = (self.reader.scan, Vec::new(), Vec::new());
         for (at, candidate) in candidates.iter_mut().enumerate() {
             if let Some(row) = candidate.row.take() {
@@ -408,6 +408,7 @@ impl<'e> Cursor<'e> {
         let (schema, is_exact) = (&scan.table.schema, truncation(&scan.table.schema, self.index).is_none());
         let placing: &[u16] = if is_exact { &self.index.columns } else { &[] };
         let columns = union_of(&[&scan.read, placing]);
+        let (mark, mut unused) = (env.lock_mark(), Vec::new());
         let results = self.reader.read_some(&keys, &columns, &mut self.batch_rows, env).await?;
         for ((key, at), result) in keys.into_iter().zip(&missing).zip(results.iter()) {
             let (result, mut batch) = (result?, Batch::new(scan.read.len()));
@@ -415,6 +416,11 @@ impl<'e> Cursor<'e> {
             if !decode(&scan.table, [&columns, &scan.read], result, None, &mut batch)?
                 || !may_pass(&scan.conditions, &self.reader.key_filters, batch.row(0), &env.context)
             {
+                // As in InnoDB, a row stays locked if the scan has had to wait for it.
+                let candidate = &candidates[*at];
+                if candidate.claim != Claim::Own && (batch.is_empty() || !candidate.is_contended()) {
+                    unused.push(key);
+                }
                 continue;
             }
             let place = || {
@@ -429,6 +435,7 @@ impl<'e> Cursor<'e> {
             let row = batch.row_mut(0).iter_mut().map(std::mem::take).collect();
             self.held.insert(key, Held { row, place, is_own });
         }
+        env.release(schema, &unused, mark).await?;
         Ok(missing.get(results.len()).copied().unwrap_or(candidates.len()))
     }
 

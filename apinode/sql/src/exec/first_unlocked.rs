@@ -12,7 +12,7 @@ use super::{
     Demand, Env, Flow, Halt, Sink,
     lookup::KeySet,
     open,
-    read::{KEY_OVERHEAD, KEYS_AT_ONCE, Reader, decode, union_of},
+    read::{KEY_OVERHEAD, KEYS_AT_ONCE, Reader, decode, may_pass, union_of},
     rows::first_rows,
     spill::Spool,
 };
@@ -72,6 +72,7 @@ pub(super) async fn run<'e>(
             let mut done = 0;
             while done < keys.len() {
                 let wanted = &keys[done..keys.len().min(done + reader.request_rows(most))];
+                let (mark, mut unused) = (env.lock_mark(), Vec::new());
                 let results = reader.read_some(wanted, read, &mut most, env).await?;
                 let mut batch = reader.new_batch(results.len());
                 for ((key, seen), result) in keys[done..].iter().zip(&seen[done..]).zip(results.iter()) {
@@ -80,7 +81,11 @@ pub(super) async fn run<'e>(
                         batch.row(batch.len() - 1)[position(read, column)]
                             != seen[position(&returned, column)]
                     };
-                    if exists && ordering.iter().any(has_moved) {
+                    if exists
+                        && (ordering.iter().any(has_moved)
+                            || !may_pass(conditions, &[], batch.row(batch.len() - 1), &env.context))
+                    {
+                        unused.push(key.clone());
                         batch.truncate(batch.len() - 1);
                     } else if tried.insert(key.clone()) {
                         memory.more(key.len() + KEY_OVERHEAD)?;
@@ -90,6 +95,7 @@ pub(super) async fn run<'e>(
                     }
                 }
                 done += results.len();
+                env.release(&table.schema, &unused, mark).await?;
                 reader.emit(batch, false, env, sink).await?;
                 env.pause().await?;
             }
@@ -143,6 +149,7 @@ async fn sort_latest(plan: &Plan, count: u64, sets: &[KeySet], env: &mut Env<'_>
         footprint: env.footprint,
         requires_key: false,
         is_update: false,
+        is_interactive: false,
         reads_latest: true,
         snapshot: None,
     };

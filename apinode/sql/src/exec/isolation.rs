@@ -57,6 +57,11 @@ pub(super) fn needs_transaction(backend: &dyn Backend, footprint: &Footprint) ->
         && backend.consistency() != Consistency::Latest
 }
 
+/// Whether a scan keeps the lock on a key that it looks up and that has no row, at any isolation level.
+pub(super) fn locks_missing_keys(scan: &Scan) -> bool {
+    scan.lock == LockMode::Exclusive && !scan.returns_key()
+}
+
 /// Whether a column is in the primary key or in an index.
 pub(super) fn is_indexed(schema: &Schema, column: u16) -> bool {
     schema.primary_key.contains(&column)
@@ -83,6 +88,16 @@ impl Env<'_> {
     /// Whether scans can report locked and uncommitted rows to the open transaction.
     pub(super) fn has_locking_scans(&self) -> bool {
         self.backend.transaction_handle().is_some() && self.backend.cluster().version >= ClusterVersion::V14
+    }
+
+    /// Marks the locks taken so far, if those that the next requests take in vain should be [released](Env::release). As in
+    /// InnoDB, that is the case at READ COMMITTED.
+    pub(super) fn lock_mark(&self) -> Option<u32> {
+        let is_read_committed = self.backend.consistency() != Consistency::Transaction
+            && self.backend.transaction()?.isolation == Isolation::ReadCommitted;
+        self.backend
+            .next_request()
+            .filter(|_| self.is_interactive && is_read_committed && self.has_locking_scans())
     }
 
     /// Which versions of other transactions' rows a locking scan considers. `key_columns` is the number of columns that restrict

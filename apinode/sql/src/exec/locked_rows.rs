@@ -11,6 +11,7 @@ use twofold_proto::{
     failure::Failure,
     ids::{TableId, Version},
     operation::{Change, Operation, OperationKind, OperationRef, ResultRef, ReturnedRow},
+    range_lock::Release,
     row::RowRef,
     schema::Schema,
     time::ClusterTime,
@@ -114,6 +115,13 @@ impl LockedRows {
             self.bytes += size(operation) + OVERHEAD;
             if let Some(rows) = self.rows.get_mut(&operation.table) {
                 rows.remove(&operation.key);
+            }
+        }
+        for operation in operations {
+            if let Some(release) = Release::of(operation.kind, operation.row.as_deref())
+                && let Some(rows) = self.rows.get_mut(&operation.table)
+            {
+                rows.remove(release.key);
             }
         }
         self.unsent()

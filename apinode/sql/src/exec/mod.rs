@@ -148,6 +148,8 @@ struct Env<'e> {
     requires_key: bool,
     /// Whether the statement is an UPDATE.
     is_update: bool,
+    /// Whether the statement runs in a transaction that outlasts it.
+    is_interactive: bool,
     /// Whether reads without a locking clause use neither a snapshot nor locks, whatever the isolation level.
     reads_latest: bool,
     /// Set by the first read that needs it.

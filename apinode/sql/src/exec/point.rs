@@ -1,6 +1,7 @@
 //! Runs a SELECT of one row by its primary key, without opening operators.
 
 use twofold_expr::batch::Batch;
+use twofold_proto::operation::LockMode;
 
 use super::{
     Env, Flow, ResultWriter,
@@ -62,11 +63,14 @@ impl<'e> PointRead<'e> {
         if !env.locks_rows(scan) && env.is_consistent() && !env.may_skip_snapshot(Extent::Row) {
             mode.snapshot = Some(env.snapshot().await?);
         }
-        let results = env.read_keys(&scan.table.schema, &[key], &scan.read, &mode).await?;
+        let mark = (mode.lock == LockMode::Shared).then(|| env.lock_mark()).flatten();
+        let keys = [key];
+        let results = env.read_keys(&scan.table.schema, &keys, &scan.read, &mode).await?;
         let mut batch = Batch::with_capacity(scan.read.len(), 1);
-        if !decode(&scan.table, [&scan.read, &scan.read], results.get(0)?, None, &mut batch)?
-            || !(is_exact || all_hold(&scan.conditions, batch.row(0), &env.context)?)
-        {
+        if !decode(&scan.table, [&scan.read, &scan.read], results.get(0)?, None, &mut batch)? {
+            return Ok(env.release(&scan.table.schema, &keys, mark).await?);
+        }
+        if !(is_exact || all_hold(&scan.conditions, batch.row(0), &env.context)?) {
             return Ok(());
         }
         let (batch, mut values) = (pick(batch, &scan.output), Vec::new());

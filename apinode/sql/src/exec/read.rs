@@ -22,11 +22,12 @@ use twofold_proto::{
 
 use super::{
     Env, Flow, IndexScan, Sink,
-    isolation::{Extent, ReadMode},
+    isolation::{Extent, ReadMode, locks_missing_keys},
     own_rows::OwnRows,
     rows::{all_hold, pick},
     scan::may_read_parts,
     transaction::{LARGE_REQUEST_ROWS, lock_failed},
+    unique::entry_of,
 };
 use crate::{
     bind::BoundTable,
@@ -335,14 +336,19 @@ impl<'e> Reader<'e> {
         let (mut done, mut most) = (0, if seen.is_some() { LARGE_REQUEST_ROWS } else { KEYS_AT_ONCE });
         while done < keys.len() {
             let wanted = &keys[done..keys.len().min(done + self.request_rows(most))];
+            let (mark, mut unused) = (self.locks.then(|| env.lock_mark()).flatten(), Vec::new());
             let results = self.read_some(wanted, columns, &mut most, env).await?;
             let some = &wanted[..results.len()];
             let mut batch = self.new_batch(some.len());
             for (index, key) in some.iter().enumerate() {
                 let result = results.get(index)?;
-                if decode(table, [columns, read], result, self.key_value(key), &mut batch)?
-                    && let Some((found, moves)) = &mut seen
+                let exists = decode(table, [columns, read], result, self.key_value(key), &mut batch)?;
+                if mark.is_some()
+                    && !self.needs_lock(exists.then(|| batch.row(batch.len() - 1)), &env.context)
                 {
+                    unused.push(key.clone());
+                }
+                if exists && let Some((found, moves)) = &mut seen {
                     if !moves.columns.is_empty() {
                         let mut position = Batch::new(moves.columns.len());
                         decode(table, [columns, &moves.columns], result, None, &mut position)?;
@@ -358,12 +364,18 @@ impl<'e> Reader<'e> {
                 }
             }
             done += some.len();
+            env.release(&table.schema, &unused, mark).await?;
             self.emit(batch, false, env, sink).await?;
             if done < keys.len() {
                 env.pause().await?;
             }
         }
         Ok(())
+    }
+
+    /// Whether the lock on a key that was looked up must stay, given its row.
+    fn needs_lock(&self, row: Option<&[Datum]>, context: &Context<'_>) -> bool {
+        row.map_or(locks_missing_keys(self.scan), |row| may_pass(&self.scan.conditions, &[], row, context))
     }
 
     fn has_moved(&self, seen: &[Datum], locked: &[Datum]) -> bool {
@@ -382,6 +394,7 @@ impl<'e> Reader<'e> {
         while !left.is_empty() {
             let (entries, in_transaction) =
                 (&left[..self.request_rows(most).min(left.len())], env.in_transaction());
+            let mark = self.locks.then(|| env.lock_mark()).flatten();
             let rows = match env.read_unique(table, unique.index, entries.to_vec(), read, &self.mode).await {
                 Err(error) if entries.len() > 1 && needs_fewer_rows(&error, in_transaction, env) => {
                     most = entries.len().div_ceil(4);
@@ -391,13 +404,23 @@ impl<'e> Reader<'e> {
             };
             left = &left[entries.len()..];
             let mut batch = self.new_batch(entries.len());
+            let mut missing: BTreeSet<Vec<u8>> = entries.iter().filter(|_| mark.is_some()).cloned().collect();
+            let (mut unused_keys, mut unused_entries) = (Vec::new(), Vec::new());
             for (key, mut row) in rows {
+                let entry = mark.and_then(|_| missing.take(&entry_of(table, unique.index, &row)?));
                 batch.push(
                     read.iter()
                         .map(|column| std::mem::take(&mut row[usize::from(*column)]))
                         .chain(self.key_value(&key)),
                 );
+                if entry.is_some() && !self.needs_lock(Some(batch.row(batch.len() - 1)), &env.context) {
+                    unused_keys.push(key);
+                    unused_entries.extend(entry);
+                }
             }
+            unused_entries.extend(missing.into_iter().filter(|_| !locks_missing_keys(self.scan)));
+            env.release(&table.schema, &unused_keys, mark).await?;
+            env.release_entries(table, unique.index, &unused_entries, mark).await?;
             self.emit(batch, false, env, sink).await?;
         }
         Ok(())

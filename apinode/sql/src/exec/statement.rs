@@ -153,6 +153,7 @@ pub async fn execute(
             Statement::Delete(delete) => delete.limit.is_none(),
             other => matches!(other, Statement::Modify(_)),
         };
+    let is_interactive = backend.transaction().is_some();
     // The second attempt joins the IN subqueries, if the values of one do not fit in memory.
     let mut joins_sets = false;
     loop {
@@ -177,6 +178,7 @@ pub async fn execute(
             footprint,
             requires_key,
             is_update: query.targets.iter().any(|target| target.assignments.is_some()),
+            is_interactive,
             reads_latest: false,
             snapshot: None,
         };

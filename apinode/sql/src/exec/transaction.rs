@@ -10,6 +10,7 @@ use twofold_proto::{
     operation::{
         Change, Columns, LockMode, Operation, OperationKind, OperationRef, Refusal, ResultCode, ResultRef,
     },
+    range_lock::Release,
     schema::Schema,
     wire::Reader,
 };
@@ -70,6 +71,20 @@ impl Env<'_> {
         when_locked: WhenLocked,
     ) -> Result<Results, Failure> {
         self.backend.execute(locks, locking_route(when_locked)).await
+    }
+
+    /// Releases those of these keys that were first locked after an [`Env::lock_mark`], and have not been written.
+    pub(super) async fn release(
+        &mut self,
+        table: &Schema,
+        keys: &[Vec<u8>],
+        mark: Option<u32>,
+    ) -> Result<(), SqlError> {
+        let Some(since) = mark.filter(|_| !keys.is_empty()) else { return Ok(()) };
+        let releases = keys.iter().rev().map(|key| Release { since, key }.operation(table));
+        let releases = releases.collect::<Result<Vec<_>, _>>().map_err(Error::from)?;
+        Box::pin(self.in_open(&releases)).await?;
+        Ok(())
     }
 
     /// Runs operations in ascending order of their keys, so that two such requests cannot deadlock. Results and failures refer to

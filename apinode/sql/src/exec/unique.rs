@@ -72,7 +72,7 @@ fn named(result: &[u8]) -> Result<Option<Vec<u8>>, SqlError> {
 }
 
 /// The entry of a row that was read; none if it has none.
-fn entry_of(table: &BoundTable, index: usize, row: &[Datum]) -> Option<Vec<u8>> {
+pub(super) fn entry_of(table: &BoundTable, index: usize, row: &[Datum]) -> Option<Vec<u8>> {
     let index = &table.schema.indexes[index];
     let mut entry = Vec::new();
     let values =
@@ -132,6 +132,22 @@ impl Env<'_> {
         Err(Error::new(ErrorCode::Overloaded, text).into())
     }
 
+    /// Like [`Env::release`], for entries of a unique index.
+    pub(super) async fn release_entries(
+        &mut self,
+        table: &BoundTable,
+        index: usize,
+        entries: &[Vec<u8>],
+        mark: Option<u32>,
+    ) -> Result<(), SqlError> {
+        if entries.is_empty() {
+            return Ok(());
+        }
+        let schema = entries_of(table, index)?;
+        let keys = entries.iter().map(|entry| Ok(entry_read(&schema, entry, LockMode::None)?.key));
+        self.release(&schema, &keys.collect::<Result<Vec<_>, SqlError>>()?, mark).await
+    }
+
     /// The primary keys that entries of a unique index of this table name, each with its entry. An entry can name one row in a
     /// snapshot, and another that the transaction has written.
     async fn keys_of(
@@ -167,6 +183,26 @@ impl Env<'_> {
         Ok(keys)
     }
 
+    async fn insert_or_ignore<'i>(
+        &mut self,
+        table: &BoundTable,
+        put: Operation,
+        key_is_generated: bool,
+    ) -> Result<Placement<'i>, SqlError> {
+        let puts = [put];
+        let Err(failure) = self.in_open(&puts).await else { return Ok(Placement::Done(Effect::Inserted(0))) };
+        let is_key_taken = failure.error.code == ErrorCode::DuplicateKey;
+        let error = failed(table, &puts, failure);
+        if error.code != codes::DUPLICATE_KEY && !is_violation(&error) || !self.in_transaction() {
+            return Err(error);
+        }
+        if is_key_taken && key_is_generated {
+            return Ok(Placement::KeyTaken(error));
+        }
+        self.context.warnings.borrow_mut().push(Level::Warning, error);
+        Ok(Placement::Done(Effect::Ignored))
+    }
+
     /// A row of an INSERT that may meet others, by its primary key and by unique indexes: these are locked first, missing ones too.
     pub(super) async fn insert_among<'i>(
         &mut self,
@@ -177,6 +213,13 @@ impl Env<'_> {
         let table = &insert.table;
         let all: Vec<u16> = (0..table.columns.len() as u16).collect();
         let (key, body) = rows::encode(table, values)?;
+        let is_settled = table.schema.indexes.iter().all(|index| !index.is_unique() || index.is_public());
+        if insert.conflict == Conflict::Ignore && is_settled && self.has_locking_scans() {
+            // A plain insert takes only a shared lock on a duplicate.
+            let mut put = Operation::new(OperationKind::Insert, &table.schema, key).map_err(Error::from)?;
+            put.row = Some(body);
+            return self.insert_or_ignore(table, put, key_is_generated).await;
+        }
         let mut own = Operation::new(OperationKind::Read, &table.schema, key.clone()).map_err(Error::from)?;
         own.before = Columns::List(all.clone());
         own.lock = LockMode::Exclusive;
@@ -194,6 +237,7 @@ impl Env<'_> {
                 entries.push((place, entry));
             }
         }
+        let mark = self.backend.next_request().filter(|_| self.is_interactive && self.has_locking_scans());
         let results = self.in_open(&reads).await.map_err(|failure| failed(table, &reads, failure))?;
         let result = |index: usize| results.get(index).map_err(SqlError::from);
         let there = rows::row(table, &all, result(0)?)?;
@@ -206,6 +250,17 @@ impl Env<'_> {
             }
         }
         others.sort_by_key(|(_, place, _)| index_rank(&table.schema, &table.schema.indexes[*place]));
+        // A row that is not inserted needs no locks on its vacant keys, at any isolation level.
+        if mark.is_some() && insert.conflict != Conflict::Replace && (there.is_some() || !others.is_empty()) {
+            if there.is_none() && !key_is_generated {
+                self.release(&table.schema, std::slice::from_ref(&key), mark).await?;
+            }
+            for (number, (place, entry)) in entries.iter().enumerate() {
+                if named(result(number + 1)?)?.is_none() {
+                    self.release_entries(table, *place, std::slice::from_ref(entry), mark).await?;
+                }
+            }
+        }
         let kind = if there.is_some() { OperationKind::Write } else { OperationKind::Insert };
         let mut put = Operation::new(kind, &table.schema, key.clone()).map_err(Error::from)?;
         put.row = Some(body);

@@ -56,11 +56,14 @@ pub(super) async fn change<'e>(
     let mut is_done = false;
     if let Some(operation) = direct_write(statement, &env.context)? {
         is_done = true;
+        let mark = env.lock_mark();
         match env.write_one(&query.targets[0].table, &operation).await? {
             (ResultCode::Ok, _, changed) => {
                 (counts.found, counts.changed) = (1, (changed || is_delete).into())
             }
-            (ResultCode::NotFound | ResultCode::ConditionFalse, ..) => {}
+            (ResultCode::NotFound | ResultCode::ConditionFalse, ..) => {
+                env.release(&query.targets[0].table.schema, &[operation.key], mark).await?;
+            }
             // Without a strict mode, a sum that does not fit is adjusted instead.
             _ if env.context.ignore.get() => is_done = false,
             (code, ..) => return Err(refused(&query.targets[0].table, &operation, code).into()),

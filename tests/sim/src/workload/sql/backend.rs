@@ -208,6 +208,10 @@ impl Backend for SimulatedBackend {
         self.open.as_ref().filter(|_| !self.revisits).map(|_| self.id)
     }
 
+    fn next_request(&self) -> Option<u32> {
+        Some(self.open.as_ref()?.next_statement)
+    }
+
     fn locked(&mut self) -> Option<Locked<'_>> {
         let open = self.open.as_mut().filter(|_| !self.revisits)?;
         Some(Locked { rows: &mut open.locked, written: &mut open.written, request: open.next_statement })

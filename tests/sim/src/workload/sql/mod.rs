@@ -18,7 +18,7 @@ use twofold_apinode::{
     request::{Answer, End, Isolation},
     sql::{
         error::SqlError,
-        exec::{ClusterState, Pending},
+        exec::{Backend, ClusterState, Pending},
     },
 };
 use twofold_proto::{
@@ -40,7 +40,7 @@ use crate::checkers::{Verdict, Violation};
 use backend::{Port, SimulatedBackend, Statistics};
 use connection::{Connection, Rows};
 
-const TABLES: [(&str, &str); 3] = [
+const TABLES: [(&str, &str); 4] = [
     ("d.accounts", "(id BIGINT UNSIGNED PRIMARY KEY, balance BIGINT NOT NULL)"),
     ("d.customers", "(id BIGINT UNSIGNED PRIMARY KEY, region INT NOT NULL, KEY (region))"),
     (
@@ -48,8 +48,15 @@ const TABLES: [(&str, &str); 3] = [
         "(customer BIGINT UNSIGNED, number INT, amount BIGINT UNSIGNED NOT NULL, PRIMARY KEY (customer, number)) \
          PARTITION BY KEY (customer)",
     ),
+    (
+        "d.ledger",
+        "(book BIGINT UNSIGNED, line INT, writer INT, amount BIGINT NOT NULL, PRIMARY KEY (book, line, writer))",
+    ),
 ];
 const ACCOUNTS: u64 = 10;
+const BOOKS: u64 = 2;
+/// A book with this many lines is cut back to its first.
+const LINES_MAX: i64 = 6;
 const BALANCE: i64 = 100;
 const TOTAL: i64 = ACCOUNTS as i64 * BALANCE;
 
@@ -126,6 +133,38 @@ async fn transfer(connection: &mut Connection, random: &mut Random) -> Result<()
     expect(&text, &found, &vec![vec![after]])
 }
 
+/// Numbers a new line of a book by counting its lines. Only the lock on the first line keeps two writers apart, so the count must
+/// include the lines that were committed while it waited.
+async fn append(connection: &mut Connection, random: &mut Random) -> Result<(), Problem> {
+    let (book, writer) = (random.below(BOOKS), random.below(1 << 30));
+    let limit = if random.one_in(2) { " ORDER BY line LIMIT 99" } else { "" };
+    let text = format!("SELECT line FROM ledger WHERE book = {book}{limit} FOR UPDATE");
+    connection.backend.begin(if random.one_in(4) {
+        Isolation::Serializable
+    } else {
+        Isolation::ReadCommitted
+    });
+    let found = connection.run(&text).await?;
+    let lines = found.len() as i64;
+    // This locks the first line again, and must not release it.
+    connection
+        .run(&format!(
+            "DELETE FROM ledger WHERE book = {book} AND line = 0 AND writer IN (0, 1) AND amount < 0"
+        ))
+        .await?;
+    let change = match lines < LINES_MAX {
+        true => format!("INSERT INTO ledger VALUES ({book}, {lines}, {writer}, 1)"),
+        false => format!("DELETE FROM ledger WHERE book = {book} AND line > 0"),
+    };
+    connection.run(&change).await?;
+    let changed = connection.run(&text).await?;
+    connection.backend.end(End::Commit).await?;
+    connection.backend.port.mark("an SQL ledger was checked");
+    let numbered = |lines: i64| (0..lines).map(|line| vec![line]).collect::<Rows>();
+    expect(&text, &found, &numbered(lines))?;
+    expect(&text, &changed, &numbered(if lines < LINES_MAX { lines + 1 } else { 1 }))
+}
+
 async fn report(connection: &mut Connection, random: &mut Random) -> Result<(), Problem> {
     let (text, expected) = reports::draw(random);
     let found = connection.run(&text).await?;
@@ -134,7 +173,10 @@ async fn report(connection: &mut Connection, random: &mut Random) -> Result<(), 
 }
 
 async fn script(mut connection: Connection, mut random: Random) -> Result<(), Problem> {
-    let result = match random.below(8) {
+    let backend = &connection.backend;
+    let has_locking_scans = backend.cluster().version >= ClusterVersion::V14 && !backend.revisits;
+    let result = match random.below(if has_locking_scans { 11 } else { 8 }) {
+        8.. => append(&mut connection, &mut random).await,
         0 => audit(&mut connection, random.one_in(2)).await,
         1..4 => transfer(&mut connection, &mut random).await,
         _ => report(&mut connection, &mut random).await,
@@ -217,10 +259,15 @@ impl Work for Sql {
     }
 
     fn opening(&mut self, user: &mut User<'_, Waits>) -> Vec<Operation> {
-        let [accounts, customers, orders] = TABLES.map(|(name, _)| user.schema(name));
+        let [accounts, customers, orders, ledger] = TABLES.map(|(name, _)| user.schema(name));
         let accounts = (0..ACCOUNTS as i64).map(|id| insert(&accounts, &[id, BALANCE]));
         let customers = reports::customers().map(|row| insert(&customers, &row));
-        accounts.chain(customers).chain(reports::orders().map(|row| insert(&orders, &row))).collect()
+        let books = (0..BOOKS as i64).map(|book| insert(&ledger, &[book, 0, 0, 1]));
+        accounts
+            .chain(customers)
+            .chain(books)
+            .chain(reports::orders().map(|row| insert(&orders, &row)))
+            .collect()
     }
 
     fn next(&mut self, user: &mut User<'_, Waits>) -> Step {
