@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use twofold_proto::operation::LockMode;
+use twofold_proto::{message::WhenLocked, operation::LockMode};
 
 use super::{
     Access,
@@ -105,7 +105,9 @@ impl Optimizer<'_> {
         let Some(first) = first else { return best };
         let fraction = (2.0 * rows / best.rows).min(1.0);
         let early = self.search(Search { graph, ordered_by: Some(first), fraction }, want);
-        match early.total() < best.final_cost(want) {
+        // A LIMIT bounds the locks only if the join stops early.
+        let locks = scan_of(graph, first).is_some_and(|scan| scan.lock != LockMode::None);
+        match locks || early.total() < best.final_cost(want) {
             true => Order { gives_wanted_order: !want.order.is_empty(), ..early },
             false => best,
         }
@@ -117,6 +119,10 @@ impl Optimizer<'_> {
         else {
             return false;
         };
+        // Such a scan sorts its rows before it locks them.
+        if scan.when_locked == WhenLocked::Skip && !want.first {
+            return !wish(scan, want).order.is_empty();
+        }
         let choice =
             Choice { ignored: &scan.hints.ignored, preference: scan.preference, batches_ranges: false };
         let earlier = self.context.warnings.take();
