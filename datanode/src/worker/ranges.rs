@@ -88,10 +88,14 @@ impl Worker {
             return Ok(self.plain_result(slot, index, ResultCode::Ok));
         }
         let is_sql = local.held_tables.contains(&(schema.id, true));
+        // A range that is only requested must not hold up a transaction whose rows it may be waiting for.
+        let may_wait_for_it = |rival| {
+            local.tables.contains(&schema.id) && self.ranges.get(rival).is_some_and(|lock| !lock.is_granted())
+        };
         let mut blockers: Vec<Blocker> = self
             .ranges
             .rivals(id)
-            .filter(|rival| !is_sql || self.share_a_row(id, *rival))
+            .filter(|rival| !is_sql || !may_wait_for_it(*rival) && self.share_a_row(id, *rival))
             .map(Blocker::Range)
             .collect();
         blockers.extend(self.writers_among(slot, schema, id));

@@ -203,7 +203,8 @@ impl<'e> Cursor<'e> {
         range.rest(entry.to_vec(), !self.descending)
     }
 
-    /// Locks ever longer prefixes of a range against phantoms, and returns their rows, until the consumer has enough.
+    /// Locks ever longer prefixes of a range against phantoms, and returns their rows, until the consumer has enough. A prefix
+    /// ends at a row that the scan must wait for, so that it does not block writes to the rest meanwhile.
     async fn walk_prefixes(
         &mut self,
         range: EntryRange,
@@ -235,10 +236,11 @@ impl<'e> Cursor<'e> {
         extension: u32,
         env: &mut Env<'e>,
     ) -> Result<Option<Vec<u8>>, SqlError> {
-        let Some(rows) = self.reader.rows.filter(|_| extension < 2 * EXACT_EXTENSIONS && !range.is_empty())
-        else {
+        let rounds = if self.reader.rows.is_some() { 2 * EXACT_EXTENSIONS } else { EXACT_EXTENSIONS };
+        if extension >= rounds || range.is_empty() {
             return Ok(None);
-        };
+        }
+        let rows = self.reader.rows.unwrap_or(u64::MAX);
         let mut wanted = rows.max(1).saturating_mul(4u64.pow(extension.saturating_sub(EXACT_EXTENSIONS)));
         let mut steps = self.steps(range, partition, env);
         while let Some(results) = steps.next(env).await? {

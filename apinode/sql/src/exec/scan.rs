@@ -81,10 +81,8 @@ pub(super) fn open<'e>(
         scan.table.schema.indexes.iter().position(|index| index.columns.is_empty() && index.is_public());
     let locks_ranges = env.range_lock(scan) != LockMode::None;
     // A cursor finds uncommitted rows, the transaction's own included, and locks no further than it has read.
-    let may_walk = match locks_ranges {
-        true => demand.rows.is_some_and(|rows| locks || rows <= PREFIX_ROWS_MAX),
-        false => locks,
-    } && key_index.is_some()
+    let may_walk = (locks || locks_ranges && demand.rows.is_some_and(|rows| rows <= PREFIX_ROWS_MAX))
+        && key_index.is_some()
         && env.has_locking_scans();
     let merges = has_written && wants_order && demand.rows.is_some() && !may_walk;
     let own = merges.then(|| OwnRows::for_scan(scan, env)).flatten();
@@ -96,9 +94,9 @@ pub(super) fn open<'e>(
     }
     let is_sorted_later = !way.sorted && (wants_order || demand.sorting.is_some());
     let walked = match &way.path {
-        _ if !may_walk || locks_ranges && is_sorted_later => None,
+        _ if !may_walk || !locks && is_sorted_later => None,
         Path::Ranges { index, ranges, .. } => {
-            Some(*index).filter(|_| locks || way.sorted || ranges.len() <= FEW_KEYS)
+            Some(*index).filter(|_| !locks_ranges || way.sorted || ranges.len() <= FEW_KEYS)
         }
         Path::Table => key_index,
         Path::Keys(_) | Path::Unique(_) => None,
