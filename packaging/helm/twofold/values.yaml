@@ -29,9 +29,12 @@ settings:
   lease_ms: 250
   failure_ms: 500
   epoch_ms: 20
-  lock_wait_timeout_ms: 5000
   idle_transaction_ms: 60000
-  repeatable_read: serializable
+  # For applications that were written for MySQL:
+  # sql_profile: innodb
+  # These are the defaults. If they are given, they override sql_profile.
+  # lock_wait_timeout_ms: 5000
+  # repeatable_read: serializable
 
 # For each kind of node, `cpu` is a request, and `memory` is both the request and the limit.
 # Sizes are whole numbers of Mi, Gi or Ti. An empty storageClass selects the default class.
