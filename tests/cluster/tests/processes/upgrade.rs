@@ -286,6 +286,21 @@ fn cold_rows_of_cluster_version_13_are_kept() {
     let from_old_files = "SELECT SUM(read_bytes) > SUM(written_bytes) AS old FROM twofold.disk_tables";
     assert_eq!(sql(&cluster, from_old_files), "old\n1\n");
     check(&cluster, "version-13");
+
+    let set_profile = || text(&cluster.twofold(&["config", "set", "sql_profile", "innodb"]));
+    assert!(set_profile().contains("the setting `sql_profile` requires cluster version 14"));
+    assert!(cluster.twofold(&["upgrade", "finalize"]).status.success());
+    assert!(set_profile().starts_with(r#"sql_profile changed from "twofold" to "innodb""#));
+}
+
+/// The fixture has fixed ports, so only this test may open it.
+#[test]
+fn the_profile_of_cluster_version_14_is_kept() {
+    let cluster = open("version-14");
+    assert_eq!(versions(&cluster), [14, NEWEST]);
+    let query = "SELECT @@sql_profile AS profile, @@transaction_isolation AS level, d FROM twofold.docs";
+    assert_eq!(sql(&cluster, query), "profile\tlevel\td\ninnodb\tREPEATABLE-READ\t[1, 2.5]\n");
+    check(&cluster, "version-14");
 }
 
 fn contents(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
