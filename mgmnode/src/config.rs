@@ -23,7 +23,7 @@ use twofold_proto::{
 pub use self::sql_profile::{parse_profile, write_with_sql};
 pub(crate) use self::{
     roster::check_nodes,
-    sql_profile::{LOCK_WAIT_TIMEOUT, REPEATABLE_READ, SQL_PROFILE},
+    sql_profile::{LOCK_WAIT_TIMEOUT, REPEATABLE_READ, SQL_PROFILE, in_effect},
 };
 
 /// The most management nodes that a cluster can have.

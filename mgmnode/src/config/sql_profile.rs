@@ -22,14 +22,16 @@ pub fn parse_profile(value: &str) -> Result<SqlProfile, String> {
         .ok_or_else(|| format!("`{SQL_PROFILE}` is {value}; {WANTED}"))
 }
 
+/// The config with the value of `repeatable_read` that the profile gives it.
+pub(crate) fn in_effect(config: &ClusterConfig, sql: SqlSettings) -> ClusterConfig {
+    let snapshot_repeatable_read = config.snapshot_repeatable_read || sql.reads_snapshots();
+    ClusterConfig { snapshot_repeatable_read, ..config.clone() }
+}
+
 /// Like [`write`](super::write), with the profile. A setting that `sql` does not give is a comment, because as a line of a file
 /// it would override the profile.
 #[doc(hidden)]
 pub fn write_with_sql(config: &ClusterConfig, sql: SqlSettings, source: impl Fn(&str) -> String) -> String {
-    let shown = ClusterConfig {
-        snapshot_repeatable_read: config.snapshot_repeatable_read || sql.reads_snapshots(),
-        ..config.clone()
-    };
     let profile = (SQL_PROFILE, format!("\"{}\"", sql.profile.name()));
     let is_given = |key: &str| match key {
         SQL_PROFILE => sql.is_explicit || sql.profile != SqlProfile::default(),
@@ -37,7 +39,7 @@ pub fn write_with_sql(config: &ClusterConfig, sql: SqlSettings, source: impl Fn(
         LOCK_WAIT_TIMEOUT => sql.has_lock_wait_timeout,
         _ => true,
     };
-    write_cluster(cluster_settings(&shown).into_iter().chain([profile]), is_given, source)
+    write_cluster(cluster_settings(&in_effect(config, sql)).into_iter().chain([profile]), is_given, source)
         + &write_nodes(config)
 }
 

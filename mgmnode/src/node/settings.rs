@@ -5,7 +5,7 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     format::ClusterVersion,
     ids::ViewNumber,
-    sql_profile::SqlProfile,
+    sql_profile::{SqlProfile, SqlSettings},
     time::Time,
 };
 
@@ -78,9 +78,16 @@ impl ManagementNode {
             return Ok(());
         }
         let changed = config::change(present, [(key, &*value)].into_iter()).map_err(wrong)?;
-        let text = |config| config::value(config, key).unwrap_or_default();
-        let (before, after) = (text(present), text(&changed));
-        let done = describe_change(key, &before, &after);
+        let text = |config: &ClusterConfig| config::value(config, key).unwrap_or_default();
+        let after = text(&changed);
+        let sql = self.sql_settings();
+        let next_sql =
+            SqlSettings { has_repeatable_read: is_set || self.file_sql.has_repeatable_read, ..sql };
+        let done = describe_change(
+            key,
+            &text(&config::in_effect(present, sql)),
+            &text(&config::in_effect(&changed, next_sql)),
+        );
         let pending = PendingSetting { request, done: done.clone(), key, profile: None, deadline: None };
         let (key, version) = (key.into(), self.next_version());
         let (command, event) = match is_set {

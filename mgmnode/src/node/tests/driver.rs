@@ -179,6 +179,8 @@ pub struct Driver {
     pub notices: Vec<(NodeId, Notice)>,
     pub replies: Vec<AdminReply>,
     pub writes_done: usize,
+    /// What the files of management nodes that start say about SQL.
+    pub file_sql: twofold_proto::sql_profile::SqlSettings,
 }
 
 impl Driver {
@@ -196,7 +198,8 @@ impl Driver {
         self.next_incarnation += 1;
         let stored = self.stored.entry(id).or_default();
         let node = ManagementNode::new(config.clone(), id, Incarnation(1000 + self.next_incarnation), stored)
-            .unwrap();
+            .unwrap()
+            .with_sql_settings(self.file_sql);
         self.add(Process::Management(Box::new(node)));
     }
 

@@ -244,6 +244,35 @@ fn new_settings_wait_for_the_cluster_version() {
 }
 
 #[test]
+fn the_profile_of_a_file_waits_for_the_cluster_version() {
+    use twofold_proto::sql_profile::{SqlProfile, SqlSettings};
+
+    let (mut driver, config, _) = upgraded_from(ClusterVersion::V13);
+    let profiles = |driver: &Driver| [1, 2, 3].map(|id| driver.node(id).sql_settings().profile);
+    driver.file_sql =
+        SqlSettings { profile: SqlProfile::Innodb, is_explicit: true, ..SqlSettings::default() };
+    (1..=3).for_each(|id| restart(&mut driver, &config, id, NEW));
+    driver.run(4000);
+    let log = driver.ask(1, AdminCommand::Log { after_ms: 0, most: usize::MAX });
+    let expected = "was rejected: the setting `sql_profile` requires cluster version 14";
+    assert!(format!("{log:?}").contains(expected), "{log:?}");
+    assert_eq!(profiles(&driver), [SqlProfile::Twofold; 3]);
+
+    assert_eq!(finalize(&mut driver), Ok(NEW));
+    assert_eq!(profiles(&driver), [SqlProfile::Innodb; 3]);
+
+    // A value that was set outlives its leader, whatever the next one's file says.
+    let leader = driver.leader().unwrap();
+    let set = AdminCommand::Set { key: "sql_profile".into(), value: Some("twofold".into()) };
+    assert!(matches!(driver.ask(leader, set), AdminReply::Text(_)));
+    let version = driver.node(leader).register().catalog().version;
+    restart(&mut driver, &config, leader, NEW);
+    driver.run(4000);
+    assert_eq!(profiles(&driver), [SqlProfile::Twofold; 3]);
+    assert_eq!(driver.node(leader).register().catalog().version, version);
+}
+
+#[test]
 fn optional_ports_are_published_before_the_first_view() {
     let mut file = cluster(3);
     file.api_nodes[0].http_port = Some(4406);
