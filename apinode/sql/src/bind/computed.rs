@@ -20,7 +20,7 @@ use crate::{
     error::{SqlError, codes},
     expression::Expr,
     parse::{Parsed, Syntax, column::has_variable, parse},
-    plan::{json_text::normalized, local_time::localized, rows},
+    plan::{json_text::with_normal_columns, local_time::localized, rows},
     sql_mode::SqlMode,
     types::Computed,
     value::Datum,
@@ -200,7 +200,8 @@ impl Binder<'_> {
                 _ => continue,
             });
         }
-        Ok(localized(normalized(bound, &table.schema), session.time_zone()))
+        let bound = if session.has_innodb_profile() { with_normal_columns(bound) } else { bound };
+        Ok(localized(bound, session.time_zone()))
     }
 
     /// `DEFAULT(column)`.

@@ -20,9 +20,11 @@ fn converted(text: Expr, is_column: bool) -> Expr {
 
 /// An expression of a table's stored rows that sees each JSON column as SQL shows it.
 pub fn normalized(expr: Expr, table: &Schema) -> Expr {
-    if !table.has_normal_json() {
-        return expr;
-    }
+    if table.has_normal_json() { with_normal_columns(expr) } else { expr }
+}
+
+/// Like [`normalized`] under the profile, for a table that may not be in the catalog yet.
+pub fn with_normal_columns(expr: Expr) -> Expr {
     expr.with_columns(&|index, sql_type| match sql_type {
         SqlType::Json => converted(Expr::Column(index, sql_type), true),
         _ => Expr::Column(index, sql_type),
