@@ -175,6 +175,10 @@ pub enum Mutation {
     SkipRowChecksum,
     /// A row without an intact copy is treated as absent.
     DropLostRows,
+    /// A worker does not note that a table has changed, and so accepts statements that were bound before.
+    AcceptStaleBindings,
+    /// A transaction that holds a table survives a change of it.
+    KeepHolders,
 }
 
 impl Mutation {
@@ -264,5 +268,7 @@ impl Mutation {
         Mutation::UpdateStubs,
         Mutation::SkipRowChecksum,
         Mutation::DropLostRows,
+        Mutation::AcceptStaleBindings,
+        Mutation::KeepHolders,
     ];
 }

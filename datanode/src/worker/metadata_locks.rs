@@ -324,6 +324,12 @@ impl Worker {
             let going = new.indexes.iter().filter(|index| index.state.is_going());
             metadata.withdrawn.extend(going.filter_map(|index| index.entries));
         }
+        #[cfg(feature = "mutations")]
+        if self.mutated(crate::mutation::Mutation::AcceptStaleBindings) {
+            self.metadata.changed.clear();
+        } else if self.mutated(crate::mutation::Mutation::KeepHolders) {
+            return;
+        }
         if !redefined.is_empty() {
             self.fail_holders_of(&redefined);
         }

@@ -8,6 +8,8 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
 
 import pymysql
 import suite
@@ -83,6 +85,23 @@ def sessions(count, rows=2):
     finally:
         for session in opened:
             session.connection.close()
+
+
+def test_statements_commit_the_open_transaction_where_mysql_does():
+    lines = Path(__file__).with_name("implicit_commits.txt").read_text().splitlines()[1:]
+    with sessions(1) as (session,):
+        session("CREATE TABLE log (n INT PRIMARY KEY)")
+        for number, line in enumerate(lines):
+            effect, error, text = line.split(maxsplit=2)
+            session("BEGIN")
+            session(f"INSERT INTO log VALUES ({number})")
+            if int(error):
+                assert code(partial(session, text)) == int(error), line
+            else:
+                session(text)
+            session("ROLLBACK")
+            session("UNLOCK TABLES")
+            assert bool(session(f"SELECT n FROM log WHERE n = {number}")) == (effect == "commits"), line
 
 
 def test_every_change_waits_for_a_writer_and_can_be_killed():

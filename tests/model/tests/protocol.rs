@@ -276,6 +276,28 @@ fn a_rebuild_loses_no_write_and_needs_every_rule() {
 }
 
 #[test]
+fn a_schema_change_is_ordered_with_a_writer_and_needs_every_rule() {
+    use stateright::{Checker, Model};
+    use twofold_model::metadata_lock::{MetadataLock, Rule::*};
+
+    let check = |without, fails| MetadataLock { without, fails }.checker().spawn_bfs().join();
+    check(None, false).assert_properties();
+    check(None, true).assert_properties();
+    let (ordered, rolled_back) =
+        ("a write precedes the change or was bound after it", "only a failover rolls a holder back");
+    for (rule, fails, property) in [
+        (Gate, false, rolled_back),
+        (Drain, false, rolled_back),
+        (KeepUntilKnown, false, rolled_back),
+        (CheckBinding, false, ordered),
+        (FailHolders, true, ordered),
+        (CheckName, true, "a transaction sees one definition"),
+    ] {
+        assert!(check(Some(rule), fails).discovery(property).is_some(), "{rule:?}");
+    }
+}
+
+#[test]
 fn a_foreign_key_leaves_no_orphan_and_needs_every_rule() {
     use stateright::{Checker, Model};
     use twofold_model::foreign_key::{ForeignKey, Rule};

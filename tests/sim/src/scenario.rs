@@ -35,6 +35,7 @@ use crate::{
         seals::Seals,
         snapshots::Snapshots,
         sql::{Sql, rebuilds::Rebuilds},
+        swaps::Swaps,
         uniques::Uniques,
         users::Users,
     },
@@ -90,6 +91,14 @@ pub fn has_moves(seed: u64) -> bool {
 /// The seeds that run Redis connections instead of the other workloads.
 pub const REDIS_SEEDS: std::ops::Range<u64> = 1_000_000..2_000_000;
 
+/// The first seed that can exchange two tables under metadata locks.
+pub const FIRST_SWAP_SEED: u64 = 3_000_000;
+
+/// Whether the scenario of a seed does so.
+pub fn has_swaps(seed: u64) -> bool {
+    seed >= FIRST_SWAP_SEED && seed % 10 == 8
+}
+
 /// Which faults there are.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, clap::ValueEnum)]
 pub enum Profile {
@@ -144,6 +153,8 @@ pub enum Mix {
     Rebuilds,
     /// [`Remade`].
     Remade,
+    /// [`Swaps`].
+    Swaps,
     /// [`Replies`].
     Replies,
     /// [`Queries`].
@@ -251,6 +262,9 @@ impl Scenario {
         }
         if has_foreign_keys(self.seed) {
             self.mix.push((Mix::Families, 10));
+        }
+        if has_swaps(self.seed) {
+            self.mix.push((Mix::Swaps, 8));
         }
         if has_rebuilds(self.seed) {
             self.mix.push((Mix::Rebuilds, 6));
@@ -420,6 +434,9 @@ impl Scenario {
             Mutation::SkipFirstChanges | Mutation::WriteClosedTable | Mutation::SwapWithoutLock => {
                 self.mix = vec![(Mix::Rebuilds, 12), (Mix::Registers(1000), 4)]
             }
+            Mutation::AcceptStaleBindings | Mutation::KeepHolders => {
+                self.mix = vec![(Mix::Swaps, 12), (Mix::Registers(1000), 4)]
+            }
             Mutation::SwapBeforeDurable => {
                 self.mix = vec![(Mix::Rebuilds, 6), (Mix::Ids, 4)];
                 self.rest = Duration::from_millis(20);
@@ -506,6 +523,7 @@ impl Scenario {
                 Profile::Calm
             }
             Mutation::KeepBatchesAtView => Profile::Deaths,
+            Mutation::AcceptStaleBindings | Mutation::KeepHolders => Profile::Slow,
             Mutation::SkipParentLock | Mutation::ForgetOwnChildren | Mutation::StampByClock => Profile::Calm,
             Mutation::SwapWithoutLock | Mutation::SearchPastWriters => Profile::Deaths,
             Mutation::SwapBeforeDurable => Profile::Loss,
@@ -776,6 +794,10 @@ impl Scenario {
                 Box::new(Users::new(users, None, Rebuilds::new(self.config.partitions, fault)))
             }
             Mix::Remade => Box::new(Users::new(users, None, Remade::new(self.config.partitions))),
+            Mix::Swaps => {
+                let is_orderly = self.profile == Profile::Calm && self.mutation.is_none() && !self.moves;
+                Box::new(Users::new(users, None, Swaps::new(is_orderly)))
+            }
             Mix::Replies => Box::new(Users::new(users, patience(6, 2, 60), Replies::default())),
             Mix::Queries => Box::new(Users::new(users, None, Queries::new(self.config.partitions))),
             Mix::Sql => {

@@ -19,9 +19,9 @@ use twofold_datanode::mutation::Mutation;
 use twofold_sim::{
     many::{find, run_many, spread, try_run},
     scenario::{
-        DISK_SEEDS, FAULTS_MIN, FIRST_MOVE_SEED, Profile, REDIS_SEEDS, STABLE_SEEDS, Scenario,
-        TRANSACTIONS_MIN, has_foreign_keys, has_isolation_checks, has_large_values, has_moves, has_queries,
-        has_rebuilds, has_streams,
+        DISK_SEEDS, FAULTS_MIN, FIRST_MOVE_SEED, FIRST_SWAP_SEED, Profile, REDIS_SEEDS, STABLE_SEEDS,
+        Scenario, TRANSACTIONS_MIN, has_foreign_keys, has_isolation_checks, has_large_values, has_moves,
+        has_queries, has_rebuilds, has_streams, has_swaps,
     },
 };
 
@@ -298,6 +298,20 @@ fn the_fixed_set_of_seeds_with_rebuilds() {
         "a rebuild stopped with its table closed",
     ];
     check_feature(has_rebuilds, REBUILD_SEEDS, &rare);
+}
+
+#[test]
+fn the_fixed_set_of_seeds_with_metadata_locks() {
+    let rare = [
+        "two tables were swapped",
+        "a table was held",
+        "a bound statement was refused",
+        "a swap rolled back a holder",
+    ];
+    let least = FIRST_SWAP_SEED + if env::var_os("SIM_ALL_SEEDS").is_some() { 300 } else { 20 };
+    let seeds = (FIRST_SWAP_SEED..FIRST_SWAP_SEED + 600).filter(|&seed| has_swaps(seed));
+    run_until(seeds, |seed, covered| seed >= least && covered.missed(&rare).is_empty())
+        .assert_passed_through(&rare);
 }
 
 #[test]

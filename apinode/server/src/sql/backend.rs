@@ -63,6 +63,7 @@ impl Runner {
             self.check_standby(statement)?;
             self.check_table_locks(statement)?;
             self.touch(!matches!(**statement, Statement::Select(_)))?;
+            self.check_names(statement)?;
             if self.must_hold_tables(statement, context) {
                 Box::pin(self.hold_tables(statement)).await?;
             }

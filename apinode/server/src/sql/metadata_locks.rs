@@ -186,6 +186,14 @@ impl Runner {
         }
     }
 
+    /// See [`Open::check_names`].
+    pub(super) fn check_names(&mut self, statement: &Compiled) -> Result<(), SqlError> {
+        match (&mut self.open, statement.origin()) {
+            (Some(open), Some(origin)) => Ok(open.check_names(&origin.tables)?),
+            _ => Ok(()),
+        }
+    }
+
     /// Under the InnoDB profile, whether a statement must hold its tables before it runs. Scans and snapshots carry no binding,
     /// and a read without a lock leaves no trace at the data nodes.
     pub(super) fn must_hold_tables(&self, statement: &Compiled, context: &Context<'_>) -> bool {

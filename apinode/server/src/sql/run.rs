@@ -11,7 +11,7 @@ use twofold_apinode::{
     request::{self, CatalogVersion, Durability, End, Options},
     sql::{
         account::AccountStatement,
-        bind::{Delivery, Given, PlaceholderTypes, Select, Setting, Statement, Transaction},
+        bind::{Delivery, Given, PlaceholderTypes, Select, Setting, Show, Statement, Transaction},
         budget::Kept,
         error::{SqlError, codes},
         exec::{Compiled, Entered, Written},
@@ -377,6 +377,9 @@ impl Runner {
                 Ok(Outcome::Done(Done::default()))
             }
             Statement::Show(show) => {
+                if matches!(**show, Show::Maintenance(..)) {
+                    self.commit().await?;
+                }
                 output.limit = self.select_limit().unwrap_or(u64::MAX);
                 self.show(show, context, output).await.map(|()| Outcome::Rows)
             }

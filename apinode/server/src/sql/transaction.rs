@@ -2,6 +2,7 @@
 
 use std::{
     rc::Rc,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -23,6 +24,7 @@ use twofold_proto::{
     message::TransactionState,
     metadata_lock::MetadataRequest,
     operation::{LockMode, Operation},
+    schema::Schema,
 };
 
 use super::{metadata_locks::Encoder, snapshot::OpenSnapshot};
@@ -54,6 +56,8 @@ pub(crate) struct Open {
     locked: LockedRows,
     /// The tables whose schema changes wait for it.
     held: Vec<TableId>,
+    /// The tables that its statements have named.
+    named: Vec<Arc<Schema>>,
     /// Whether the data nodes have done more for it than to hold tables.
     has_work: bool,
     /// When its last statement was answered.
@@ -107,6 +111,7 @@ impl Open {
             written: Written::default(),
             locked: LockedRows::default(),
             held: Vec::new(),
+            named: Vec::new(),
             has_work: false,
             heard: Instant::now(),
             durability,
@@ -174,6 +179,23 @@ impl Open {
     /// The tables that it holds.
     pub(super) fn held(&self) -> &[TableId] {
         &self.held
+    }
+
+    /// Records the tables that a statement names. A schema change that has no lock can give a name to another table before the data
+    /// nodes have rolled back the holders of the first. The transaction then ends here.
+    pub(super) fn check_names(&mut self, tables: &[Arc<Schema>]) -> Result<(), Error> {
+        for table in tables {
+            if self.named.iter().any(|known| known.id == table.id && known.name == table.name) {
+                continue;
+            }
+            if self.named.iter().any(|known| known.name == table.name && self.held.contains(&known.id)) {
+                self.name = None;
+                let text = format!("table `{}`, which the transaction uses, was replaced", table.name);
+                return Err(Error::new(ErrorCode::StaleSchema, text));
+            }
+            self.named.push(table.clone());
+        }
+        Ok(())
     }
 
     /// Begins again if the data nodes have ended it before it did anything but hold tables. Returns whether it is open.

@@ -5,15 +5,21 @@ use sqlparser::ast::Statement as Ast;
 use super::{Binder, TableName};
 use crate::{
     error::{SqlError, codes},
-    parse::{Parsed, Syntax, alter::Alter, program::ProgramSyntax},
+    parse::{Parsed, Syntax, alter::Alter, program::ProgramSyntax, show::Subject},
     privilege::Privilege,
 };
 
 /// The errors that MySQL finds while it parses a statement, and so before the implicit commit.
 const PARSER_ERRORS: &[u16] = &[
-    1046, 1059, 1063, 1064, 1066, 1074, 1101, 1103, 1115, 1221, 1235, 1253, 1273, 1286, 1294, 1302, 1350,
-    1351, 1425, 1426, 1427, 1439,
+    1046, 1059, 1063, 1064, 1066, 1101, 1103, 1115, 1221, 1235, 1253, 1273, 1286, 1294, 1302, 1350, 1351,
+    1425, 1426, 1427, 1439,
 ];
+
+fn is_from_parser(error: &SqlError) -> bool {
+    // The limit of CHAR is fixed, whereas that of VARCHAR depends on the table's character set.
+    PARSER_ERRORS.contains(&error.number())
+        || error.code == codes::COLUMN_TOO_LONG && error.text.contains("= 255)")
+}
 
 /// How a statement that the binder has refused ends the open transaction.
 #[doc(hidden)]
@@ -31,7 +37,7 @@ impl ImplicitCommit {
     /// That of a statement whose binding has failed with this error.
     pub fn of(parsed: &Parsed, error: &SqlError) -> ImplicitCommit {
         let commits = match &parsed.statement {
-            _ if PARSER_ERRORS.contains(&error.number()) => false,
+            _ if is_from_parser(error) => false,
             Syntax::Tree(statement) => match &**statement {
                 Ast::LockTables { .. } => return ImplicitCommit::CommitAndUnlock,
                 Ast::CreateTable(create) => !create.temporary,
@@ -49,7 +55,8 @@ impl ImplicitCommit {
                 )
             }
             Syntax::Analyze(_) | Syntax::View(_) | Syntax::Flush(_) | Syntax::Alter(_) => true,
-            Syntax::Account(_) | Syntax::Do(_) | Syntax::Listing(_) | Syntax::Load(_) => false,
+            Syntax::Listing(listing) => matches!(listing.subject, Subject::Maintenance { .. }),
+            Syntax::Account(_) | Syntax::Do(_) | Syntax::Load(_) => false,
         };
         if commits { ImplicitCommit::Commit } else { ImplicitCommit::None }
     }

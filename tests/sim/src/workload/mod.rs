@@ -12,6 +12,7 @@
 //! | [`sql`] | run SQL queries and transfers | known results; the total |
 //! | [`sql::rebuilds`] | rebuild a table while its rows are written and read | each row's last acknowledged write |
 //! | [`remade`] | drop a table, and make it anew | no row of the dropped one |
+//! | [`swaps`] | write to a name whose table is exchanged under metadata locks | no write misses a swap or spans one |
 //! | [`duties`] | look at ranges under locks, change them, and look again | how many there are |
 //! | [`uniques`] | give rows values of which a unique index has each once | what was acknowledged; who had what others were refused |
 //! | [`snapshots`] | read snapshots in every way, while rows and indexes change | the committed history at the snapshot's epoch |
@@ -42,6 +43,7 @@ pub mod scans;
 pub mod seals;
 pub mod snapshots;
 pub mod sql;
+pub mod swaps;
 pub mod uniques;
 pub mod users;
 

@@ -371,6 +371,11 @@ impl<W> User<'_, W> {
         *self.last
     }
 
+    /// The version of its client's catalog.
+    pub fn catalog_version(&self) -> u64 {
+        self.catalog.version
+    }
+
     /// Its client.
     pub fn client(&self) -> &Client {
         self.client.expect("a user acts only while its client runs")
