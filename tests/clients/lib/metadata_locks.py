@@ -269,6 +269,23 @@ def test_under_the_profile_every_change_waits_for_a_reader():
             assert code(waiting.result) == 1317, change
 
 
+def test_under_the_profile_a_savepoint_releases_later_tables():
+    with sessions(2) as (reader, changer):
+        reader("CREATE TABLE dumped LIKE t")
+        for text in ["BEGIN", "SELECT * FROM t", "SAVEPOINT s", "SELECT * FROM dumped", "ROLLBACK TO s"]:
+            reader(text)
+        changer("DROP TABLE dumped")
+        truncation = changer.waits("TRUNCATE t")
+        assert reader("SELECT COUNT(*) FROM t") == [(2,)]
+        for text in ["BEGIN", "SAVEPOINT s", "INSERT INTO t VALUES (1, 1)", "ROLLBACK TO s"]:
+            reader(text)
+        truncation.result()
+        changer("ALTER TABLE t ADD c INT")
+        reader("INSERT INTO t VALUES (2, 2, 2)")
+        reader("COMMIT")
+        assert changer("SELECT * FROM t") == [(2, 2, 2)]
+
+
 def test_under_the_profile_a_write_lock_blocks_every_reader():
     with sessions(2) as (locker, reader):
         for value, query in enumerate(["SELECT v FROM t WHERE id = 1", "SELECT MAX(v) FROM t"], 1):

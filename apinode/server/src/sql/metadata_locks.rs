@@ -22,12 +22,17 @@ use twofold_proto::{
     hidden::is_hidden,
     ids::TableId,
     message::WhenLocked,
-    metadata_lock::{Binding, MetadataRequest},
+    metadata_lock::Binding,
     operation::{LockMode, Operation},
-    placement::KeyHash,
+    schema::Schema,
 };
 
-use super::{connections::Presence, run::Runner, table_locks::TableLocks, transaction::Open};
+use super::{
+    connections::Presence,
+    run::Runner,
+    table_locks::{TableLocks, changed_tables, is_stale, scoped},
+    transaction::Open,
+};
 
 /// A wait shows in the process list after its first slice, and notices KILL after each.
 const FIRST_SLICE: Duration = Duration::from_millis(25);
@@ -102,7 +107,7 @@ impl TableWait {
                 false => Duration::MAX,
             };
             let timeout = self.deadline.map(|end| end.saturating_duration_since(Instant::now()).min(slice));
-            let handle = super::table_locks::scoped(&self.client, Locking { timeout, ..self.locking });
+            let handle = scoped(&self.client, Locking { timeout, ..self.locking });
             match open.run_bound(handle.as_ref().unwrap_or(&self.client), requests, End::Stay, encoder).await
             {
                 Err(failure)
@@ -213,15 +218,19 @@ impl Runner {
         let Some(origin) = statement.origin().filter(|_| self.metadata.binding.is_some()) else {
             return Ok(());
         };
-        let writes = match &**statement {
-            Statement::Select(select) => {
-                select.from.sources.iter().any(|source| source.lock == Lock::Exclusive)
-            }
-            _ => true,
+        let changed = changed_tables(statement);
+        let writes = |table: &Schema| match &**statement {
+            Statement::Select(select) => select.from.sources.iter().any(|source| {
+                source.lock == Lock::Exclusive
+                    && source.table().is_some_and(|locked| locked.schema.id == table.id)
+            }),
+            Statement::Load(load) => load.insert.table.schema.id == table.id,
+            _ => changed.iter().any(|name| name.catalog() == table.name),
         };
         // No other session can use a hidden table.
         let tables = origin.tables.iter().filter(|schema| !is_hidden(&schema.name));
-        let held = self.hold(tables.map(|schema| (schema.id, schema.version, writes)).collect()).await;
+        let held =
+            self.hold(tables.map(|schema| (schema.id, schema.version, writes(schema))).collect()).await;
         self.metadata.holder = held.map_err(|failure| self.wait_failed(failure))?;
         Ok(())
     }
@@ -265,15 +274,11 @@ impl Runner {
                 self.deadline,
             ))
         });
-        // One partition per transaction adds at most one participant to its commit.
-        let hash = KeyHash::of(&open.handle().unwrap_or_default().to_le_bytes());
-        let request =
-            |(table, version, writes)| MetadataRequest::Hold { writes }.operation(table, version, hash);
+        let request = |(table, version, writes)| open.hold_request(table, version, writes);
         let requests: Vec<Operation> = tables.into_iter().map(request).collect();
         let result = wait.run(open, &requests, encoder).await;
-        self.metadata.is_stale = result
-            .as_ref()
-            .is_err_and(|failure| is_refusal(failure) || super::table_locks::is_stale(&failure.error));
+        self.metadata.is_stale =
+            result.as_ref().is_err_and(|failure| is_refusal(failure) || is_stale(&failure.error));
         result.map(|()| holder)
     }
 }

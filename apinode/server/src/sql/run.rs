@@ -40,7 +40,7 @@ use super::{
     connections::Presence,
     define,
     hidden::HiddenNames,
-    metadata_locks::Metadata,
+    metadata_locks::{Encoder, Metadata},
     named::NamedStatements,
     output::Output,
     programs::Invocations,
@@ -487,8 +487,13 @@ impl Runner {
             }
             Transaction::RollbackTo(name) => {
                 let Some(open) = &mut self.open else { return Err(unknown_savepoint(name)) };
-                let from = open.take_savepoint(name, false)?;
-                open.undo(&self.thread.handle, from).await?;
+                let savepoint = open.take_savepoint(name, false)?;
+                open.undo(&self.thread.handle, savepoint.position).await?;
+                // The statement that has called a function or trigger still needs its tables.
+                if self.session.has_innodb_profile() && self.programs.frozen_now.is_none() {
+                    let encoder = Encoder { binding: self.metadata.binding, ..Encoder::default() };
+                    Box::pin(open.release_after(&self.thread.handle, savepoint, encoder)).await;
+                }
             }
             Transaction::Release(name) => match &mut self.open {
                 Some(open) => drop(open.take_savepoint(name, true)?),
@@ -508,8 +513,12 @@ impl Runner {
 
     /// WITH CONSISTENT SNAPSHOT, for the transaction that has just begun.
     async fn begin_snapshot(&mut self, context: &Context<'_>) -> Result<(), SqlError> {
-        let Some(begun) = self.open.take_if(|open| open.read_only || open.level != Isolation::Serializable)
-        else {
+        let is_innodb = self.session.has_innodb_profile();
+        let applies = |open: &mut Open| match is_innodb {
+            true => open.level == Isolation::RepeatableRead,
+            false => open.read_only || open.level != Isolation::Serializable,
+        };
+        let Some(begun) = self.open.take_if(applies) else {
             let text = "InnoDB: WITH CONSISTENT SNAPSHOT was ignored because this phrase can only be used with \
                         REPEATABLE READ isolation level.";
             context.warnings.borrow_mut().push(Level::Warning, SqlError::new(codes::SNAPSHOT_IGNORED, text));

@@ -24,6 +24,7 @@ use twofold_proto::{
     message::TransactionState,
     metadata_lock::MetadataRequest,
     operation::{LockMode, Operation},
+    placement::KeyHash,
     schema::Schema,
 };
 
@@ -33,6 +34,16 @@ use super::{metadata_locks::Encoder, snapshot::OpenSnapshot};
 const STAY_EVERY: Duration = Duration::from_millis(100);
 /// Savepoints of a transaction.
 const SAVEPOINTS_MAX: usize = 256;
+
+/// The state of a transaction at a savepoint.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Savepoint {
+    pub position: Position,
+    /// How many tables its statements had named.
+    named: usize,
+    /// Whether it had neither used a table nor opened a snapshot.
+    is_first: bool,
+}
 
 /// An open transaction. To drop it rolls it back.
 #[derive(Debug)]
@@ -51,7 +62,7 @@ pub(crate) struct Open {
     pub(super) snapshot: Option<Rc<OpenSnapshot>>,
     pub read_only: bool,
     /// Their names and positions, in their order.
-    pub(super) savepoints: Vec<(String, Position)>,
+    pub(super) savepoints: Vec<(String, Savepoint)>,
     pub written: Written,
     locked: LockedRows,
     /// The tables whose schema changes wait for it.
@@ -272,6 +283,46 @@ impl Open {
         self.send(handle, Operations::default(), End::Stay, Some(from.request)).await.map(drop)
     }
 
+    /// After a rollback to a savepoint, releases what InnoDB releases: everything if the savepoint precedes all use of tables, and
+    /// otherwise the later tables, if no rows are locked. mysqldump relies on that to free each table that it has dumped.
+    pub(super) async fn release_after(
+        &mut self,
+        handle: &Handle,
+        savepoint: Savepoint,
+        encoder: Encoder<'_>,
+    ) {
+        if self.has_work && !savepoint.is_first || self.named.len() == savepoint.named {
+            return;
+        }
+        if savepoint.is_first {
+            if self.has_work {
+                // If this fails, the transaction has ended all the same.
+                _ = self.send(handle, Operations::default(), End::Rollback, None).await;
+            }
+            (self.snapshot, self.written, self.locked, self.has_work) = Default::default();
+        }
+        self.named.truncate(savepoint.named);
+        // The old transaction keeps the earlier tables until the new one holds them.
+        let (held, _old) = (std::mem::take(&mut self.held), self.name.take());
+        self.restart_if_ended(handle);
+        let kept = self.named.iter().filter(|table| held.contains(&table.id));
+        let holds: Vec<_> = kept.map(|table| self.hold_request(table.id, table.version, false)).collect();
+        if !holds.is_empty() {
+            self.held.extend(holds.iter().map(|hold| hold.table));
+            if self.run_bound(handle, &holds, End::Stay, encoder).await.is_err() {
+                self.restart_if_ended(handle);
+                self.held.clear();
+            }
+        }
+    }
+
+    /// The request that makes it hold a table.
+    pub(super) fn hold_request(&self, table: TableId, schema_version: u32, writes: bool) -> Operation {
+        // One partition per transaction adds at most one participant to its commit.
+        let hash = KeyHash::of(&self.handle().unwrap_or_default().to_le_bytes());
+        MetadataRequest::Hold { writes }.operation(table, schema_version, hash)
+    }
+
     /// Keeps it from being taken for idle while it is in use without a statement of its own: scans are none.
     pub async fn stay(&mut self, handle: &Handle) -> Result<(), Failure> {
         if self.begin.is_some() || self.has_ended() || self.heard.elapsed() < STAY_EVERY {
@@ -369,20 +420,22 @@ impl Open {
             let text = format!("A transaction can have at most {SAVEPOINTS_MAX} savepoints");
             return Err(SqlError::new(codes::UNKNOWN_ERROR, text));
         }
-        self.savepoints.push((name, self.position()));
+        let is_first = self.named.is_empty() && self.snapshot.is_none() && !self.has_work;
+        self.savepoints
+            .push((name, Savepoint { position: self.position(), named: self.named.len(), is_first }));
         Ok(())
     }
 
-    /// Forgets a savepoint and all later ones, the savepoint itself only if it is said so. Gives its position.
+    /// Forgets a savepoint and all later ones, the savepoint itself only if it is said so. Returns the savepoint.
     ///
     /// # Errors
     /// 1305 if there is none of this name.
-    pub fn take_savepoint(&mut self, name: &str, itself: bool) -> Result<Position, SqlError> {
+    pub fn take_savepoint(&mut self, name: &str, itself: bool) -> Result<Savepoint, SqlError> {
         let place = self.savepoints.iter().position(|(known, _)| known.eq_ignore_ascii_case(name));
         let Some(place) = place else { return Err(unknown_savepoint(name)) };
-        let position = self.savepoints[place].1;
+        let savepoint = self.savepoints[place].1;
         self.savepoints.truncate(place + usize::from(!itself));
-        Ok(position)
+        Ok(savepoint)
     }
 }
 

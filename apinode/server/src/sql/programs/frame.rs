@@ -54,7 +54,7 @@ struct Caller {
     found_rows: u64,
     row_count: i64,
     warnings: Warnings,
-    savepoints: Vec<(String, twofold_apinode::sql::exec::Position)>,
+    savepoints: Vec<(String, crate::sql::transaction::Savepoint)>,
     began: i64,
     frozen_now: Option<i64>,
 }
