@@ -701,6 +701,14 @@ impl SqlError {
         SqlError::new(codes::NOT_SUPPORTED, format!("This version of Twofold doesn't yet support '{what}'"))
     }
 
+    /// Error 1213. Its message ends with MySQL's whatever the cause, because tools and frameworks decide by that text whether
+    /// to retry.
+    #[doc(hidden)]
+    pub fn rolled_back(cause: impl fmt::Display) -> SqlError {
+        let text = format!("{cause} (Deadlock found when trying to get lock; try restarting transaction)");
+        SqlError::new(codes::DEADLOCK, text)
+    }
+
     /// Its SQLSTATE.
     pub fn state(&self) -> &str {
         self.signal.as_ref().map_or(self.code.state, |signal| &signal.state)
@@ -764,6 +772,11 @@ impl From<Failure> for SqlError {
         };
         let told = match error.code {
             DuplicateEntry => in_own_words(&error.text),
+            _ if code == codes::DEADLOCK => Some(SqlError::rolled_back(error)),
+            _ if code == codes::LOCK_WAIT_TIMEOUT => Some(SqlError::new(
+                code,
+                format!("{error} (Lock wait timeout exceeded; try restarting transaction)"),
+            )),
             _ => violation_text(error).map(|text| SqlError::new(code, text)),
         };
         let told = told.unwrap_or_else(|| SqlError::new(code, error.to_string()));

@@ -373,8 +373,10 @@ impl Runner {
     /// Applications expect to lose their transaction only with error 1213. After any other, they would go on without it.
     pub(super) fn explain_rollback(&mut self, error: SqlError) -> SqlError {
         let cause = error.failure.as_ref().map_or("", |failure| &failure.error.text);
-        let text = format!("The transaction was rolled back: {cause}; try restarting transaction");
-        let error = SqlError { failure: error.failure.clone(), ..SqlError::new(codes::DEADLOCK, text) };
+        let error = SqlError {
+            failure: error.failure.clone(),
+            ..SqlError::rolled_back(format_args!("The transaction was rolled back: {cause}"))
+        };
         self.session.warnings = error_warnings(&error);
         error
     }
