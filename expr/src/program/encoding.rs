@@ -1,7 +1,9 @@
 //! The encoding of programs: the fields of each structure in order, with lists preceded by their length.
+//! From cluster version 14 on, the client's time can follow.
 
 use twofold_proto::{
     ids::{IndexId, TableId},
+    time::ClusterTime,
     wire::{Malformed, Reader, Writer},
 };
 
@@ -32,11 +34,28 @@ impl Program {
         out.put_u8(self.strict.into());
     }
 
+    /// Like [`Program::encode`], for a scan that also omits the rows that have expired by `now`. A worker's own time
+    /// advances only with each epoch. Requires cluster version 14.
+    #[doc(hidden)]
+    pub fn encode_with_time(&self, now: ClusterTime, out: &mut Vec<u8>) {
+        self.encode(out);
+        out.put_u64(now.0);
+    }
+
     /// Reads and checks a program from an untrusted source.
     ///
     /// # Errors
     /// If the bytes are no program, or it fails [`Program::check`].
     pub fn decode(bytes: &[u8]) -> Result<Program, Malformed> {
+        match Program::decode_with_time(bytes)? {
+            (program, None) => Ok(program),
+            (_, Some(_)) => Err(Malformed("program: unexpected time")),
+        }
+    }
+
+    /// Like [`Program::decode`], but also reads what [`Program::encode_with_time`] writes.
+    #[doc(hidden)]
+    pub fn decode_with_time(bytes: &[u8]) -> Result<(Program, Option<ClusterTime>), Malformed> {
         if bytes.len() > PROGRAM_BYTES_MAX {
             return Err(Malformed("program: too long"));
         }
@@ -51,8 +70,9 @@ impl Program {
             output: read_output(reader)?,
             strict: read_flag(reader)?,
         };
+        let now = if reader.is_empty() { None } else { Some(ClusterTime(reader.u64()?)) };
         reader.finish()?;
-        program.check().map(|()| program)
+        program.check().map(|()| (program, now))
     }
 }
 

@@ -41,6 +41,15 @@ def test_cursors_move_between_api_nodes_while_keys_change():
     assert len(client.keys()) == other_node.dbsize() > 1024
 
 
+def test_an_expired_key_is_gone_for_every_command():
+    client.flushdb()
+    for _ in range(20):
+        client.set("brief", 1, px=3)
+        while client.exists("brief"):
+            pass
+        assert (client.keys(), client.scan(), client.randomkey(), client.dbsize()) == ([], (0, []), None, 0)
+
+
 def test_a_transaction_sees_its_own_writes():
     deleted, replaced, kept = fill(3)
     pipeline = client.pipeline().delete(deleted, replaced).rpush(replaced, 1).set("a", 1).set("b", 1)

@@ -7,12 +7,12 @@ mod walk;
 use std::collections::BTreeMap;
 
 use twofold_cluster_client::query::{QuerySource, Streams};
-use twofold_proto::message::ALL_TAGS;
+use twofold_proto::{message::ALL_TAGS, time::ClusterTime};
 use twofold_redis::{fault::Fault, glob, number, resp::Output, value::Type};
 
 pub(super) use self::flush::delete_all;
 pub use self::flush::flush;
-use self::walk::{Key, Walk, count_live, count_rows};
+use self::walk::{Heads, Key, Walk, count_live, count_rows};
 use super::{
     Engine, Stop, Transaction,
     multikey::support::{Budget, is, kind, on_each, pause},
@@ -32,7 +32,8 @@ const MATCH_STEPS: usize = 16 << 20;
 pub async fn size(engine: &Engine, db: u8) -> Result<u64, Stop> {
     let mut retries = Retries::default();
     while let Some(database) = engine.existing(db) {
-        match count_live(engine.cluster(), &database.heads).await {
+        let cluster = engine.cluster();
+        match count_live(&Heads { cluster, schema: database.heads.clone(), now: cluster.time() }).await {
             Ok(count) => return Ok(count),
             Err(stop) => retries.after(engine.cluster(), stop).await?,
         }
@@ -47,16 +48,21 @@ async fn own_keys(tx: &mut Transaction<'_>, db: u8) -> Result<BTreeMap<Vec<u8>, 
     keys.into_iter().zip(types).map(|(key, reply)| Ok((key, kind(reply)?))).collect()
 }
 
+async fn heads<'e>(tx: &mut Transaction<'e>, db: u8) -> Result<Heads<'e>, Stop> {
+    let schema = tx.database(db).await?.heads.clone();
+    Ok(Heads { cluster: tx.engine().cluster(), schema, now: ClusterTime(tx.now()) })
+}
+
 async fn walk<'e>(tx: &mut Transaction<'e>, db: u8, from: u64, step: u32) -> Result<Walk<'e>, Stop> {
-    let (database, own) = (tx.database(db).await?, own_keys(tx, db).await?);
-    Walk::new(tx.engine().cluster(), &database.heads, own, from, step)
+    let (heads, own) = (heads(tx, db).await?, own_keys(tx, db).await?);
+    Walk::new(&heads, own, from, step)
 }
 
 pub(super) async fn dbsize(tx: &mut Transaction<'_>, db: u8, out: &mut Output) -> Result<(), Stop> {
-    let (cluster, database, own) = (tx.engine().cluster(), tx.database(db).await?, own_keys(tx, db).await?);
+    let (heads, own) = (heads(tx, db).await?, own_keys(tx, db).await?);
     let present = own.values().flatten().count() as u64;
-    let replaced = count_rows(cluster, &database.heads, QuerySource::Keys(own.into_keys().collect())).await?;
-    out.count(count_live(cluster, &database.heads).await?.saturating_sub(replaced) + present);
+    let replaced = count_rows(&heads, QuerySource::Keys(own.into_keys().collect())).await?;
+    out.count(count_live(&heads).await?.saturating_sub(replaced) + present);
     Ok(())
 }
 

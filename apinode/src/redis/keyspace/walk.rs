@@ -11,8 +11,10 @@ use twofold_expr::{
 };
 use twofold_proto::{
     error::{Error, ErrorCode},
+    format::ClusterVersion,
     placement::KeyHash,
     schema::Schema,
+    time::ClusterTime,
     wire::Malformed,
 };
 use twofold_redis::value::Type;
@@ -47,6 +49,14 @@ impl Key {
     }
 }
 
+/// The head table of a database, without the keys that have expired by `now`.
+pub(super) struct Heads<'e> {
+    pub cluster: &'e dyn Cluster,
+    pub schema: Arc<Schema>,
+    /// The time that commands on single keys use too, so that they agree on which keys exist.
+    pub now: ClusterTime,
+}
+
 /// The keys of a database from a position on, as a transaction sees them.
 pub(super) struct Walk<'e> {
     cluster: &'e dyn Cluster,
@@ -60,13 +70,12 @@ pub(super) struct Walk<'e> {
 
 impl<'e> Walk<'e> {
     pub fn new(
-        cluster: &'e dyn Cluster,
-        heads: &Arc<Schema>,
+        heads: &Heads<'e>,
         own: BTreeMap<Vec<u8>, Option<Type>>,
         from: u64,
         step: u32,
     ) -> Result<Walk<'e>, Stop> {
-        let query = query(heads, QuerySource::Table, &[KEY, KIND], step);
+        let (cluster, query) = (heads.cluster, query(heads, QuerySource::Table, &[KEY, KIND], step));
         let streams = Streams::from_position(PROGRAM_ID, query, cluster.partitions(), from)?;
         let mut ahead = BTreeMap::<u64, Vec<Key>>::new();
         let present =
@@ -111,16 +120,20 @@ impl<'e> Walk<'e> {
     }
 }
 
-fn query(heads: &Arc<Schema>, source: QuerySource, columns: &[u16], limit: u32) -> Query {
+fn query(heads: &Heads<'_>, source: QuerySource, columns: &[u16], limit: u32) -> Query {
     let columns: Vec<_> =
-        columns.iter().map(|&at| (at, SqlType::of_column(&heads.columns[usize::from(at)]))).collect();
+        columns.iter().map(|&at| (at, SqlType::of_column(&heads.schema.columns[usize::from(at)]))).collect();
     let output = Output::Rows(
         columns.iter().enumerate().map(|(at, (_, sql_type))| Expr::Column(at, *sql_type)).collect(),
     );
-    let mut program = Vec::new();
-    Program { columns, filter: vec![], key_filters: vec![], joins: vec![], output, strict: false }
-        .encode(&mut program);
-    Query { schema: heads.clone(), source, program, limit }
+    let program =
+        Program { columns, filter: vec![], key_filters: vec![], joins: vec![], output, strict: false };
+    let mut encoded = Vec::new();
+    match heads.cluster.version() >= ClusterVersion::V14 {
+        true => program.encode_with_time(heads.now, &mut encoded),
+        false => program.encode(&mut encoded),
+    }
+    Query { schema: heads.schema.clone(), source, program: encoded, limit }
 }
 
 async fn step(
@@ -136,11 +149,8 @@ async fn step(
 }
 
 /// The number of committed rows of a source. An empty sample counts a whole table without reading it.
-pub(super) async fn count_rows(
-    cluster: &dyn Cluster,
-    heads: &Arc<Schema>,
-    source: QuerySource,
-) -> Result<u64, Stop> {
+pub(super) async fn count_rows(heads: &Heads<'_>, source: QuerySource) -> Result<u64, Stop> {
+    let cluster = heads.cluster;
     let (is_sample, mut count) = (matches!(source, QuerySource::Sample { .. }), 0);
     let mut streams =
         Streams::new(PROGRAM_ID, query(heads, source, &[], 0), cluster.partitions(), StepLimits::default())?;
@@ -152,9 +162,9 @@ pub(super) async fn count_rows(
 }
 
 /// The number of committed keys.
-pub(super) async fn count_live(cluster: &dyn Cluster, heads: &Arc<Schema>) -> Result<u64, Stop> {
-    match count_rows(cluster, heads, QuerySource::Sample { rows: 0 }).await? {
-        1..=EXACT_COUNT_MAX => count_rows(cluster, heads, QuerySource::Table).await,
+pub(super) async fn count_live(heads: &Heads<'_>) -> Result<u64, Stop> {
+    match count_rows(heads, QuerySource::Sample { rows: 0 }).await? {
+        1..=EXACT_COUNT_MAX => count_rows(heads, QuerySource::Table).await,
         stored => Ok(stored),
     }
 }

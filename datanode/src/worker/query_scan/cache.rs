@@ -7,7 +7,7 @@ use twofold_proto::{
     links::LinkId,
     message::{QueryReq, QueryTarget},
     schema::Schema,
-    time::{Duration, Time},
+    time::{ClusterTime, Duration, Time},
 };
 
 /// Memory of the cached programs. The newest is kept even if it is larger.
@@ -24,6 +24,8 @@ pub(super) struct Compiled {
     pub schema: Arc<Schema>,
     /// For each join, its table if it reads one.
     pub joined: Vec<Option<(QueryTarget, Arc<Schema>)>>,
+    /// Rows expire by this time if it is later than the worker's.
+    pub client_time: ClusterTime,
 }
 
 impl Compiled {

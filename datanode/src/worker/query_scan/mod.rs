@@ -233,7 +233,7 @@ impl Worker {
 
     fn compile(&mut self, step: &QueryReq<'_>, schema: Arc<Schema>) -> Result<Compiled, Refusal> {
         let malformed = |malformed: Malformed| Refusal(step.target, malformed.into());
-        let program = Program::decode(step.program).map_err(malformed)?;
+        let (program, client_time) = Program::decode_with_time(step.program).map_err(malformed)?;
         let mut joined = Vec::with_capacity(program.joins.len());
         for join in &program.joins {
             let Inner::Table { table, schema_version, index, .. } = join.inner else {
@@ -250,7 +250,7 @@ impl Worker {
         let partner =
             |table, _| joined.iter().flatten().map(|(_, schema)| &**schema).find(|of| of.id == table);
         let prepared = Prepared::new(program, &schema, partner).map_err(malformed)?;
-        Ok(Compiled { prepared, schema, joined })
+        Ok(Compiled { prepared, schema, joined, client_time: client_time.unwrap_or_default() })
     }
 
     /// The open write sets that may be committed already and have rows that a step could read.

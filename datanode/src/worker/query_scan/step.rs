@@ -116,7 +116,7 @@ impl Worker {
             rows: if request.rows == 0 { usize::MAX } else { request.rows as usize },
         };
         let as_of = |table| as_of(&self.store, table, moment);
-        let time = moment.map_or(self.time, |moment| moment.time);
+        let time = moment.map_or(self.time.max(compiled.client_time), |moment| moment.time);
         let mut step = Step {
             runner: Runner::new(&compiled.prepared, limits),
             schema: &compiled.schema,
