@@ -233,7 +233,7 @@ fn build(
     // An Update has no row; a Write has both and keeps to the assignments where there is a row to change.
     if let Some(current) = current.filter(|_| body.row.is_none() || body.assignments.is_some()) {
         let mut editor = RowEditor::new(&current.row, new_body)?;
-        assign(&mut editor, &body.assignments.unwrap_or_default())?;
+        assign(&mut editor, &current.row, &body.assignments.unwrap_or_default())?;
         check_size(schema, operation, new_body)?;
         return Ok(current.expiry);
     }
@@ -440,9 +440,16 @@ fn condition_holds(
 }
 
 /// Carries the assignments out, one after the other: each sees what those before it did.
-fn assign(editor: &mut RowEditor<'_>, assignments: &Assignments<'_>) -> Result<(), Refusal> {
-    for assignment in assignments.iter() {
-        let Assignment { column, change } = assignment?;
+fn assign(
+    editor: &mut RowEditor<'_>,
+    old: &RowRef<'_>,
+    assignments: &Assignments<'_>,
+) -> Result<(), Refusal> {
+    for assignment in assignments.with_conditions() {
+        let (Assignment { column, change }, needs_change) = assignment?;
+        if needs_change && old.has_values_of(&editor.row())? {
+            continue;
+        }
         let refuse = Refusal::of_column(column);
         if let Change::Set(value) = change {
             editor.set(column, value)?;

@@ -18,7 +18,8 @@
 //!                foreign keys act as on an update
 //!            128 aggregates (Read, of scans alone): u32 bytes, list (crate::aggregate)
 //! assignment: u8 what, u16 column, value; the value of 5 and 6 is unsigned
-//!            1 set, 2 add, 3 append, 4 prepend, 5 increment decimal text, 6 decrement it
+//!            1 set, 2 add, 3 append, 4 prepend, 5 increment decimal text, 6 decrement it,
+//!            7 set if the assignments before it have changed the row (from cluster version 14)
 //! ```
 //!
 //! What is executed, and in which order, stands with the code that does it, in the storage crate.
@@ -49,6 +50,7 @@ pub const LARGE_OPERATION_BODY_MAX: usize = LARGE_ROW_BYTES_MAX + ROW_BYTES_MAX;
 
 const LOCK_MASK: u8 = 3;
 const ALL_COLUMNS: u16 = u16::MAX;
+const SET_IF_CHANGED: u8 = 7;
 
 const _: () = assert!(KEY_BYTES_MAX <= u16::MAX as usize);
 const _: () = assert!(COLUMNS_MAX < ALL_COLUMNS as usize);
@@ -390,12 +392,13 @@ pub struct Assignment<'a> {
 }
 
 impl<'a> Assignment<'a> {
-    fn parse(reader: &mut Reader<'a>) -> Result<Assignment<'a>, Malformed> {
+    /// Also returns whether it applies only to a row that has changed.
+    fn parse(reader: &mut Reader<'a>) -> Result<(Assignment<'a>, bool), Malformed> {
         let what = reader.u8()?;
         let column = reader.u16()?;
         let value = ValueRef::parse(reader)?;
         let change = match (what, value) {
-            (1, value) => Change::Set(value),
+            (1 | SET_IF_CHANGED, value) => Change::Set(value),
             (2, value) => Change::Add(value),
             (3, value) => Change::Append(value),
             (4, value) => Change::Prepend(value),
@@ -403,7 +406,7 @@ impl<'a> Assignment<'a> {
             (6, ValueRef::UInt(number)) => Change::Decrement(number),
             _ => return Err(Malformed("assignment: unknown change")),
         };
-        Ok(Assignment { column, change })
+        Ok((Assignment { column, change }, what == SET_IF_CHANGED))
     }
 
     /// Appends it.
@@ -427,8 +430,15 @@ impl<'a> Assignment<'a> {
 pub struct Assignments<'a>(pub &'a [u8]);
 
 impl<'a> Assignments<'a> {
-    /// The assignments; ends after the first error.
+    /// The assignments; ends after the first error. One of [`Operation::set_if_changed`] appears as [`Change::Set`].
     pub fn iter(&self) -> impl Iterator<Item = Result<Assignment<'a>, Malformed>> + use<'a> {
+        self.with_conditions().map(|next| next.map(|(assignment, _)| assignment))
+    }
+
+    /// Like [`Assignments::iter`], with whether each applies only to a row that has changed.
+    pub(crate) fn with_conditions(
+        &self,
+    ) -> impl Iterator<Item = Result<(Assignment<'a>, bool), Malformed>> + use<'a> {
         let mut reader = Reader::new(self.0, "assignment");
         std::iter::from_fn(move || {
             let assignment = if reader.is_empty() { return None } else { Assignment::parse(&mut reader) };
@@ -537,6 +547,16 @@ impl Operation {
     /// Adds an assignment. A Write that has one puts its row only where there is none.
     pub fn assign(&mut self, column: u16, change: Change<'_>) -> &mut Operation {
         Assignment { column, change }.encode(self.assignments.get_or_insert_default());
+        self
+    }
+
+    /// Adds an assignment that applies only if the earlier ones have changed the row. Requires cluster version 14.
+    #[doc(hidden)]
+    pub fn set_if_changed(&mut self, column: u16, value: &ValueRef<'_>) -> &mut Operation {
+        let out = self.assignments.get_or_insert_default();
+        out.put_u8(SET_IF_CHANGED);
+        out.put_u16(column);
+        value.encode(out);
         self
     }
 
