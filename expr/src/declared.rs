@@ -124,6 +124,22 @@ impl Declared {
         Declared { is_hidden: column.annotation(HIDDEN).is_some(), computed, ..declared }
     }
 
+    /// Whether a column has AUTO_INCREMENT, CURRENT_TIMESTAMP or a default expression, or is hidden. It parses nothing else.
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_automatic(column: &Column) -> bool {
+        let declaration = unannotated(&column.declared);
+        let annotations = &column.declared[declaration.len()..];
+        let is_source = |annotation: &str| {
+            annotation
+                .split('=')
+                .next()
+                .is_some_and(|name| name == HIDDEN || name == Computed::Default.annotation())
+        };
+        [AUTO_INCREMENT, DEFAULT_NOW, UPDATE_NOW].iter().any(|flag| declaration.ends_with(flag))
+            || !annotations.is_empty() && annotations.split('\0').any(is_source)
+    }
+
     /// Reads what [`Declared`] displays, and ignores annotations; `None` for anything else.
     pub fn parse(text: &str) -> Option<Declared> {
         let mut rest = unannotated(text);

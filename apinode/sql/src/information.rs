@@ -6,6 +6,8 @@ mod layout;
 pub mod performance;
 pub mod privileges;
 pub mod programs;
+#[doc(hidden)]
+pub mod sizes;
 pub mod views;
 
 use std::{collections::BTreeMap, iter, sync::Arc};
@@ -317,7 +319,7 @@ fn table_row(name: &TableName, schema: &Schema, counter: Option<u64>) -> Vec<Dat
     let mut row: Vec<Datum> = begin.to_vec();
     row.push(Datum::Int(schema.version.into()));
     row.push("Dynamic".into());
-    // Sizes are not known here, and neither are times.
+    // `sizes::add_sizes` sets these. Times are not known.
     row.extend(iter::repeat_n(Datum::Null, 6));
     row.push(number(counter));
     row.extend(iter::repeat_n(Datum::Null, 3));

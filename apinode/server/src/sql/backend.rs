@@ -69,7 +69,7 @@ impl Runner {
             }
         }
         let execution = Execution {
-            now: self.statement_time(),
+            now: self.time_of(statement),
             literals: self.session.collation(),
             found_rows: self.found_rows,
             select_limit,
@@ -321,12 +321,25 @@ impl Backend for Runner {
         context: &'a Context<'_>,
     ) -> Pending<'a, Result<KeptRows, SqlError>> {
         Box::pin(async move {
+            let width = if let SystemSource::Information(view) = source { view.columns().len() } else { 0 };
+            self.system_columns(source, &vec![true; width], filter, context).await
+        })
+    }
+
+    fn system_columns<'a>(
+        &'a mut self,
+        source: SystemSource,
+        is_read: &'a [bool],
+        filter: Option<&'a Expr>,
+        context: &'a Context<'_>,
+    ) -> Pending<'a, Result<KeptRows, SqlError>> {
+        Box::pin(async move {
             let view = match source {
                 SystemSource::Cluster(system) => return self.system(system, filter, context).await,
                 SystemSource::Information(view) => view,
             };
             let mut rows = KeptRows::new(context.keep());
-            for row in self.view_rows(view, filter, context).await? {
+            for row in self.view_rows(view, is_read, filter, context).await? {
                 if filter.map_or(Ok(true), |filter| filter.holds(&row, context))? {
                     rows.push(row)?;
                 }

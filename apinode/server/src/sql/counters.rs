@@ -57,7 +57,7 @@ impl Counter {
 
 /// This process's access to the counters.
 #[derive(Debug)]
-pub(super) struct Counters {
+pub(crate) struct Counters {
     /// By the time at which the cluster was initialized, since table ids then start again, and by table id.
     known: Mutex<BTreeMap<(u32, TableId), Arc<Counter>>>,
     clock: Instant,
@@ -190,13 +190,13 @@ impl Counters {
 }
 
 /// The largest value of a table's AUTO_INCREMENT column; `None` if it has none.
-pub(super) fn id_max(table: &Schema) -> Option<u64> {
+pub(crate) fn id_max(table: &Schema) -> Option<u64> {
     auto_increment_column(table)
         .map(|column| type_max(SqlType::of_column(&table.columns[usize::from(column)])))
 }
 
 /// The largest committed id of a table; 0 if none is positive. Takes no locks.
-pub(super) async fn largest_id(handle: &Handle, table: &Arc<Schema>) -> Result<u64, SqlError> {
+pub(crate) async fn largest_id(handle: &Handle, table: &Arc<Schema>) -> Result<u64, SqlError> {
     let Some(column) = auto_increment_column(table) else { return Ok(0) };
     let program = scan::program(&[column], &FilterBuilder::new(), None);
     let mut steps =
@@ -228,7 +228,9 @@ fn operation(schema: &Schema, kind: OperationKind, table: TableId, next: u64) ->
 }
 
 async fn run(handle: &Handle, operation: Operation) -> Result<Option<u64>, SqlError> {
-    let (results, _held) = handle.execute(Operations::encode([operation]), Options::default()).await;
+    // The caller may hold locks or places that admitted requests wait for.
+    let (results, _held) =
+        handle.execute_admitted(Operations::encode([operation]), Options::default(), Ok(None)).await;
     returned_number(results.get(0)?)
 }
 

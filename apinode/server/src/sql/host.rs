@@ -1,8 +1,11 @@
-//! The clock and the randomness that RAND, RANDOM_BYTES and UUID use.
+//! The clock and the randomness that NOW, RAND, RANDOM_BYTES and UUID use.
 
-use std::sync::{
-    LazyLock,
-    atomic::{AtomicU16, AtomicU64, Ordering},
+use std::{
+    sync::{
+        LazyLock,
+        atomic::{AtomicU16, AtomicU64, Ordering},
+    },
+    time::{SystemTime, UNIX_EPOCH},
 };
 
 use twofold_apinode::sql::expression::function::Host;
@@ -23,9 +26,15 @@ pub fn set_node_id(id: u16) {
     NODE_ID.store(id, Ordering::Relaxed);
 }
 
+/// Microseconds since 1970, by this machine's clock.
+pub(crate) fn now() -> i64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(since.as_micros()).unwrap_or(i64::MAX)
+}
+
 /// This process.
 #[derive(Debug)]
-pub(super) struct Process;
+pub(crate) struct Process;
 
 impl Host for Process {
     fn entropy(&self) -> u64 {

@@ -4,7 +4,7 @@ use twofold_apinode::sql::{
     bind::{TableName, with_local_defaults},
     error::SqlError,
     expression::{Context, Expr},
-    information::{Catalog, View, privileges},
+    information::{Catalog, View, privileges, sizes},
     session::OWN_DATABASE,
     value::Datum,
 };
@@ -13,9 +13,11 @@ use super::run::Runner;
 
 impl Runner {
     /// The rows of a view. It leaves out tables whose names fail `filter`; the caller applies the rest of it.
+    /// Columns that are costly to compute have values only if `is_read` is true for them.
     pub(super) async fn view_rows(
         &mut self,
         view: View,
+        is_read: &[bool],
         filter: Option<&Expr>,
         context: &Context<'_>,
     ) -> Result<Vec<Vec<Datum>>, SqlError> {
@@ -42,13 +44,24 @@ impl Runner {
         for (_, schema) in &mut catalog.tables {
             *schema = with_local_defaults(schema.clone(), self.session.time_zone());
         }
+        if sizes::reads_cardinality(view, is_read) {
+            let mut rows = Vec::new();
+            for (name, schema) in &catalog.tables {
+                rows.extend(self.index_rows(name, schema).await?);
+            }
+            return Ok(rows);
+        }
         if matches!(view, View::Schemata | View::Tables) {
             catalog.databases = self.databases().await?;
         }
         let tables = catalog.tables.iter().map(|(_, schema)| &**schema).filter(|_| view == View::Tables);
         let counters = self.thread.server.counters.next_ids(self.handle(), tables).await?;
         let mut rows = view.rows_with_counters(&catalog, &counters);
-        rows.extend(self.rows_about_views(view, &is_wanted).await?);
+        if sizes::reads_sizes(view, is_read) {
+            sizes::add_sizes(view, &mut rows, &self.table_sizes(&catalog.tables).await);
+        }
+        let reads_definition = sizes::reads_any(view, &["VIEW_DEFINITION"], is_read);
+        rows.extend(self.rows_about_views(view, reads_definition, &is_wanted).await?);
         if view == View::Columns {
             let grants = &self.session.identity.grants;
             privileges::restrict_columns(&mut rows, grants);

@@ -13,7 +13,7 @@ mod delivery;
 mod digests;
 mod grants;
 mod hidden;
-mod host;
+pub(crate) mod host;
 mod information;
 mod load;
 mod metadata_locks;
@@ -26,6 +26,7 @@ mod run;
 mod serializable;
 mod settings;
 mod show;
+mod sizes;
 mod snapshot;
 mod spill;
 mod standby;
@@ -81,7 +82,7 @@ use crate::{
     tokens::TokenKey,
 };
 use connections::Connections;
-use counters::Counters;
+pub(crate) use counters::{Counters, id_max, largest_id};
 use digests::{Digest, DigestTable, Digests};
 pub(crate) use output::{Output, Writer};
 pub(crate) use run::{Outcome, Runner};
@@ -113,13 +114,14 @@ pub struct Server {
     seats: Arc<Seats>,
     auth: Arc<Authenticator>,
     pub(crate) connections: Connections,
-    counters: Counters,
+    pub(crate) counters: Counters,
     pub(crate) digests: Digests,
     /// Distinguishes this process from other API nodes in the rows of user locks.
     process: u64,
     /// Whether a thread has taken on the sweep of hidden tables.
     is_sweeping: AtomicBool,
     statistics: statistics::Statistics,
+    sizes: sizes::SizeCache,
     query_memory: usize,
     /// The system variables that describe this node.
     variables: Arc<[(&'static str, Datum)]>,
@@ -161,6 +163,7 @@ impl Server {
             process: twofold_runtime::clock::random_seed(),
             is_sweeping: AtomicBool::new(false),
             statistics: statistics::Statistics::default(),
+            sizes: sizes::SizeCache::default(),
             statements: AtomicU64::new(0),
             errors: AtomicU64::new(0),
         })

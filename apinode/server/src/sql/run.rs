@@ -197,7 +197,7 @@ impl Runner {
 
     /// Microseconds since 1970, by this machine's clock.
     pub(super) fn now() -> i64 {
-        i64::try_from(Handle::now().0.saturating_mul(1000)).unwrap_or(i64::MAX)
+        super::host::now()
     }
 
     /// The catalog's version.

@@ -49,8 +49,7 @@ fn column_rows(rows: Rows, pattern: &Option<String>, full: bool) -> Rows {
 }
 
 /// The rows of SHOW INDEX: those of the view `STATISTICS` without catalog and databases.
-fn index_rows(name: &TableName, schema: &Schema) -> Rows {
-    let mut rows = information::statistics_rows(name, schema);
+fn index_rows(mut rows: Rows) -> Rows {
     for row in &mut rows {
         row.remove(4);
         row.drain(..2);
@@ -180,7 +179,7 @@ impl Runner {
             Show::Index(name) => match self.handle().tables().newest().view(&name.catalog()) {
                 Some(_) if self.stored_name(name) == *name => Vec::new(),
                 _ if name.database.eq_ignore_ascii_case(information::DATABASE) => Vec::new(),
-                _ => index_rows(name, &*self.schema(name)?),
+                _ => index_rows(self.index_rows(name, &*self.schema(name)?).await?),
             },
             Show::Variables(pattern) => named_values(self.session.shown_variables(), pattern),
             Show::GlobalVariables(pattern) => {

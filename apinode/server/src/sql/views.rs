@@ -64,6 +64,7 @@ impl Runner {
                 Compiled::from(statement).with_program_tables(programs.program_tables()).with_origin(origin);
             compiled.warnings = binder.warnings.take();
             compiled.loader = binder.take_loader();
+            compiled.bound_at = binder.volatile.get().then_some(binder.now);
             (Rc::new(compiled), (!binder.volatile.get()).then(|| binder.placeholder_types()))
         });
         (bound, views.missing_definers())
@@ -171,6 +172,7 @@ impl Runner {
     pub(super) async fn rows_about_views(
         &mut self,
         table: View,
+        reads_definition: bool,
         is_wanted: impl Fn(&TableName) -> bool,
     ) -> Result<Vec<Vec<Datum>>, SqlError> {
         let (mut rows, catalog) = (Vec::new(), self.handle().tables().newest());
@@ -190,6 +192,8 @@ impl Runner {
                     let is_definer = identity.account == definer(&view);
                     if !is_definer && !held.contains(Privilege::Select | Privilege::ShowView) {
                         view.query.clear();
+                    } else if reads_definition {
+                        view.query = ours.view_definition(&name, &view)?;
                     }
                     rows.push(information::views::view_row(&name, &view, is_updatable));
                 }
@@ -198,6 +202,16 @@ impl Runner {
             }
         }
         Ok(rows)
+    }
+
+    fn view_definition(&self, name: &TableName, view: &SqlView) -> Result<String, SqlError> {
+        let (tables, parsed, definers) = (self.handle().tables().newest(), parse("DO 0")?, BTreeMap::new());
+        let programs = Lookup::new(&tables, &self.thread.programs);
+        let (find_table, find_view) =
+            (|name: &str| tables.table(name).ok().cloned(), |name: &str| tables.view(name).cloned());
+        let views = Views::new(&find_view, &definers);
+        let binder = Binder::new(&find_table, &self.session, self.statement_time(), &parsed);
+        Ok(binder.with_views(&views).with_programs(&programs).view_definition(name, view))
     }
 
     async fn view_column_rows(&mut self, name: &TableName) -> Result<Vec<Vec<Datum>>, SqlError> {

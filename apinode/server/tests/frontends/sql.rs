@@ -166,9 +166,9 @@ fn indexes_are_declared_told_and_used() {
     }
     assert_eq!(
         rows(&mut client, "SHOW INDEX FROM u"),
-        "u,0,PRIMARY,1,id,A,NULL,NULL,NULL,,BTREE,,,YES,NULL u,1,sa,1,s,A,NULL,NULL,NULL,,BTREE,,,YES,NULL \
-         u,1,sa,2,a,A,NULL,NULL,NULL,YES,BTREE,,,YES,NULL u,1,a,1,a,A,NULL,NULL,NULL,YES,BTREE,,,YES,NULL \
-         u,1,a_2,1,a,A,NULL,NULL,NULL,YES,BTREE,,,YES,NULL"
+        "u,0,PRIMARY,1,id,A,0,NULL,NULL,,BTREE,,,YES,NULL u,1,sa,1,s,A,0,NULL,NULL,,BTREE,,,YES,NULL \
+         u,1,sa,2,a,A,0,NULL,NULL,YES,BTREE,,,YES,NULL u,1,a,1,a,A,0,NULL,NULL,YES,BTREE,,,YES,NULL \
+         u,1,a_2,1,a,A,0,NULL,NULL,YES,BTREE,,,YES,NULL"
     );
     let values: Vec<String> = (0..40).map(|id| format!("({id}, {}, 's{}')", id % 7, id % 3)).collect();
     client.done(&format!("INSERT INTO u VALUES {}, (40, NULL, 's1')", values.join(", ")));

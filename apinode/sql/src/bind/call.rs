@@ -143,7 +143,9 @@ impl Binder<'_> {
             arguments.iter().map(|argument| self.expr(argument, names)).collect::<Result<Vec<_>, _>>()?;
         match (function, &bound[..]) {
             (Function::NullIf, [value, other]) => self.null_if(value, other, names),
-            (Function::Greatest | Function::Least, _) => self.extreme(function, bound, names),
+            (Function::Greatest | Function::Least, _) => {
+                self.extreme(function, self.typed_as_alternatives(bound), names)
+            }
             (Function::JsonValid, [value]) if !json::can_be_document(value.bound_type()) => {
                 Ok(Expr::Constant(false.into(), SqlType::Bool))
             }
@@ -285,7 +287,7 @@ impl Binder<'_> {
         let is_decoded = operand.bound_type().is_binary() && matches!(charset, "ucs2" | "utf16" | "utf32");
         if !is_decoded && Charset::from_name(charset)? == Charset::Binary {
             return Ok(Expr::Cast(
-                Box::new(self.client_bytes(operand).into_string()),
+                Box::new(names.string(self.own_bytes(operand, names))),
                 SqlType::Varbinary(u32::MAX),
             ));
         }

@@ -4,7 +4,7 @@
 
 use sqlparser::ast::{self, BinaryOperator as Op, Expr as Ast, UnaryOperator, Value};
 
-use super::computed::parse_expression;
+use super::{computed::parse_expression, view_text::ViewText};
 use crate::{
     error::{SqlError, codes},
     expression::Function,
@@ -56,7 +56,7 @@ const KEYWORD_FIRST: [&str; 3] = ["get_format", "timestampadd", "timestampdiff"]
 
 /// The text of a condition, and the columns that it names.
 pub(super) fn print(constraint: &str, condition: &Ast) -> Result<(String, Vec<String>), SqlError> {
-    let mut printer = Printer { constraint: Some(constraint), columns: Vec::new() };
+    let mut printer = Printer::new(Some(constraint));
     let text = printer.value(condition)?;
     if !is_predicate(condition) {
         let text =
@@ -69,15 +69,15 @@ pub(super) fn print(constraint: &str, condition: &Ast) -> Result<(String, Vec<St
 /// The canonical form of a column's expression; `None` if it has a part that cannot be printed.
 pub(super) fn canonical(text: &str) -> Option<String> {
     let (_, expr) = parse_expression(text).ok()?;
-    Printer { constraint: None, columns: Vec::new() }.value(&expr).ok()
+    Printer::new(None).value(&expr).ok()
 }
 
 /// The text of an expression of the index with this name.
 pub(super) fn print_value(name: &str, expr: &Ast) -> Result<String, SqlError> {
-    Printer { constraint: Some(name), columns: Vec::new() }.value(expr)
+    Printer::new(Some(name)).value(expr)
 }
 
-fn unnested(mut expr: &Ast) -> &Ast {
+pub(super) fn unnested(mut expr: &Ast) -> &Ast {
     while let Ast::Nested(inner) = expr {
         expr = inner;
     }
@@ -85,7 +85,7 @@ fn unnested(mut expr: &Ast) -> &Ast {
 }
 
 /// A comparison operator and its negation.
-fn comparison(op: &Op) -> Option<[&'static str; 2]> {
+pub(super) fn comparison(op: &Op) -> Option<[&'static str; 2]> {
     Some(match op {
         Op::Eq => ["=", "<>"],
         Op::NotEq => ["<>", "="],
@@ -115,11 +115,12 @@ fn is_predicate(expr: &Ast) -> bool {
         | Ast::Like { .. }
         | Ast::RLike { .. }
         | Ast::MemberOf(_) => true,
+        Ast::Exists { .. } | Ast::InSubquery { .. } | Ast::AnyOp { .. } | Ast::AllOp { .. } => true,
         _ => false,
     }
 }
 
-fn string(text: &str) -> String {
+pub(super) fn string(text: &str) -> String {
     let escaped = text.replace('\\', "\\\\").replace('\'', "\\'");
     format!("'{}'", escaped.replace('\n', "\\n").replace('\r', "\\r").replace('\0', "\\0"))
 }
@@ -144,19 +145,29 @@ fn json_value(document: &str, path: &str, returning: &str, clauses: &[String]) -
     text + ")"
 }
 
-struct Printer<'a> {
+pub(super) struct Printer<'a> {
     /// The name of the CHECK constraint; `None` for the expression of a column.
     constraint: Option<&'a str>,
     columns: Vec<String>,
+    /// The view whose query is printed.
+    pub view: Option<ViewText<'a>>,
 }
 
-impl Printer<'_> {
-    fn list<'e>(&mut self, exprs: impl IntoIterator<Item = &'e Ast>) -> Result<String, SqlError> {
+impl<'a> Printer<'a> {
+    fn new(constraint: Option<&'a str>) -> Printer<'a> {
+        Printer { constraint, columns: Vec::new(), view: None }
+    }
+
+    pub fn of_view(view: ViewText<'a>) -> Printer<'a> {
+        Printer { view: Some(view), ..Printer::new(None) }
+    }
+
+    pub fn list<'e>(&mut self, exprs: impl IntoIterator<Item = &'e Ast>) -> Result<String, SqlError> {
         Ok(exprs.into_iter().map(|expr| self.value(expr)).collect::<Result<Vec<_>, _>>()?.join(","))
     }
 
     /// Prints a truth value, or its negation. As in MySQL, NOT is moved into comparisons, AND and OR.
-    fn condition(&mut self, expr: &Ast, negated: bool) -> Result<String, SqlError> {
+    pub fn condition(&mut self, expr: &Ast, negated: bool) -> Result<String, SqlError> {
         let not = |own: bool| if own != negated { "not " } else { "" };
         Ok(match unnested(expr) {
             Ast::UnaryOp { op: UnaryOperator::Not | UnaryOperator::BangNot, expr } => {
@@ -211,6 +222,12 @@ impl Printer<'_> {
             Ast::MemberOf(ast::MemberOf { value, array }) => {
                 not_if(negated, format!("({} member of ({}))", self.value(value)?, self.value(array)?))
             }
+            other
+                if self.view.is_some()
+                    && let Some(text) = self.subquery_test(other, negated, false)? =>
+            {
+                format!("({text})")
+            }
             other if is_predicate(other) => not_if(negated, self.operand(other)?),
             other => format!("(0 {} {})", if negated { "=" } else { "<>" }, self.operand(other)?),
         })
@@ -228,12 +245,17 @@ impl Printer<'_> {
         Ok(format!("({})", parts.join(if (*operator == Op::And) != negated { " and " } else { " or " })))
     }
 
-    fn value(&mut self, expr: &Ast) -> Result<String, SqlError> {
+    pub fn value(&mut self, expr: &Ast) -> Result<String, SqlError> {
         if is_predicate(expr) { self.condition(expr, false) } else { self.operand(unnested(expr)) }
     }
 
     fn operand(&mut self, expr: &Ast) -> Result<String, SqlError> {
         Ok(match expr {
+            _ if self.view.is_some()
+                && let Some(text) = self.query_operand(expr)? =>
+            {
+                text
+            }
             Ast::Identifier(name) => self.column(name, name)?,
             Ast::CompoundIdentifier(parts) if let [first, .., last] = &parts[..] => {
                 self.column(first, last)?

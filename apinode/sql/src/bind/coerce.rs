@@ -224,7 +224,7 @@ impl Binder<'_> {
 
     /// Converts the operands of which one is returned, as in CASE or COALESCE, to their common type.
     pub(super) fn alternatives(&self, operands: Vec<Expr>, names: &Names<'_>) -> Result<Vec<Expr>, SqlError> {
-        let operands = self.same_charset(self.typed_by_neighbours(operands), names)?;
+        let operands = self.same_charset(self.typed_as_alternatives(operands), names)?;
         let common = typing::merged_type(&operands);
         let formatted = |operand| if common.is_string() { names.formatted(operand) } else { operand };
         Ok(operands.into_iter().map(|operand| self.widened(formatted(operand), common)).collect())

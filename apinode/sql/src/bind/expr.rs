@@ -19,6 +19,7 @@ impl Binder<'_> {
     pub(super) fn expr(&self, expr: &Ast, names: &Names<'_>) -> Result<Expr, SqlError> {
         let bound = self.deeper(1, || self.operator(expr, names))?;
         self.count_nodes(if matches!(expr, Ast::Value(_) | Ast::Identifier(_)) { bound.size() } else { 1 })?;
+        self.note_column(expr, &bound, names);
         Ok(bound)
     }
 

@@ -624,6 +624,7 @@ impl Binder<'_> {
                 let common = common_columns(sources, first, second, constraint)?;
                 let mut kept = Vec::with_capacity(common.len());
                 for ((left, left_type), (right, right_type)) in common {
+                    self.note_common_column(constraint, sources, [left, right]);
                     let sides = [Expr::Column(left, left_type), Expr::Column(right, right_type)];
                     let names = Names { sources: &sources[all.clone()], ..*names };
                     let [left_side, right_side] = sides;

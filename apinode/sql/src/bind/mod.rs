@@ -58,6 +58,7 @@ mod query_tests;
 mod redis;
 mod rename;
 mod row;
+mod row_defaults;
 mod select;
 mod show;
 mod storage;
@@ -69,7 +70,9 @@ mod union;
 mod user_lock;
 mod variable;
 mod view;
+mod view_definition;
 mod view_statement;
+mod view_text;
 mod view_write;
 mod window;
 mod window_frame;
@@ -94,6 +97,8 @@ use twofold_proto::{hidden::is_hidden, schema::Schema};
 pub use self::implicit_commit::ImplicitCommit;
 pub(super) use self::literal::checked_number;
 pub(crate) use self::local::variable_column;
+#[doc(hidden)]
+pub use self::row_defaults::RowDefaults;
 pub use self::{
     alter::Alteration,
     alter_constraints::ConstraintPlan,

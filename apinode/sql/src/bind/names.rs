@@ -308,6 +308,7 @@ impl Binder<'_> {
     pub(super) fn sort_or_group_key(&self, key: &ast::Expr, names: &Names<'_>) -> Result<Expr, SqlError> {
         let Some(expr) = names.selected_key(key)? else { return self.expr(key, names) };
         self.check_reference(&expr, key, names)?;
+        self.note_column(unwrapped(key), &expr, names);
         Ok(expr)
     }
 

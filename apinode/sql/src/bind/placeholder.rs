@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use super::Binder;
 use crate::{
     expression::{Conversion, Expr, convert::exact_number, datum_type, typing},
+    temporal_input::date_from_text,
     types::SqlType,
     value::Datum,
 };
@@ -19,8 +20,17 @@ pub struct PlaceholderTypes(BTreeMap<Use, Option<SqlType>>);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct Use {
     index: usize,
-    /// Whether a string counts as the number in it.
-    numeric: bool,
+    reading: Reading,
+}
+
+/// What a value counts as.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Reading {
+    Itself,
+    /// A string counts as the number in it.
+    Number,
+    /// A DATE, or a DATETIME if it has a time of day.
+    Date,
 }
 
 impl PlaceholderTypes {
@@ -28,19 +38,29 @@ impl PlaceholderTypes {
     pub fn hold_for(&self, values: &[Datum]) -> bool {
         self.0
             .iter()
-            .all(|(of, assumed)| values.get(of.index).map(|value| type_of(value, of.numeric)) == *assumed)
+            .all(|(of, assumed)| values.get(of.index).map(|value| type_of(value, of.reading)) == *assumed)
     }
 }
 
 /// The type of a value, without the lengths that would differ between executions.
-fn type_of(value: &Datum, numeric: bool) -> SqlType {
+fn type_of(value: &Datum, reading: Reading) -> SqlType {
     match value {
-        _ if numeric && let Some(number) = exact_number(value) => type_of(&number, false),
+        _ if reading == Reading::Number
+            && let Some(number) = exact_number(value) =>
+        {
+            type_of(&number, Reading::Itself)
+        }
+        _ if reading == Reading::Date && has_time_of_day(value) => SqlType::DateTime(6),
+        _ if reading == Reading::Date => SqlType::Date,
         Datum::Text(_) => SqlType::Varchar(16_383),
         Datum::Binary(_) => SqlType::Varbinary(65_535),
         Datum::Decimal(_) | Datum::Wide(_) => typing::decimal_type(u8::MAX, datum_type(value).decimals()),
         _ => datum_type(value),
     }
+}
+
+fn has_time_of_day(value: &Datum) -> bool {
+    value.as_bytes().and_then(date_from_text).is_some_and(|read| read.value.has_time)
 }
 
 impl<'a> Binder<'a> {
@@ -55,9 +75,15 @@ impl<'a> Binder<'a> {
         self.placeholder_types.into_inner()
     }
 
+    /// The type of a placeholder's value, on which the statement now relies.
+    fn assumed_type(&self, index: usize, reading: Reading) -> Option<SqlType> {
+        let sql_type = self.values.get(index).map(|value| type_of(value, reading));
+        self.placeholder_types.borrow_mut().0.insert(Use { index, reading }, sql_type);
+        sql_type
+    }
+
     pub(super) fn placeholder(&self, index: usize, numeric: bool) -> Expr {
-        let sql_type = self.values.get(index).map(|value| type_of(value, numeric));
-        self.placeholder_types.borrow_mut().0.insert(Use { index, numeric }, sql_type);
+        let sql_type = self.assumed_type(index, if numeric { Reading::Number } else { Reading::Itself });
         let conversions = [numeric.then_some(Conversion::Exact), sql_type.map(Conversion::Declare)];
         conversions
             .into_iter()
@@ -75,7 +101,7 @@ impl<'a> Binder<'a> {
     /// Drops the type of a placeholder whose value is used as it is, so that another type does not need another plan.
     pub(super) fn untyped(&self, expr: Expr) -> Expr {
         let Some(index) = expr.placeholder() else { return expr };
-        self.placeholder_types.borrow_mut().0.remove(&Use { index, numeric: false });
+        self.placeholder_types.borrow_mut().0.remove(&Use { index, reading: Reading::Itself });
         Expr::Parameter(index)
     }
 
@@ -95,5 +121,42 @@ impl<'a> Binder<'a> {
     pub(super) fn typed_by_neighbours(&self, operands: Vec<Expr>) -> Vec<Expr> {
         let others = typing::merged_type(operands.iter().filter(|operand| operand.placeholder().is_none()));
         operands.into_iter().map(|operand| self.typed_like(operand, others)).collect()
+    }
+
+    /// Gives placeholders the common type of the other operands, of which one is returned as in COALESCE.
+    pub(super) fn typed_as_alternatives(&self, operands: Vec<Expr>) -> Vec<Expr> {
+        // The variables of a stored program have declared types.
+        if self.locals.is_some() {
+            return operands;
+        }
+        let others = typing::merged_type(operands.iter().filter(|operand| operand.placeholder().is_none()));
+        let typed = |operand: Expr| match operand.placeholder() {
+            Some(index) => self.alternative(operand, index, others),
+            None => operand,
+        };
+        operands.into_iter().map(typed).collect()
+    }
+
+    /// Converts a placeholder to the type of the other alternatives, unless its value has a type that MySQL keeps.
+    fn alternative(&self, placeholder: Expr, index: usize, others: SqlType) -> Expr {
+        let placeholder = self.typed_like(placeholder, others);
+        let own = placeholder.bound_type();
+        let to = match (others, own) {
+            _ if own.is_number() => return placeholder,
+            (SqlType::Time(_), _) if !own.is_temporal() => SqlType::Time(6),
+            (_, SqlType::Time(_)) => return placeholder,
+            (SqlType::Date, SqlType::DateTime(_)) | (SqlType::DateTime(_) | SqlType::Timestamp(_), _) => {
+                SqlType::DateTime(6)
+            }
+            (SqlType::Date, _) => self.assumed_type(index, Reading::Date).unwrap_or(others),
+            (SqlType::Json, _) if own.is_text() => return placeholder.converted(Conversion::Declare(others)),
+            (SqlType::Float | SqlType::Double, _)
+                if self.assumed_type(index, Reading::Number).is_some_and(SqlType::is_number) =>
+            {
+                return placeholder.converted(Conversion::Double);
+            }
+            _ => return placeholder,
+        };
+        Expr::Cast(Box::new(placeholder), to)
     }
 }

@@ -52,6 +52,10 @@ impl Binder<'_> {
                 let possible = self.copy(|| self.has_match(&row, subquery, Match::Possible, names))?;
                 Ok(Expr::All(vec![certain.negated(true), possible.negated(true)]))
             }
+            // The canonical text of NOT EXISTS and NOT IN, which can become anti joins.
+            Ast::IsFalse(test) if matches!(**test, Ast::Exists { .. } | Ast::InSubquery { .. }) => {
+                Ok(self.condition(test, names)?.negated(true))
+            }
             Ast::IsNull(operand) if matches!(**operand, Ast::Identifier(_) | Ast::CompoundIdentifier(_)) => {
                 self.is_null_or_zero_date(operand, names)
             }

@@ -13,6 +13,7 @@ use twofold_proto::{schema::Column, sql_view::SqlView};
 
 use super::{
     Binder, From, Made, Output, Source, TableName, What, create_from::within_decimal_limits, names::Names,
+    view_definition::Meanings,
 };
 use crate::{
     account::{Account, Grants, LOCALHOST, ROOT},
@@ -20,7 +21,7 @@ use crate::{
     error::{SqlError, codes},
     expression::stored_call::CallingView,
     parse::{
-        Syntax, parse,
+        Parsed, Syntax, parse,
         text::quoted,
         view::{Edits, rewrite},
     },
@@ -86,6 +87,8 @@ pub(super) struct Within<'a> {
     edits: Option<&'a RefCell<Edits>>,
     /// Whether unqualified table names get `database` as their qualifier.
     qualifies: bool,
+    /// Collects what the query's names mean, for printing it.
+    pub meanings: Option<&'a RefCell<Meanings>>,
 }
 
 impl Within<'_> {
@@ -146,8 +149,16 @@ impl<'a> Binder<'a> {
         Ok(Some(made))
     }
 
-    fn enter<'w>(&'w self, name: &'w TableName, database: Option<&'w str>) -> Within<'w> {
-        Within { name, database, outer: self.within, runs_as_definer: false, edits: None, qualifies: false }
+    pub(super) fn enter<'w>(&'w self, name: &'w TableName, database: Option<&'w str>) -> Within<'w> {
+        Within {
+            name,
+            database,
+            outer: self.within,
+            runs_as_definer: false,
+            edits: None,
+            qualifies: false,
+            meanings: None,
+        }
     }
 
     /// The session in which a view's query is bound. With SQL SECURITY DEFINER, it has only the definer's privileges.
@@ -207,7 +218,15 @@ impl<'a> Binder<'a> {
     }
 
     fn view_query(&self, query: &str, session: &Session, within: &Within<'_>) -> Result<Made, SqlError> {
-        let parsed = parse(query)?;
+        self.parsed_view_query(&parse(query)?, session, within)
+    }
+
+    pub(super) fn parsed_view_query(
+        &self,
+        parsed: &Parsed,
+        session: &Session,
+        within: &Within<'_>,
+    ) -> Result<Made, SqlError> {
         let not_a_query =
             || SqlError::new(codes::SYNTAX, "You have an error in your SQL syntax: a view must be a query");
         let Syntax::Tree(statement) = &parsed.statement else { return Err(not_a_query()) };
@@ -217,7 +236,7 @@ impl<'a> Binder<'a> {
             programs: self.programs,
             within: Some(within),
             expansion: self.expansion.clone(),
-            ..Binder::new(self.tables, session, self.now, &parsed)
+            ..Binder::new(self.tables, session, self.now, parsed)
         };
         binder.copied.set(self.copied.get());
         let made = binder.copy(|| binder.made(query, &Names::none("from clause")))?;
@@ -247,6 +266,7 @@ impl<'a> Binder<'a> {
 
     /// Records a table name of a view's query.
     pub(super) fn note_table_name(&self, name: &ast::ObjectName) {
+        self.note_object(name);
         if let Some(Within { edits: Some(edits), qualifies: true, database: Some(database), .. }) =
             self.within
             && let [ast::ObjectNamePart::Identifier(table)] = &name.0[..]

@@ -4,12 +4,14 @@ use sqlparser::ast;
 use twofold_proto::sql_view::{SqlView, VIEW_BYTES_MAX};
 
 use super::{
-    Binder, Define, NAME_MAX, Show, Statement, TableName, define::check_name, names::same_name, view::definer,
+    Binder, Define, NAME_MAX, Show, Statement, TableName, define::check_name, names::same_name,
+    view::definer, view_text::Style,
 };
 use crate::{
     account::{Account, Who},
     collation,
     error::{SqlError, codes},
+    information::views::create_statement,
     parse::{
         text::quoted,
         view::{ViewDefinition, ViewMode},
@@ -130,16 +132,30 @@ impl Binder<'_> {
     /// A statement that recreates the view from the session's current database.
     fn show_create_view(&self, name: &TableName, view: &SqlView) -> String {
         let (mut shown, mut query) = (quoted(&name.table), view.query.clone());
-        if self.session.database.as_ref() != Some(&name.database) {
+        let is_elsewhere = self.session.database.as_ref() != Some(&name.database);
+        if is_elsewhere {
             shown = format!("{}.{shown}", quoted(&name.database));
+        }
+        if let Some((query, lists_columns)) = self.trusting_definers(|| {
+            self.canonical_query(name, view, Style::Statement(self.session.database.as_deref()))
+        }) {
+            return create_statement(&SqlView { lists_columns, ..view.clone() }, shown, &query);
+        }
+        if is_elsewhere {
             let qualified = self.trusting_definers(|| {
                 self.normalize_query(name, &view.query, &self.session_for(view)?, Some(&name.database), true)
             });
             // An invalid view is shown as it is stored.
             query = qualified.map_or(query, |(_, qualified)| qualified);
         }
-        crate::information::views::create_statement(view, shown, &query)
+        create_statement(view, shown, &query)
     }
+}
+
+/// The name of the column with this label, at a position that counts from 1.
+pub(super) fn column_name(label: String, position: usize) -> String {
+    let is_valid = (1..=NAME_MAX).contains(&label.chars().count()) && !label.ends_with(' ');
+    if is_valid { label } else { format!("Name_exp_{position}") }
 }
 
 /// The names of a view's columns: those listed, or else the query's labels where they are valid names.
@@ -150,10 +166,7 @@ fn column_names(listed: &[String], labels: Vec<String>) -> Result<Vec<String>, S
                     different column counts";
         return Err(SqlError::new(codes::NAME_COUNT, text));
     }
-    let named = |(label, position): (String, usize)| {
-        let is_valid = (1..=NAME_MAX).contains(&label.chars().count()) && !label.ends_with(' ');
-        if is_valid { label } else { format!("Name_exp_{position}") }
-    };
+    let named = |(label, position)| column_name(label, position);
     let names: Vec<String> =
         if listed.is_empty() { labels.into_iter().zip(1..).map(named).collect() } else { listed.to_vec() };
     for (place, name) in names.iter().enumerate() {

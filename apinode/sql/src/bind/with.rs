@@ -215,7 +215,7 @@ impl Binder<'_> {
             && let Some(limit) = &select.limit
         {
             // LIMIT ends the recursion, once the rows that OFFSET skips are there too.
-            let rows = |count: &Expr| self.known_value(count)?.to_i128()?.try_into().ok();
+            let rows = |count: &Expr| crate::plan::rows::limit_value(&self.known_value(count)?).ok();
             let total = [Some(limit), select.offset.as_ref()].into_iter().flatten().filter_map(rows);
             recursive.limit = Some(super::constant(&Datum::UInt(total.fold(0, u64::saturating_add))));
         }

@@ -165,6 +165,18 @@ pub trait Backend {
         filter: Option<&'a Expr>,
         context: &'a Context<'_>,
     ) -> Pending<'a, Result<KeptRows, SqlError>>;
+
+    /// Like [`Backend::system_rows`]. A column for which `is_read` is false may have any value.
+    #[doc(hidden)]
+    fn system_columns<'a>(
+        &'a mut self,
+        source: SystemSource,
+        _is_read: &'a [bool],
+        filter: Option<&'a Expr>,
+        context: &'a Context<'_>,
+    ) -> Pending<'a, Result<KeptRows, SqlError>> {
+        self.system_rows(source, filter, context)
+    }
 }
 
 /// See [`Backend::fire_triggers`].

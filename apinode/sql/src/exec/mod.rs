@@ -54,6 +54,8 @@ use std::{collections::BTreeMap, io, pin::Pin, rc::Rc};
 use twofold_expr::batch::Batch;
 use twofold_proto::{error::Error, failure::Failure};
 
+#[doc(hidden)]
+pub use self::sample::current as table_statistics;
 pub use self::{
     backend::{
         Backend, ClusterState, Consistency, Firing, IndexScan, Replies, ResultWriter, Route, Snapshot,

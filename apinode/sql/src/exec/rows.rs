@@ -5,13 +5,13 @@ use twofold_expr::batch::Batch;
 use super::{Demand, Env, Flow, Halt, Opened, Output, Sink, finished, open, scan::for_workers};
 use crate::{
     budget::KeptRows,
-    error::{SqlError, codes},
+    error::SqlError,
     expression::json::JsonTable,
     expression::{Context, Expr},
     plan::{
         conditions::{column, conjunction},
         sequence::uses_variables,
-        tree::{Bounds, ColumnId, Plan, SystemSource},
+        tree::{Bounds, ColumnId, Plan, SystemSource, UNREAD},
     },
     value::Datum,
 };
@@ -73,7 +73,9 @@ pub(super) fn single<'e>() -> Opened<'e> {
 pub(super) fn system<'e>(plan: &'e Plan, source: &'e SystemSource, filter: &'e [Expr]) -> Opened<'e> {
     Opened::new(async move |env, sink| {
         let filter = conjunction(filter.to_vec());
-        let all = env.backend.system_rows(*source, filter.as_ref(), &env.context).await?;
+        let mut is_read: Vec<bool> = plan.columns.iter().map(|id| *id != UNREAD).collect();
+        filter.iter().for_each(|filter| filter.each_column(&mut |column| is_read[column] = true));
+        let all = env.backend.system_columns(*source, &is_read, filter.as_ref(), &env.context).await?;
         push_all(plan, all, env, sink).await
     })
 }
@@ -188,12 +190,7 @@ pub(super) fn repeat<'e>(input: Opened<'e>, count: &'e Expr) -> Opened<'e> {
 /// 1210 if it is not a number of rows.
 pub fn row_count(count: Option<&Expr>, context: &Context<'_>) -> Result<Option<u64>, SqlError> {
     let Some(count) = count else { return Ok(None) };
-    let count = match count.evaluate(&[], context)? {
-        // Some drivers send every parameter as a string.
-        Datum::Text(text) => text.parse().ok(),
-        number => number.to_i128().and_then(|count| u64::try_from(count).ok()),
-    };
-    count.map(Some).ok_or_else(|| SqlError::new(codes::WRONG_ARGUMENTS, "Incorrect arguments to LIMIT"))
+    crate::plan::rows::limit_value(&count.evaluate(&[], context)?).map(Some)
 }
 
 /// The rows to skip, and the number of the last row to return.

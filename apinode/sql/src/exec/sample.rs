@@ -30,7 +30,7 @@ const DRIFT_MAX: f64 = 0.1;
 const UNCOUNTED_FACTOR: u64 = 100;
 
 /// Statistics of a table that are recent enough.
-pub(super) async fn current(
+pub async fn current(
     table: &BoundTable,
     backend: &mut dyn Backend,
 ) -> Result<Arc<TableStatistics>, SqlError> {

@@ -50,6 +50,9 @@ pub struct Compiled {
     #[doc(hidden)]
     pub loader: Option<Box<crate::loader::Loader>>,
     origin: Option<Origin>,
+    /// The time of `NOW()`, in a statement that is bound for one execution. Defaults and triggers must use it too.
+    #[doc(hidden)]
+    pub bound_at: Option<i64>,
 }
 
 /// The catalog as a statement's binder saw it.
@@ -96,6 +99,7 @@ impl From<Statement> for Compiled {
             program_tables: None,
             loader: None,
             origin: None,
+            bound_at: None,
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{
     conditions::all_columns,
-    tree::{Apply, ColumnId, Join, JoinKind, Node, Plan, Scan},
+    tree::{Apply, ColumnId, Join, JoinKind, Node, Plan, Scan, UNREAD},
 };
 use crate::{
     bind::{Window, WindowFunction},
@@ -97,7 +97,10 @@ fn resolve(mut plan: Plan, wanted: &[ColumnId]) -> Result<Plan, SqlError> {
     plan.each_own_expr(&mut |expr| expr.each_column(&mut |id| needed.push(id)));
     let needed = distinct(needed);
     match &mut plan.node {
-        Node::Single | Node::System { .. } | Node::Previous { .. } | Node::Json { .. } | Node::Block(_) => {}
+        Node::Single | Node::Previous { .. } | Node::Json { .. } | Node::Block(_) => {}
+        Node::System { .. } => {
+            plan.columns.iter_mut().filter(|id| !wanted.contains(id)).for_each(|id| *id = UNREAD)
+        }
         Node::Scan(scan) => {
             resolve_scan(scan, wanted)?;
             plan.columns = wanted.to_vec();

@@ -68,6 +68,19 @@ pub fn row(table: &BoundTable, columns: &[u16], result: &[u8]) -> Result<Option<
     Ok(Some(row))
 }
 
+/// The number of rows that a value of LIMIT or OFFSET stands for. NULL means 0.
+pub(crate) fn limit_value(value: &Datum) -> Result<u64, SqlError> {
+    let wrong = || SqlError::new(codes::WRONG_ARGUMENTS, "Incorrect arguments to LIMIT");
+    let negative =
+        |_| SqlError::new(codes::NUMBER_OUT_OF_RANGE, "unsigned integer value is out of range in 'LIMIT'");
+    match value {
+        Datum::Null => Ok(0),
+        // Some drivers send every parameter as a string.
+        Datum::Text(_) | Datum::Binary(_) => value.text().trim().parse().map_err(|_| wrong()),
+        number => u64::try_from(number.to_i128().ok_or_else(wrong)?).map_err(negative),
+    }
+}
+
 /// The instant `now` as a column of this type holds it: a TIMESTAMP in UTC, and a DATETIME in the session's time zone.
 pub fn clock_for(sql_type: SqlType, now: i64, zone: &TimeZone) -> i64 {
     if matches!(sql_type, SqlType::DateTime(_)) { zone.local(now) } else { now }
@@ -149,16 +162,11 @@ pub fn stored(
     now: i64,
     context: &Context<'_>,
 ) -> Result<Vec<Option<Value>>, SqlError> {
-    let default = |column: usize| {
-        let (definition, sql_type) = (&table.schema.columns[column], table.sql_type(column));
-        default(table, column, clock_for(sql_type, now, &context.time_zone))
-            .or_else(|error| missing_value(error, definition, sql_type, context).map(Some))
-    };
     let mut values = vec![None; table.columns.len()];
     for (&column, datum) in columns.iter().zip(given) {
         let counts = table.columns[column].auto_increment;
         values[column] = match datum {
-            None => default(column)?,
+            None => default_in(table, column, now, context)?,
             // A file has a field for every column.
             Some(_) if table.columns[column].is_generated() && context.loaded_rows.is_some() => None,
             Some(_) if table.columns[column].is_generated() => return Err(generated_value(table, column)),
@@ -172,6 +180,18 @@ pub fn stored(
             }
         };
     }
+    fill_defaults(table, &mut values, number, now, context)?;
+    Ok(values)
+}
+
+/// Gives the columns without a value their defaults, and computes generated columns. Those that come from counters stay `None`.
+pub(crate) fn fill_defaults(
+    table: &BoundTable,
+    values: &mut [Option<Value>],
+    number: usize,
+    now: i64,
+    context: &Context<'_>,
+) -> Result<(), SqlError> {
     for (column, value) in values.iter_mut().enumerate().filter(|(_, value)| value.is_none()) {
         let definition = &table.schema.columns[column];
         *value = match table.columns[column] {
@@ -180,7 +200,7 @@ pub fn stored(
             {
                 members(&definition.declared).into_iter().next().map(Value::from)
             }
-            _ => default(column)?,
+            _ => default_in(table, column, now, context)?,
         };
     }
     if !table.computed.is_empty() {
@@ -192,7 +212,19 @@ pub fn stored(
             }
         }
     }
-    Ok(values)
+    Ok(())
+}
+
+/// Like [`default`], in the time zone and SQL mode of a statement.
+fn default_in(
+    table: &BoundTable,
+    column: usize,
+    now: i64,
+    context: &Context<'_>,
+) -> Result<Option<Value>, SqlError> {
+    let (definition, sql_type) = (&table.schema.columns[column], table.sql_type(column));
+    default(table, column, clock_for(sql_type, now, &context.time_zone))
+        .or_else(|error| missing_value(error, definition, sql_type, context).map(Some))
 }
 
 /// Key and body of a row.

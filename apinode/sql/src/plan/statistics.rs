@@ -107,6 +107,11 @@ impl TableStatistics {
         TableStatistics { schema, rows: total, sampled_at: now, checked_at: now, sample }
     }
 
+    /// Whether the table had no rows. [`TableStatistics::rows`] is 1 even then.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.rows <= 1.0 && self.sample.rows.is_empty()
+    }
+
     /// Its memory.
     pub fn bytes(&self) -> usize {
         self.sample.bytes + size_of::<TableStatistics>() + 64 * self.sample.distinct.len()

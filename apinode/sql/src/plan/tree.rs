@@ -21,6 +21,9 @@ use crate::{
 /// Identifies a column within a statement.
 pub type ColumnId = usize;
 
+/// In a resolved plan, replaces the ID of a system table's column that no other operator reads.
+pub(crate) const UNREAD: ColumnId = ColumnId::MAX;
+
 /// A node and its result.
 #[derive(Clone, Debug)]
 pub struct Plan {

@@ -230,6 +230,12 @@ impl Runner {
         self.programs.frozen_now.unwrap_or_else(Runner::now)
     }
 
+    /// The time that a running statement shares with its expressions, functions and triggers.
+    pub(in crate::sql) fn time_of(&self, statement: &Compiled) -> i64 {
+        let began = self.programs.tables.is_some().then_some(self.programs.began);
+        statement.bound_at.or(began).unwrap_or_else(|| self.statement_time())
+    }
+
     /// Refuses a statement that a running function or trigger must not execute, not even through a procedure.
     pub(super) fn check_substatement(&self, statement: &Statement) -> Result<(), SqlError> {
         if self.programs.frozen_now.is_none() {
@@ -268,7 +274,7 @@ impl Runner {
 
     /// Begins a statement that can run functions or triggers, so that it is atomic together with them.
     pub(in crate::sql) fn enter_with_programs(&mut self, statement: &Compiled) -> Option<Entered> {
-        self.programs.began = self.statement_time();
+        self.programs.began = statement.bound_at.unwrap_or_else(|| self.statement_time());
         let is_query = match &**statement {
             Statement::Select(_) | Statement::ExplainTree { .. } => true,
             Statement::Insert(_) | Statement::Update(_) | Statement::Delete(_) | Statement::Modify(_) => {
