@@ -441,5 +441,34 @@ def test_memcached_items_are_rows():
         assert items.recv(100) == b"VALUE from-grpc 0 2\r\nhi\r\nEND\r\n"
 
 
+def test_defaults_and_generated_ids():
+    def sql(statement):
+        return list(API.Query(tf.SqlRequest(sql=statement, database="twofold"), timeout=PATIENCE))
+
+    def new(**values):
+        return tf.Operation(table="notes", insert=tf.Insert(row={name: number(value) for name, value in values.items()}))
+
+    def ids(response):
+        return [result.row.columns["id"].int_value for result in response.results]
+
+    sql("DROP TABLE IF EXISTS notes, topics")
+    sql("CREATE TABLE notes (id INT AUTO_INCREMENT PRIMARY KEY, n INT DEFAULT (1 + 1), at DATETIME(6) DEFAULT NOW(6) ON UPDATE NOW(6))")
+    assert ids(execute(new(), new())) == [1, 2]
+    session = Session()
+    # The second request is sent before the first is answered.
+    session.send(1, new(id=3), new(id=10), begin=True)
+    assert ids(session.run(1, new())) == [11]
+    change = tf.Update(key=[number(11)], assignments=tf.Assignments(add={"n": number(1)}), return_old={}, return_new={})
+    [result] = session.run(1, tf.Operation(table="notes", update=change), new(id=20), end=tf.COMMIT).results[:1]
+    assert result.row.columns["n"].int_value == 3
+    assert 0 < result.old_row.columns["at"].int_value < result.row.columns["at"].int_value
+    assert sql("INSERT INTO notes VALUES ()")[-1].outcome.last_insert_id == 21
+    # A cascade moves a row to the next id without advancing the counter.
+    sql("CREATE TABLE topics (id INT PRIMARY KEY); INSERT INTO topics SELECT id FROM notes UNION SELECT 23")
+    sql("ALTER TABLE notes ADD FOREIGN KEY (id) REFERENCES topics (id) ON UPDATE CASCADE; UPDATE topics SET id = 22 WHERE id = 1")
+    assert ids(session.run(2, new(), begin=True, end=tf.COMMIT)) == [23]
+    session.close()
+
+
 if __name__ == "__main__":
     suite.run(sys.modules[__name__])

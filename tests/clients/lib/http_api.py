@@ -95,7 +95,7 @@ def test_values_are_exact_and_agree_with_sql():
         ("DATETIME(3)", "2026-02-28 13:00:00.125", "2026-02-30", "2026-02-28 13:00:00.1251", 5),
         ("TIME", "-101:30:00", "noon"),
         ("ENUM('a','b')", "b", "c"),
-        ("JSON", '{"a": 1}', "{", {}),
+        ("JSON", '{"a": 1}', "{"),
         ("BLOB", "AP8=", "?"),
         ("TEXT", '"\\\0\n😀]}\\', 1, "\ud800"),
         ("BIT(9)", 300, 512),
@@ -140,6 +140,89 @@ def test_batches_fail_singly_and_transactions_as_a_whole():
     same([send("POST", "/v1/transaction", upsert)[0] for _ in range(3)], [200, 200, 409])
     call("POST", "/v1/transaction", operations({"op": "update", "key": 3, "expire_in_ms": 1}))
     eventually(lambda: send("GET", f"{ITEMS}/3")[0] == 404)
+
+
+def test_omitted_columns_get_their_defaults():
+    sql(
+        "CREATE TABLE shop.tokens (id CHAR(36) DEFAULT (UUID()), tenant INT DEFAULT 7, n INT NOT NULL, twice INT DEFAULT (n * 2),"
+        " kind ENUM('a','b') NOT NULL, at DATETIME(6) DEFAULT CURRENT_TIMESTAMP(6), day DATE DEFAULT (CURRENT_DATE),"
+        " PRIMARY KEY (id, tenant)); CREATE TABLE shop.keyless (n INT)"
+    )
+    path = "/v1/tables/shop.tokens/rows"
+    [[before]] = sql("SELECT NOW(6)")[0]["rows"]
+    key = call("POST", path, {"n": 4}, status=201)["row"]
+    row = call("GET", f"{path}/{key['id']}/7")["row"]
+    same(row, {**key, "n": 4, "twice": 8, "kind": "a", "at": row["at"], "day": row["at"][:10]})
+    assert before < row["at"] < sql("SELECT NOW(6)")[0]["rows"][0][0]
+    call("PUT", f"{path}/{key['id']}/7", {"n": 5, "at": None})
+    same(call("GET", f"{path}/{key['id']}/7?columns=twice,at")["row"], {"twice": 10, "at": None})
+    refused(400, "needs a value for column `n`", "POST", path, {})
+    refused(400, "twice", "POST", path, {"n": 2**31 - 1})
+    for _ in range(2):
+        call("POST", "/v1/tables/shop.keyless/rows", {"n": 1}, status=201)
+    same(sql("SELECT * FROM shop.keyless")[0]["rows"], [[1], [1]])
+
+
+def test_ids_come_from_the_counter_of_sql():
+    sql("CREATE TABLE shop.ids (id TINYINT AUTO_INCREMENT PRIMARY KEY, n INT UNIQUE); INSERT INTO shop.ids (n) VALUES (0)")
+    path = "/v1/tables/shop.ids/rows"
+
+    def ids(target, *rows, op="insert"):
+        results = call("POST", target, operations(*({"op": op, "table": "shop.ids", "row": row} for row in rows)))["results"]
+        return [result["error"]["status"] if "error" in result else result.get("row", {}).get("id") for result in results]
+
+    same(call("POST", path, {"id": None}, status=201), {"existed": False, "changed": True, "row": {"id": 2}})
+    same(ids("/v1/batch", {}, {"n": "x"}, {}), [3, 400, 4])
+    same(ids("/v1/transaction", {}, {"id": 20}, {}, op="write"), [5, None, 21])
+    call("PUT", f"{path}/30", {}, status=201)
+    call("POST", path, {"id": 90, "n": 0}, status=409)
+    same(sql("INSERT INTO shop.ids VALUES ()")[0]["last_insert_id"], 31)
+    # A cascade moves a row without advancing the counter. Its id is then neither replaced nor reported as a duplicate.
+    sql("CREATE TABLE shop.parent (id TINYINT PRIMARY KEY); INSERT INTO shop.parent SELECT id FROM shop.ids")
+    sql("ALTER TABLE shop.ids ADD FOREIGN KEY (id) REFERENCES shop.parent (id) ON UPDATE CASCADE")
+    sql("INSERT INTO shop.parent VALUES (32), (34), (36)")
+    for target, op, moved, expected in [("/v1/batch", "write", (2, 33), [32, 34]), ("/v1/transaction", "insert", (3, 35), [36])]:
+        sql("UPDATE shop.parent SET id = ? WHERE id = ?", *reversed(moved))
+        same(ids(target, *[{}] * len(expected), op=op), expected)
+    sql("INSERT INTO shop.parent VALUES (126), (127)")
+    call("PUT", f"{path}/126", {}, status=201)
+    same(ids("/v1/batch", {}, {}), [127, 400])
+    same(ids("/v1/batch", {}, op="write"), [409])
+
+
+def test_on_update_applies_to_rows_that_change():
+    sql("CREATE TABLE shop.touched (id INT PRIMARY KEY, n INT, body LONGTEXT, at TIMESTAMP(6) NULL ON UPDATE CURRENT_TIMESTAMP(6))")
+    old, path = "2020-01-01 00:00:00.000000", "/v1/tables/shop.touched/rows/1"
+    large = "x" * (3 << 20)
+    for body, change, is_touched in [
+        ("x", {"op": "update", "key": 1, "set": {"n": 2}}, True),
+        ("x", {"op": "update", "key": 1, "set": {"n": 1}, "append": {"body": ""}}, False),
+        ("x", {"op": "update", "key": 1, "add": {"n": 1}, "set": {"AT": old}}, False),
+        ("x", {"op": "update", "key": 1, "expire_in_ms": 10**6}, False),
+        ("x", {"op": "write", "row": {"id": 1}, "if_exists": {"add": {"n": 1}}}, True),
+        ("x", {"op": "write", "row": {"id": 1}, "if_exists": {"add": {"n": 0}}}, False),
+        (large, {"op": "update", "key": 1, "set": {"body": large}}, False),
+        (large, {"op": "update", "key": 1, "set": {"body": large[1:] + "y"}}, True),
+    ]:
+        send("PUT", path, {"n": 1, "body": body, "at": old})
+        [result] = call("POST", "/v1/transaction", operations({"table": "shop.touched", "return_new": ["at"], **change}))["results"]
+        assert (result["row"]["at"] > old) == is_touched, str(change)[:200]
+
+
+def test_json_columns_as_json():
+    sql("CREATE TABLE shop.docs (id INT PRIMARY KEY, doc JSON, note TEXT)")
+    path = "/v1/tables/shop.docs/rows"
+    for document in [{"a": [1, {"b": None}], "}": '"'}, [], 2**64 - 1, 1.5, False, "text", None]:
+        send("PUT", f"{path}/1?json=value", {"doc": document, "note": "[]"})
+        row = {"id": 1, "doc": document, "note": "[]"}
+        same(call("GET", f"{path}/1?json=value")["row"], row)
+        same(call("GET", f"{path}?json=value")["rows"], [row])
+        same(call("POST", "/v1/sql?json=value", {"sql": "SELECT * FROM shop.docs"})["results"][0]["rows"], [list(row.values())])
+        same(json.loads(call("GET", f"{path}/1")["row"]["doc"] or "null"), document)
+    call("PATCH", f"{path}/1", {"doc": {"a": 2}})
+    same(sql("SELECT JSON_CONTAINS(doc, ?) FROM shop.docs", {"json": {"a": 2}})[0]["rows"], [[1]])
+    refused(400, "note", "PATCH", f"{path}/1", {"note": {}})
+    refused(400, "json", "GET", f"{path}/1?json=yes")
 
 
 def test_long_results_are_streamed():

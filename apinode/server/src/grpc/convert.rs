@@ -1,6 +1,6 @@
 //! Requests in protobuf → operations, checked against the tables.
 
-use std::{borrow::Cow, collections::BTreeMap};
+use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 
 use twofold_apinode::{
     request::{Durability, Failure, Isolation, Options},
@@ -18,9 +18,10 @@ use twofold_proto::{
     value::ValueRef,
 };
 
+use super::automatic::{self, Automatic};
 use crate::access::{Permitted, held};
 
-type Named = BTreeMap<String, pb::Value>;
+pub(super) type Named = BTreeMap<String, pb::Value>;
 
 fn error<T>(code: ErrorCode, text: impl Into<String>) -> Result<T, Error> {
     Err(Error::new(code, text))
@@ -144,8 +145,20 @@ fn key(schema: &Schema, given: &[pb::Value]) -> Result<Vec<u8>, Error> {
     assemble::key(schema, &values(given)?)
 }
 
-fn row(named: &Named) -> impl Iterator<Item = Result<(&str, ValueRef<'_>), Error>> {
-    named.iter().map(|(name, given)| Ok((name.as_str(), value(given)?)))
+fn new_row(
+    kind: OperationKind,
+    schema: &Arc<Schema>,
+    named: &Named,
+    automatic: Option<&mut Automatic<'_>>,
+) -> Result<Assembly, Error> {
+    match automatic {
+        Some(automatic) => automatic.new_row(kind, schema, named),
+        None => Assembly::of_row(
+            kind,
+            schema,
+            named.iter().map(|(name, given)| Ok((name.as_str(), value(given)?))),
+        ),
+    }
 }
 
 fn assign(assembly: &mut Assembly, assignments: &pb::Assignments) -> Result<(), Error> {
@@ -208,13 +221,17 @@ fn needed(tables: &Permitted<'_>, given: &pb::Operation) -> Privileges {
     }
 }
 
+/// Without `automatic`, only constant defaults apply.
 pub(super) fn operation(
     tables: &Permitted<'_>,
     now: ClusterTime,
     given: &pb::Operation,
+    automatic: Option<&mut Automatic<'_>>,
 ) -> Result<Assembly, Error> {
     use pb::operation::Kind;
     let schema = tables.table_for(&given.table, needed(tables, given))?;
+    let mut automatic = automatic.filter(|_| automatic::applies(tables, schema, given));
+    let mut changes = None;
     let mut assembly;
     match &given.kind {
         Some(Kind::Read(read)) => {
@@ -230,7 +247,7 @@ pub(super) fn operation(
             };
         }
         Some(Kind::Insert(insert)) => {
-            assembly = Assembly::of_row(OperationKind::Insert, schema, row(&insert.row))?;
+            assembly = new_row(OperationKind::Insert, schema, &insert.row, automatic.as_deref_mut())?;
             assembly.operation.expiry = expiry!(insert, insert.expiry, now);
             if let Some(columns) = &insert.return_new {
                 assembly.after(&columns.names)?;
@@ -247,12 +264,10 @@ pub(super) fn operation(
                 assembly.after(&columns.names)?;
             }
             assembly.operation.version = update.version;
-            if let Some(assignments) = &update.assignments {
-                assign(&mut assembly, assignments)?;
-            }
+            changes = update.assignments.as_ref();
         }
         Some(Kind::Write(write)) => {
-            assembly = Assembly::of_row(OperationKind::Write, schema, row(&write.row))?;
+            assembly = new_row(OperationKind::Write, schema, &write.row, automatic.as_deref_mut())?;
             assembly.conditions(conditions(schema, &write.conditions)?);
             assembly.operation.expiry = expiry!(write, write.expiry, now);
             if let Some(columns) = &write.return_old {
@@ -262,9 +277,7 @@ pub(super) fn operation(
                 assembly.after(&columns.names)?;
             }
             assembly.operation.version = write.version;
-            if let Some(assignments) = &write.if_exists {
-                assign(&mut assembly, assignments)?;
-            }
+            changes = write.if_exists.as_ref();
         }
         Some(Kind::Delete(delete)) => {
             assembly = Assembly::new(OperationKind::Delete, schema, key(schema, &delete.key)?)?;
@@ -276,10 +289,16 @@ pub(super) fn operation(
         }
         None => return error(ErrorCode::Malformed, "the operation kind is not set"),
     }
+    if let Some(assignments) = changes {
+        assign(&mut assembly, assignments)?;
+    }
+    if let Some(automatic) = automatic {
+        automatic.finish(&mut assembly, changes)?;
+    }
     Ok(assembly)
 }
 
-/// The operations of a request.
+/// The operations of a request, with constant defaults only.
 ///
 /// # Errors
 /// The first one that is wrong, and how.
@@ -288,7 +307,7 @@ pub fn operations(
     now: ClusterTime,
     given: &[pb::Operation],
 ) -> Result<Assembled, Failure> {
-    Assembled::new(given.iter().map(|given| operation(tables, now, given)))
+    Assembled::new(given.iter().map(|given| operation(tables, now, given, None)))
 }
 
 /// Those of independent operations that are right, and for each of the request what is wrong with it.
@@ -300,7 +319,7 @@ pub fn independent(
     now: ClusterTime,
     given: &[pb::Operation],
 ) -> Result<(Assembled, Vec<Option<Error>>), Failure> {
-    Assembled::independent(given.iter().map(|given| operation(tables, now, given).and_then(alone)))
+    Assembled::independent(given.iter().map(|given| operation(tables, now, given, None).and_then(alone)))
 }
 
 /// Checks that an operation can run outside a transaction.

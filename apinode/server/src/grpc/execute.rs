@@ -9,7 +9,7 @@ use twofold_apinode::{
 };
 use twofold_client::{
     assemble::{Assembled, Assembly, Shape},
-    handle::Held,
+    handle::{Handle, Held},
 };
 use twofold_grpc::v1 as pb;
 use twofold_proto::{
@@ -18,7 +18,13 @@ use twofold_proto::{
     time::ClusterTime,
 };
 
-use super::{Twofold, convert, results, unexpected};
+use super::{
+    Twofold,
+    automatic::Automatic,
+    convert,
+    ids::{self, Ids},
+    results, unexpected,
+};
 use crate::access::{Permitted, Principal};
 
 /// How often, and how far apart, a request is assembled again because its table has changed.
@@ -28,13 +34,37 @@ const STALE_WAIT: Duration = Duration::from_millis(20);
 /// A row operation in the format of a frontend.
 pub(crate) trait Assemble: Sync {
     /// Checks the operation against its table and the user's privileges, and encodes it.
-    fn assemble(&self, tables: &Permitted<'_>, now: ClusterTime) -> Result<Assembly, Error>;
+    fn assemble(
+        &self,
+        tables: &Permitted<'_>,
+        now: ClusterTime,
+        automatic: &mut Automatic<'_>,
+    ) -> Result<Assembly, Error>;
 }
 
 impl Assemble for pb::Operation {
-    fn assemble(&self, tables: &Permitted<'_>, now: ClusterTime) -> Result<Assembly, Error> {
-        convert::operation(tables, now, self)
+    fn assemble(
+        &self,
+        tables: &Permitted<'_>,
+        now: ClusterTime,
+        automatic: &mut Automatic<'_>,
+    ) -> Result<Assembly, Error> {
+        convert::operation(tables, now, self, Some(automatic))
     }
+}
+
+/// One pass over these operations, which assembles each when it is read.
+pub(super) fn assemblies<'a>(
+    operations: impl ExactSizeIterator<Item = &'a (impl Assemble + 'a)>,
+    tables: &'a Permitted<'_>,
+    handle: &Handle,
+    ids: &'a mut Ids,
+) -> impl ExactSizeIterator<Item = Result<Assembly, Error>> {
+    let (now, mut automatic) =
+        (handle.cluster_time(), Automatic::new(tables.identity, handle.cluster_version(), ids));
+    operations.enumerate().map(move |(index, given)| {
+        automatic.operation(index, |automatic| given.assemble(tables, now, automatic))
+    })
 }
 
 /// The operations of one request.
@@ -69,6 +99,23 @@ impl Executed {
         let position = self.positions[index].clone()?;
         let (shape, bytes) = (&self.shapes[position], self.results.get(position).map_err(Failure::clone)?);
         Ok(results::parse(shape, bytes)?.map(|result| (shape, result)))
+    }
+
+    /// Replaces the results of these independent operations by those of another attempt.
+    fn replace(&mut self, operations: &[usize], again: Executed) {
+        let (first, mut results) =
+            (self.shapes.len(), Results::new(self.results.len() + again.results.len()));
+        for (position, result) in self.results.iter().chain(again.results.iter()).enumerate() {
+            match result {
+                Ok(bytes) => results.set(position, bytes),
+                Err(failure) => results.fail(position, failure.clone()),
+            }
+        }
+        for (&operation, position) in operations.iter().zip(again.positions) {
+            self.positions[operation] = position.map(|position| first + position);
+        }
+        self.shapes.extend(again.shapes);
+        self.results = results;
     }
 }
 
@@ -105,19 +152,89 @@ impl Twofold {
         batch: &Batch<'_, impl Assemble>,
         identity: &Identity,
     ) -> Result<Executed, Failure> {
+        let mut ids = Ids::default();
+        let outcome = self.attempt(batch, None, identity, &mut ids).await;
+        if ids.is_empty() { outcome } else { Box::pin(self.settle_ids(batch, identity, ids, outcome)).await }
+    }
+
+    /// Advances the counters past explicit ids, and repeats the operations whose generated id a row has already.
+    async fn settle_ids(
+        &self,
+        batch: &Batch<'_, impl Assemble>,
+        identity: &Identity,
+        mut ids: Ids,
+        mut outcome: Result<Executed, Failure>,
+    ) -> Result<Executed, Failure> {
+        // The operations of the latest attempt, by which `ids` numbers them.
+        let mut attempted: Vec<usize> = (0..batch.operations.len()).collect();
+        for retry in 0..=ids::RETRIES_MAX {
+            let code = |index: usize| match &outcome {
+                Ok(executed) => executed.result(attempted[index]).err().map(|failure| failure.error.code),
+                Err(failure) if failure.operation.is_none_or(|failed| usize::from(failed) == index) => {
+                    Some(failure.error.code)
+                }
+                Err(_) => Some(ErrorCode::TransactionFailed),
+            };
+            let explicit =
+                ids.explicit(|index| matches!(code(index), None | Some(ErrorCode::OutcomePending)));
+            let taken = ids.taken(|index| code(index) == Some(ErrorCode::DuplicateKey));
+            ids::pass(&explicit, &self.handle, &self.sql.counters).await;
+            if taken.is_empty() || retry == ids::RETRIES_MAX {
+                break;
+            }
+            ids.catch_up(&taken, retry, &self.handle, &self.sql.counters).await;
+            ids = Ids::default();
+            match &mut outcome {
+                Ok(executed) => {
+                    attempted = taken.iter().map(|&index| attempted[index]).collect();
+                    let again = self.attempt(batch, Some(&attempted), identity, &mut ids).await;
+                    // The other operations have been applied, so only these fail.
+                    let failed = |failure: Failure| Executed {
+                        positions: vec![Err(failure.error); attempted.len()],
+                        ..Executed::default()
+                    };
+                    executed.replace(&attempted, again.unwrap_or_else(failed));
+                }
+                Err(_) => outcome = self.attempt(batch, None, identity, &mut ids).await,
+            }
+        }
+        outcome
+    }
+
+    /// Runs a batch, or `only` some of its operations.
+    async fn attempt(
+        &self,
+        batch: &Batch<'_, impl Assemble>,
+        only: Option<&[usize]>,
+        identity: &Identity,
+        ids: &mut Ids,
+    ) -> Result<Executed, Failure> {
         let tables = self.handle.tables().newest();
         let tables = Permitted { tables: &tables, identity };
         let (options, isolation) = convert::options(&tables, batch.options, batch.deadline)?;
         if batch.operations.is_empty() {
             return Err(Error::new(ErrorCode::Malformed, "the request has no operations").into());
         }
-        let admitted = self.calls.admit(batch.operations.len(), &self.handle).await?;
-        let now = self.handle.cluster_time();
-        let assemble = |index: usize| batch.operations[index].assemble(&tables, now);
-        let assemblies = (0..batch.operations.len()).map(assemble);
+        let count = only.map_or(batch.operations.len(), <[usize]>::len);
+        let admitted = self.calls.admit(count, &self.handle).await?;
+        let (assembled, invalid) = loop {
+            let assembled = {
+                let operations =
+                    (0..count).map(|index| &batch.operations[only.map_or(index, |only| only[index])]);
+                let assemblies = assemblies(operations, &tables, &self.handle, ids);
+                match batch.mode {
+                    pb::Mode::Independent => {
+                        Assembled::independent(assemblies.map(|one| one.and_then(convert::alone)))?
+                    }
+                    _ => (Assembled::new(assemblies)?, Vec::new()),
+                }
+            };
+            if !ids.is_incomplete() {
+                break assembled;
+            }
+            Box::pin(ids.reserve(&self.handle, &self.sql.counters)).await;
+        };
         if batch.mode == pb::Mode::Independent {
-            let (assembled, invalid) =
-                Assembled::independent(assemblies.map(|one| one.and_then(convert::alone)))?;
             let (shapes, results, held) = match assembled.shapes.is_empty() {
                 true => Default::default(),
                 false => self.handle.execute_assembled(assembled, options, Ok(admitted)).await,
@@ -128,7 +245,7 @@ impl Twofold {
             let positions = invalid.into_iter().map(position).collect();
             return Ok(Executed { positions, shapes, results, held, ..Executed::default() });
         }
-        let Assembled { operations, shapes, .. } = Assembled::new(assemblies)?;
+        let Assembled { operations, shapes, .. } = assembled;
         let transaction = self.handle.new_transaction();
         let statement = Statement {
             handle: transaction.handle(),

@@ -1,12 +1,14 @@
 //! The gRPC interface.
 
 mod access;
+pub(crate) mod automatic;
 mod change_messages;
 pub mod changes;
 mod contained;
 pub mod convert;
 pub(crate) mod execute;
 mod health;
+mod ids;
 pub(crate) mod query;
 pub(crate) mod results;
 pub(crate) mod scan;
@@ -62,6 +64,8 @@ pub struct Twofold {
     pub(crate) handle: Handle,
     pub(crate) queries: Queries,
     calls: Calls,
+    /// Has the AUTO_INCREMENT counters.
+    sql: Arc<sql::Server>,
 }
 
 /// All services of one thread: Twofold's, reflection, health. To be called in a runtime for tasks that are not `Send`.
@@ -169,7 +173,8 @@ fn unexpected(answer: &Answer) -> Failure {
 impl Twofold {
     /// The service for the calling thread, which needs a runtime for local tasks.
     pub(crate) fn new(handle: Handle, statements: Arc<sql::Server>) -> Twofold {
-        Twofold { queries: Queries::new(statements, handle.clone()), handle, calls: Calls::default() }
+        let queries = Queries::new(statements.clone(), handle.clone());
+        Twofold { queries, handle, calls: Calls::default(), sql: statements }
     }
 
     /// Fails if so many operations are queued that another request is not worth decoding.
@@ -282,7 +287,7 @@ impl twofold_server::Twofold for Twofold {
 
     async fn session(&self, request: Request<Streaming<pb::SessionRequest>>) -> Reply<Self::SessionStream> {
         let (call, peer, known) = (call_deadline(request.metadata()), peer(&request), known(&request));
-        Ok(Response::new(session::open(self.handle.clone(), known, request.into_inner(), call, peer)))
+        Ok(Response::new(session::open(self.clone(), known, request.into_inner(), call, peer)))
     }
 
     type ScanStream = Unwritten<pb::ScanResponse>;

@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, btree_map::Entry},
     net::SocketAddr,
-    sync::Arc,
+    sync::{Arc, Weak},
     time::Instant,
 };
 
@@ -24,7 +24,9 @@ use twofold_proto::{
 };
 
 use super::{
-    convert,
+    Twofold, convert,
+    execute::assemblies,
+    ids::{self, Explicit, Ids},
     results::each,
     slow, state,
     status::{error_message, error_status},
@@ -35,9 +37,10 @@ use crate::{
     access::{Permitted, Principal},
     auth::logins::{AccountWatch, revoked},
     durations::{self, Slow},
+    sql,
 };
 use twofold_client::{
-    assemble::Shape,
+    assemble::{Assembled, Shape},
     handle::{Handle, Held, Transaction},
 };
 
@@ -77,6 +80,9 @@ struct Sent {
 
 struct Session {
     handle: Handle,
+    sql: Arc<sql::Server>,
+    /// The explicit AUTO_INCREMENT ids of the requests in flight. Ids that are generated meanwhile must be greater.
+    explicit_ids: Vec<Weak<Explicit>>,
     known: Arc<Principal>,
     peer: Option<SocketAddr>,
     identity: Identity,
@@ -89,7 +95,7 @@ struct Session {
 
 /// Serves a session until its client ends it or is gone.
 pub(super) fn open(
-    handle: Handle,
+    service: Twofold,
     known: Arc<Principal>,
     requests: Streaming<pb::SessionRequest>,
     limit: Option<Duration>,
@@ -98,7 +104,7 @@ pub(super) fn open(
     let (sender, receiver) = mpsc::channel(RESPONSES);
     tokio::spawn(super::contained::stream(sender.clone(), async move {
         let live = async {
-            let served = serve(handle, known.clone(), requests, &sender, peer);
+            let served = serve(service, known.clone(), requests, &sender, peer);
             let Some(limit) = limit else {
                 served.await;
                 return Ok(());
@@ -121,7 +127,7 @@ pub(super) fn open(
 
 /// Whatever ends this, transactions that are open then are given up.
 async fn serve(
-    handle: Handle,
+    Twofold { handle, sql, .. }: Twofold,
     known: Arc<Principal>,
     mut requests: Streaming<pb::SessionRequest>,
     responses: &Responses,
@@ -130,8 +136,18 @@ async fn serve(
     // Bounded by `UNANSWERED_MAX`.
     let (answered, mut answers) = mpsc::unbounded_channel();
     let (identity, watch) = (known.identity.clone(), known.watch.clone());
-    let mut session =
-        Session { handle, known, identity, watch, peer, open: BTreeMap::new(), answered, unanswered: 0 };
+    let mut session = Session {
+        handle,
+        sql,
+        explicit_ids: Vec::new(),
+        known,
+        identity,
+        watch,
+        peer,
+        open: BTreeMap::new(),
+        answered,
+        unanswered: 0,
+    };
     let mut reading = true;
     while reading || session.unanswered > 0 {
         let response = tokio::select! {
@@ -174,16 +190,34 @@ impl Session {
                 Ok(())
             }
         };
-        match turn.map_err(Failure::from).and_then(|()| self.statement(request)) {
+        let mut ids = Ids::default();
+        let statement = match turn {
+            Ok(()) => self.statement(request, &mut ids).await,
+            Err(error) => Err(error.into()),
+        };
+        match statement {
             Ok((statement, shapes)) => {
                 let (handle, began) = (statement.handle, Instant::now());
                 let sent = Sent { request: number, transaction, handle, shapes, began };
                 let pending = self.handle.begin(Request::Statement(statement)).await;
                 let answered = self.answered.clone();
                 self.unanswered += 1;
+                let explicit =
+                    Some(ids.explicit(|_| true)).filter(|explicit| !explicit.is_empty()).map(|explicit| {
+                        let explicit = Arc::new(explicit);
+                        self.explicit_ids.retain(|other| other.strong_count() > 0);
+                        self.explicit_ids.push(Arc::downgrade(&explicit));
+                        (explicit, self.handle.clone(), self.sql.clone())
+                    });
                 tokio::spawn(async move {
+                    let delivery = pending.delivery().await;
+                    if let Some((explicit, handle, sql)) = explicit
+                        && matches!(delivery.0, Answer::Statement { .. })
+                    {
+                        Box::pin(ids::pass(&explicit, &handle, &sql.counters)).await;
+                    }
                     // A session that is gone needs no answer.
-                    let _ = answered.send((sent, pending.delivery().await));
+                    let _ = answered.send((sent, delivery));
                 });
                 None
             }
@@ -212,12 +246,49 @@ impl Session {
         Ok(())
     }
 
-    fn statement(&mut self, request: pb::SessionRequest) -> Result<(Statement, Vec<Shape>), Failure> {
+    /// Assembles operations again, with the ids that they need. Later requests may be sent before this one's answer, so it
+    /// cannot be repeated if an id turns out to be taken. The ids are therefore tested first.
+    async fn with_ids(
+        &self,
+        operations: &[pb::Operation],
+        tables: &Permitted<'_>,
+        ids: &mut Ids,
+    ) -> Result<Assembled, Failure> {
+        let (handle, counters) = (&self.handle, &self.sql.counters);
+        let in_flight: Vec<_> = self.explicit_ids.iter().filter_map(Weak::upgrade).collect();
+        for explicit in in_flight {
+            ids::pass(&explicit, handle, counters).await;
+        }
+        let mut retry = 0;
+        loop {
+            ids.reserve(handle, counters).await;
+            let assembled = Assembled::new(assemblies(operations.iter(), tables, handle, ids))?;
+            if ids.is_incomplete() {
+                continue;
+            }
+            let taken = ids.find_taken(handle).await;
+            if taken.is_empty() || retry == ids::RETRIES_MAX {
+                return Ok(assembled);
+            }
+            ids.catch_up(&taken, retry, handle, counters).await;
+            (*ids, retry) = (Ids::default(), retry + 1);
+        }
+    }
+
+    async fn statement(
+        &mut self,
+        request: pb::SessionRequest,
+        ids: &mut Ids,
+    ) -> Result<(Statement, Vec<Shape>), Failure> {
         self.check_account(&request)?;
         let tables = self.handle.tables().newest();
         let tables = Permitted { tables: &tables, identity: &self.identity };
         let (options, isolation) = convert::options(&tables, request.options.as_ref(), None)?;
-        let converted = convert::operations(&tables, self.handle.cluster_time(), &request.operations)?;
+        let mut converted =
+            Assembled::new(assemblies(request.operations.iter(), &tables, &self.handle, ids))?;
+        if ids.is_incomplete() {
+            converted = Box::pin(self.with_ids(&request.operations, &tables, ids)).await?;
+        }
         let end = match pb::End::try_from(request.end) {
             Ok(pb::End::StayOpen) => End::Stay,
             Ok(pb::End::Commit) => End::Commit,

@@ -26,8 +26,8 @@ use twofold_proto::error::{Error, ErrorCode};
 use twofold_runtime::http::JSON;
 
 use super::{
-    json::{Document, choice},
-    output::Integers,
+    json::{Document, JsonFormat, choice},
+    output::{Format, Integers},
     problem::{Problem, malformed},
 };
 use crate::{
@@ -93,7 +93,7 @@ impl FromRequestParts<()> for Call {
 /// The query parameters.
 #[derive(Default)]
 pub(super) struct Parameters {
-    pub integers: Integers,
+    pub format: Format,
     pub timeout: Option<Duration>,
     pub options: pb::Options,
     pub columns: Option<pb::Columns>,
@@ -115,7 +115,11 @@ impl Parameters {
             "integers" => {
                 let formats =
                     [("safe", Integers::Safe), ("number", Integers::Number), ("string", Integers::Text)];
-                self.integers = choice(name, value, &formats)?;
+                self.format.integers = choice(name, value, &formats)?;
+            }
+            "json" => {
+                self.format.json =
+                    choice(name, value, &[("string", JsonFormat::Text), ("value", JsonFormat::Value)])?
             }
             "durability" => {
                 let levels = [("memory", pb::Durability::Memory), ("disk", pb::Durability::Disk)];
@@ -180,7 +184,7 @@ impl Call {
     }
 
     /// Receives and parses the body. Its memory stays reserved until the call is dropped.
-    pub async fn document(&mut self, body: Body) -> Result<Document, Problem> {
+    pub async fn document(&mut self, body: Body, parameters: &Parameters) -> Result<Document, Problem> {
         if !self.is_json {
             let text = format!("send the body uncompressed, with the header 'Content-Type: {JSON}'");
             return Err(Problem::with_status(StatusCode::UNSUPPORTED_MEDIA_TYPE, text));
@@ -190,7 +194,7 @@ impl Call {
             let text = format!("the request body did not arrive within {} s", BODY_TIME.as_secs());
             Problem::with_status(StatusCode::REQUEST_TIMEOUT, text)
         })??;
-        let document = Document::parse(bytes)?;
+        let document = Document::parse(bytes, parameters.format.json)?;
         self.reserve(document.index_bytes())?;
         Ok(document)
     }

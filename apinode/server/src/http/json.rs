@@ -16,25 +16,36 @@ const DEPTH_MAX: usize = 64;
 /// A value or member name. Its descendants follow it.
 #[derive(Clone, Copy, Debug)]
 struct Node {
-    /// The bytes of a scalar, or of an opening bracket.
+    /// The range of its text.
     start: u32,
     end: u32,
     descendants: u32,
+}
+
+/// How the documents of JSON columns appear in requests and responses.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(super) enum JsonFormat {
+    /// As strings that contain their text. A request can also embed any document that is not a string.
+    #[default]
+    Text,
+    /// Embedded.
+    Value,
 }
 
 #[derive(Debug)]
 pub(super) struct Document {
     text: String,
     nodes: Vec<Node>,
+    format: JsonFormat,
 }
 
 impl Document {
     /// Parses fewer than 4 GiB.
-    pub fn parse(bytes: Vec<u8>) -> Result<Document, Error> {
+    pub fn parse(bytes: Vec<u8>, format: JsonFormat) -> Result<Document, Error> {
         let text = String::from_utf8(bytes).map_err(|_| malformed("the request body is not UTF-8"))?;
         serde_json::from_str::<IgnoredAny>(&text)
             .map_err(|error| malformed(format!("invalid JSON: {error}")))?;
-        Ok(Document { nodes: index(text.as_bytes())?, text })
+        Ok(Document { nodes: index(text.as_bytes())?, text, format })
     }
 
     /// The memory that it takes besides the text.
@@ -61,6 +72,7 @@ fn index(text: &[u8]) -> Result<Vec<Node>, Error> {
             b'}' | b']' => {
                 if let Some(parent) = open.pop() {
                     nodes[parent].descendants = (nodes.len() - parent - 1) as u32;
+                    nodes[parent].end = end as u32;
                 }
                 continue;
             }
@@ -107,7 +119,8 @@ pub(super) struct Json<'d> {
 }
 
 impl<'d> Json<'d> {
-    fn token(self) -> &'d str {
+    /// Its text, as it was written.
+    pub fn token(self) -> &'d str {
         let node = self.document.nodes[self.position];
         &self.document.text[node.start as usize..node.end as usize]
     }
@@ -123,16 +136,16 @@ impl<'d> Json<'d> {
     }
 
     pub fn is_array(self) -> bool {
-        self.token() == "["
+        self.token().starts_with('[')
     }
 
     pub fn is_object(self) -> bool {
-        self.token() == "{"
+        self.token().starts_with('{')
     }
 
     pub fn scalar(self, name: &str) -> Result<Scalar<'d>, Error> {
         Ok(match self.token() {
-            "[" | "{" => {
+            token if token.starts_with(['[', '{']) => {
                 return Err(malformed(format!("`{name}` must be a string, a number, a boolean or null")));
             }
             "null" => Scalar::Null,
@@ -141,6 +154,15 @@ impl<'d> Json<'d> {
             token if token.starts_with('"') => Scalar::Text(self.text(name)?),
             number => Scalar::Number(number),
         })
+    }
+
+    /// Like [`Json::scalar`], for the value of a JSON column: the text of its document, or NULL.
+    pub fn document(self, name: &str) -> Result<Scalar<'d>, Error> {
+        match self.token() {
+            "null" => Ok(Scalar::Null),
+            token if token.starts_with('"') && self.document.format == JsonFormat::Text => self.scalar(name),
+            token => Ok(Scalar::Text(token.into())),
+        }
     }
 
     pub fn text(self, name: &str) -> Result<Cow<'d, str>, Error> {

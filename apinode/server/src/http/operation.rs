@@ -9,6 +9,7 @@ use twofold_apinode::sql::{
 use twofold_client::assemble::{self, Assembly};
 use twofold_grpc::v1::{self as pb, Comparator, condition::Kind as Test, operation::Kind};
 use twofold_proto::{
+    annotation::unannotated,
     error::{Error, ErrorCode, counted},
     limits::COLUMNS_MAX,
     schema::{Column, ColumnType, Schema},
@@ -22,7 +23,7 @@ use super::{
 };
 use crate::{
     access::Permitted,
-    grpc::{convert, execute::Assemble, results},
+    grpc::{automatic::Automatic, convert, execute::Assemble, results},
 };
 
 /// Conditions in one list.
@@ -73,7 +74,11 @@ pub(super) fn named(
     let Some(given) = given else { return Ok(values) };
     for (member, value) in given.members(name)? {
         let column = column(schema, &member.text(name)?)?;
-        if values.insert(column.name.clone(), convert(column, value.scalar(&column.name)?)?).is_some() {
+        let value = match unannotated(&column.declared) {
+            "json" => value.document(&column.name)?,
+            _ => value.scalar(&column.name)?,
+        };
+        if values.insert(column.name.clone(), convert(column, value)?).is_some() {
             return Err(Error::new(
                 ErrorCode::BadColumn,
                 format!("column `{}` is specified twice", column.name),
@@ -319,14 +324,25 @@ const READERS: [(&str, Reader); 5] =
 pub(super) struct OnTable<'r, F>(pub &'r str, pub F);
 
 impl<F: Fn(&Schema) -> Result<Kind, Error> + Sync> Assemble for OnTable<'_, F> {
-    fn assemble(&self, tables: &Permitted<'_>, now: ClusterTime) -> Result<Assembly, Error> {
+    fn assemble(
+        &self,
+        tables: &Permitted<'_>,
+        now: ClusterTime,
+        automatic: &mut Automatic<'_>,
+    ) -> Result<Assembly, Error> {
         let table = catalog_name(self.0);
-        pb::Operation { table: table.into(), kind: Some(self.1(tables.table(table)?)?) }.assemble(tables, now)
+        pb::Operation { table: table.into(), kind: Some(self.1(tables.table(table)?)?) }
+            .assemble(tables, now, automatic)
     }
 }
 
 impl Assemble for Json<'_> {
-    fn assemble(&self, tables: &Permitted<'_>, now: ClusterTime) -> Result<Assembly, Error> {
+    fn assemble(
+        &self,
+        tables: &Permitted<'_>,
+        now: ClusterTime,
+        automatic: &mut Automatic<'_>,
+    ) -> Result<Assembly, Error> {
         let text = |name: &str| {
             let member = self
                 .members("operation")?
@@ -334,6 +350,7 @@ impl Assemble for Json<'_> {
             required(member.map(|(_, value)| value), name)?.text(name)
         };
         let reader = choice("op", &text("op")?, &READERS)?;
-        OnTable(&text("table")?, |schema: &Schema| reader(schema, *self, now)).assemble(tables, now)
+        OnTable(&text("table")?, |schema: &Schema| reader(schema, *self, now))
+            .assemble(tables, now, automatic)
     }
 }

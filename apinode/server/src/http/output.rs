@@ -9,7 +9,7 @@ use axum::{
 };
 use base64::{Engine, prelude::BASE64_STANDARD};
 use futures_util::{StreamExt, stream};
-use serde::Serialize;
+use serde::{Serialize, de::IgnoredAny};
 use twofold_apinode::sql::{types::SqlType, value::Datum};
 use twofold_client::handle::{Handle, Held};
 use twofold_proto::{
@@ -21,7 +21,7 @@ use twofold_proto::{
 };
 use twofold_runtime::http::JSON;
 
-use super::{call::Call, problem::Problem};
+use super::{call::Call, json::JsonFormat, problem::Problem};
 
 /// Bytes that are sent together. An error within the first chunk still gets its own HTTP status.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -44,11 +44,18 @@ pub(super) enum Integers {
     Text,
 }
 
+/// How a client wants values written.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Format {
+    pub integers: Integers,
+    pub json: JsonFormat,
+}
+
 /// JSON that has not been sent yet.
 #[derive(Default)]
 pub(super) struct Output {
     bytes: Vec<u8>,
-    integers: Integers,
+    format: Format,
     /// The closing brackets of the open arrays and objects.
     open: Vec<u8>,
     needs_comma: bool,
@@ -102,7 +109,7 @@ impl Output {
     }
 
     fn integer(&mut self, value: impl Serialize + ToString, magnitude: u64) {
-        match self.integers {
+        match self.format.integers {
             Integers::Safe if magnitude <= SAFE_INTEGER_MAX => self.put(value),
             Integers::Number => self.put(value),
             Integers::Safe | Integers::Text => self.put(value.to_string()),
@@ -117,15 +124,26 @@ impl Output {
         BASE64_STANDARD.encode_slice(bytes, &mut self.bytes[start..]).expect("the length was computed");
     }
 
-    /// Writes a value. `is_single` marks a FLOAT, which gets only the digits that identify it.
-    pub fn value(&mut self, value: &ValueRef<'_>, is_single: bool) {
+    /// Embeds a document if the client asked for that. gRPC and memcached can store any text, which then remains a string.
+    fn document(&mut self, text: &str) {
+        if self.format.json == JsonFormat::Value && serde_json::from_str::<IgnoredAny>(text).is_ok() {
+            self.separate();
+            self.bytes.extend_from_slice(text.as_bytes());
+        } else {
+            self.put(text);
+        }
+    }
+
+    /// Writes a value of this type. A FLOAT gets only the digits that identify it.
+    pub fn value(&mut self, value: &ValueRef<'_>, sql_type: SqlType) {
         match value {
             ValueRef::Null => self.put(()),
             ValueRef::Bool(value) => self.put(value),
             ValueRef::Int(value) => self.integer(value, value.unsigned_abs()),
             ValueRef::UInt(value) => self.integer(value, *value),
-            ValueRef::Float(value) if is_single => self.put(*value as f32),
+            ValueRef::Float(value) if sql_type == SqlType::Float => self.put(*value as f32),
             ValueRef::Float(value) => self.put(value),
+            ValueRef::Text(text) if sql_type == SqlType::Json => self.document(text),
             ValueRef::Text(text) => self.put(text),
             ValueRef::Binary(bytes) => self.base64(bytes),
         }
@@ -157,7 +175,7 @@ impl RowWriter {
             {
                 out.name(name).put(Datum::from_column(value, *column_type, sql_type).render(sql_type));
             } else {
-                out.name(name).value(&value, sql_type == SqlType::Float);
+                out.name(name).value(&value, sql_type);
             }
         }
         out.end();
@@ -209,10 +227,10 @@ impl Output {
 /// Sends what `source` writes. An error after the first chunk becomes the object's last member.
 pub(super) async fn respond(
     call: Call,
-    integers: Integers,
+    format: Format,
     mut source: impl Source,
 ) -> Result<Response, Problem> {
-    let mut out = Output { integers, ..Output::default() };
+    let mut out = Output { format, ..Output::default() };
     out.begin_object();
     source.begin(&mut out, &call);
     let has_more = out.fill(&mut source, &call).await?;

@@ -25,7 +25,7 @@ use crate::grpc::{
     token_bytes,
 };
 
-const WRITE_PARAMETERS: &[&str] = &["durability", "timeout_ms"];
+const WRITE_PARAMETERS: &[&str] = &["durability", "json", "timeout_ms"];
 
 async fn execute(
     call: &Call,
@@ -49,7 +49,7 @@ async fn single(
     let missing = || Error::new(ErrorCode::NoSuchRow, format!("table `{table}` has no row with this key"));
     let status =
         if result.ok_or_else(missing)?.1.head.existed { StatusCode::OK } else { StatusCode::CREATED };
-    let mut response = respond(call, parameters.integers, Single(executed)).await?;
+    let mut response = respond(call, parameters.format, Single(executed)).await?;
     *response.status_mut() = status;
     Ok(response)
 }
@@ -62,7 +62,7 @@ fn path_key(schema: &Schema, key: &[String]) -> Result<Vec<pb::Value>, Error> {
 }
 
 pub(super) async fn read(call: Call) -> Result<Response, Problem> {
-    let (parameters, key) = (call.parameters(&["columns", "integers", "timeout_ms"])?, call.key()?);
+    let (parameters, key) = (call.parameters(&["columns", "integers", "json", "timeout_ms"])?, call.key()?);
     let kind = |schema: &Schema| {
         Ok(Kind::Read(pb::Read {
             key: path_key(schema, &key)?,
@@ -74,10 +74,12 @@ pub(super) async fn read(call: Call) -> Result<Response, Problem> {
 }
 
 pub(super) async fn insert(mut call: Call, body: Body) -> Result<Response, Problem> {
-    let (parameters, row) = (call.parameters(WRITE_PARAMETERS)?, call.document(body).await?);
+    let parameters = call.parameters(&["columns", "durability", "integers", "json", "timeout_ms"])?;
+    let row = call.document(body, &parameters).await?;
     let kind = |schema: &Schema| {
         Ok(Kind::Insert(pb::Insert {
             row: named(schema, Some(row.root()), "body", stored)?,
+            return_new: parameters.columns.clone(),
             ..Default::default()
         }))
     };
@@ -85,8 +87,8 @@ pub(super) async fn insert(mut call: Call, body: Body) -> Result<Response, Probl
 }
 
 pub(super) async fn write(mut call: Call, body: Body) -> Result<Response, Problem> {
-    let (parameters, key, row) =
-        (call.parameters(WRITE_PARAMETERS)?, call.key()?, call.document(body).await?);
+    let (parameters, key) = (call.parameters(WRITE_PARAMETERS)?, call.key()?);
+    let row = call.document(body, &parameters).await?;
     let kind = |schema: &Schema| {
         let mut row = named(schema, Some(row.root()), "body", stored)?;
         for (column, text) in key_columns(schema, key.len())?.zip(&key) {
@@ -104,8 +106,8 @@ pub(super) async fn write(mut call: Call, body: Body) -> Result<Response, Proble
 }
 
 pub(super) async fn update(mut call: Call, body: Body) -> Result<Response, Problem> {
-    let (parameters, key, row) =
-        (call.parameters(WRITE_PARAMETERS)?, call.key()?, call.document(body).await?);
+    let (parameters, key) = (call.parameters(WRITE_PARAMETERS)?, call.key()?);
+    let row = call.document(body, &parameters).await?;
     let kind = |schema: &Schema| {
         let assignments = Some(pb::Assignments {
             set: named(schema, Some(row.root()), "body", stored)?,
@@ -117,27 +119,29 @@ pub(super) async fn update(mut call: Call, body: Body) -> Result<Response, Probl
 }
 
 pub(super) async fn delete(call: Call) -> Result<Response, Problem> {
-    let (parameters, key) = (call.parameters(WRITE_PARAMETERS)?, call.key()?);
+    let (parameters, key) = (call.parameters(&["durability", "timeout_ms"])?, call.key()?);
     let kind =
         |schema: &Schema| Ok(Kind::Delete(pb::Delete { key: path_key(schema, &key)?, ..Default::default() }));
     single(call, &parameters, kind).await
 }
 
 pub(super) async fn batch(call: Call, body: Body) -> Result<Response, Problem> {
-    many(call, body, pb::Mode::Independent, &["durability", "integers", "timeout_ms"]).await
+    many(call, body, pb::Mode::Independent, &["durability", "integers", "json", "timeout_ms"]).await
 }
 
 pub(super) async fn transaction(call: Call, body: Body) -> Result<Response, Problem> {
-    many(call, body, pb::Mode::Transaction, &["durability", "integers", "isolation", "timeout_ms"]).await
+    many(call, body, pb::Mode::Transaction, &["durability", "integers", "isolation", "json", "timeout_ms"])
+        .await
 }
 
 async fn many(mut call: Call, body: Body, mode: pb::Mode, allowed: &[&str]) -> Result<Response, Problem> {
-    let (parameters, document) = (call.parameters(allowed)?, call.document(body).await?);
+    let parameters = call.parameters(allowed)?;
+    let document = call.document(body, &parameters).await?;
     let [operations] = document.root().fields("body", ["operations"])?;
     let operations: Vec<_> =
         required(operations, "operations")?.items("operations", REQUEST_OPERATIONS_MAX)?.collect();
     let executed = execute(&call, &parameters, mode, &operations).await?;
-    respond(call, parameters.integers, List { executed, written: 0, rows: RowWriter::default() }).await
+    respond(call, parameters.format, List { executed, written: 0, rows: RowWriter::default() }).await
 }
 
 pub(super) async fn transaction_status(call: Call) -> Result<Response, Problem> {

@@ -26,7 +26,7 @@ use crate::{
 };
 
 pub(super) async fn all(call: Call) -> Result<Response, Problem> {
-    let parameters = call.parameters(&["columns", "limit", "integers", "timeout_ms"])?;
+    let parameters = call.parameters(&["columns", "limit", "integers", "json", "timeout_ms"])?;
     let request = pb::ScanRequest {
         columns: parameters.columns.clone(),
         limit: parameters.limit,
@@ -36,7 +36,8 @@ pub(super) async fn all(call: Call) -> Result<Response, Problem> {
 }
 
 pub(super) async fn search(mut call: Call, body: Body) -> Result<Response, Problem> {
-    let (parameters, document) = (call.parameters(&["integers", "timeout_ms"])?, call.document(body).await?);
+    let parameters = call.parameters(&["integers", "json", "timeout_ms"])?;
+    let document = call.document(body, &parameters).await?;
     run(call, &parameters, |schema| request(schema, document.root())).await
 }
 
@@ -96,7 +97,7 @@ async fn run(
     let request = request(Permitted { tables: &tables, identity: &identity }.table(&table)?)?;
     let scan = Scan::with_tables(handle, &tables, &call.user, &pb::ScanRequest { table, ..request })?;
     let deadline = parameters.timeout.map(|timeout| Instant::now() + timeout);
-    respond(call, parameters.integers, Rows { scan, deadline, writer: RowWriter::default() }).await
+    respond(call, parameters.format, Rows { scan, deadline, writer: RowWriter::default() }).await
 }
 
 struct Rows {

@@ -7,7 +7,7 @@ use prost::bytes::Bytes;
 use serde_json::json;
 use tokio_stream::StreamExt;
 use tonic::Status;
-use twofold_apinode::sql::value::Datum;
+use twofold_apinode::sql::{types::SqlType, value::Datum};
 use twofold_grpc::v1 as pb;
 use twofold_proto::{
     error::{Error, ErrorCode},
@@ -35,8 +35,8 @@ const TIMEOUT_GRACE: Duration = Duration::from_millis(500);
 const RESULTS_DEPTH: usize = 2;
 
 pub(super) async fn run(mut call: Call, body: Body) -> Result<Response, Problem> {
-    let parameters = call.parameters(&["integers", "timeout_ms"])?;
-    let script = script(call.document(body).await?.root())?;
+    let parameters = call.parameters(&["integers", "json", "timeout_ms"])?;
+    let script = script(call.document(body, &parameters).await?.root())?;
     let responses = call.service().queries.run(query::Call {
         requests: Box::pin(tokio_stream::once(Ok(script))),
         peer: Some(call.connection.caller.way.peer),
@@ -45,8 +45,7 @@ pub(super) async fn run(mut call: Call, body: Body) -> Result<Response, Problem>
         // A failure then arrives as an outcome, with all its details.
         goes_on: true,
     });
-    respond(call, parameters.integers, Results { responses, singles: Vec::new(), in_transaction: false })
-        .await
+    respond(call, parameters.format, Results { responses, types: Vec::new(), in_transaction: false }).await
 }
 
 fn script(body: Json<'_>) -> Result<Script, Error> {
@@ -65,9 +64,13 @@ fn script(body: Json<'_>) -> Result<Script, Error> {
 /// A number has the type of the same literal in SQL: it is exact unless it has an exponent.
 fn parameter(given: Json<'_>) -> Result<Datum, Error> {
     if given.is_object() {
-        let [encoded] = given.fields("parameter", ["base64"])?;
-        let bytes = base64(&required(encoded, "base64")?.text("base64")?);
-        return bytes.map(Datum::Binary).ok_or_else(|| malformed("a parameter has invalid base64"));
+        return match given.fields("parameter", ["base64", "json"])? {
+            [Some(encoded), None] => base64(&encoded.text("base64")?)
+                .map(Datum::Binary)
+                .ok_or_else(|| malformed("a parameter has invalid base64")),
+            [None, Some(document)] => Ok(document.token().into()),
+            _ => Err(malformed("a parameter that is an object has either `base64` or `json`")),
+        };
     }
     Ok(match given.scalar("parameter")? {
         Scalar::Null => Datum::Null,
@@ -96,8 +99,8 @@ fn interrupted(status: &Status) -> Problem {
 
 struct Results {
     responses: Unwritten<pb::SqlResponse>,
-    /// For each column of the open result set, whether it is a FLOAT. Empty between result sets.
-    singles: Vec<bool>,
+    /// For each column of the open result set, its type if that affects the output. Empty between result sets.
+    types: Vec<SqlType>,
     in_transaction: bool,
 }
 
@@ -113,12 +116,17 @@ impl Results {
             }
             out.end();
             out.name("rows").begin_array();
-            self.singles = response.columns.iter().map(|column| column.r#type == "float").collect();
+            let sql_type = |column: &pb::SqlColumn| match &*column.r#type {
+                "float" => SqlType::Float,
+                "json" => SqlType::Json,
+                _ => SqlType::Null,
+            };
+            self.types = response.columns.iter().map(sql_type).collect();
         }
         for row in &response.rows {
             out.begin_array();
-            for (value, &is_single) in row.values.iter().zip(&self.singles) {
-                out.value(&convert::value(value)?, is_single);
+            for (value, &sql_type) in row.values.iter().zip(&self.types) {
+                out.value(&convert::value(value)?, sql_type);
             }
             out.end();
         }
@@ -126,10 +134,10 @@ impl Results {
     }
 
     fn write_outcome(&mut self, out: &mut Output, outcome: &pb::SqlOutcome) {
-        if self.singles.is_empty() {
+        if self.types.is_empty() {
             out.begin_object();
             out.name("affected_rows").put(outcome.affected_rows);
-            out.name("last_insert_id").value(&ValueRef::UInt(outcome.last_insert_id), false);
+            out.name("last_insert_id").value(&ValueRef::UInt(outcome.last_insert_id), SqlType::UNSIGNED);
         } else {
             out.end();
         }
@@ -140,7 +148,7 @@ impl Results {
             }
         }
         out.end_to(RESULTS_DEPTH);
-        self.singles.clear();
+        self.types.clear();
         self.in_transaction = outcome.in_transaction;
     }
 }

@@ -7,7 +7,7 @@ use base64::{
 use twofold_apinode::sql::{
     budget::Kept,
     expression::{Context, store::store},
-    types::SqlType,
+    types::{Declared, SqlType},
     value::{Datum, split_number},
 };
 use twofold_grpc::v1::{self as pb, value::Kind};
@@ -37,6 +37,10 @@ pub(super) fn operand(column: &Column, given: Scalar<'_>) -> Result<pb::Value, E
 pub(super) fn stored(column: &Column, given: Scalar<'_>) -> Result<pb::Value, Error> {
     let sql_type = SqlType::of_column(column);
     let value = convert(column, sql_type, given)?;
+    // In a new row, it asks for the next id. Elsewhere the operation refuses it.
+    if value.is_null() && !column.nullable && Declared::of_column(column).auto_increment {
+        return Ok(message(value));
+    }
     let datum = Datum::from_column(value, column.column_type, sql_type);
     let checked = store_as(&datum, column, sql_type)?;
     if sql_type.is_date_or_time()
@@ -110,7 +114,7 @@ fn temporal(column: &Column, sql_type: SqlType, text: &str) -> Result<Option<Val
 fn misfit(column: &Column, sql_type: SqlType) -> Error {
     let wanted = match sql_type {
         SqlType::Bool => "true or false".into(),
-        SqlType::Json => "a string that contains JSON".into(),
+        SqlType::Json => "a JSON document".into(),
         SqlType::Float | SqlType::Double => "a finite number".into(),
         SqlType::Decimal { scale, .. } => {
             format!("a number in its range with at most {scale} decimal places")

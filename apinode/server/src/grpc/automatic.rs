@@ -1,0 +1,185 @@
+//! Completes row writes as SQL would: defaults, AUTO_INCREMENT and ON UPDATE CURRENT_TIMESTAMP.
+
+use std::{collections::BTreeMap, mem::take, sync::Arc};
+
+use twofold_apinode::sql::{
+    bind::RowDefaults,
+    session::{Identity, Session},
+};
+use twofold_client::assemble::{self, Assembly};
+use twofold_grpc::v1 as pb;
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    evaluate::holds,
+    format::ClusterVersion,
+    ids::TableId,
+    operation::{Change, Columns, Operation, OperationKind, Refusal},
+    schema::Schema,
+    value::ValueRef,
+};
+
+use super::{
+    convert::{self, Named},
+    ids::{Counter, Ids},
+};
+use crate::{access::Permitted, sql::host};
+
+/// One pass over the operations of a request. It is repeated if it finds that ids must be reserved; see [`Ids`].
+pub(crate) struct Automatic<'a> {
+    identity: &'a Identity,
+    version: ClusterVersion,
+    ids: &'a mut Ids,
+    /// The index of the current operation.
+    operation: usize,
+    /// Its key and AUTO_INCREMENT columns that have got their values here.
+    supplied: Vec<u16>,
+    /// Like the next two, it is set on first use, so that plain tables pay nothing.
+    now: Option<i64>,
+    session: Option<Box<Session>>,
+    tables: BTreeMap<TableId, RowDefaults>,
+}
+
+/// Whether an operation needs more than its own values and constant defaults.
+pub(super) fn applies(tables: &Permitted<'_>, schema: &Schema, given: &pb::Operation) -> bool {
+    use pb::operation::Kind;
+    let omits = match &given.kind {
+        Some(Kind::Insert(pb::Insert { row, .. }) | Kind::Write(pb::Write { row, .. })) => {
+            row.len() < schema.columns.len()
+        }
+        Some(Kind::Update(_)) => false,
+        _ => return false,
+    };
+    // Data nodes refuse these writes to a table with generated columns.
+    (RowDefaults::has_automatic(schema) || omits && RowDefaults::has_implied(schema))
+        && !tables.tables.has_generated_columns(schema.id)
+}
+
+impl<'a> Automatic<'a> {
+    pub(super) fn new(identity: &'a Identity, version: ClusterVersion, ids: &'a mut Ids) -> Automatic<'a> {
+        ids.begin_pass();
+        let (supplied, tables) = Default::default();
+        Automatic { identity, version, ids, operation: 0, supplied, now: None, session: None, tables }
+    }
+
+    /// Assembles the operation with this index. An invalid one leaves the counters alone.
+    pub(super) fn operation(
+        &mut self,
+        index: usize,
+        assemble: impl FnOnce(&mut Self) -> Result<Assembly, Error>,
+    ) -> Result<Assembly, Error> {
+        self.operation = index;
+        self.supplied.clear();
+        assemble(self).inspect_err(|_| self.ids.forget(index))
+    }
+
+    fn prepare(&mut self, schema: &Arc<Schema>) {
+        let now = *self.now.get_or_insert_with(host::now);
+        self.tables.entry(schema.id).or_insert_with(|| RowDefaults::new(schema, now));
+    }
+
+    /// Like [`Assembly::of_row`]. NULL for an AUTO_INCREMENT column asks for the next id.
+    pub(super) fn new_row(
+        &mut self,
+        kind: OperationKind,
+        schema: &Arc<Schema>,
+        named: &Named,
+    ) -> Result<Assembly, Error> {
+        self.prepare(schema);
+        let defaults = self.tables.get_mut(&schema.id).expect("it was just prepared");
+        let mut values = vec![None; schema.columns.len()];
+        for (name, given) in named {
+            let (index, value) = (assemble::column(schema, name)?, convert::value(given)?);
+            let (at, column) = (usize::from(index), &schema.columns[usize::from(index)]);
+            if values[at].is_some() {
+                let text = format!("column `{}` of table `{}` is specified twice", column.name, schema.name);
+                return Err(Error::new(ErrorCode::BadColumn, text));
+            }
+            if !(value.is_null() && defaults.columns()[at].auto_increment) {
+                let fitted = column.fit(value.clone());
+                values[at] = Some(
+                    fitted.map_err(|code| Refusal::of_column(index)(code).error_of_value(schema, &value))?,
+                );
+            }
+        }
+        let is_returned = |at: &u16| {
+            let is_identifying =
+                schema.primary_key.contains(at) || defaults.columns()[usize::from(*at)].auto_increment;
+            is_identifying && values[usize::from(*at)].is_none()
+        };
+        self.supplied = (0..values.len() as u16).filter(is_returned).collect();
+        let session = self.session.get_or_insert_with(|| {
+            let mut session = Box::new(Session::new(0, self.identity.clone()));
+            session.cluster_version = self.version;
+            session
+        });
+        let omitted = defaults.omitted(&values, session, &host::Process).map_err(|error| {
+            let reason = error.text.trim_end_matches(" at row 1");
+            Error::new(ErrorCode::BadValue, format!("a default of table `{}` failed: {reason}", schema.name))
+        })?;
+        for (at, value) in omitted {
+            values[at] = Some(value);
+        }
+        for (declared, value) in defaults.columns().iter().zip(&mut values) {
+            let counter = match value {
+                Some(given) if declared.auto_increment => {
+                    self.ids.note_explicit(self.operation, schema, given);
+                    continue;
+                }
+                None if declared.auto_increment => Counter::AutoIncrement,
+                None if declared.is_hidden => Counter::HiddenKey,
+                _ => continue,
+            };
+            *value = Some(ValueRef::UInt(self.ids.take(self.operation, schema, counter)?));
+        }
+        let row =
+            schema.columns.iter().zip(values).filter_map(|(column, value)| Some(Ok((&*column.name, value?))));
+        Assembly::of_row(kind, schema, row)
+    }
+
+    /// Completes an assembled operation that has these assignments.
+    pub(super) fn finish(
+        &mut self,
+        assembly: &mut Assembly,
+        assignments: Option<&pb::Assignments>,
+    ) -> Result<(), Error> {
+        let Assembly { operation, shape, .. } = assembly;
+        let schema = &shape.schema;
+        self.prepare(schema);
+        let defaults = &self.tables[&schema.id];
+        if let Some(pb::Assignments { set, add, append, prepend }) = assignments {
+            for (name, value) in set {
+                if defaults.columns()[usize::from(assemble::column(schema, name)?)].auto_increment {
+                    self.ids.note_explicit(self.operation, schema, &convert::value(value)?);
+                }
+            }
+            let names = [set, add, append, prepend].into_iter().flat_map(Named::keys);
+            let assigned: Vec<u16> = names.filter_map(|name| schema.column_index(name)).collect();
+            let follows = |column: &u16| {
+                !assigned.is_empty() && !assigned.contains(column) && !schema.primary_key.contains(column)
+            };
+            for (column, now) in defaults.on_update().filter(|(column, _)| follows(column)) {
+                match self.version >= ClusterVersion::V14 {
+                    true => operation.set_if_changed(column, &now),
+                    false => operation.assign(column, Change::Set(now)),
+                };
+            }
+        }
+        // A generated id never replaces or changes an existing row.
+        if self.ids.note_key(self.operation, &operation.key) && operation.kind == OperationKind::Write {
+            if holds(&operation.conditions.filter(), None) == Ok(true) {
+                let mut insert = Operation::new(OperationKind::Insert, schema, take(&mut operation.key))?;
+                (insert.row, insert.expiry) = (operation.row.take(), operation.expiry);
+                insert.after = take(&mut operation.after);
+                *operation = insert;
+            } else {
+                operation.conditions.absent();
+            }
+        }
+        // Like the insert id of SQL, this needs no SELECT privilege.
+        if operation.after == Columns::None && !self.supplied.is_empty() {
+            shape.after = take(&mut self.supplied);
+            operation.after = Columns::List(shape.after.clone());
+        }
+        Ok(())
+    }
+}
