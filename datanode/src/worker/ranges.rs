@@ -31,6 +31,9 @@ use super::{
 /// A transaction with more pending versions at a worker is taken to have written every row of its tables.
 const WRITES_EXAMINED_MAX: u32 = 8192;
 
+/// Two ranges are taken to have a row of this worker in common if they have more than this many of its backup copies.
+const COPIES_EXAMINED_MAX: u32 = 64;
+
 /// A write that waits for range locks. Ranges that are requested later wait for it in turn, so that it cannot starve.
 #[derive(Debug)]
 pub(super) struct Barred {
@@ -121,14 +124,19 @@ impl Worker {
     /// Whether two overlapping ranges may have a committed row of this worker in common. Like InnoDB's gap locks, the ranges of SQL
     /// statements do not exclude each other where they are empty.
     fn share_a_row(&self, own: RangeId, rival: RangeId) -> bool {
-        let of_index = |id| self.ranges.get(id)?.rows.of_index.as_ref();
-        let (Some((index, a)), Some((_, b))) = (of_index(own), of_index(rival)) else { return true };
+        // LOCK TABLES excludes every range.
+        let of_index = |id| {
+            let lock = self.ranges.get(id).filter(|lock| lock.age.0 != TABLE_LOCK_TIMESTAMP)?;
+            Some(lock.rows.of_index.as_ref())
+        };
+        let (Some(a), Some(b)) = (of_index(own), of_index(rival)) else { return true };
+        let (Some((index, a)), Some((_, b))) = (a.or(b), b.or(a)) else { return true };
         let Some(mut reader) = self.store.index_reader(own.0, *index) else { return true };
-        let (to, mut has_row) = (a.to.iter().chain(&b.to).min(), false);
-        // A backup's copy counts too. Its primary finds the same row.
-        reader.visit((&a.from).max(&b.from), to.map(Vec::as_slice), |_, _, _| {
-            has_row = true;
-            false
+        let (to, mut has_row, mut copies) = (a.to.iter().chain(&b.to).min(), false, 0);
+        reader.visit((&a.from).max(&b.from), to.map(Vec::as_slice), |_, partition, _| {
+            copies += 1;
+            has_row = self.serves(partition) || copies > COPIES_EXAMINED_MAX;
+            !has_row
         });
         has_row
     }

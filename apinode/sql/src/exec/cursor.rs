@@ -16,6 +16,7 @@ use twofold_proto::{
     ids::PartitionId,
     index::{EntryRange, truncation},
     locking_scan::{self, Claim, Contended, LockingProgram},
+    message::WhenLocked,
     operation::{LockMode, ResultCode, ResultRef},
     schema::Index,
     wire::Reader as Bytes,
@@ -41,6 +42,8 @@ const STEP_ROWS_MAX: u64 = 2 * LARGE_REQUEST_ROWS as u64;
 const SPARE_ROWS: u64 = 16;
 /// How often the end of a range may recede before the scan ignores later rows. Steady inserts would otherwise keep it running.
 const CHASES_MAX: u32 = 16;
+/// SKIP LOCKED scans again once it has lost rows of this many batches. It would otherwise trail its rivals through rows that they have taken.
+const LOSSES_MAX: u32 = 3;
 /// How often a range lock is extended by just the rows that are missing. It then grows faster, and after twice as many extensions
 /// covers the whole range.
 const EXACT_EXTENSIONS: u32 = 8;
@@ -264,8 +267,9 @@ impl<'e> Cursor<'e> {
     ) -> Flow {
         // What lay beyond the last entry when a step last reached the end.
         let (mut beyond, mut chases) = (range.clone(), 0);
+        let skips = self.reader.mode.when_locked == WhenLocked::Skip;
         'scan: while !range.is_empty() {
-            let mut steps = self.steps(&range, partition, env);
+            let (mut steps, mut losses) = (self.steps(&range, partition, env), 0);
             while let Some(results) = steps.next(env).await? {
                 let mut candidates = self.candidates(&results, env).await?;
                 if let Some(last) = candidates.back()
@@ -286,8 +290,16 @@ impl<'e> Cursor<'e> {
                     let count = self.batch_length(&candidates);
                     let count = self.lock(&mut candidates.make_contiguous()[..count], env).await?;
                     if !self.rescans || candidates.iter().take(count).all(|row| row.claim == Claim::Own) {
+                        let is_lost =
+                            |row: &Candidate| row.claim != Claim::Own && !self.held.contains_key(&row.key);
+                        losses += u32::from(skips && candidates.iter().take(count).any(is_lost));
+                        let last = candidates[count - 1].entry.clone();
                         self.emit(candidates.drain(..count), env, sink).await?;
-                        continue;
+                        if losses < LOSSES_MAX {
+                            continue;
+                        }
+                        range = range.after(&last, self.descending);
+                        continue 'scan;
                     }
                     let entry = candidates[0].entry.clone();
                     let first = self.held.get(&candidates[0].key).filter(|held| held.may_be_at(&entry));
@@ -420,7 +432,13 @@ impl<'e> Cursor<'e> {
             {
                 // As in InnoDB, a row stays locked if the scan has had to wait for it.
                 let candidate = &candidates[*at];
-                if candidate.claim != Claim::Own && (batch.is_empty() || !candidate.is_contended()) {
+                // A row that was skipped looks like a missing one, but is not locked.
+                let is_unused = if batch.is_empty() {
+                    scan.when_locked != WhenLocked::Skip
+                } else {
+                    !candidate.is_contended()
+                };
+                if candidate.claim != Claim::Own && is_unused {
                     unused.push(key);
                 }
                 continue;

@@ -69,10 +69,9 @@ pub(super) async fn run<'e>(
                     seen.push(row);
                 }
             }
-            let mut done = 0;
+            let (mut done, mark, mut unused) = (0, env.lock_mark(), Vec::new());
             while done < keys.len() {
                 let wanted = &keys[done..keys.len().min(done + reader.request_rows(most))];
-                let (mark, mut unused) = (env.lock_mark(), Vec::new());
                 let results = reader.read_some(wanted, read, &mut most, env).await?;
                 let mut batch = reader.new_batch(results.len());
                 for ((key, seen), result) in keys[done..].iter().zip(&seen[done..]).zip(results.iter()) {
@@ -95,7 +94,11 @@ pub(super) async fn run<'e>(
                     }
                 }
                 done += results.len();
-                env.release(&table.schema, &unused, mark).await?;
+                // Releasing after each batch would keep the scan from catching up with its rivals.
+                if !batch.is_empty() || done == keys.len() || unused.len() >= KEYS_AT_ONCE {
+                    unused.retain(|key| !tried.contains(key));
+                    env.release(&table.schema, &std::mem::take(&mut unused), mark).await?;
+                }
                 reader.emit(batch, false, env, sink).await?;
                 env.pause().await?;
             }
