@@ -51,10 +51,12 @@ def test_a_shown_view_has_the_same_rows():
     ]:
         run(c, f"CREATE VIEW v AS {query}")
         statement = run(c, "SHOW CREATE VIEW v")[0][1]
+        ((definition,),) = run(c, f"SELECT view_definition FROM information_schema.views {HERE} AND table_name = 'v'")
         run(c, "DROP VIEW v")
-        run(c, statement)
-        assert run(c, "SELECT * FROM v") == run(c, query), statement
-        run(c, "DROP VIEW v")
+        for text in [statement, f"CREATE VIEW v AS {definition}"]:
+            run(c, text)
+            assert run(c, "SELECT * FROM v") == run(c, query), text
+            run(c, "DROP VIEW v")
     run(c, f"DROP DATABASE {DATABASE}")
 
 

@@ -136,9 +136,12 @@ impl Binder<'_> {
         if is_elsewhere {
             shown = format!("{}.{shown}", quoted(&name.database));
         }
-        if let Some((query, lists_columns)) = self.trusting_definers(|| {
-            self.canonical_query(name, view, Style::Statement(self.session.database.as_deref()))
-        }) {
+        // Without the profile, the statement keeps its released text.
+        if self.session.has_innodb_profile()
+            && let Some((query, lists_columns)) = self.trusting_definers(|| {
+                self.canonical_query(name, view, Style::Statement(self.session.database.as_deref()))
+            })
+        {
             return create_statement(&SqlView { lists_columns, ..view.clone() }, shown, &query);
         }
         if is_elsewhere {

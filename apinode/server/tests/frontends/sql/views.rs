@@ -19,18 +19,12 @@ fn definitions_recreate_the_view() {
         &mut client,
         "CREATE VIEW v AS SELECT *\nFROM t; CREATE DATABASE e; CREATE VIEW e.w AS SELECT (SELECT id FROM t)",
     );
-    let query = "select `t`.`id` AS `id`,`t`.`s` AS `s`,`t`.`n` AS `n` from `t`";
-    assert_eq!(definition(&mut client, "v"), format!("{prefix} `v` AS {query}"));
+    let columns = "SELECT `t`.`id`, `t`.`s`, `t`.`n`";
+    assert_eq!(definition(&mut client, "v"), format!("{prefix} `v` AS {columns} FROM t"));
     run(&mut client, "USE e");
-    assert_eq!(
-        definition(&mut client, "d.v"),
-        format!("{prefix} `d`.`v` AS {}", query.replace("`t`", "`d`.`t`"))
-    );
+    assert_eq!(definition(&mut client, "d.v"), format!("{prefix} `d`.`v` AS {columns} FROM `d`.t"));
     let shown = definition(&mut client, "w");
-    assert_eq!(
-        shown,
-        format!("{prefix} `w` AS select (select `d`.`t`.`id` from `d`.`t`) AS `(SELECT id FROM t)`")
-    );
+    assert_eq!(shown, format!("{prefix} `w` (`(SELECT id FROM t)`) AS SELECT (SELECT id FROM `d`.t)"));
     run(&mut client, &format!("DROP VIEW w; {shown}"));
     assert_eq!(definition(&mut client, "w"), shown);
     assert_eq!(client.done("SHOW CREATE TABLE w").texts()[0][1], shown);
