@@ -194,9 +194,12 @@ impl Worker {
         if !self.metadata.is_clear(binding) {
             self.check_operation(slot, schema, operation, (binding, mode))?;
         }
-        // An unending series of independent writes would starve a schema change, unless gates stop them.
+        // These gates do not stop operations without a binding. An unending series of them would starve a drain, and one that waits
+        // at the gate of the table lock would deadlock with it. The table lock waits for their writes.
         let local = self.locals.get_mut(slot).expect("it runs");
-        if mode.is_some() && (binding.is_some() || !local.is_independent()) {
+        if mode.is_some()
+            && (binding.is_some() || !local.is_independent() && self.metadata.gates_of(schema.id).is_empty())
+        {
             local.hold_table(schema.id, binding.is_some());
         }
         Ok(None)

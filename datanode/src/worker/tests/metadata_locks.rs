@@ -105,6 +105,16 @@ fn a_drain_waits_for_every_kind_of_holder() {
 }
 
 #[test]
+fn a_drain_does_not_wait_for_a_native_transaction_that_came_after_the_gate() {
+    let (mut cluster, keys) = cluster();
+    assert_eq!(cluster.bound((CHANGE, 1), FIRST, &asking(GATE)), [Ok(())]);
+    cluster.transaction(0, TransactionReq { statement: 1, ..request(1, BEGIN) }, &[write(keys[1], 1)]);
+    cluster.settle();
+    assert_eq!(outcomes(&cluster.hear(0)), [Ok(())]);
+    assert_eq!(cluster.bound((CHANGE, 2), FIRST, &asking(MetadataRequest::Drain)), [Ok(())]);
+}
+
+#[test]
 fn a_gate_refuses_newcomers_until_its_transaction_ends() {
     let (mut cluster, keys) = cluster();
     let (refused, waits) = ([Err(ErrorCode::TableChanged)], Binding { waits_to_read: true, ..FIRST });

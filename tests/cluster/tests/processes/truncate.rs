@@ -70,21 +70,31 @@ fn concurrent_work_neither_fails_nor_loses_later_writes() {
             assert_eq!(b.done("SELECT COUNT(*) FROM t").await, "0");
         }
 
-        // A transaction that has a shared lock in the table commits nothing.
-        for next in ["COMMIT", "INSERT INTO other VALUES (2)"] {
+        // A shared lock counts too, and its transaction loses nothing.
+        for statement in ["BEGIN", "INSERT INTO other VALUES (1)", "SELECT * FROM t WHERE id = 3 FOR SHARE"] {
+            b.done(statement).await;
+        }
+        a.send("TRUNCATE t").await;
+        crate::sql_locks::assert_waits(&mut a).await;
+        b.done("COMMIT").await;
+        a.result().await.unwrap();
+
+        // A native client does not wait, so a transaction that has a lock in its table commits nothing.
+        for next in ["COMMIT", "INSERT INTO other VALUES (3)"] {
+            b.done("CREATE TABLE dropped (id INT PRIMARY KEY)").await;
             for statement in
-                ["BEGIN", "INSERT INTO other VALUES (1)", "SELECT * FROM t WHERE id = 3 FOR SHARE"]
+                ["BEGIN", "INSERT INTO other VALUES (2)", "SELECT * FROM dropped WHERE id = 3 FOR UPDATE"]
             {
                 b.done(statement).await;
             }
-            a.done("TRUNCATE t").await;
+            client.drop_table("dropped").await.unwrap();
             let failed = b.query(next).await.and(b.query("COMMIT").await);
             assert_eq!(
                 failed,
                 Err(1213),
                 "only this error tells an application that its transaction is gone"
             );
-            assert_eq!(b.done("SELECT COUNT(*) FROM other").await, "0");
+            assert_eq!(b.done("SELECT id FROM other").await, "1");
         }
         b.done("INSERT INTO t VALUES (4, 4, 4)").await;
         client.close().await;
