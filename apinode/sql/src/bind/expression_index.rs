@@ -22,6 +22,7 @@ use super::{
     create_from::stored_type,
     key::{Indexed, keyed_table},
     names::Names,
+    null_safe::with_plain_equalities,
     select::check_width,
 };
 use crate::{
@@ -177,7 +178,7 @@ impl Binder<'_> {
         items: &[Item],
         names: &Names<'_>,
     ) -> Result<Expr, SqlError> {
-        let mut filter = self.filter(condition, names)?;
+        let mut filter = with_plain_equalities(self.filter(condition, names)?, items, names.sources);
         // A table that is written through a view has the view's column names.
         if self.written_view.borrow().is_some() {
             return Ok(filter);

@@ -50,6 +50,7 @@ mod lock;
 mod metadata;
 mod modify;
 mod names;
+mod null_safe;
 mod placeholder;
 mod program_call;
 mod program_statement;

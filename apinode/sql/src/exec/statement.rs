@@ -253,7 +253,9 @@ async fn plan(
     let mut facts = Facts { calls_functions: backend.runs_programs(), ..Facts::default() };
     if tables.len() <= 1 && !joins_sets {
         let (simple, uses_statistics) = query.clone().optimized(&facts, &scratch)?;
-        if !uses_statistics {
+        // Tools such as pt-online-schema-change take the size of a table from EXPLAIN.
+        let shows_size = is_explained && simple.scans().iter().any(|scan| scan.filter.is_none());
+        if !uses_statistics && !shows_size {
             return Ok(compiled.query.get_or_init(|| Rc::new(simple)).clone());
         }
     }
