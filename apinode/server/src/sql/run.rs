@@ -8,7 +8,7 @@ use std::{
 };
 
 use twofold_apinode::{
-    request::{self, CatalogVersion, Durability, End, Options},
+    request::{self, Begin, CatalogVersion, Durability, End, Options},
     sql::{
         account::AccountStatement,
         bind::{Delivery, Given, PlaceholderTypes, Select, Setting, Show, Statement, Transaction},
@@ -72,6 +72,9 @@ pub(crate) struct Runner {
     pub(super) table_locks: Option<TableLocks>,
     pub(super) change_lock: Option<ChangeLock>,
     pub(super) metadata: Metadata,
+    /// The age of the last autocommit statement that lost a deadlock. The next one takes it over, so that a client that retries
+    /// cannot lose forever.
+    lost_age: Option<u64>,
     /// Affected rows are those that were found.
     pub found_rows: bool,
     /// Version and cipher of TLS.
@@ -107,6 +110,7 @@ impl Runner {
             table_locks: None,
             change_lock: None,
             metadata: Metadata::default(),
+            lost_age: None,
             found_rows: false,
             cipher: None,
             deadline: None,
@@ -254,6 +258,7 @@ impl Runner {
         let binding = self.binding_of(statement);
         let outer_binding = std::mem::replace(&mut self.metadata.binding, binding);
         self.metadata.is_stale = false;
+        let is_autocommit = self.open.is_none() && self.session.autocommit;
         let entered = match statement.program_tables {
             Some(_) => self.enter_with_programs(statement),
             None => self.needs_transaction(statement, &context).then(|| self.enter_statement()),
@@ -299,6 +304,12 @@ impl Runner {
             self.thread.server.errors.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
             warnings.push(Level::Error, error.clone());
             self.session.row_count = -1;
+            if let Some(failure) = &error.failure
+                && is_autocommit
+                && failure.error.code == ErrorCode::Deadlock
+            {
+                self.lost_age = Some(failure.timestamp).filter(|age| ![0, Begin::YIELDING].contains(age));
+            }
         }
         if let Ok(outcome) = &result {
             self.session.row_count = match outcome {
@@ -657,6 +668,7 @@ impl Runner {
             Some(open) => Entered { own: false, from: open.position() },
             None => {
                 self.open_transaction(self.is_read_only());
+                self.open = self.open.take().map(|open| open.with_timestamp(self.lost_age.take()));
                 Entered::OWN
             }
         }

@@ -131,8 +131,13 @@ impl Open {
     }
 
     /// Makes a new transaction the victim of any deadlock that it is part of.
-    pub fn yielding(mut self) -> Open {
-        self.begin = self.begin.map(|begin| Begin { timestamp: Some(Begin::YIELDING), ..begin });
+    pub fn yielding(self) -> Open {
+        self.with_timestamp(Some(Begin::YIELDING))
+    }
+
+    /// Gives a new transaction the age of an earlier one.
+    pub fn with_timestamp(mut self, timestamp: Option<u64>) -> Open {
+        self.begin = self.begin.map(|begin| Begin { timestamp, ..begin });
         self
     }
 
