@@ -114,14 +114,17 @@ def test_new_text_compares_as_its_database_does():
     run(c, "DROP DATABASE exact")
 
 
-def test_a_transaction_goes_on_with_the_new_column():
+def test_a_new_column_waits_for_a_transaction_that_wrote():
     c = fresh("id INT PRIMARY KEY, a INT")
     run(c, "INSERT INTO t VALUES (1, 1), (2, 2)")
     other = connect(database="py")
     run(other, "UPDATE t SET a = 10 WHERE id = 1")
-    run(c, "ALTER TABLE t ADD n INT NOT NULL DEFAULT 3")
+    run(c, "SET lock_wait_timeout = 1")
+    assert number(lambda: run(c, "ALTER TABLE t ADD n INT NOT NULL DEFAULT 3")) == 1205
     run(other, "UPDATE t SET a = a + 1 WHERE id = 1")
-    assert run(other, "SELECT * FROM t WHERE id = 1") == ((1, 11, 3),)
+    assert run(other, "SELECT * FROM t WHERE id = 1") == ((1, 11),)
+    other.commit()
+    run(c, "ALTER TABLE t ADD n INT NOT NULL DEFAULT 3")
     run(other, "UPDATE t SET n = n + 1 WHERE id IN (1, 2)")
     other.commit()
     assert run(c, "SELECT * FROM t ORDER BY id") == ((1, 11, 4), (2, 2, 4))

@@ -101,6 +101,7 @@ def test_set_takes_any_expression():
         assert run(c, "SELECT LOWER(@v)") == (("x",),)
     assert number(lambda: load(c, b"3\n", "INTO TABLE t (id) SET n = (SELECT MAX(n) FROM t)")) == 1093
     assert number(lambda: load(c, b"3\n", "REPLACE INTO TABLE t (id) SET n = (SELECT id FROM names)")) == 1242
+    run(c, "DROP FUNCTION seen")
 
 
 def test_triggers_see_the_variables_and_can_replace_null():

@@ -60,10 +60,18 @@ def http(path, body, method="POST"):
         return json.load(response)
 
 
+def variables():
+    """The values in a new session, or the error of an API node that is restarting."""
+    try:
+        return Session()(VARIABLES)
+    except pymysql.OperationalError as error:
+        return error
+
+
 def expect(values):
     """Waits until new sessions have these values. A change reaches an API node independently of the command's answer."""
     deadline = time.monotonic() + 30
-    while (found := Session()(VARIABLES)) != [values]:
+    while (found := variables()) != [values]:
         assert time.monotonic() < deadline, found
         time.sleep(0.05)
 

@@ -72,16 +72,20 @@ fn a_new_constraint_waits_for_earlier_writers_and_fails_without_a_trace() {
 #[test]
 fn an_unfinished_constraint_does_not_outlive_its_api_node() {
     crate::sql_locks::test(async |cluster, mut a, mut b| {
-        a.done("CREATE TABLE t (id INT PRIMARY KEY)").await;
-        b.done("BEGIN").await;
-        b.done("INSERT INTO t VALUES (1)").await;
+        a.done("CREATE TABLE t (id INT PRIMARY KEY, up INT, KEY (up))").await;
+        b.done("CREATE TABLE parent (id INT PRIMARY KEY)").await;
+        a.done("CREATE TABLE other (id INT PRIMARY KEY)").await;
+        // The validation waits for this writer, while data nodes already enforce both constraints.
+        let mut writer = Session::open(cluster, "api2").await;
+        writer.done("BEGIN").await;
+        writer.done("INSERT INTO parent VALUES (1)").await;
         a.done("SET innodb_lock_wait_timeout = 600").await;
-        a.send("ALTER TABLE t ADD CHECK (id > 0)").await;
+        a.send("ALTER TABLE t ADD CHECK (id > 0), ADD FOREIGN KEY (up) REFERENCES parent (id)").await;
         let mut id = 0;
         let mut await_insert = async |b: &mut Session, expected: Result<(), u32>| {
             for _ in 0..600 {
                 id -= 1;
-                if b.query(&format!("INSERT INTO t VALUES ({id})")).await.map(drop) == expected {
+                if b.query(&format!("INSERT INTO t (id) VALUES ({id})")).await.map(drop) == expected {
                     return;
                 }
                 b.done("DO SLEEP(0.1)").await;
