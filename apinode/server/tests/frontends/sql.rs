@@ -188,22 +188,23 @@ fn indexes_are_declared_told_and_used() {
     assert_eq!(rows(&mut client, "SELECT id FROM u ORDER BY a DESC, id LIMIT 1"), "6");
     assert_eq!(rows(&mut client, "SELECT MIN(a) FROM u"), "-2");
     client.done("ROLLBACK");
+    rows(&mut client, "ANALYZE TABLE u");
     let explained = |client: &mut Client, text: &str| rows(client, &format!("EXPLAIN {text}"));
     assert_eq!(
         explained(&mut client, "SELECT id FROM u WHERE s IN ('s1', 's2') ORDER BY s"),
-        "1,SIMPLE,u,4 of 4,range,sa,sa,NULL,NULL,NULL,NULL,Using where at data nodes; at least 2 requests to each worker"
+        "1,SIMPLE,u,4 of 4,range,sa,sa,40,NULL,NULL,NULL,Using where at data nodes; at least 2 requests to each worker"
     );
     let scan = "at least 1 request to each worker";
     for (text, told) in [
-        ("SELECT s FROM u WHERE id = 3", "1 of 4,const,PRIMARY,PRIMARY,NULL,const,1,NULL,1 request".to_owned()),
-        ("SELECT COUNT(*) FROM u", format!("4 of 4,ALL,NULL,NULL,NULL,NULL,NULL,NULL,{scan}")),
+        ("SELECT s FROM u WHERE id = 3", "1 of 4,const,PRIMARY,PRIMARY,4,const,1,NULL,1 request".to_owned()),
+        ("SELECT COUNT(*) FROM u", format!("4 of 4,ALL,NULL,NULL,NULL,NULL,36,NULL,{scan}")),
         (
             "SELECT s, SUM(a + 1) FROM u WHERE s LIKE '%1' GROUP BY s",
             format!("4 of 4,ALL,NULL,NULL,NULL,NULL,NULL,NULL,Using where; {scan}; Using temporary; Using filesort"),
         ),
         (
             "SELECT id FROM u WHERE a > 3 ORDER BY a LIMIT 5",
-            "4 of 4,range,a,a,NULL,NULL,NULL,NULL,Using where at data nodes; at least 1 request to each worker; \
+            "4 of 4,range,a,a,4,NULL,NULL,NULL,Using where at data nodes; at least 1 request to each worker; \
              Using limit 5 at data nodes"
                 .to_owned(),
         ),
@@ -212,7 +213,7 @@ fn indexes_are_declared_told_and_used() {
     }
     assert_eq!(
         explained(&mut client, "UPDATE u SET a = a + 1 WHERE id = 3"),
-        "1,UPDATE,u,1 of 4,const,PRIMARY,PRIMARY,NULL,const,1,NULL,1 request; changed in place"
+        "1,UPDATE,u,1 of 4,const,PRIMARY,PRIMARY,4,const,1,NULL,1 request; changed in place"
     );
 }
 

@@ -386,6 +386,7 @@ impl Table<'_> {
         row[3] = text(access.partitions.map(|partitions| format!("{partitions} of {all}")));
         (row[5], row[6], row[8]) =
             (text(access.key.clone()), text(access.key), text(with.map(str::to_owned)));
+        row[7] = text(access.key_bytes.map(|bytes| bytes.to_string()));
         row[9] = rows.map_or(Datum::Null, Datum::Int);
     }
 }

@@ -519,5 +519,8 @@ fn describe(
     let key = index
         .map(|index| schema.indexes[index].name.clone())
         .or_else(|| is_by_key.then(|| "PRIMARY".to_owned()));
-    AccessReport { kind, key, partitions, rows, extra }
+    let columns = index.iter().flat_map(|index| &schema.indexes[*index].columns).chain(&schema.primary_key);
+    let lengths = columns.take(way.columns).map(|at| schema.columns[usize::from(*at)].key_bytes(None));
+    let key_bytes = matches!(kind, "const" | "range").then(|| lengths.sum());
+    AccessReport { kind, key, key_bytes, partitions, rows, extra }
 }

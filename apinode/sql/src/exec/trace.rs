@@ -37,6 +37,8 @@ pub(super) struct Report {
 pub(super) struct AccessReport {
     pub kind: &'static str,
     pub key: Option<String>,
+    /// The length of the key columns that constants restrict.
+    pub key_bytes: Option<usize>,
     /// The number of partitions, if it is known.
     pub partitions: Option<usize>,
     /// The most rows, if keys determine it.
