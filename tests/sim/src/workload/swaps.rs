@@ -213,9 +213,13 @@ impl Work for Swaps {
             (Waits::First(writer), Answer::Statement { .. }) => user.rest(Waits::First(writer)),
             (Waits::Commit(is_stale), Answer::Statement { .. } | Answer::Operations(_)) => {
                 let outcome = match answer {
-                    Answer::Operations(_) => {
-                        user.ended_alone(answer, &[ErrorCode::TableChanged], &user.schema(TABLES[0]))
-                    }
+                    Answer::Operations(results) => match results.get(0) {
+                        Ok(_) => {
+                            user.end(Outcome::Committed { epoch: None });
+                            Outcome::Committed { epoch: None }
+                        }
+                        Err(failure) => user.fail(failure, &[ErrorCode::TableChanged]),
+                    },
                     _ => user.ended(answer, &[]),
                 };
                 if is_stale && matches!(outcome, Outcome::Committed { .. }) {

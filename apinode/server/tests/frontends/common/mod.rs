@@ -18,7 +18,7 @@ use twofold_apinode::{
     memcached::item,
     request::{
         Answer, Begin, CatalogVersion, End, Failure, Inspected, Operations, RangeStep, Request, Results,
-        Statement, TransactionToken,
+        Scope, Statement, TransactionToken,
     },
 };
 use twofold_apinode_server::{access::Access, memcached, sql};
@@ -248,6 +248,10 @@ impl Fake {
                 if self.retired.contains(&table) =>
             {
                 Answer::Failed(retired().into())
+            }
+            // Nothing waits here, so a timeout has no effect.
+            Request::Within(Scope::Locking(locking), request) if locking.timeout.is_some() => {
+                self.answer(*request)
             }
             Request::Change(CatalogChange::TruncateTable(name)) => self.truncate(&name),
             Request::Independent { operations, .. } => Answer::Operations(self.independent(&operations)),

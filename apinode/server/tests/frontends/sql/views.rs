@@ -90,7 +90,8 @@ fn privileges_follow_sql_security() {
     assert_eq!(bob.query("SELECT * FROM twofold.tables").number(), 1044);
     assert_eq!(rows(&mut bob, "SELECT DISTINCT table_schema FROM information_schema.views"), "r");
     let described = "SELECT DISTINCT table_name FROM information_schema.columns WHERE table_schema <> 'information_schema'";
-    assert_eq!(rows(&mut bob, described), "by_root");
+    // As in MySQL, a view is described even if its definer has lost the privileges for it.
+    assert_eq!(rows(&mut bob, described), "by_ann by_root nested plain wrapper");
 }
 
 #[test]
