@@ -253,8 +253,13 @@ async fn plan(
     let mut facts = Facts { calls_functions: backend.runs_programs(), ..Facts::default() };
     if tables.len() <= 1 && !joins_sets {
         let (simple, uses_statistics) = query.clone().optimized(&facts, &scratch)?;
-        // Tools such as pt-online-schema-change take the size of a table from EXPLAIN.
-        let shows_size = is_explained && simple.scans().iter().any(|scan| scan.filter.is_none());
+        // pt-online-schema-change copies in chunks if EXPLAIN shows a large table, and fails unless each chunk is a range of the
+        // key. The planner finds no range in its conditions on a composite key.
+        let shows_size = is_explained
+            && simple
+                .scans()
+                .iter()
+                .any(|scan| scan.filter.is_none() && scan.table.schema.primary_key.len() == 1);
         if !uses_statistics && !shows_size {
             return Ok(compiled.query.get_or_init(|| Rc::new(simple)).clone());
         }
