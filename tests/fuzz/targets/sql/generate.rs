@@ -90,7 +90,8 @@ pub fn mutate(text: &[u8], seed: u32) -> Option<Vec<u8>> {
 pub fn seeds() -> Vec<Vec<u8>> {
     let files = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../sql/cases")).unwrap();
     let mut seeds = Vec::new();
-    for file in files.map(|file| file.unwrap().path()).collect::<BTreeSet<_>>() {
+    for file in files.map(|file| file.unwrap().path()).filter(|path| path.is_file()).collect::<BTreeSet<_>>()
+    {
         let mut tables = BTreeMap::<String, String>::new();
         for record in fs::read_to_string(file).unwrap().split("\n\n") {
             let lines = record.lines().filter(|line| !line.starts_with('#')).skip(1);
