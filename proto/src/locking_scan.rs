@@ -62,7 +62,7 @@ impl<'a> LockingProgram<'a> {
     }
 }
 
-/// Who has locked a candidate.
+/// The holder of the lock on a candidate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Claim {
     /// Nobody that the transaction would wait for. The row passes the filter.
@@ -78,7 +78,7 @@ pub enum Claim {
 /// An entry that a row has in the index, or will have if its writer commits.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Candidate<'a> {
-    /// Who has locked the row.
+    /// The holder of the lock on the row.
     pub claim: Claim,
     /// The entry.
     pub entry: &'a [u8],

@@ -55,7 +55,7 @@ enum Transaction {
 pub struct State {
     phase: Phase,
     gates: [bool; WORKERS],
-    /// Who has the change.
+    /// Whether each worker has adopted the change.
     workers: [bool; WORKERS],
     api_node: bool,
     transaction: Transaction,
