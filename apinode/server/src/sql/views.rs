@@ -13,6 +13,7 @@ use twofold_apinode::{
         information::{self, View},
         parse::{Parsed, parse, text::quoted},
         privilege::Privilege,
+        program::codes::NO_SUCH_DEFINER,
         value::Datum,
     },
 };
@@ -26,19 +27,27 @@ use super::{
 
 pub(super) type Bound = Result<(Rc<Compiled>, Option<PlaceholderTypes>), SqlError>;
 
+/// What binding has found out about a statement's DEFINER views.
+pub(super) struct ViewUse {
+    /// See [`Views::missing_definers`].
+    missing: Vec<Account>,
+    /// See [`Views::calls_functions`].
+    calls_functions: bool,
+}
+
 /// A statement that consists of `verb` and the name of a view.
 fn about(verb: &str, name: &TableName) -> Result<Parsed, SqlError> {
     parse(&format!("{verb} {}.{}", quoted(&name.database), quoted(&name.table)))
 }
 
 impl Runner {
-    /// Binds a statement, given the privileges of some definers. Also returns the definers whose privileges were missed.
+    /// Binds a statement, given the privileges of some definers.
     pub(super) fn bind_with(
         &self,
         parsed: &Parsed,
         values: &[Datum],
         definers: &BTreeMap<Account, Arc<Grants>>,
-    ) -> (Bound, Vec<Account>) {
+    ) -> (Bound, ViewUse) {
         let tables = self.handle().tables().newest();
         let programs = Lookup::new(&tables, &self.thread.programs);
         let used = RefCell::new(BTreeMap::new());
@@ -67,7 +76,7 @@ impl Runner {
             compiled.bound_at = binder.volatile.get().then_some(binder.now);
             (Rc::new(compiled), (!binder.volatile.get()).then(|| binder.placeholder_types()))
         });
-        (bound, views.missing_definers())
+        (bound, ViewUse { missing: views.missing_definers(), calls_functions: views.calls_functions() })
     }
 
     /// Binds a statement whose views have other definers than the user, reading their accounts as they turn up.
@@ -75,14 +84,37 @@ impl Runner {
         if self.programs.depth() == 0 {
             self.programs.forget_statement();
         }
+        let is_denied = |error: &SqlError| {
+            matches!(error.code, codes::VIEW_INVALID | codes::ACCESS_DENIED | NO_SUCH_DEFINER)
+        };
+        match self.bind_lending(parsed, values, None).await {
+            // Unlike in MySQL, a view stays readable for users who could run its query themselves.
+            Err(error) if is_denied(&error) && !self.session.has_innodb_profile() => {
+                let own = self.session.identity.grants.clone();
+                let bound = self.bind_lending(parsed, values, Some(&own)).await;
+                bound.map_err(|later| if is_denied(&later) { error } else { later })
+            }
+            bound => bound,
+        }
+    }
+
+    /// Binds a statement as if each definer also had the `lent` privileges. Its views then must not call stored functions.
+    async fn bind_lending(&mut self, parsed: &Parsed, values: &[Datum], lent: Option<&Grants>) -> Bound {
         let mut definers = BTreeMap::new();
         loop {
-            let missing = match self.bind_with(parsed, values, &definers) {
-                (Err(error), missing) if error.code == codes::VIEW_INVALID && !missing.is_empty() => missing,
-                (bound, _) => return bound,
-            };
+            let (bound, ViewUse { missing, calls_functions }) = self.bind_with(parsed, values, &definers);
+            if lent.is_some() && calls_functions {
+                let text = "A view that calls a stored function has only its definer's privileges";
+                return Err(SqlError::new(codes::VIEW_INVALID, text));
+            }
+            if missing.is_empty() || !bound.as_ref().is_err_and(|error| error.code == codes::VIEW_INVALID) {
+                return bound;
+            }
             for account in missing {
-                let grants = self.definer_grants(&account).await?.ok_or_else(|| self.orphaned(&account))?;
+                let grants = match (self.definer_grants(&account).await?, lent) {
+                    (own, Some(lent)) => Arc::new(lent.clone().with(&own.unwrap_or_default())),
+                    (own, None) => own.ok_or_else(|| self.orphaned(&account))?,
+                };
                 definers.insert(account, grants);
             }
         }

@@ -40,6 +40,7 @@ pub struct Views<'a> {
     definers: &'a BTreeMap<Account, Arc<Grants>>,
     missing: RefCell<BTreeSet<Account>>,
     trusts_definers: Cell<bool>,
+    calls_functions: Cell<bool>,
     expanded_bytes: Cell<usize>,
 }
 
@@ -54,6 +55,7 @@ impl<'a> Views<'a> {
             definers,
             missing: RefCell::default(),
             trusts_definers: Cell::new(false),
+            calls_functions: Cell::new(false),
             expanded_bytes: Cell::new(0),
         }
     }
@@ -61,6 +63,12 @@ impl<'a> Views<'a> {
     /// The definers whose privileges were unknown. After error 1356, binding may succeed with them.
     pub fn missing_definers(&self) -> Vec<Account> {
         self.missing.borrow().iter().cloned().collect()
+    }
+
+    /// Whether a stored function is called within a DEFINER view, and could pass on what that view reads.
+    #[doc(hidden)]
+    pub fn calls_functions(&self) -> bool {
+        self.calls_functions.get()
     }
 
     fn count(&self, view: &SqlView) -> Result<(), SqlError> {
@@ -210,6 +218,7 @@ impl<'a> Binder<'a> {
         // The function can pass on what the view reads, so a cached plan must not outlive the definer's privileges.
         if is_definer && !is_unrestricted(account) {
             self.volatile.set(true);
+            self.views.inspect(|views| views.calls_functions.set(true));
         }
         Some(CallingView {
             name: within.chain().last()?.name.catalog(),

@@ -162,6 +162,16 @@ impl Grants {
         self.partial.set(object, rest);
     }
 
+    /// These grants together with those of another account.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with(mut self, other: &Grants) -> Grants {
+        for (object, privileges) in other.list() {
+            self.set(&object, self.granted(&object) | privileges);
+        }
+        self
+    }
+
     /// Every object with a grant, in the order of SHOW GRANTS. `*.*` always comes first.
     pub fn list(&self) -> impl Iterator<Item = (Object, Privileges)> {
         let mut objects = BTreeSet::from([Object::GLOBAL]);

@@ -83,7 +83,7 @@ fn privileges_follow_sql_security() {
     for view in ["plain", "nested", "wrapper"] {
         assert_eq!(bob.query(&format!("SELECT * FROM {view}")).number(), 1356, "{view}");
     }
-    assert_eq!(root.query("SELECT * FROM r.plain").number(), 1356);
+    assert_eq!(rows(&mut root, "SELECT * FROM r.plain"), "2");
     run(&mut root, "CREATE VIEW hidden AS SELECT 1; CREATE VIEW twofold.tables AS SELECT s FROM d.t");
     run(&mut root, "CREATE VIEW accounts AS SELECT * FROM mysql.user");
     assert_eq!(root.query("DELETE FROM accounts").number(), 1044);
