@@ -236,7 +236,7 @@ proptest! {
         }
         // Memory is given back, whatever is dropped while.
         tested.store.drop_table(TABLE);
-        for _ in 0..60 {
+        for _ in 0..60 + 4 * steps.len() {
             tested.store.free_doomed(16);
         }
         prop_assert_eq!((tested.store.rows(), tested.store.used_bytes()), (0, 0));
