@@ -1,11 +1,16 @@
 //! What a statement does to the open transaction although it cannot be bound.
 
-use sqlparser::ast::Statement as Ast;
+use sqlparser::ast::{ColumnDef, ColumnOption, Expr, Statement as Ast, Value};
 
 use super::{Binder, TableName};
 use crate::{
     error::{SqlError, codes},
-    parse::{Parsed, Syntax, alter::Alter, program::ProgramSyntax, show::Subject},
+    parse::{
+        Parsed, Syntax,
+        alter::{Alter, Clause},
+        program::ProgramSyntax,
+        show::Subject,
+    },
     privilege::Privilege,
 };
 
@@ -15,10 +20,42 @@ const PARSER_ERRORS: &[u16] = &[
     1425, 1426, 1427, 1439,
 ];
 
-fn is_from_parser(error: &SqlError) -> bool {
+fn is_from_parser(parsed: &Parsed, error: &SqlError) -> bool {
     // The limit of CHAR is fixed, whereas that of VARCHAR depends on the table's character set.
     PARSER_ERRORS.contains(&error.number())
         || error.code == codes::COLUMN_TOO_LONG && error.text.contains("= 255)")
+        || error.code == codes::INVALID_DEFAULT
+            && defined_columns(parsed).into_iter().any(|column| {
+                error.text.ends_with(&format!(" '{}'", column.name.value)) && has_misplaced_default(column)
+            })
+}
+
+fn defined_columns(parsed: &Parsed) -> Vec<&ColumnDef> {
+    match &parsed.statement {
+        Syntax::Tree(statement) if let Ast::CreateTable(create) = &**statement => {
+            create.columns.iter().collect()
+        }
+        Syntax::Alter(alter) if let Alter::Table(_, clauses) = &**alter => clauses
+            .iter()
+            .filter_map(|clause| match clause {
+                Clause::AddColumn(column, _) | Clause::ChangeColumn(_, column, _) => Some(&**column),
+                _ => None,
+            })
+            .collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// Whether a column's invalid default is wrong by its form. MySQL converts a literal to the column's type only after the commit.
+fn has_misplaced_default(column: &ColumnDef) -> bool {
+    column.options.iter().any(|option| match &option.option {
+        ColumnOption::Default(Expr::Value(literal)) => literal.value == Value::Null,
+        ColumnOption::Default(default) => matches!(default, Expr::Function(_)),
+        keyword @ ColumnOption::DialectSpecific(_) => {
+            keyword.to_string().eq_ignore_ascii_case("auto_increment")
+        }
+        _ => false,
+    })
 }
 
 /// How a statement that the binder has refused ends the open transaction.
@@ -37,7 +74,7 @@ impl ImplicitCommit {
     /// That of a statement whose binding has failed with this error.
     pub fn of(parsed: &Parsed, error: &SqlError) -> ImplicitCommit {
         let commits = match &parsed.statement {
-            _ if is_from_parser(error) => false,
+            _ if is_from_parser(parsed, error) => false,
             Syntax::Tree(statement) => match &**statement {
                 Ast::LockTables { .. } => return ImplicitCommit::CommitAndUnlock,
                 Ast::CreateTable(create) => !create.temporary,
