@@ -1,8 +1,8 @@
 //! Metadata locks, which order SQL statements and schema changes. See `docs/metadata-locks.md`. Requires cluster version 14.
 //!
 //! ```text
-//! binding: u8 0xff, u8 flags (1 holds the table, 2 waits to read), u64 catalog version
-//! request: u8 whether for all workers, u8 16, u8 action; for a gate: u8 barred, u64 admits before
+//! binding: u8 0xff, u8 flags (1 holds the table, 2 waits to read, 4 READ COMMITTED, intent in the high half), u64 catalog version
+//! request: u8 whether for all workers, u8 16, u8 action; for a gate: u8 barred, u64 admits before; for writers: u64 began before
 //! ```
 //!
 //! A binding precedes the body of an operation, where no combination of parts is 0xff. A request stands where a
@@ -18,6 +18,8 @@ use crate::{
 const BINDING_MARK: u8 = 0xff;
 const HOLDS_TABLE: u8 = 1;
 const WAITS_TO_READ: u8 = 2;
+const READ_COMMITTED: u8 = 4;
+const INTENT_SHIFT: u8 = 4;
 /// The second byte of a request, which distinguishes it from a range.
 pub(crate) const REQUEST_MARK: u8 = 16;
 
@@ -30,6 +32,29 @@ pub struct Binding {
     pub holds_table: bool,
     /// Whether gates also stop the operation if it takes no lock.
     pub waits_to_read: bool,
+    /// Whether its transaction tolerates phantoms.
+    pub is_read_committed: bool,
+    /// Why the operation takes its locks.
+    pub intent: Intent,
+}
+
+/// The purpose of an operation, which can let it lock less.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[repr(u8)]
+pub enum Intent {
+    /// The key stays locked whether or not it has a row.
+    #[default]
+    Any = 0,
+    /// Only an existing row will be used. A key without one gets a shared lock, or none at READ COMMITTED.
+    Row = 1,
+    /// A row will be inserted. Undoing that insert releases the lock.
+    Insert = 2,
+    /// A scan waits at an entry of the row. The read fails with `ConditionFalse` if an undo may have removed that entry.
+    Candidate = 3,
+    /// The row's reference to a parent is tested. Other columns may change.
+    Reference = 4,
+    /// A write whose foreign key checks do not wait. It fails with `NoParentRow` if a parent is locked.
+    Child = 5,
 }
 
 impl Binding {
@@ -40,7 +65,10 @@ impl Binding {
     #[inline]
     pub fn to_bytes(self) -> [u8; Binding::BYTES] {
         let mut bytes = [BINDING_MARK; Binding::BYTES];
-        bytes[1] = u8::from(self.holds_table) * HOLDS_TABLE + u8::from(self.waits_to_read) * WAITS_TO_READ;
+        bytes[1] = u8::from(self.holds_table) * HOLDS_TABLE
+            + u8::from(self.waits_to_read) * WAITS_TO_READ
+            + u8::from(self.is_read_committed) * READ_COMMITTED
+            + ((self.intent as u8) << INTENT_SHIFT);
         bytes[2..].copy_from_slice(&self.catalog.to_le_bytes());
         bytes
     }
@@ -51,7 +79,17 @@ impl Binding {
         match body.split_first_chunk::<{ Binding::BYTES }>() {
             Some(([BINDING_MARK, flags, catalog @ ..], rest)) => {
                 let (holds_table, waits_to_read) = (flags & HOLDS_TABLE != 0, flags & WAITS_TO_READ != 0);
-                (Some(Binding { catalog: u64::from_le_bytes(*catalog), holds_table, waits_to_read }), rest)
+                let (catalog, is_read_committed) =
+                    (u64::from_le_bytes(*catalog), flags & READ_COMMITTED != 0);
+                let intent = match flags >> INTENT_SHIFT {
+                    1 => Intent::Row,
+                    2 => Intent::Insert,
+                    3 => Intent::Candidate,
+                    4 => Intent::Reference,
+                    5 => Intent::Child,
+                    _ => Intent::Any,
+                };
+                (Some(Binding { catalog, holds_table, waits_to_read, is_read_committed, intent }), rest)
             }
             _ => (None, body),
         }
@@ -116,6 +154,11 @@ pub enum MetadataRequest {
     },
     /// Waits until no other transaction holds the table or has an earlier gate on it.
     Drain,
+    /// Waits until no other transaction holds the table in order to write.
+    AwaitWriters {
+        /// Only transactions with an earlier timestamp count.
+        before: u64,
+    },
 }
 
 impl MetadataRequest {
@@ -125,6 +168,10 @@ impl MetadataRequest {
         match self {
             MetadataRequest::Hold { writes } => row.put_u8(writes.into()),
             MetadataRequest::Drain => row.put_u8(2),
+            MetadataRequest::AwaitWriters { before } => {
+                row.put_u8(4);
+                row.put_u64(before);
+            }
             MetadataRequest::Gate { barred, admits_before } => {
                 row.put(&[3, barred as u8]);
                 row.put_u64(admits_before);
@@ -153,10 +200,10 @@ impl MetadataRequest {
             && matches!(operation.row.as_deref(), Some([_, REQUEST_MARK, 0 | 1]))
     }
 
-    /// Whether an operation is a [`MetadataRequest::Gate`] or a [`MetadataRequest::Drain`], neither of which holds the table.
+    /// Whether an operation is any other request, none of which holds the table.
     pub fn is_for_change(operation: &Operation) -> bool {
         operation.kind == OperationKind::LockRange
-            && matches!(operation.row.as_deref(), Some([_, REQUEST_MARK, 2 | 3, ..]))
+            && matches!(operation.row.as_deref(), Some([_, REQUEST_MARK, 2..=4, ..]))
     }
 
     /// Reads what follows [`REQUEST_MARK`].
@@ -169,6 +216,7 @@ impl MetadataRequest {
                 let barred = *all.get(usize::from(reader.u8()?)).ok_or(Malformed("metadata lock: gate"))?;
                 Ok(MetadataRequest::Gate { barred, admits_before: reader.u64()? })
             }
+            4 => Ok(MetadataRequest::AwaitWriters { before: reader.u64()? }),
             _ => Err(Malformed("metadata lock: action")),
         }
     }
@@ -182,10 +230,19 @@ mod tests {
     #[test]
     fn bound_requests_survive_the_wire() {
         let gate = MetadataRequest::Gate { barred: Barred::WritersOfRebuild, admits_before: 1 << 50 };
-        let binding = Binding { catalog: 1 << 40, holds_table: false, waits_to_read: true };
-        for (request, everywhere) in
-            [(MetadataRequest::Hold { writes: true }, false), (gate, true), (MetadataRequest::Drain, true)]
-        {
+        let binding = Binding {
+            catalog: 1 << 40,
+            holds_table: false,
+            waits_to_read: true,
+            is_read_committed: true,
+            intent: Intent::Reference,
+        };
+        for (request, everywhere) in [
+            (MetadataRequest::Hold { writes: true }, false),
+            (gate, true),
+            (MetadataRequest::Drain, true),
+            (MetadataRequest::AwaitWriters { before: 7 }, true),
+        ] {
             let (operation, mut bytes) = (request.operation(TableId(3), 1, KeyHash::of(b"x")), Vec::new());
             binding.encode(&operation, &mut bytes);
             let mut parsed = OperationRef::parse(&mut Reader::new(&bytes, "operation")).unwrap();

@@ -574,6 +574,12 @@ impl Operation {
         self.encode_with_prefix(&[], out);
     }
 
+    /// Its assignments.
+    #[doc(hidden)]
+    pub fn assigned(&self) -> Assignments<'_> {
+        Assignments(self.assignments.as_deref().unwrap_or_default())
+    }
+
     /// Like [`Operation::encode`], with these bytes at the start of the body.
     pub(crate) fn encode_with_prefix(&self, prefix: &[u8], out: &mut Vec<u8>) {
         let list = |columns: &Columns| match columns {

@@ -10,7 +10,7 @@
 //! It stands where other operations have their row. Requests for metadata locks use the same operation.
 
 use crate::{
-    ids::IndexId,
+    ids::{IndexId, TableId},
     index::EntryRange,
     key::distribution_hash,
     metadata_lock::{MetadataRequest, REQUEST_MARK},
@@ -91,14 +91,19 @@ pub struct Release<'a> {
 impl<'a> Release<'a> {
     /// Its operation.
     pub fn operation(self, schema: &Schema) -> Result<Operation, Malformed> {
+        Ok(self.at(schema.id, schema.version, distribution_hash(schema, self.key)?))
+    }
+
+    /// Its operation, given another one on the same key.
+    pub fn beside(self, other: &Operation) -> Operation {
+        self.at(other.table, other.schema_version, other.hash)
+    }
+
+    fn at(self, table: TableId, schema_version: u32, hash: KeyHash) -> Operation {
         let mut row = vec![0, RELEASE];
         row.put_u32(self.since);
         row.put(self.key);
-        let (hash, range) =
-            (distribution_hash(schema, self.key)?, LockedRange { everywhere: false, of_index: None });
-        let mut operation = Operation::lock_range(schema, hash, &range);
-        operation.row = Some(row);
-        Ok(operation)
+        Operation::lock_with(table, schema_version, hash, row)
     }
 
     /// The release that an operation of this kind and with this row is, if it is one.

@@ -10,6 +10,7 @@
 //! is so because another row has it.
 
 use crate::{
+    error::{Error, ErrorCode},
     ids::TableId,
     index::encode_column,
     key::split_value,
@@ -24,17 +25,25 @@ use crate::{
 /// The column of an entry that has the primary key of the row.
 pub const ROW_COLUMN: u16 = 1;
 
+const ENTRIES_NAME: &str = "entries of unique index number";
+
 /// The table of a unique index's entries; `None` for other indexes.
 pub fn entries_table(index: &Index) -> Option<Table> {
     let binary = ColumnType::Binary { max_bytes: KEY_BYTES_MAX as u32 };
     index.entries.map(|id| Table {
         id,
         ..Table::new(
-            format!("entries of unique index number {}", index.id),
+            format!("{ENTRIES_NAME} {}", index.id),
             vec![Column::new("values", binary), Column::new("row", binary)],
             vec![0],
         )
     })
+}
+
+/// Whether a table is an [`entries_table`].
+#[doc(hidden)]
+pub fn is_entries_table(table: &Table) -> bool {
+    table.name.starts_with(ENTRIES_NAME)
 }
 
 /// Appends the key of the entry that has these values, given in the index's order; `false` if one is NULL, so that there is none.
@@ -102,6 +111,15 @@ pub fn entry_text(schema: &Schema, index: &Index, entry: &[u8]) -> String {
         }
     }
     format!("({})", texts.join(", "))
+}
+
+/// The error for an entry that another row has.
+#[doc(hidden)]
+pub fn duplicate(schema: &Schema, index: &Index, entry: &[u8]) -> Error {
+    let values = entry_text(schema, index, entry);
+    let text =
+        format!("table `{}`, unique index `{}`: another row has {values} already", schema.name, index.name);
+    Error::new(ErrorCode::DuplicateEntry, text)
 }
 
 /// An entry that comes or goes with a row, or a copy of the row ([`crate::copies`]).

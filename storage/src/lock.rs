@@ -330,6 +330,27 @@ impl LockTable {
         id.0 < self.slots.end() && self.slots.get(id.0).mode_of(owner) == Some(Mode::Exclusive)
     }
 
+    /// Turns the first request in a lock's queue from exclusive into shared, unless it is an upgrade. Returns whether it did.
+    #[doc(hidden)]
+    pub fn share_with_first(&mut self, id: LockId, woken: &mut Woken) -> bool {
+        let lock = self.slots.get_mut(id.0);
+        let is_new = lock
+            .waiters()
+            .first()
+            .is_some_and(|first| first.mode == Mode::Exclusive && lock.mode_of(first.owner).is_none());
+        if is_new {
+            lock.queue().waiters[0].mode = Mode::Shared;
+            self.grant(id, woken);
+        }
+        is_new
+    }
+
+    /// The owners in a lock's queue.
+    #[doc(hidden)]
+    pub fn waiters(&self, id: LockId) -> impl Iterator<Item = Owner> {
+        self.slots.get(id.0).waiters().iter().map(|waiter| waiter.owner)
+    }
+
     /// The holders of a lock.
     pub fn holders(&self, id: LockId) -> impl Iterator<Item = Owner> {
         self.slots.get(id.0).holders.iter().map(|holder| holder.owner)

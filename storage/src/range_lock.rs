@@ -86,6 +86,8 @@ pub struct RangeLock {
     pub gate: Option<u64>,
     granted: bool,
     for_update: bool,
+    /// Whether it only keeps its rows from leaving it.
+    is_entry_lock: bool,
     /// Tickets of writers that wait for its end.
     observers: BTreeSet<u64>,
 }
@@ -94,6 +96,12 @@ impl RangeLock {
     /// Whether it is held, not merely requested.
     pub fn is_granted(&self) -> bool {
         self.granted
+    }
+
+    /// Whether its owner has scanned it in order to change its rows.
+    #[doc(hidden)]
+    pub fn is_for_update(&self) -> bool {
+        self.for_update
     }
 
     /// Whether it is for update and covers all rows. It then also conflicts with exclusive locks on keys that are not yet written.
@@ -153,12 +161,16 @@ impl RangeLocks {
         mut rows: Rows,
         mut for_update: bool,
     ) -> (RangeId, bool) {
-        let own = self.of_owner(owner).filter(|(of, _)| *of == table).collect::<Vec<_>>();
+        let own = self
+            .of_owner(owner)
+            .filter(|id| id.0 == table && !self.locks[id].is_entry_lock)
+            .collect::<Vec<_>>();
         let is_extended = |pair: &&[RangeId]| self.locks[&pair[1]].rows.cover(&self.locks[&pair[0]].rows);
         let is_full = own.len() >= EXTENSIONS_OF_OWNER_MAX
             || own.len() - own.windows(2).filter(is_extended).count() >= RANGES_OF_OWNER_MAX;
         let covers = |lock: &RangeLock| {
             lock.gate.is_none()
+                && !lock.is_entry_lock
                 && (lock.for_update || !for_update || is_full || !lock.granted)
                 && lock.rows.cover(&rows)
         };
@@ -176,7 +188,17 @@ impl RangeLocks {
         (
             self.insert(
                 table,
-                RangeLock { owner, age, partition, rows, gate: None, granted: false, for_update, observers },
+                RangeLock {
+                    owner,
+                    age,
+                    partition,
+                    rows,
+                    gate: None,
+                    granted: false,
+                    for_update,
+                    is_entry_lock: false,
+                    observers,
+                },
             ),
             false,
         )
@@ -204,9 +226,36 @@ impl RangeLocks {
                 gate: Some(timestamp),
                 granted: true,
                 for_update: false,
+                is_entry_lock: false,
                 observers,
             },
         ))
+    }
+
+    /// Grants a lock that bars only the writes which remove a row from these. No such write may be undecided.
+    #[doc(hidden)]
+    pub fn add_entry_lock(
+        &mut self,
+        table: TableId,
+        (owner, age): (Owner, Age),
+        partition: PartitionId,
+        rows: Rows,
+    ) -> RangeId {
+        let observers = BTreeSet::new();
+        self.insert(
+            table,
+            RangeLock {
+                owner,
+                age,
+                partition,
+                rows,
+                gate: None,
+                granted: true,
+                for_update: false,
+                is_entry_lock: true,
+                observers,
+            },
+        )
     }
 
     fn insert(&mut self, table: TableId, lock: RangeLock) -> RangeId {
@@ -236,6 +285,29 @@ impl RangeLocks {
                     && !is_behind(own, lock)
             });
             others.map(|(other, _)| *other)
+        })
+    }
+
+    /// The granted ranges of a table that may have some of these rows.
+    #[doc(hidden)]
+    pub fn held_among(&self, table: TableId, rows: &Rows) -> impl Iterator<Item = &RangeLock> {
+        let index = |rows: &Rows| rows.of_index.as_ref().map(|(index, _)| *index);
+        self.locks.range((table, 0)..=(table, u64::MAX)).map(|(_, lock)| lock).filter(move |lock| {
+            lock.granted
+                && lock.gate.is_none()
+                && !lock.is_entry_lock
+                && (index(&lock.rows) != index(rows) || lock.rows.overlap(rows))
+        })
+    }
+
+    /// Whether the owner holds a lock on all rows of this table.
+    #[doc(hidden)]
+    pub fn holds_all(&self, owner: Owner, table: TableId) -> bool {
+        self.of_owner(owner).filter(|id| id.0 == table).map(|id| &self.locks[&id]).any(|lock| {
+            lock.granted
+                && lock.gate.is_none()
+                && lock.rows.partition.is_none()
+                && lock.rows.of_index.is_none()
         })
     }
 
@@ -281,9 +353,11 @@ impl RangeLocks {
     ) -> Vec<RangeId> {
         let of_table = self.locks.range((schema.id, 0)..=(schema.id, u64::MAX));
         let contains = |lock: &RangeLock| {
-            lock.is_table_lock()
-                || lock.gate.is_some()
-                || versions.iter().any(|row| lock.rows.have(schema, partition, row))
+            let has = |row| lock.rows.have(schema, partition, row);
+            match versions {
+                [old, new] if lock.is_entry_lock => has(old) && !has(new),
+                _ => lock.is_table_lock() || lock.gate.is_some() || versions.iter().any(has),
+            }
         };
         of_table.filter(|(id, lock)| test(**id, lock) && contains(lock)).map(|(&id, _)| id).collect()
     }

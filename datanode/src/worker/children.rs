@@ -4,7 +4,8 @@
 //! of the transaction's own pending ones. They are only candidates: the coordinator locks each row and tests it again.
 //!
 //! A search first waits for other transactions that have put a row into the range. The lock on the parent should keep them out, but
-//! shared locks do not survive the failure of the parent's primary. No range stays locked: any later writer waits for the parent.
+//! shared locks do not survive the failure of the parent's primary. An open transaction that wrote in the current view has lost no
+//! lock, and may be waiting for the parent, so the search passes it. No range stays locked: any later writer waits for the parent.
 
 use std::{collections::BTreeMap, ops::Bound};
 
@@ -103,7 +104,7 @@ impl PendingIndex {
 }
 
 /// The entry of the row that an image puts into the table.
-fn entry_of(schema: &Schema, index: &Index, image: &Image<'_>) -> Option<Vec<u8>> {
+pub(super) fn entry_of(schema: &Schema, index: &Index, image: &Image<'_>) -> Option<Vec<u8>> {
     let (_, body) = image.row.filter(|_| image.table == schema.id)?;
     let row = RowRef::new(schema, image.schema_version.into(), image.key, body).ok()?;
     let mut entry = Vec::new();
@@ -162,10 +163,13 @@ impl Worker {
             let text = format!("index number {id} of table `{}` is not available on this node", schema.name);
             return Err((true, Error::new(ErrorCode::StaleSchema, text)));
         };
-        let is_writer =
-            |local: &Local| !local.has_ended && local.writes > 0 && local.tables.contains(&schema.id);
-        let writers: Vec<u32> =
-            self.locals.iter().filter(|(_, local)| is_writer(local)).map(|(slot, _)| slot).collect();
+        let is_writer = |(writer, local): &(u32, &Local)| {
+            (*writer == slot || local.extra.as_ref().is_some_and(|extra| extra.spans_views))
+                && !local.has_ended
+                && local.writes > 0
+                && local.tables.contains(&schema.id)
+        };
+        let writers: Vec<u32> = self.locals.iter().filter(is_writer).map(|(slot, _)| slot).collect();
         let start = self.pacing.start();
         if !writers.iter().all(|&writer| self.index_pending(writer, schema, index, start)) {
             return Ok(Progress::Waits(Wait::Turn));

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use twofold_proto::{
     error::{Error, ErrorCode},
+    format::ClusterVersion,
     ids::{Endpoint, Epoch, PartitionId, TransactionId},
     limits::{REQUEST_OPERATIONS_MAX, TRANSACTION_BYTES_MAX},
     links::LinkId,
@@ -18,7 +19,7 @@ use twofold_proto::{
         TransactionReq, TransactionStage, TransactionState, UNDO, UndoOrd, WhenLocked, WoundOrd,
         WriteSetHeader, put_control,
     },
-    metadata_lock::MetadataRequest,
+    metadata_lock::{Binding, Intent, MetadataRequest},
     operation::{OperationKind, OperationRef},
     partition_set::PartitionSet,
     placement::KeyHash,
@@ -409,6 +410,9 @@ impl Worker {
             let everywhere =
                 operation.kind == OperationKind::LockRange && LockedRange::of(&operation)?.everywhere;
             coordinated.everywhere |= everywhere;
+            if self.has_foreign_keys && statement.entries.binding.is_none() {
+                statement.entries.binding = Binding::split(operation.body).0;
+            }
             next = matches!(selection, Selection::Only(..))
                 .then_some(Selection::From(index + u16::from(!everywhere)));
             // What all workers are to lock counts as an operation of one partition of each.
@@ -459,8 +463,18 @@ impl Worker {
         let mut options = statement.options;
         // SQL refuses foreign keys whose actions would change a generated column or its inputs.
         options.maintains_generated |= statement.entries.foreign_key_round().is_some();
-        let is_tentative =
-            locks_at_several && self.locks.is_in_arrival_order() && options.when_locked == WhenLocked::Wait;
+        if options.when_locked == WhenLocked::Wait
+            && statement.entries.binding.is_some_and(|binding| binding.intent == Intent::Child)
+            && statement.entries.foreign_key_round().is_some_and(|work| work.locks_parents())
+        {
+            options.when_locked = WhenLocked::Skip;
+        }
+        let is_tentative = locks_at_several
+            && match options.when_locked {
+                WhenLocked::Wait => self.locks.is_in_arrival_order(),
+                WhenLocked::Fail => self.version >= ClusterVersion::V14,
+                WhenLocked::Skip => false,
+            };
         if is_tentative || next.is_some() {
             let (operations, workers) = (operations.to_vec(), parts.keys().copied().collect());
             statement.round = Some(Box::new(Round { operations, count, workers, next, ..Round::default() }));

@@ -164,10 +164,11 @@ impl Worker {
     fn are_earlier_open(&mut self) -> bool {
         let (locks, indexes) = (&self.locks, &self.entering.indexes);
         let earlier = self.entering.earlier.get_or_insert_with(|| {
-            let locals = self
-                .locals
-                .iter()
-                .filter(|(_, local)| local.locks().any(|lock| indexes.contains_key(&locks.key(lock).table)));
+            let locals = self.locals.iter().filter(|(_, local)| {
+                local.locks().any(|lock| {
+                    locks.exclusive(lock).is_some() && indexes.contains_key(&locks.key(lock).table)
+                })
+            });
             locals.map(|(slot, local)| (slot, local.id)).collect()
         });
         earlier.retain(|&(slot, id)| self.locals.get(slot).is_some_and(|local| local.id == id));

@@ -10,12 +10,13 @@ use twofold_proto::{
     large::{PARTS_CHANGE, Reference},
     limits::{REQUEST_OPERATIONS_MAX, TRANSACTION_BYTES_MAX},
     message::ExecuteRef,
+    metadata_lock::Binding,
     operation::{BodyRef, Columns, Operation, OperationKind, OperationRef, Refusal, ResultCode, ResultRef},
     placement::Groups,
     row::encode_row,
     schema::{Index, Schema},
     topology::CopyState,
-    unique::{EntryChange, ROW_COLUMN, entry_text, named_row},
+    unique::{EntryChange, ROW_COLUMN, duplicate, named_row},
     value::ValueRef,
     wire::{Malformed, Reader},
 };
@@ -85,6 +86,8 @@ pub(super) struct Entries {
     pub have_changed: bool,
     /// The index on account of which the statement fails.
     pub fault: Option<IndexId>,
+    /// The binding of the statement's operations, which the checks of foreign keys inherit.
+    pub binding: Option<Binding>,
     /// The work that foreign keys add. It starts when no entry is left to change.
     pub foreign_keys: Option<Box<ForeignKeys>>,
 }
@@ -242,6 +245,11 @@ impl Entries {
     /// Words the failure of a change as one of the operation on account of which it was to be.
     pub fn explain(&mut self, failure: &mut ExecuteRef, schemas: &BTreeMap<TableId, Arc<Schema>>) {
         if let Some(work) = self.foreign_key_round() {
+            if failure.error.code == ErrorCode::RowIsReferenced
+                && let Some(violation) = failure.operation.and_then(|position| work.violation(position))
+            {
+                failure.error = violation;
+            }
             failure.operation = failure.operation.map(|position| work.origin(position));
             if failure.error.code == ErrorCode::NoSuchTable {
                 failure.error.code = ErrorCode::StaleSchema;
@@ -272,14 +280,6 @@ fn missing(table: TableId) -> Error {
         "internal table number {table} (unique index entries, row copies or large values) is unknown on this node"
     );
     Error::new(ErrorCode::StaleSchema, text)
-}
-
-/// Another row has these values.
-fn duplicate(schema: &Schema, index: &Index, entry: &[u8]) -> Error {
-    let values = entry_text(schema, index, entry);
-    let text =
-        format!("table `{}`, unique index `{}`: another row has {values} already", schema.name, index.name);
-    Error::new(ErrorCode::DuplicateEntry, text)
 }
 
 /// The same read of the copy that this group has, if the row itself is elsewhere and its table fully replicated. The version of a copy

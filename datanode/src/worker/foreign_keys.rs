@@ -18,6 +18,7 @@ use twofold_proto::{
     index::EntryRange,
     key::encode_key,
     limits::{ROW_BYTES_MAX, TRANSACTION_BYTES_MAX},
+    metadata_lock::{Binding, Intent},
     operation::{Change, Columns, LockMode, Operation, OperationKind, Refusal, ResultCode, ResultRef},
     row::encode_row,
     schema::Schema,
@@ -161,9 +162,22 @@ impl ForeignKeys {
         !self.steps.is_empty()
     }
 
+    /// Whether the current round locks parents.
+    pub fn locks_parents(&self) -> bool {
+        matches!(self.steps.first(), Some((Step::LockParent { .. }, _)))
+    }
+
     /// The statement's operation behind the one at this position of the current request.
     pub fn origin(&self, position: u16) -> u16 {
         self.cause(position).0
+    }
+
+    /// The error if the read at this position has found a child.
+    pub fn violation(&self, position: u16) -> Option<Error> {
+        match self.steps.get(usize::from(position))? {
+            (Step::Act(removal, _), _) => Some(removal.violation()),
+            _ => None,
+        }
     }
 
     fn cause(&self, position: u16) -> (u16, usize) {
@@ -188,6 +202,10 @@ impl ForeignKeys {
     /// Acts on the results of the current round, if there is one. Of several errors, that of the earliest origin counts.
     pub fn end_round(&mut self, schemas: &Schemas) -> Result<(), Failed> {
         let mut first: Option<Failed> = None;
+        let searched = match self.steps.first() {
+            Some((Step::Search(search), _)) => Some(search.removal.priority()),
+            _ => None,
+        };
         for (step, result) in std::mem::take(&mut self.steps) {
             let origin = step.cause().0;
             if first.as_ref().is_none_or(|(earlier, _)| origin < *earlier)
@@ -195,6 +213,10 @@ impl ForeignKeys {
             {
                 first = Some((origin, error));
             }
+        }
+        // The order of the locks should not depend on which worker has a row.
+        if let Some(level) = searched.and_then(|priority| self.levels.get_mut(&priority)) {
+            level.rows.make_contiguous().sort_by(|a, b| (a.0.origin, &a.1).cmp(&(b.0.origin, &b.1)));
         }
         first.map_or(Ok(()), Err)
     }
@@ -204,6 +226,7 @@ impl ForeignKeys {
         &mut self,
         schemas: &Schemas,
         workers: &[PartitionId],
+        binding: Option<Binding>,
     ) -> Result<Option<(u16, Vec<u8>)>, Failed> {
         self.reported.sort_by_key(|change| change.origin);
         for change in std::mem::take(&mut self.reported) {
@@ -221,7 +244,17 @@ impl ForeignKeys {
                 let widths = schema.columns.iter().map(|column| column.column_type.index_bytes_max());
                 returned += widths.sum::<usize>().min(ROW_BYTES_MAX);
             }
-            operation.encode(&mut bytes);
+            match binding.filter(|_| operation.kind == OperationKind::Read) {
+                Some(binding) => {
+                    let intent = match &step {
+                        Step::LockParent { .. } => Intent::Row,
+                        Step::Act(removal, _) if !removal.action().writes() => Intent::Reference,
+                        _ => Intent::Any,
+                    };
+                    Binding { intent, ..binding }.encode(&operation, &mut bytes);
+                }
+                None => operation.encode(&mut bytes),
+            }
             self.steps.push((step, Vec::new()));
         }
         Ok(self.is_under_way().then_some((self.steps.len() as u16, bytes)))

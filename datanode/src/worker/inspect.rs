@@ -7,8 +7,7 @@ use twofold_proto::{
     limits::SCAN_BATCH_BYTES,
     links::LinkId,
     message::{InspectConf, InspectReq, Kind, LockReport, Report, Subject, WorkerReport},
-    operation::{LockMode, OperationKind, OperationRef},
-    wire::Reader,
+    operation::{LockMode, OperationKind},
 };
 use twofold_storage::lock::Mode;
 
@@ -16,7 +15,6 @@ use super::{
     Peer, Worker,
     children::is_search,
     local::{Local, Wait},
-    query::parse_operation,
 };
 
 /// Fragments, locks or transactions that an answer goes through: as many as a step of a scan looks at rows. Those of one partition
@@ -125,11 +123,7 @@ impl Worker {
     fn unqueued_wait(&self, local: &Local) -> Option<LockReport> {
         let waiting = local.statement.as_ref()?.waits.as_ref()?;
         let Wait::Decision(_) = waiting.wait else { return None };
-        let reader = &mut Reader::new(&waiting.operations, "operations");
-        let operation = match local.is_independent() {
-            true => OperationRef::parse(reader).ok()?,
-            false => parse_operation(reader).ok()?.1,
-        };
+        let operation = local.waiting_operation()?;
         let is_range = operation.kind == OperationKind::LockRange;
         // A requested range lock is listed with the ranges.
         (!is_range || is_search(&operation)).then(|| LockReport {

@@ -8,6 +8,7 @@ use twofold_proto::{
     limits::PARTITIONS,
     links::LinkId,
     message::{Coordinator, Image, LockOptions},
+    operation::OperationRef,
     prefetch,
     row::RowRef,
     schema::Schema,
@@ -175,6 +176,8 @@ pub(super) struct Extra {
     pub undo_from: Option<u32>,
     /// How often an undo has freed statement numbers under which it had taken locks.
     pub rewinds: u32,
+    /// Whether the membership view has changed since the transaction first wrote here, so that it may have lost locks elsewhere.
+    pub spans_views: bool,
     /// The latest time at which it can be prepared, if it has stamped a row.
     pub commit_by: Option<ClusterTime>,
     /// Its pending versions in the indexes that foreign keys or locking scans have searched.
@@ -211,6 +214,8 @@ pub(super) struct Statement {
     pub tentative: bool,
     /// Whether the current operation has locked a key that the transaction did not hold before.
     pub has_new_lock: bool,
+    /// Whether its reads lock keys that the transaction is about to insert.
+    pub locks_for_insert: bool,
     /// Operations left; each after a u16 index, but for independent writes.
     pub left: u16,
     /// Results so far: u16 index, u32 length, result.
@@ -221,6 +226,19 @@ pub(super) struct Statement {
     /// What it waits for, if it does: few do.
     pub waits: Option<Box<Waiting>>,
 }
+
+/// A table whose schema changes wait for a transaction.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct HeldTable {
+    pub table: TableId,
+    /// Whether a SQL statement has used it.
+    pub is_bound: bool,
+    /// Whether the transaction has meant to write it or to lock rows exclusively, even in vain.
+    pub writes: bool,
+}
+
+/// Added to the [`Local::position`] of a lock that was taken for a later insert.
+pub(super) const FOR_INSERT: u64 = 1;
 
 /// Changes of entries and copies, encoded (`twofold_proto::unique`).
 #[derive(Debug, Default)]
@@ -289,8 +307,8 @@ pub(super) struct Local {
     pub has_ended: bool,
     /// The tables in which it has locked keys exclusively, unless it is independent.
     pub tables: SmallVec<[TableId; 4]>,
-    /// The tables whose schema changes wait for it, each with whether a SQL statement has used it.
-    pub held_tables: SmallVec<[(TableId, bool); 2]>,
+    /// The tables whose schema changes wait for it.
+    pub held_tables: SmallVec<[HeldTable; 2]>,
     pub extra: Option<Box<Extra>>,
     pub statement: Option<Statement>,
     pub prepared: bool,
@@ -318,14 +336,16 @@ impl Local {
     }
 
     pub fn holds_table(&self, table: TableId) -> bool {
-        self.held_tables.iter().any(|(held, _)| *held == table)
+        self.held_tables.iter().any(|held| held.table == table)
     }
 
     #[inline]
-    pub fn hold_table(&mut self, table: TableId, is_bound: bool) {
-        match self.held_tables.iter_mut().find(|(held, _)| *held == table) {
-            Some((_, was_bound)) => *was_bound |= is_bound,
-            None => self.held_tables.push((table, is_bound)),
+    pub fn hold_table(&mut self, new: HeldTable) {
+        match self.held_tables.iter_mut().find(|held| held.table == new.table) {
+            Some(held) => {
+                (held.is_bound, held.writes) = (held.is_bound | new.is_bound, held.writes | new.writes)
+            }
+            None => self.held_tables.push(new),
         }
     }
 
@@ -336,6 +356,15 @@ impl Local {
 
     pub fn waiting(&self) -> Option<&Waiting> {
         self.statement.as_ref()?.waits.as_deref()
+    }
+
+    /// The operation at which its statement waits, with its binding.
+    pub fn waiting_operation(&self) -> Option<OperationRef<'_>> {
+        let reader = &mut Reader::new(&self.waiting()?.operations, "operations");
+        if !self.is_independent() {
+            reader.u16().ok()?;
+        }
+        OperationRef::parse(reader).ok()
     }
 
     #[inline]
@@ -385,17 +414,17 @@ impl Local {
     /// The position of a statement among all that it has sent, including undone ones with the same number.
     #[inline]
     pub fn position(&self, statement: u32) -> u64 {
-        u64::from(self.extra.as_ref().map_or(0, |extra| extra.rewinds)) << 32 | u64::from(statement)
+        u64::from(self.extra.as_ref().map_or(0, |extra| extra.rewinds)) << 33 | u64::from(statement) << 1
     }
 
     /// It has been granted a lock, in a partition in which its operations were counted. `slot` is its own.
     #[inline]
     pub fn hold(&mut self, slot: u32, lock: LockId, locks: &mut LockTable) {
-        if locks.list_at(
-            lock,
-            slot,
-            self.position(self.statement.as_ref().map_or(0, |statement| statement.number)),
-        ) {
+        let (number, for_insert) = self
+            .statement
+            .as_ref()
+            .map_or((0, false), |statement| (statement.number, statement.locks_for_insert));
+        if locks.list_at(lock, slot, self.position(number) + u64::from(for_insert) * FOR_INSERT) {
             let here = self.partitions.get_mut(locks.key(lock).partition);
             here.expect("operations are counted before they run").locks.push(lock);
             self.bytes += LOCKED_KEY_BYTES;

@@ -10,7 +10,7 @@ use twofold_proto::{
     limits::{ENTRY_BYTES_MAX, SCAN_BATCH_BYTES},
     links::LinkId,
     locking_scan::{Candidate, Claim, Contended, LockingProgram},
-    message::Image,
+    message::{Image, TABLE_LOCK_TIMESTAMP},
     operation::{BodyRef, OperationKind, Projection, Refusal, ResultCode},
     partition_set::PartitionSet,
     row::RowRef,
@@ -21,6 +21,7 @@ use twofold_storage::{
     evaluate::{CurrentRow, append_scanned},
     fragment::row_tag,
     lock::{LockKey, Mode},
+    range_lock::{RangeLock, Rows},
     store::RangeStep,
 };
 
@@ -28,6 +29,8 @@ use super::{Worker, local::Local, pacing::LOCK_WORK};
 
 /// A step waits for the prepared write sets of its table if they have more images than this.
 const IMAGES_EXAMINED_MAX: u32 = 8192;
+/// A step tests its rows against this many range locks. The others show only when a row is locked.
+const RANGES_EXAMINED_MAX: usize = 16;
 /// The most pending versions of one transaction that a step returns.
 const PENDING_MAX: usize = 1024;
 /// A candidate whose versions are larger than this is returned without them.
@@ -152,6 +155,19 @@ impl Worker {
         for (_, local) in self.locals.iter().filter(|(slot, _)| Some(*slot) != own || program.includes_own) {
             local.partitions.iter().for_each(|here| locked.insert(here.partition));
         }
+        let scanned = Rows { partition: None, of_index: Some((index.id, step.range.clone())) };
+        let bars_writes = |lock: &&RangeLock| {
+            program.is_exclusive
+                && Some(lock.owner) != own
+                && lock.age.0 != TABLE_LOCK_TIMESTAMP
+                && self.locals.get(lock.owner).is_some_and(|local| !local.prepared)
+        };
+        let ranges: Vec<_> = self
+            .ranges
+            .held_among(schema.id, &scanned)
+            .filter(bars_writes)
+            .take(RANGES_EXAMINED_MAX)
+            .collect();
         let body = BodyRef { before: Projection::Columns(program.indexed), ..BodyRef::default() };
         let mut claims =
             Claims { schema, index, schema_version: step.schema_version, body, by_entry: BTreeMap::new() };
@@ -164,18 +180,33 @@ impl Worker {
                 if !is_read(self, partition) {
                     return false;
                 }
-                let hash = locked.contains(partition).then(|| distribution_hash(schema, row.key()));
-                let Some(Ok(hash)) = hash else { return true };
-                let (tag, owner) = (row_tag(schema, &hash, row.key()), own.unwrap_or(u32::MAX));
-                let key = LockKey { table: schema.id, partition, tag, key: row.key() };
-                let Some(lock) = self.locks.find(&key) else { return true };
-                let claim = match self.locks.exclusive(lock) {
-                    Some((holder, _)) if is_reported(holder) => claim_of(holder),
-                    _ if self.locks.peek(&key, owner, mode).0 || self.locks.is_ending(&key, owner) => {
-                        return true;
+                let by_key = || {
+                    let hash =
+                        locked.contains(partition).then(|| distribution_hash(schema, row.key()))?.ok()?;
+                    let (tag, owner) = (row_tag(schema, &hash, row.key()), own.unwrap_or(u32::MAX));
+                    let key = LockKey { table: schema.id, partition, tag, key: row.key() };
+                    match self.locks.exclusive(self.locks.find(&key)?) {
+                        Some((holder, _)) if is_reported(holder) => Some(claim_of(holder)),
+                        _ if self.locks.peek(&key, owner, mode).0 || self.locks.is_ending(&key, owner) => {
+                            None
+                        }
+                        _ => Some(Claim::Busy),
                     }
-                    _ if program.contended == Contended::Omitted => return false,
-                    _ => Claim::Busy,
+                };
+                let by_range = || {
+                    let mut skeleton = Vec::new();
+                    let row = CurrentRow::stored(schema, row.indexed(&mut skeleton)).row;
+                    let lock = ranges.iter().find(|lock| lock.rows.have(schema, partition, &row))?;
+                    Some(if lock.is_for_update() && is_reported(lock.owner) {
+                        Claim::Pending
+                    } else {
+                        Claim::Busy
+                    })
+                };
+                let claim = match by_key().or_else(|| (!ranges.is_empty()).then(by_range)?) {
+                    None => return true,
+                    Some(Claim::Busy) if program.contended == Contended::Omitted => return false,
+                    Some(claim) => claim,
                 };
                 claims.add(claim, &CurrentRow::stored(schema, row.indexed(&mut Vec::new())), step.range);
                 claim == Claim::Busy

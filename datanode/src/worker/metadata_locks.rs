@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use twofold_proto::{
     error::{Error, ErrorCode},
+    hidden::is_hidden,
     ids::TableId,
     message::{Catalog, WhenLocked},
     metadata_lock::{Barred, Binding, MetadataRequest},
@@ -17,6 +18,7 @@ use twofold_storage::lock::{Mode, Woken};
 
 use super::{
     Worker,
+    local::HeldTable,
     lock_wait::Blocker,
     query::{Progress, lock_mode},
 };
@@ -45,15 +47,23 @@ impl Newcomer {
     }
 }
 
+/// The last change of a table that has invalidated bindings.
+#[derive(Clone, Copy, Debug)]
+struct LastChange {
+    /// The oldest catalog version under which a statement may have been bound.
+    catalog: u64,
+    /// The table's version in that catalog. A request can raise the worker's own schema before the next catalog arrives.
+    schema_version: u32,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct MetadataLocks {
     /// In order of arrival.
     gates: BTreeMap<TableId, Vec<Gate>>,
     /// By slot, the tickets of the statements that wait for the end of its transaction.
     observers: BTreeMap<u32, BTreeSet<u64>>,
-    /// By table, the oldest catalog version under which a statement may have been bound.
-    changed: BTreeMap<TableId, u64>,
-    /// The maximum of those.
+    changed: BTreeMap<TableId, LastChange>,
+    /// The latest catalog version among those.
     latest_change: u64,
     triggers: BTreeMap<TableId, Vec<StoredProgram>>,
     /// The entry tables of unique indexes that are being dropped. Other workers may have stopped adding to them.
@@ -93,7 +103,7 @@ impl MetadataLocks {
 
     fn check_binding(&self, schema: &Schema, binding: Binding) -> Result<(), Error> {
         if binding.catalog >= self.latest_change
-            || self.changed.get(&schema.id).is_none_or(|changed| binding.catalog >= *changed)
+            || self.changed.get(&schema.id).is_none_or(|changed| binding.catalog >= changed.catalog)
         {
             return Ok(());
         }
@@ -101,13 +111,11 @@ impl MetadataLocks {
         Err(Error::new(ErrorCode::TableChanged, text))
     }
 
-    /// The sender waits with a `Hold` request, and then finds out whether its statement is still valid.
     fn check_gates(&self, schema: &Schema, newcomer: Newcomer) -> Result<(), Error> {
         if self.stopping(schema.id, newcomer).next().is_none() {
             return Ok(());
         }
-        let text = format!("table `{}` is locked by another session", schema.name);
-        Err(Error::new(ErrorCode::TableChanged, text))
+        Err(locked(schema))
     }
 
     fn gates_of(&self, table: TableId) -> &[Gate] {
@@ -170,6 +178,11 @@ impl MetadataLocks {
     }
 }
 
+/// The sender of the refused operation waits with a `Hold` request, and then finds out whether its statement is still valid.
+fn locked(schema: &Schema) -> Error {
+    Error::new(ErrorCode::TableChanged, format!("table `{}` is locked by another session", schema.name))
+}
+
 impl Worker {
     /// Checks an operation of a transaction against metadata locks, and records that the transaction holds its table. Returns the
     /// progress of a [`MetadataRequest`], and `None` for any other operation, which can now run.
@@ -190,7 +203,10 @@ impl Worker {
                 return Ok(None);
             }
         }
-        let mode = lock_mode(operation, local.statement.as_ref().expect("it runs").serializable);
+        let statement = local.statement.as_ref().expect("it runs");
+        let mode = lock_mode(operation, statement.serializable);
+        // The check of a foreign key has a binding only for its intent. Its statement has not named this table.
+        let binding = binding.filter(|_| operation.writes() || !statement.alone);
         if !self.metadata.is_clear(binding) {
             self.check_operation(slot, schema, operation, (binding, mode))?;
         }
@@ -200,7 +216,8 @@ impl Worker {
         if mode.is_some()
             && (binding.is_some() || !local.is_independent() && self.metadata.gates_of(schema.id).is_empty())
         {
-            local.hold_table(schema.id, binding.is_some());
+            let writes = mode == Some(Mode::Exclusive);
+            local.hold_table(HeldTable { table: schema.id, is_bound: binding.is_some(), writes });
         }
         Ok(None)
     }
@@ -233,6 +250,9 @@ impl Worker {
                     format!("a rebuild of table `{}` blocks writes and waits for readers", schema.name);
                 return Err((false, Error::new(ErrorCode::Deadlock, text)));
             }
+            if writes && binding.waits_to_read && !self.table_lockers(slot, schema.id).is_empty() {
+                return Err((true, locked(schema)));
+            }
             return Ok(());
         }
         self.metadata.check_binding(schema, binding).map_err(|error| (true, error))?;
@@ -254,6 +274,7 @@ impl Worker {
             self.metadata.check_binding(schema, binding).map_err(|error| (true, error))?;
         }
         let blockers: Vec<u32> = match request {
+            MetadataRequest::Hold { writes: true } if holds => self.table_lockers(slot, table),
             MetadataRequest::Hold { .. } if holds => Vec::new(),
             MetadataRequest::Hold { writes } => {
                 self.metadata.stopping(table, self.newcomer(slot, writes)).collect()
@@ -264,10 +285,15 @@ impl Worker {
                 Vec::new()
             }
             MetadataRequest::Drain => self.holders_of(slot, table),
+            MetadataRequest::AwaitWriters { before } => self.writers_of(slot, table, before),
         };
         if blockers.is_empty() {
-            if let MetadataRequest::Hold { .. } = request {
-                self.locals.get_mut(slot).expect("it runs").hold_table(table, true);
+            if let MetadataRequest::Hold { writes } = request {
+                self.locals.get_mut(slot).expect("it runs").hold_table(HeldTable {
+                    table,
+                    is_bound: true,
+                    writes,
+                });
             }
             return Ok(self.plain_result(slot, index, ResultCode::Ok));
         }
@@ -278,6 +304,12 @@ impl Worker {
             return Ok(Progress::Conflict);
         }
         Ok(Progress::Waits(self.await_end(slot, blockers.into_iter().map(Blocker::Transaction).collect())))
+    }
+
+    /// The other sessions whose LOCK TABLES has been granted here. They stop the writes even of a transaction that holds the table.
+    fn table_lockers(&self, slot: u32, table: TableId) -> Vec<u32> {
+        let owners = self.metadata.stopping(table, self.newcomer(slot, true));
+        owners.filter(|owner| self.ranges.holds_all(*owner, table)).collect()
     }
 
     /// The transactions that must end before the one in `slot` can change a table.
@@ -293,6 +325,19 @@ impl Worker {
             .map(|(other, _)| other)
             .chain(earlier.take_while(|owner| !own.contains(&Some(*owner))))
             .collect()
+    }
+
+    /// The other transactions that began before this time and hold a table in order to write.
+    fn writers_of(&mut self, slot: u32, table: TableId, before: u64) -> Vec<u32> {
+        self.pacing.charge(self.locals.len() as u64);
+        let own = self.newcomer(slot, true).own;
+        let writers = self.locals.iter().filter(|(other, local)| {
+            !own.contains(&Some(*other))
+                && !local.has_ended
+                && local.timestamp < before
+                && local.held_tables.iter().any(|held| held.table == table && held.writes)
+        });
+        writers.map(|(other, _)| other).collect()
     }
 
     /// Compares a new catalog with the schemas that the worker still has. From now on it refuses older bindings of the tables that
@@ -311,7 +356,9 @@ impl Worker {
         metadata.withdrawn.clear();
         for new in &catalog.tables {
             let (old, new_triggers) = (self.schemas.get(&new.id), by_name.remove(&*new.name));
-            let old = old.map(|schema| schema.table());
+            // The holders of a table that comes out of hiding have heard of that first, and are bound to its new definition.
+            let old =
+                old.map(|schema| schema.table()).filter(|old| !is_hidden(&old.name) || is_hidden(&new.name));
             if old.is_some_and(|old| {
                 old.name != new.name
                     || !new.columns.starts_with(&old.columns)
@@ -319,9 +366,10 @@ impl Worker {
             }) {
                 redefined.insert(new.id);
             }
-            let is_same = !redefined.contains(&new.id) && old.is_some_and(|old| old.version == new.version);
-            let since = changed.get(&new.id).copied().filter(|_| is_same).unwrap_or(catalog.version);
-            metadata.changed.insert(new.id, since);
+            let is_current =
+                |last: &&LastChange| last.schema_version == new.version && !redefined.contains(&new.id);
+            let since = changed.get(&new.id).filter(is_current).map_or(catalog.version, |last| last.catalog);
+            metadata.changed.insert(new.id, LastChange { catalog: since, schema_version: new.version });
             metadata.latest_change = metadata.latest_change.max(since);
             metadata.triggers.extend(new_triggers.map(|triggers| (new.id, triggers)));
             let going = new.indexes.iter().filter(|index| index.state.is_going());
@@ -342,8 +390,8 @@ impl Worker {
     fn fail_holders_of(&mut self, tables: &BTreeSet<TableId>) {
         let mut holders = Vec::new();
         for (slot, local) in self.locals.iter() {
-            let held = local.held_tables.iter().find(|(table, is_bound)| *is_bound && tables.contains(table));
-            holders.extend(held.into_iter().flat_map(|(table, _)| {
+            let held = local.held_tables.iter().find(|held| held.is_bound && tables.contains(&held.table));
+            holders.extend(held.into_iter().flat_map(|HeldTable { table, .. }| {
                 local.partitions.iter().map(move |here| (slot, here.partition, *table))
             }));
         }

@@ -65,6 +65,7 @@ mod epoch;
 mod eviction;
 mod foreign_keys;
 mod inspect;
+mod intents;
 mod key_requests;
 mod large;
 mod local;

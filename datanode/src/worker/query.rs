@@ -15,7 +15,7 @@ use twofold_proto::{
         self, ALONE, Coordinator, ENTER, ExecuteConf, ExecuteRef, ExecuteReq, Image, IndependentWrite, Kind,
         LockOptions, SERIALIZABLE, TENTATIVE, WhenLocked, WoundOrd,
     },
-    metadata_lock::Binding,
+    metadata_lock::{Binding, Intent},
     operation::{LockMode, OperationKind, OperationRef},
     replication::{Role, read_only},
     reply::PLAIN_RESULT_BYTES,
@@ -283,8 +283,12 @@ impl Worker {
         index: u16,
         operation: &OperationRef<'_>,
     ) -> Result<Progress, (bool, Error)> {
-        match self.locals.get(slot).expect("it runs").options().when_locked {
+        let local = self.locals.get(slot).expect("it runs");
+        match local.options().when_locked {
             WhenLocked::Wait => Ok(Progress::Conflict),
+            _ if local.statement.as_ref().is_some_and(|statement| statement.tentative) => {
+                Ok(Progress::Conflict)
+            }
             WhenLocked::Skip if operation.kind == OperationKind::Read => {
                 Ok(self.plain_result(slot, index, ResultCode::NotFound))
             }
@@ -343,7 +347,7 @@ impl Worker {
         if operation.kind == OperationKind::LockRange {
             return match is_search(operation) {
                 true => self.search_children(slot, index, &schema, operation),
-                false => self.lock_range(slot, index, &schema, operation),
+                false => self.lock_range(slot, index, &schema, operation, binding),
             };
         }
         let local = self.locals.get_mut(slot).expect("it runs");
@@ -374,7 +378,13 @@ impl Worker {
             && !is_verbatim
             && !is_command(operation)
             && self.is_futile(slot, operation, &key, binding.is_some());
-        let mode = if is_futile { Some(Mode::Shared) } else { mode };
+        let mode = match binding.zip(mode) {
+            _ if is_futile => Some(Mode::Shared),
+            Some(asked) if asked.0.intent != Intent::Any && !operation.writes() => {
+                self.mode_for((slot, index), (&schema, operation), &key, asked)
+            }
+            _ => mode,
+        };
         let lock = match mode {
             Some(mode) => match self.lock(slot, index, &key, mode).map_err(|error| (true, error))? {
                 Ok(lock) => Some(lock),
@@ -387,6 +397,9 @@ impl Worker {
                 self.locks.find(&key).filter(|&lock| self.locks.exclusive(lock).map(|h| h.0) == Some(slot))
             }
         };
+        if let (Some(lock), Some(Mode::Shared)) = (lock, mode) {
+            self.admit_futile_waiters(lock, &schema, &key);
+        }
         if is_command(operation) && !is_verbatim {
             return self.run_command((slot, index), operation, &key, lock).map_err(|error| (true, error));
         }
@@ -468,7 +481,12 @@ impl Worker {
             _ if !self.ranges.is_empty() && mode == Some(Mode::Exclusive) && !enters => {
                 // A row that is locked exclusively conflicts like a written one, so that its update never has to wait.
                 let locked = current.as_ref().filter(|_| self.locks.is_in_arrival_order());
-                self.barring(slot, &schema, partition, locked.map(|current| current.row).as_slice())
+                self.barring(
+                    slot,
+                    &schema,
+                    partition,
+                    locked.map(|current| [current.row; 2]).as_slice().as_flattened(),
+                )
             }
             _ => Vec::new(),
         };
@@ -567,6 +585,23 @@ impl Worker {
                 Ok(Ok(locked)) => stamp = locked,
                 Ok(Err(progress)) => held_up = Some(progress),
                 Err(error) => entries = Err(error),
+            }
+        }
+        if let Some(binding) = binding {
+            let is_child = binding.intent == Intent::Reference && action.is_ok();
+            if is_child {
+                entries = Err(Error::new(ErrorCode::RowIsReferenced, "a child row refers to the key"));
+            }
+            // The operation fails once it is sent alone, when no earlier one waits and no later one has a lock.
+            if (is_child || action.is_err_and(|refusal| refusal.code == ResultCode::AlreadyExists))
+                && self
+                    .locals
+                    .get(slot)
+                    .and_then(|local| local.statement.as_ref())
+                    .expect("it runs")
+                    .tentative
+            {
+                held_up = Some(Progress::Conflict);
             }
         }
         if let Some(progress) = held_up {

@@ -7,6 +7,7 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{PartitionId, TableId, TransactionId},
     message::{Catalog, Image, TABLE_LOCK_TIMESTAMP, WhenLocked},
+    metadata_lock::Binding,
     operation::{LockMode, OperationRef, ResultCode},
     range_lock::{LockedRange, Release},
     row::RowRef,
@@ -56,6 +57,7 @@ impl Worker {
         index: u16,
         schema: &Schema,
         operation: &OperationRef<'_>,
+        binding: Option<Binding>,
     ) -> Result<Progress, (bool, Error)> {
         if let Some(release) =
             operation.parse_body().ok().and_then(|body| Release::of(operation.kind, body.row))
@@ -90,7 +92,7 @@ impl Worker {
         if had {
             return Ok(self.plain_result(slot, index, ResultCode::Ok));
         }
-        let is_sql = local.held_tables.contains(&(schema.id, true));
+        let is_sql = local.held_tables.iter().any(|held| held.table == schema.id && held.is_bound);
         // A range that is only requested must not hold up a transaction whose rows it may be waiting for.
         let may_wait_for_it = |rival| {
             local.tables.contains(&schema.id) && self.ranges.get(rival).is_some_and(|lock| !lock.is_granted())
@@ -101,7 +103,9 @@ impl Worker {
             .filter(|rival| !is_sql || !may_wait_for_it(*rival) && self.share_a_row(id, *rival))
             .map(Blocker::Range)
             .collect();
-        blockers.extend(self.writers_among(slot, schema, id));
+        // InnoDB's gap locks do not queue behind an insert that waits.
+        let passes_inserts = binding.is_some_and(|binding| binding.waits_to_read);
+        blockers.extend(self.writers_among(slot, schema, id, passes_inserts));
         if !self.locks.is_in_arrival_order() {
             self.wound_writers(slot, schema, &mut blockers);
         }
@@ -166,7 +170,13 @@ impl Worker {
     /// The undecided writes of others among the rows of a range: what was there before, or comes. Undone statements do not count, but
     /// those do that a later one has overwritten, as it may be undone. So do rows that are locked exclusively, unless there are too many
     /// locks to examine. Prepared ones come last.
-    fn writers_among(&mut self, slot: u32, schema: &Schema, id: RangeId) -> Vec<Blocker> {
+    fn writers_among(
+        &mut self,
+        slot: u32,
+        schema: &Schema,
+        id: RangeId,
+        passes_inserts: bool,
+    ) -> Vec<Blocker> {
         self.promote_tables([schema.id].into_iter().collect(), self.epoch);
         let range = self.ranges.get(id).expect("just asked for");
         let (rows, is_table_lock) = (&range.rows, range.is_table_lock());
@@ -229,7 +239,11 @@ impl Worker {
             for (&other, barred) in self.lock_waits.barred.iter().filter(|(_, barred)| barred.since <= id.1) {
                 let (Place { table, partition, tag }, key) = (barred.place, &barred.key[..]);
                 let schema_version = barred.row.as_ref().map_or(0, |(version, _)| *version);
-                let row = barred.row.as_ref().map(|(_, body)| (ClusterTime(0), &body[..]));
+                let row = barred
+                    .row
+                    .as_ref()
+                    .filter(|_| !passes_inserts)
+                    .map(|(_, body)| (ClusterTime(0), &body[..]));
                 if is_among(partition, &Image { table, schema_version, tag, key, row }) {
                     writers.push(Blocker::Writer(other));
                 }
@@ -301,6 +315,10 @@ impl Worker {
         let local = self.locals.get(slot).expect("it runs");
         let is_tentative = local.statement.as_ref().is_some_and(|statement| statement.tentative);
         if !barring.is_empty() && (is_tentative || local.options().when_locked != WhenLocked::Wait) {
+            // A tentative statement gives up the key when it yields.
+            if !is_tentative {
+                self.release_if_new(slot, lock, self.locks.key(lock).partition);
+            }
             return Some(Progress::Conflict);
         }
         let (age, mut blockers) = (local.age(), Vec::new());
@@ -335,7 +353,7 @@ impl Worker {
 
     /// Gives up the key that a barred write has just locked. The range's owner probably wants to change the same row, and would
     /// deadlock with the write.
-    fn release_if_new(&mut self, slot: u32, lock: LockId, partition: PartitionId) {
+    pub(super) fn release_if_new(&mut self, slot: u32, lock: LockId, partition: PartitionId) {
         #[cfg(feature = "mutations")]
         if self.mutated(crate::mutation::Mutation::KeepBarredKey) {
             return;

@@ -3,9 +3,12 @@
 use twofold_proto::{
     format::ClusterVersion,
     ids::PartitionId,
+    metadata_lock::{Binding, Intent},
     operation::{OperationKind, OperationRef, ResultCode},
     range_lock::Release,
+    replication::Role,
     schema::Schema,
+    unique::is_entries_table,
 };
 use twofold_storage::{
     fragment::row_tag,
@@ -14,7 +17,7 @@ use twofold_storage::{
 
 use super::{
     Worker,
-    local::{LOCKED_KEY_BYTES, PendingWrite},
+    local::{FOR_INSERT, LOCKED_KEY_BYTES, Local, PendingWrite},
     query::Progress,
 };
 
@@ -46,13 +49,18 @@ impl Worker {
         self.plain_result(slot, index, ResultCode::Ok)
     }
 
-    /// Releases the key of an insert that has been undone, unless an earlier statement had locked it.
+    /// Releases the key of an undone insert or change of a unique index, unless an earlier statement had locked it.
     pub(super) fn release_undone(&mut self, slot: u32, partition: PartitionId, write: PendingWrite) {
         let LockKey { table, tag, key, .. } = self.locks.key(write.lock);
         if self.version >= ClusterVersion::V14
             && write.previous.is_none()
-            && self.locks.held_since(write.lock, slot).is_some_and(|held| held as u32 == write.statement)
-            && self.store.row(table, partition, tag, key).is_none()
+            && self
+                .locks
+                .held_since(write.lock, slot)
+                .is_some_and(|held| (held >> 1) as u32 == write.statement || held & FOR_INSERT != 0)
+            && (self.store.row(table, partition, tag, key).is_none()
+                || self.schemas.get(&table).is_some_and(|schema| is_entries_table(schema))
+                    && self.locks.held_since(write.lock, slot).is_some_and(|held| held & FOR_INSERT == 0))
         {
             self.give_up(slot, partition, write.lock);
         }
@@ -72,10 +80,42 @@ impl Worker {
     }
 
     /// Whether a write would add a row that exists or change one that does not, and no transaction is changing that. It then needs
-    /// only a shared lock, so one that it has just been granted after a wait is downgraded.
+    /// only a shared lock.
     #[inline]
     pub(super) fn is_futile(
         &mut self,
+        slot: u32,
+        operation: &OperationRef<'_>,
+        key: &LockKey<'_>,
+        is_sql: bool,
+    ) -> bool {
+        self.changes_nothing(slot, operation, key, is_sql) && self.is_settled(slot, key)
+    }
+
+    /// Lets the first waiters for a shared lock share it, if they have asked for more before they could know that this is futile.
+    pub(super) fn admit_futile_waiters(&mut self, lock: LockId, schema: &Schema, key: &LockKey<'_>) {
+        while self.locks.exclusive(lock).is_none() && schema.role() == Role::Ordinary {
+            let Some(waiter) = self.locks.waiters(lock).next() else { break };
+            let Some(mut operation) = self.locals.get(waiter).and_then(Local::waiting_operation) else {
+                break;
+            };
+            let is_futile = match Binding::take(&mut operation) {
+                Some(Binding { intent: Intent::Row | Intent::Candidate, .. }) if !operation.writes() => {
+                    self.store.row(key.table, key.partition, key.tag, key.key).is_none()
+                }
+                binding => self.changes_nothing(waiter, &operation, key, binding.is_some()),
+            };
+            if !is_futile || !self.locks.share_with_first(lock, &mut self.woken) {
+                break;
+            }
+            self.wake();
+        }
+    }
+
+    /// Whether a write would leave the committed row as it is, and its client needs no exclusive lock then.
+    #[inline]
+    fn changes_nothing(
+        &self,
         slot: u32,
         operation: &OperationRef<'_>,
         key: &LockKey<'_>,
@@ -86,7 +126,6 @@ impl Worker {
         if !(is_sql || statement.alone && operation.kind == OperationKind::Insert) {
             return false;
         }
-        let has_new_lock = statement.has_new_lock;
         let keeps_row = || {
             let body = operation.parse_body();
             body.is_ok_and(|body| {
@@ -100,14 +139,17 @@ impl Worker {
             _ => return false,
         };
         // A row that can expire may be gone when the operation is evaluated.
-        let is_futile = self.version >= ClusterVersion::V14
+        self.version >= ClusterVersion::V14
             && match self.store.row(key.table, key.partition, key.tag, key.key) {
                 Some(row) => !needs_row && row.expiry().0 == 0,
                 None => needs_row,
-            };
-        if !is_futile {
-            return false;
-        }
+            }
+    }
+
+    /// Whether no transaction can be changing a key. An exclusive lock that the statement has just been granted is downgraded.
+    pub(super) fn is_settled(&mut self, slot: u32, key: &LockKey<'_>) -> bool {
+        let statement = self.locals.get(slot).and_then(|local| local.statement.as_ref()).expect("it runs");
+        let has_new_lock = statement.has_new_lock;
         self.promote_key(key);
         let Some(lock) = self.locks.find(key) else { return true };
         let Some((holder, _)) = self.locks.exclusive(lock) else { return true };

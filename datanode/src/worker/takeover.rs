@@ -73,6 +73,11 @@ impl Worker {
         }
         let before = std::mem::replace(&mut self.view, view.clone());
         let was_member = self.state.is_some();
+        for &slot in self.local_ids.values() {
+            if let Some(local) = self.locals.get_mut(slot).filter(|local| local.writes > 0) {
+                local.extra.get_or_insert_default().spans_views = true;
+            }
+        }
         self.group = view.group_of(&self.config, self.own.node);
         self.state = view.state(self.own.node, self.life.incarnation);
         let gone = self.update_links(&before);

@@ -8,7 +8,7 @@ use twofold_storage::lock::Mode;
 
 use super::{
     Task, Worker,
-    local::{LOCKED_KEY_BYTES, LocalPartition, Origin, PendingWrite, Taken},
+    local::{FOR_INSERT, LOCKED_KEY_BYTES, LocalPartition, Origin, PendingWrite, Taken},
     pacing::{BYTES_PER_UNIT, Job, LOCK_WORK},
     slab::spare,
 };
@@ -149,7 +149,7 @@ impl Worker {
         let local = self.locals.get_mut(slot).expect("it is undone");
         let newest =
             local.partitions.iter().filter_map(|here| self.locks.held_since(*here.locks.last()?, slot));
-        let rewinds = newest.max().is_some_and(|since| since > local.position(statement));
+        let rewinds = newest.max().is_some_and(|since| since > local.position(statement) + FOR_INSERT);
         let (transaction, extra) = (local.id, local.extra.get_or_insert_default());
         extra.rewinds += u32::from(rewinds);
         extra.steps.clear();
@@ -179,8 +179,12 @@ impl Worker {
                 if self.pacing.is_over(start) {
                     return false;
                 }
+                let scans = self.scans_awaiting(slot, partition);
                 let write = self.pop_write(slot, partition);
                 self.release_undone(slot, partition, write);
+                if self.locks.is_exclusive_to(write.lock, slot) {
+                    self.dismiss(scans);
+                }
             }
         }
         self.locals.get_mut(slot).and_then(|local| local.extra.as_mut()).expect("just seen").undo_from = None;

@@ -12,7 +12,7 @@ pub enum Rule {
     LockParent,
     /// A search waits for child rows that are prepared.
     AwaitPrepared,
-    /// A search waits for child rows that are not prepared yet.
+    /// A search waits for child rows that are not prepared yet, if the view has changed since they were written.
     AwaitOpen,
 }
 
@@ -65,6 +65,8 @@ pub struct State {
     outcome: Option<bool>,
     delete: Delete,
     has_failed: bool,
+    /// Whether the child was written before the failure.
+    spans_views: bool,
 }
 
 /// Something that can happen next.
@@ -98,7 +100,7 @@ impl ForeignKey {
     fn delete(self, state: State) -> Option<Delete> {
         Some(match (state.delete, state.child) {
             (Delete::NotBegun, _) if !state.has_shared_lock => Delete::Locked,
-            (Delete::Locked, Child::Open) if self.obeys(Rule::AwaitOpen) => return None,
+            (Delete::Locked, Child::Open) if state.spans_views && self.obeys(Rule::AwaitOpen) => return None,
             (Delete::Locked, Child::Prepared) if self.obeys(Rule::AwaitPrepared) => return None,
             (Delete::Locked, Child::Committed) => Delete::Aborted,
             (Delete::Locked, _) => Delete::Searched,
@@ -155,6 +157,7 @@ impl Model for ForeignKey {
             Step::Delete => next.delete = self.delete(*state)?,
             Step::Fail if !state.has_failed => {
                 (next.has_failed, next.has_shared_lock) = (true, false);
+                next.spans_views = is_written;
                 next.check = if state.check == Check::Done { Check::Lost } else { state.check };
                 next.delete = if is_deleting { Delete::Aborted } else { state.delete };
             }
@@ -167,6 +170,11 @@ impl Model for ForeignKey {
         vec![
             Property::always("no child is committed without its parent", |_, state: &State| {
                 state.outcome != Some(true) || state.delete != Delete::Committed
+            }),
+            Property::always("only a failure lets the two deadlock", |model: &ForeignKey, state: &State| {
+                let awaits_parent =
+                    (state.child, state.check, state.delete) == (Child::Open, Check::NotDone, Delete::Locked);
+                state.has_failed || !awaits_parent || model.delete(*state).is_some()
             }),
             Property::sometimes("the child is committed", |_, state: &State| state.child == Child::Committed),
             Property::sometimes("the parent is deleted", |_, state: &State| {

@@ -12,6 +12,7 @@ mod coordinator;
 pub mod deadlock;
 pub mod foreign_key;
 pub mod large_value;
+pub mod locking_scan;
 pub mod metadata_lock;
 pub mod partition_move;
 mod properties;

@@ -399,3 +399,21 @@ fn row_files_outlive_their_stubs_and_need_every_rule() {
         }
     }
 }
+
+#[test]
+fn a_locking_scan_follows_earlier_writers_and_needs_every_rule() {
+    use stateright::{Checker, Model};
+    use twofold_model::locking_scan::{LockingScan, Rule::*};
+
+    let check = |without, locks_ranges| LockingScan { without, locks_ranges }.checker().spawn_bfs().join();
+    check(None, false).assert_properties();
+    check(None, true).assert_properties();
+    for (rule, locks_ranges, property) in [
+        (ReportPending, false, "a writer that began first is seen whole"),
+        (Rescan, false, "a writer that began first is seen whole"),
+        (StopAtContended, true, "a writer that began first is never blocked"),
+        (ReadAfterLock, true, "a locked range has no phantom"),
+    ] {
+        check(Some(rule), locks_ranges).assert_any_discovery(property);
+    }
+}

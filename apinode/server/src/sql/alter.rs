@@ -1,7 +1,8 @@
 //! ALTER TABLE, RENAME TABLE and OPTIMIZE TABLE. See `docs/sql-alter.md`.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, pin::pin, time::Duration};
 
+use futures_util::future::{Either, select};
 use twofold_apinode::memcached::item;
 use twofold_apinode::sql::{
     bind::{
@@ -18,6 +19,7 @@ use twofold_apinode::sql::{
 use twofold_proto::{
     constraint::Revision,
     error::{Error, ErrorCode},
+    format::ClusterVersion,
     message::CatalogChange,
     redefine::{Redefinition, ViewRename},
     schema::{Column, Index, Schema, Table},
@@ -29,6 +31,9 @@ use super::{
     define::{changed, check_database},
     rebuild::Rebuild,
 };
+
+/// How often the build of a unique index looks for transactions that may hold it up.
+const WRITERS_CHECK: Duration = Duration::from_millis(100);
 
 /// Whether a schema change has had no effect because another one came first. It can be bound again.
 pub(super) fn was_overtaken(error: &SqlError) -> bool {
@@ -147,15 +152,18 @@ impl Runner {
         let renamed = Schema::new(Table { name: new.name.clone(), ..old.table().clone() })
             .map_err(|invalid| Error::new(ErrorCode::BadTable, invalid.0))?;
         // The change has been made, so it is too late to fail, unless an index cannot be built.
-        if let Some(column) = column {
-            _ = self.patiently(tables.wait_for_column(&renamed, &column.name)).await;
+        if let Some(column) = column
+            && let Ok(Ok(table)) = self.patiently(tables.wait_for_column(&renamed, &column.name)).await
+        {
+            // A worker without the new version would accept the statements that wait behind this one as they were bound.
+            self.await_data_nodes(&table).await;
         }
         if let Some(index) = added_indexes(&new).next() {
             // Indexes are built beside other transactions.
             self.unlock_change().await;
-            let built = self.patiently(tables.wait_for_index(&renamed, &index.name)).await;
+            let built = self.await_build(&renamed, index).await;
             if built.is_err() {
-                // The statement was killed, and must leave nothing behind.
+                // The statement was killed or has timed out, and must leave nothing behind.
                 _ = changed(
                     &handle,
                     CatalogChange::DropIndex { table: new.name.clone(), index: index.name.clone() },
@@ -177,6 +185,42 @@ impl Runner {
             _ = self.patiently(tables.wait_for_drop(&renamed)).await;
         }
         Ok(())
+    }
+
+    /// Waits for a new index. The backfill of a unique one starts only when the open writers have ended. That wait shows in the
+    /// process list and obeys `lock_wait_timeout`, but a transaction that begins later does not fail the build.
+    async fn await_build(&mut self, table: &Schema, index: &Index) -> Result<Result<(), Error>, SqlError> {
+        let handle = self.handle().clone();
+        let mut built = pin!(handle.tables().wait_for_index(table, &index.name));
+        let mut is_first = true;
+        while index.is_unique() && handle.cluster_version() >= ClusterVersion::V14 {
+            let mut wait = self.table_wait();
+            let writers = async {
+                tokio::time::sleep(WRITERS_CHECK).await;
+                wait.for_writers(&[table], Runner::now() as u64).await
+            };
+            match select(&mut built, pin!(writers)).await {
+                Either::Left((built, _)) => return Ok(built.map(drop)),
+                Either::Right((Err(failure), _))
+                    if is_first && failure.error.code == ErrorCode::LockWaitTimeout =>
+                {
+                    return Err(self.wait_failed(failure));
+                }
+                Either::Right(_) => is_first = false,
+            }
+            self.breathe().await?;
+        }
+        self.patiently(built).await.map(|built| built.map(drop))
+    }
+
+    /// Waits until all data nodes have the latest catalog. An API node can learn of a step that the management leader takes
+    /// by itself before they do.
+    pub(super) async fn await_data_nodes(&mut self, table: &Schema) {
+        let (handle, same) = (self.handle().clone(), &table.constraints().declared);
+        // This changes nothing, and is answered like any other change.
+        let barrier =
+            CatalogChange::ReplaceConstraints { table: table.id, old: same.clone(), new: same.clone() };
+        _ = self.patiently(changed(&handle, barrier)).await;
     }
 
     /// Renames tables and views at once.

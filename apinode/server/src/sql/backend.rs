@@ -14,8 +14,8 @@ use twofold_apinode::{
         budget::KeptRows,
         error::SqlError,
         exec::{
-            self, Backend, ClusterState, Compiled, Consistency, Entered, Execution, Halt, IndexScan, Locked,
-            Pending, Replies, Route, Snapshot, TempFile, Transaction,
+            self, Backend, ClusterState, Compiled, Consistency, Entered, Execution, Halt, IndexScan, LockUse,
+            Locked, Pending, Replies, Route, Snapshot, TempFile, Transaction,
         },
         expression::{
             Context, Expr,
@@ -96,16 +96,22 @@ impl Runner {
     }
 
     /// Sends operations of the executor once.
-    async fn send(&mut self, operations: &[Operation], route: Route) -> Result<Results, Failure> {
+    async fn send(
+        &mut self,
+        operations: &[Operation],
+        route: Route,
+        purpose: LockUse,
+    ) -> Result<Results, Failure> {
         let (end, when_locked) = match route {
             Route::Independent => (None, WhenLocked::Wait),
             Route::Transaction(end) => (Some(end), WhenLocked::Wait),
             Route::WithoutWaiting(when_locked) => (Some(End::Stay), when_locked),
         };
+        let when_locked = if purpose.is_trial { WhenLocked::Fail } else { when_locked };
         let (options, scoped) = (self.options(), self.handle_for(operations, when_locked));
         let handle = scoped.as_ref().unwrap_or(&self.thread.handle);
         let encoder = Encoder {
-            binding: self.metadata.binding,
+            binding: self.metadata.binding.map(|binding| Binding { intent: purpose.intent, ..binding }),
             holder: self.metadata.holder.as_ref(),
             table_locks: self.table_locks.as_ref(),
         };
@@ -159,6 +165,10 @@ impl Backend for Runner {
         Some(Transaction { isolation: open.isolation, written: &open.written })
     }
 
+    fn schema(&self, table: TableId) -> Option<Arc<Schema>> {
+        self.handle().tables().newest().with_id(table).cloned()
+    }
+
     fn transaction_handle(&self) -> Option<u64> {
         self.open.as_ref()?.handle()
     }
@@ -197,6 +207,15 @@ impl Backend for Runner {
         operations: &'a [Operation],
         route: Route,
     ) -> Pending<'a, Result<Results, Failure>> {
+        self.execute_for(operations, route, LockUse::default())
+    }
+
+    fn execute_for<'a>(
+        &'a mut self,
+        operations: &'a [Operation],
+        route: Route,
+        purpose: LockUse,
+    ) -> Pending<'a, Result<Results, Failure>> {
         Box::pin(async move {
             if operations
                 .iter()
@@ -206,7 +225,7 @@ impl Backend for Runner {
                 return Err(Error::new(ErrorCode::RowTooLarge, text).into());
             }
             loop {
-                let result = self.send(operations, route).await;
+                let result = self.send(operations, route, purpose).await;
                 let is_refused = self.metadata.binding.is_some()
                     && match &result {
                         Err(failure) => is_refusal(failure),

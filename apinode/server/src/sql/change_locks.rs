@@ -5,7 +5,7 @@ use std::sync::Arc;
 use twofold_apinode::{
     request::End,
     sql::{
-        bind::{Define, ProgramDefinition, TableName},
+        bind::{Define, Method, ProgramDefinition, TableName},
         error::SqlError,
     },
 };
@@ -15,7 +15,7 @@ use twofold_proto::{
     schema::Schema,
 };
 
-use super::{run::Runner, transaction::Open};
+use super::{run::Runner, table_locks::Gates, transaction::Open};
 
 /// Dropping it releases it.
 pub(super) struct ChangeLock {
@@ -68,11 +68,21 @@ impl Runner {
     /// As [`Runner::take_locks`].
     pub(super) async fn lock_for_change(&mut self, define: &Define, bound: u64) -> Result<(), SqlError> {
         let names = self.changed_by(define, &self.handle().tables().newest());
-        self.lock_named(&names, bound).await
+        // MySQL's other changes begin with an exclusive lock.
+        let readers_pass = match define {
+            Define::Alter(alteration) => matches!(alteration.method(), Ok(Method::Rebuild { .. })),
+            _ => matches!(define, Define::Program(_)),
+        };
+        self.lock_named(&names, bound, readers_pass).await
     }
 
     /// Likewise, for those of these tables that exist. Keeps the present lock if it covers them.
-    pub(super) async fn lock_named(&mut self, names: &[String], bound: u64) -> Result<(), SqlError> {
+    pub(super) async fn lock_named(
+        &mut self,
+        names: &[String],
+        bound: u64,
+        readers_pass: bool,
+    ) -> Result<(), SqlError> {
         let catalog = self.handle().tables().newest();
         let existing =
             names.iter().filter(|name| !is_hidden(name)).filter_map(|name| catalog.table(name).ok());
@@ -86,7 +96,8 @@ impl Runner {
         }
         self.unlock_change().await;
         let locks: Vec<_> = schemas.iter().map(|schema| (&***schema, LockMode::Exclusive)).collect();
-        let open = self.take_locks(&locks, Barred::All, bound).await?;
+        let gates = Gates { barred: Barred::All, bound, readers_pass };
+        let open = self.take_locks(&locks, gates, &mut self.table_wait()).await?;
         self.change_lock = Some(ChangeLock { tables, open });
         Ok(())
     }

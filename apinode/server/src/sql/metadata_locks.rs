@@ -6,7 +6,7 @@ use std::{
 };
 
 use twofold_apinode::{
-    request::{Durability, End, Failure, Isolation, Locking, Operations},
+    request::{End, Failure, Locking, Operations},
     sql::{
         bind::{BoundTable, Lock, NewRows, Rows, Statement},
         error::SqlError,
@@ -22,7 +22,7 @@ use twofold_proto::{
     hidden::is_hidden,
     ids::TableId,
     message::WhenLocked,
-    metadata_lock::Binding,
+    metadata_lock::{Binding, MetadataRequest},
     operation::{LockMode, Operation},
     schema::Schema,
 };
@@ -30,7 +30,7 @@ use twofold_proto::{
 use super::{
     connections::Presence,
     run::Runner,
-    table_locks::{TableLocks, changed_tables, is_stale, scoped},
+    table_locks::{TABLES_AT_ONCE, TableLocks, changed_tables, is_stale, request_for, scoped},
     transaction::Open,
 };
 
@@ -90,6 +90,26 @@ impl TableWait {
     /// Whether its time is up.
     pub fn is_over(&self) -> bool {
         self.deadline.is_none_or(|deadline| deadline <= Instant::now())
+    }
+
+    /// Waits for the transactions that write these tables and began before this timestamp. It keeps no other one out.
+    pub async fn for_writers(&mut self, tables: &[&Schema], before: u64) -> Result<(), Failure> {
+        let mut open = Open::for_locks(&self.client, None).yielding();
+        for some in tables.chunks(TABLES_AT_ONCE) {
+            let requests: Vec<_> = some
+                .iter()
+                .map(|table| request_for(table, MetadataRequest::AwaitWriters { before }))
+                .collect();
+            self.run(&mut open, &requests, Encoder::default()).await?;
+        }
+        Ok(())
+    }
+
+    /// Limits it to half of its time, and to `most`.
+    pub fn shortened(mut self, most: Duration) -> TableWait {
+        let now = Instant::now();
+        self.deadline = self.deadline.map(|end| now + most.min(end.saturating_duration_since(now) / 2));
+        self
     }
 
     /// Runs lock requests, and repeats them for as long as they have to wait. A killed statement fails with a timeout.
@@ -166,8 +186,12 @@ impl Runner {
             && !matches!(**statement, Statement::Define(_));
         statement.origin().filter(|_| is_bound).map(|origin| Binding {
             catalog: origin.catalog,
-            holds_table: false,
             waits_to_read: self.session.has_innodb_profile(),
+            is_read_committed: match &self.open {
+                Some(open) => open.level.is_read_committed() && !open.reads_snapshot,
+                None => self.next_isolation().is_read_committed(),
+            },
+            ..Binding::default()
         })
     }
 
@@ -229,6 +253,8 @@ impl Runner {
         };
         // No other session can use a hidden table.
         let tables = origin.tables.iter().filter(|schema| !is_hidden(&schema.name));
+        let is_new = |table| !self.open.as_ref().is_some_and(|open| open.held().contains(&table));
+        let tables = tables.filter(|schema| is_new(schema.id));
         let held =
             self.hold(tables.map(|schema| (schema.id, schema.version, writes(schema))).collect()).await;
         self.metadata.holder = held.map_err(|failure| self.wait_failed(failure))?;
@@ -250,6 +276,7 @@ impl Runner {
         tables.dedup();
         // A holder that stayed during this wait could be in a deadlock that no data node sees.
         self.metadata.holder = None;
+        // This includes the tables that the transaction holds, because LOCK TABLES … READ stops its writes all the same.
         self.hold(tables).await.map(drop)
     }
 
@@ -258,22 +285,15 @@ impl Runner {
     async fn hold(&mut self, mut tables: Vec<(TableId, u32, bool)>) -> Result<Option<Open>, Failure> {
         let encoder =
             Encoder { binding: self.metadata.binding, holder: None, table_locks: self.table_locks.as_ref() };
-        let held = self.open.as_ref().map_or(&[][..], Open::held);
-        tables.retain(|(table, ..)| !held.contains(table) && !encoder.holds(*table));
+        tables.retain(|(table, ..)| !encoder.holds(*table));
         if tables.is_empty() {
             return Ok(None);
         }
         let (mut wait, mut holder) = (self.table_wait(), None);
-        let open = self.open.as_mut().unwrap_or_else(|| {
-            let client = &self.thread.handle;
-            holder.insert(Open::new(
-                client,
-                Isolation::ReadCommitted,
-                true,
-                Durability::Memory,
-                self.deadline,
-            ))
-        });
+        let open = self
+            .open
+            .as_mut()
+            .unwrap_or_else(|| holder.insert(Open::for_locks(&self.thread.handle, self.deadline)));
         let request = |(table, version, writes)| open.hold_request(table, version, writes);
         let requests: Vec<Operation> = tables.into_iter().map(request).collect();
         let result = wait.run(open, &requests, encoder).await;

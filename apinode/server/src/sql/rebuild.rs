@@ -20,15 +20,18 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     format::ClusterVersion,
     ids::{PartitionId, TableId, TableSet},
-    message::{CatalogChange, Report, Subject, Swap},
+    message::{Report, Subject, Swap},
     metadata_lock::{Barred, MetadataRequest},
     operation::LockMode,
     schema::{Schema, Table},
 };
 
 use super::{
-    Stop, define::changed, metadata_locks::Encoder, run::Runner, snapshot::OpenSnapshot,
-    table_locks::request_for,
+    Stop,
+    metadata_locks::Encoder,
+    run::Runner,
+    snapshot::OpenSnapshot,
+    table_locks::{Gates, request_for},
 };
 
 /// Copying this many changed rows takes a few milliseconds, for which writers wait.
@@ -129,12 +132,7 @@ impl Runner {
             let tables = handle.tables().newest();
             let Some(schema) = tables.with_id(table) else { return Ok(()) };
             if !schema.is_closed() {
-                // Another thread may have published this catalog before the workers or this thread's client have it. This
-                // request changes nothing, and is answered once they all do.
-                let same = &schema.constraints().declared;
-                let barrier =
-                    CatalogChange::ReplaceConstraints { table, old: same.clone(), new: same.clone() };
-                _ = self.patiently(changed(&handle, barrier)).await;
+                self.await_data_nodes(schema).await;
                 return Ok(());
             }
             if self.patiently(handle.tables().wait_for(tables.version.next())).await.is_err() {
@@ -245,7 +243,11 @@ impl RebuildHost for Host<'_> {
         Box::pin(async move {
             if std::mem::replace(&mut self.lock, Lock::Full) == Lock::None {
                 let (locks, bound) = ([(table, LockMode::Exclusive)], self.runner.version().number);
-                self.runner.open = Some(self.runner.take_locks(&locks, Barred::All, bound).await?);
+                self.runner.open = Some(
+                    self.runner
+                        .take_locks(&locks, Gates::of(Barred::All, bound), &mut self.runner.table_wait())
+                        .await?,
+                );
             }
             Ok(())
         })

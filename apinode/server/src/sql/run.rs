@@ -530,6 +530,7 @@ impl Runner {
             false => open.read_only || open.level != Isolation::Serializable,
         };
         let Some(begun) = self.open.take_if(applies) else {
+            self.open.iter_mut().for_each(|open| open.began_eagerly = true);
             let text = "InnoDB: WITH CONSISTENT SNAPSHOT was ignored because this phrase can only be used with \
                         REPEATABLE READ isolation level.";
             context.warnings.borrow_mut().push(Level::Warning, SqlError::new(codes::SNAPSHOT_IGNORED, text));
@@ -668,7 +669,9 @@ impl Runner {
             Some(open) => Entered { own: false, from: open.position() },
             None => {
                 self.open_transaction(self.is_read_only());
-                self.open = self.open.take().map(|open| open.with_timestamp(self.lost_age.take()));
+                if self.lost_age.is_some() {
+                    self.open = self.open.take().map(|open| open.with_timestamp(self.lost_age.take()));
+                }
                 Entered::OWN
             }
         }

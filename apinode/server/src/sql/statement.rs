@@ -309,7 +309,7 @@ impl Runner {
             return Err(error);
         }
         let names: Vec<String> = awaited.iter().map(TableName::catalog).collect();
-        match self.lock_named(&names, self.version().number).await {
+        match self.lock_named(&names, self.version().number, false).await {
             Err(error) if !was_overtaken(&error) => return Err(error),
             _ => {}
         }

@@ -13,7 +13,7 @@ use tokio::{
     task::JoinHandle,
 };
 use twofold_apinode::{
-    request::{CatalogVersion, Durability, End, Failure, Isolation, Locking, Scope},
+    request::{CatalogVersion, End, Failure, Locking, Scope},
     sql::{
         bind::{Define, Statement, TableLock, TableName},
         error::{SqlError, codes},
@@ -45,7 +45,11 @@ use crate::auth::SYSTEM_DATABASE;
 /// The longest time between two requests that keep the holder alive, and so notice its end.
 const RENEWAL_MAX: Duration = Duration::from_millis(500);
 /// Tables that are locked by one request.
-const TABLES_AT_ONCE: usize = 512;
+pub(super) const TABLES_AT_ONCE: usize = 512;
+/// More tables than this get their gates at once, which saves two round trips for each.
+const ORDERED_TABLES_MAX: usize = 16;
+/// How long new writers can pass a READ lock that waits, under the InnoDB profile. In MySQL they can starve it.
+const WRITERS_FIRST: Duration = Duration::from_secs(5);
 /// The time that running transactions get to finish behind a gate, from the second attempt on.
 const DRAIN_MIN: Duration = Duration::from_millis(10);
 const DRAIN_MAX: Duration = Duration::from_secs(2);
@@ -66,6 +70,23 @@ impl TableLocks {
     /// Whether this table is among them.
     pub fn has(&self, table: TableId) -> bool {
         self.tables.contains_key(&table)
+    }
+}
+
+/// How exclusive table locks treat the statements of other sessions.
+#[derive(Clone, Copy)]
+pub(super) struct Gates {
+    /// The statements that they stop. If that is all of them, they also wait for every transaction that holds a table.
+    pub barred: Barred,
+    /// The catalog version of the tables' definitions.
+    pub bound: u64,
+    /// Whether new readers pass for as long as the locks wait for writers.
+    pub readers_pass: bool,
+}
+
+impl Gates {
+    pub fn of(barred: Barred, bound: u64) -> Gates {
+        Gates { barred, bound, readers_pass: false }
     }
 }
 
@@ -219,7 +240,7 @@ impl Runner {
         if self.has_global_lock() {
             return self.check_locks_held();
         }
-        self.lock_chosen(|catalog| {
+        self.lock_chosen(self.table_wait(), |catalog| {
             let names =
                 catalog.names().map(TableName::from_catalog).filter(|name| name.database != SYSTEM_DATABASE);
             names.map(|name| TableLock { name, is_write: false }).collect()
@@ -229,14 +250,28 @@ impl Runner {
 
     /// LOCK TABLES. The session must hold no table locks.
     pub(super) async fn lock_tables(&mut self, wanted: &[TableLock]) -> Result<(), SqlError> {
-        self.lock_chosen(|_| wanted.to_vec()).await
+        let wait = self.table_wait();
+        if self.session.has_innodb_profile() && wanted.iter().all(|lock| !lock.is_write) {
+            let catalog = self.handle().tables().newest();
+            let shared = wanted.iter().filter(|lock| self.stored_name(&lock.name) == lock.name);
+            let tables: Vec<&Schema> =
+                shared.flat_map(|lock| catalog.table(&lock.name.catalog())).map(|table| &**table).collect();
+            // Taking the locks meets the same failure, if it lasts.
+            _ = self.table_wait().shortened(WRITERS_FIRST).for_writers(&tables, u64::MAX).await;
+            self.presence.check()?;
+        }
+        self.lock_chosen(wait, |_| wanted.to_vec()).await
     }
 
     /// Locks tables by name, and starts again whenever one of them is replaced meanwhile.
-    async fn lock_chosen(&mut self, choose: impl Fn(&Tables) -> Vec<TableLock>) -> Result<(), SqlError> {
+    async fn lock_chosen(
+        &mut self,
+        mut wait: TableWait,
+        choose: impl Fn(&Tables) -> Vec<TableLock>,
+    ) -> Result<(), SqlError> {
         loop {
             let catalog = self.handle().tables().newest();
-            match self.lock_in(&catalog, &choose(&catalog)).await {
+            match self.lock_in(&catalog, &choose(&catalog), &mut wait).await {
                 Err(error) if was_overtaken(&error) => self.presence.check()?,
                 result => return result,
             }
@@ -244,7 +279,12 @@ impl Runner {
     }
 
     /// Locks tables in the order of their IDs.
-    async fn lock_in(&mut self, catalog: &Tables, wanted: &[TableLock]) -> Result<(), SqlError> {
+    async fn lock_in(
+        &mut self,
+        catalog: &Tables,
+        wanted: &[TableLock],
+        wait: &mut TableWait,
+    ) -> Result<(), SqlError> {
         let mut tables: BTreeMap<TableId, (&Arc<Schema>, TableLock)> = BTreeMap::new();
         // No other session can use a temporary table.
         for lock in wanted.iter().filter(|lock| self.stored_name(&lock.name) == lock.name) {
@@ -258,10 +298,13 @@ impl Runner {
         let read = tables.values().filter(|(_, lock)| !lock.is_write);
         let read: Vec<_> = read.map(|(schema, _)| (&***schema, LockMode::Exclusive)).collect();
         let bound = catalog.version.number;
-        self.take_locks(&read, Barred::Writers, bound).await?.end(self.handle(), End::Rollback).await?;
+        self.take_locks(&read, Gates::of(Barred::Writers, bound), wait)
+            .await?
+            .end(self.handle(), End::Rollback)
+            .await?;
         let mode = |lock: &TableLock| if lock.is_write { LockMode::Exclusive } else { LockMode::Shared };
         let locks: Vec<_> = tables.values().map(|(schema, lock)| (&***schema, mode(lock))).collect();
-        let open = self.take_locks(&locks, self.barred_by_write_lock(), bound).await?;
+        let open = self.take_locks(&locks, Gates::of(self.barred_by_write_lock(), bound), wait).await?;
         let renewal = self.session.cluster.map_or(RENEWAL_MAX, |cluster| cluster.idle_transaction / 4);
         self.table_locks = Some(TableLocks {
             tables: tables.into_iter().map(|(id, (_, lock))| (id, lock)).collect(),
@@ -275,8 +318,7 @@ impl Runner {
         if self.session.has_innodb_profile() { Barred::All } else { Barred::Writers }
     }
 
-    /// A new transaction that has locked these tables. An exclusive lock stops the statements in `barred`; if that is all of them,
-    /// it also waits for every transaction that holds the table. `bound` is the catalog version of the definitions.
+    /// A new transaction that has locked these tables.
     ///
     /// A table is locked at each worker separately, so this can deadlock with a writer that has rows at one worker and needs
     /// another. It then gives way and starts again, until `lock_wait_timeout` has passed. So that writers cannot starve it,
@@ -287,12 +329,12 @@ impl Runner {
     pub(super) async fn take_locks(
         &self,
         tables: &[(&Schema, LockMode)],
-        barred: Barred,
-        bound: u64,
+        gates: Gates,
+        wait: &mut TableWait,
     ) -> Result<Open, SqlError> {
-        let (mut wait, mut drain, mut stale_since) = (self.table_wait(), Duration::ZERO, None);
+        let (mut drain, mut stale_since) = (Duration::ZERO, None);
         loop {
-            let failure = match self.try_locks(tables, (barred, bound), drain, &mut wait).await {
+            let failure = match self.try_locks(tables, gates, drain, wait).await {
                 Ok(open) => return Ok(open),
                 Err(failure) => failure,
             };
@@ -337,13 +379,12 @@ impl Runner {
     async fn try_locks(
         &self,
         tables: &[(&Schema, LockMode)],
-        (barred, bound): (Barred, u64),
+        Gates { barred, bound, readers_pass }: Gates,
         drain: Duration,
         wait: &mut TableWait,
     ) -> Result<Open, Failure> {
         let version = self.handle().cluster_version();
-        let mut open =
-            Open::new(self.handle(), Isolation::ReadCommitted, true, Durability::Memory, None).yielding();
+        let mut open = Open::for_locks(self.handle(), None).yielding();
         let mut run = async |open: &mut Open, requests: Vec<Operation>, binding| {
             for some in requests.chunks(TABLES_AT_ONCE) {
                 wait.run(open, some, Encoder { binding, ..Encoder::default() }).await?;
@@ -366,6 +407,29 @@ impl Runner {
         let binding = Some(Binding { catalog: bound, ..Binding::default() });
         // After a deadlock, the running transactions may need tables that they do not hold yet.
         let is_repeated = !drain.is_zero();
+        if readers_pass && !is_repeated && version >= ClusterVersion::V14 {
+            let gate = MetadataRequest::Gate { barred: Barred::Writers, admits_before: 0 };
+            for request in [gate, MetadataRequest::AwaitWriters { before: u64::MAX }] {
+                run(
+                    &mut open,
+                    tables.iter().map(|(schema, _)| request_for(schema, request)).collect(),
+                    binding,
+                )
+                .await?;
+            }
+        }
+        if !is_repeated && version >= ClusterVersion::V14 && (2..=ORDERED_TABLES_MAX).contains(&drains.len())
+        {
+            // As in MySQL, a table stays in use while the statement waits for one whose name comes earlier.
+            let mut by_name: Vec<_> =
+                tables.iter().filter(|(_, mode)| barred_by(*mode) == Barred::All).collect();
+            by_name.sort_unstable_by_key(|(schema, _)| &schema.name);
+            for (schema, _) in by_name {
+                for request in [MetadataRequest::Gate { barred, admits_before: 0 }, MetadataRequest::Drain] {
+                    run(&mut open, vec![request_for(schema, request)], binding).await?;
+                }
+            }
+        }
         run(&mut open, gates(if is_repeated { from } else { 0 }), binding).await?;
         if version >= ClusterVersion::V9 {
             // Clients other than SQL cannot say which tables they hold, so this gate goes by the age of their transactions.

@@ -69,6 +69,8 @@ pub(crate) struct Open {
     held: Vec<TableId>,
     /// The tables that its statements have named.
     named: Vec<Arc<Schema>>,
+    /// Whether it began WITH CONSISTENT SNAPSHOT, even at a level that ignores this.
+    pub(super) began_eagerly: bool,
     /// Whether the data nodes have done more for it than to hold tables.
     has_work: bool,
     /// When its last statement was answered.
@@ -97,6 +99,17 @@ fn ended(failure: Failure) -> Failure {
     Failure { error, ..failure }
 }
 
+/// Whether an operation that has failed had passed the gates of its table.
+fn has_used_table(operation: &Operation, failure: &Failure) -> bool {
+    use ErrorCode::*;
+    match failure.error.code {
+        NoSuchRow | ConditionFalse | BadValue | DuplicateKey | DuplicateEntry | NoParentRow
+        | RowIsReferenced => true,
+        LockWaitTimeout => !MetadataRequest::is_hold(operation),
+        _ => false,
+    }
+}
+
 impl Open {
     /// Begins one; the cluster hears of it with the first statement. Each has to be answered by `deadline`.
     pub fn new(
@@ -123,11 +136,17 @@ impl Open {
             locked: LockedRows::default(),
             held: Vec::new(),
             named: Vec::new(),
+            began_eagerly: false,
             has_work: false,
             heard: Instant::now(),
             durability,
             deadline,
         }
+    }
+
+    /// Begins one that only takes locks on tables.
+    pub(super) fn for_locks(handle: &Handle, deadline: Option<Instant>) -> Open {
+        Open::new(handle, Isolation::ReadCommitted, true, Durability::Memory, deadline)
     }
 
     /// Makes a new transaction the victim of any deadlock that it is part of.
@@ -255,7 +274,13 @@ impl Open {
             self.has_work = had_work;
         }
         let results = self.locked.finish(number, answer).map_err(|refused| match refused {
-            Refused::Request(failure) => failure,
+            Refused::Request(failure) => {
+                let failed = failure.operation.and_then(|at| operations.get(usize::from(at)));
+                if let Some(operation) = failed.filter(|operation| has_used_table(operation, &failure)) {
+                    self.note_held(operation, encoder);
+                }
+                failure
+            }
             Refused::Deferred(failure) => {
                 // Dropping its name rolls it back.
                 self.name = None;
@@ -264,19 +289,21 @@ impl Open {
         })?;
         if end == End::Stay {
             self.written.record(number, operations, &results);
-            for operation in operations {
-                let is_locking =
-                    operation.lock != LockMode::None || self.isolation == Isolation::Serializable;
-                if is_locking
-                    && encoder.binding.is_some()
-                    && !MetadataRequest::is_for_change(operation)
-                    && !self.held.contains(&operation.table)
-                {
-                    self.held.push(operation.table);
-                }
-            }
+            operations.iter().for_each(|operation| self.note_held(operation, encoder));
         }
         Ok((results, held))
+    }
+
+    /// Records that the transaction holds the table of an operation that has run, if it does.
+    fn note_held(&mut self, operation: &Operation, encoder: Encoder<'_>) {
+        let is_locking = operation.lock != LockMode::None || self.isolation == Isolation::Serializable;
+        if is_locking
+            && encoder.binding.is_some()
+            && !MetadataRequest::is_for_change(operation)
+            && !self.held.contains(&operation.table)
+        {
+            self.held.push(operation.table);
+        }
     }
 
     /// Undoes all statements from this position on.
@@ -425,7 +452,8 @@ impl Open {
             let text = format!("A transaction can have at most {SAVEPOINTS_MAX} savepoints");
             return Err(SqlError::new(codes::UNKNOWN_ERROR, text));
         }
-        let is_first = self.named.is_empty() && self.snapshot.is_none() && !self.has_work;
+        let is_first =
+            self.named.is_empty() && self.snapshot.is_none() && !self.has_work && !self.began_eagerly;
         self.savepoints
             .push((name, Savepoint { position: self.position(), named: self.named.len(), is_first }));
         Ok(())

@@ -13,6 +13,7 @@ use twofold_proto::{
     format::ClusterVersion,
     ids::{TableId, TableSet},
     message::WhenLocked,
+    metadata_lock::Intent,
     operation::Operation,
     schema::Schema,
     stored_program::TriggerEvent,
@@ -79,6 +80,24 @@ pub trait Backend {
         operations: &'a [Operation],
         route: Route,
     ) -> Pending<'a, Result<Results, Failure>>;
+
+    /// Like [`Backend::execute`]. A backend that ignores `purpose` only locks and waits more than it needs to.
+    #[doc(hidden)]
+    fn execute_for<'a>(
+        &'a mut self,
+        operations: &'a [Operation],
+        route: Route,
+        purpose: LockUse,
+    ) -> Pending<'a, Result<Results, Failure>> {
+        let is_trial = purpose.is_trial && route == Route::Transaction(End::Stay);
+        self.execute(operations, if is_trial { Route::WithoutWaiting(WhenLocked::Fail) } else { route })
+    }
+
+    /// The definition of a table that the statement does not name. Without it, a write waits for a parent only after its own row.
+    #[doc(hidden)]
+    fn schema(&self, _table: TableId) -> Option<Arc<Schema>> {
+        None
+    }
 
     /// Starts a scan that returns committed rows, in the order of its index if it has one.
     fn scan(&mut self, scan: IndexScan) -> Box<dyn Replies<Results>>;
@@ -248,6 +267,24 @@ pub enum Route {
     Transaction(End),
     /// As one request of the open transaction that does not wait for locks. Never used with [`Consistency::Latest`].
     WithoutWaiting(WhenLocked),
+}
+
+/// What a request needs its locks for.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LockUse {
+    /// The purpose of its operations.
+    pub intent: Intent,
+    /// Whether it fails instead of waiting.
+    pub is_trial: bool,
+}
+
+impl LockUse {
+    pub(super) const TRIAL: LockUse = LockUse { intent: Intent::Any, is_trial: true };
+
+    pub(super) fn of(intent: Intent) -> LockUse {
+        LockUse { intent, is_trial: false }
+    }
 }
 
 /// See [`Backend::scan`].

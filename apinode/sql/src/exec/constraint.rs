@@ -21,11 +21,15 @@ pub(super) fn is_violation(error: &SqlError) -> bool {
 
 impl Env<'_> {
     /// Runs writes in the open transaction. One that violates a constraint has that failure as its result.
-    pub(super) async fn skipping_violations(&mut self, operations: &[Operation]) -> Result<Results, Failure> {
+    pub(super) async fn skipping_violations(
+        &mut self,
+        table: &BoundTable,
+        operations: &[Operation],
+    ) -> Result<Results, Failure> {
         let (mut all, mut done, mut size) = (Results::new(operations.len()), 0, operations.len());
         while done < operations.len() {
             let some = &operations[done..operations.len().min(done + size)];
-            match self.in_open(some).await {
+            match self.write_in_open(&table.schema, some).await {
                 Ok(results) => {
                     for (position, result) in (done..).zip(results.iter()) {
                         all.set(position, result.map_err(Failure::clone)?);

@@ -17,16 +17,18 @@ use twofold_proto::{
     index::{EntryRange, truncation},
     locking_scan::{self, Claim, Contended, LockingProgram},
     message::WhenLocked,
+    metadata_lock::Intent,
     operation::{LockMode, ResultCode, ResultRef},
     schema::Index,
     wire::Reader as Bytes,
 };
 
 use super::{
-    Env, Flow, IndexScan, Replies, Sink,
-    isolation::{ReadMode, is_index_condition, is_indexed},
-    read::{KEY_OVERHEAD, Path, Reader, decode, lock_ranges, may_pass, union_of},
-    transaction::LARGE_REQUEST_ROWS,
+    Env, Flow, Halt, IndexScan, Replies, Sink,
+    isolation::{ReadMode, is_dismissal, is_index_condition, is_indexed},
+    range_locks::{self, AwaitedRow, ROW_WAITS_MAX},
+    read::{KEY_OVERHEAD, Path, Reader, decode, may_pass, union_of},
+    transaction::{LARGE_REQUEST_ROWS, WriteWait},
 };
 use crate::{
     budget::Kept,
@@ -78,6 +80,17 @@ impl Held {
     }
 }
 
+/// How far the next range lock of a scan should reach.
+#[derive(Default)]
+struct Survey {
+    /// The entry at which the consumer will probably have enough.
+    last: Option<Vec<u8>>,
+    /// The row that the scan must wait for before it gets that far.
+    contended: Option<Candidate>,
+    /// Whether the row that it has last waited for is among the needed ones.
+    has_awaited: bool,
+}
+
 /// A running scan.
 struct Cursor<'e> {
     reader: Reader<'e>,
@@ -97,6 +110,8 @@ struct Cursor<'e> {
     strays: BTreeSet<Vec<u8>>,
     /// The keys that were returned, if a row can appear at several entries that cannot be told apart.
     returned: Option<BTreeSet<Vec<u8>>>,
+    /// The keys that were returned from entries which the scan reads again.
+    passed: BTreeSet<Vec<u8>>,
     memory: Kept,
     /// The most rows of a request for locks.
     batch_rows: usize,
@@ -119,7 +134,7 @@ pub(super) async fn run<'e>(
     env: &mut Env<'e>,
     sink: &mut dyn Sink<'e>,
 ) -> Flow {
-    let (scan, is_table) = (reader.scan, matches!(path, Path::Table));
+    let scan = reader.scan;
     let (mut ranges, descending) = match path {
         Path::Ranges { ranges, descending, .. } => (ranges, descending),
         _ => (vec![(EntryRange::default(), None)], false),
@@ -131,7 +146,7 @@ pub(super) async fn run<'e>(
     for (range, partition) in ranges {
         match env.range_lock(scan) {
             LockMode::None => cursor.walk(range, partition, env, sink).await?,
-            _ => Box::pin(cursor.walk_prefixes(range, partition, is_table, env, sink)).await?,
+            _ => Box::pin(cursor.walk_prefixes(range, partition, env, sink)).await?,
         }
     }
     // These rows have moved behind the cursor, so only an unsorted scan can still return them.
@@ -182,6 +197,7 @@ impl<'e> Cursor<'e> {
             rescans: contended != Contended::Omitted && env.range_lock(scan) == LockMode::None,
             held: BTreeMap::new(),
             strays: BTreeSet::new(),
+            passed: BTreeSet::new(),
             returned: (includes_own && truncation(schema, index).is_some()).then(BTreeSet::new),
             memory: env.context.keep(),
             batch_rows: LARGE_REQUEST_ROWS,
@@ -207,54 +223,78 @@ impl<'e> Cursor<'e> {
     }
 
     /// Locks ever longer prefixes of a range against phantoms, and returns their rows, until the consumer has enough. A prefix
-    /// ends at a row that the scan must wait for, so that it does not block writes to the rest meanwhile.
+    /// ends before a row that the scan must wait for, so that it does not block writes to the rest meanwhile.
     async fn walk_prefixes(
         &mut self,
         range: EntryRange,
         partition: Option<PartitionId>,
-        is_table: bool,
         env: &mut Env<'e>,
         sink: &mut dyn Sink<'e>,
     ) -> Flow {
-        let (scan, mut rest) = (self.reader.scan, range.clone());
+        let (scan, mut rest, mut awaited) = (self.reader.scan, range.clone(), None::<AwaitedRow>);
         for extension in 0.. {
-            let last = self.last_needed(&rest, partition, extension, env).await?;
-            let prefix = last.as_ref().map_or_else(|| range.clone(), |last| self.through(&range, last));
-            let prefix = (last.is_some() || !is_table).then(|| self.ranges(prefix, partition));
-            let mut locks = scan::locks(&scan.table.schema, prefix.as_ref());
-            locks.iter_mut().for_each(|operation| operation.lock = env.range_lock(scan));
-            lock_ranges(env, &locks, scan.when_locked).await?;
-            let Some(last) = last else { break };
-            self.walk(self.through(&rest, &last), partition, env, sink).await?;
-            rest = rest.after(&last, self.descending);
+            let Survey { last, contended, has_awaited } =
+                self.survey((&rest, partition), extension, awaited.as_ref(), env).await?;
+            let (prefix, next) = match (&contended, last) {
+                // This will probably fail, and should then leave no locks behind.
+                (Some(row), _) if scan.when_locked == WhenLocked::Fail => {
+                    awaited = AwaitedRow::lock(scan, row.key.clone(), env).await?;
+                    continue;
+                }
+                (Some(Candidate { entry, .. }), _) => {
+                    (range.after(entry, !self.descending), Some(rest.rest(entry.clone(), self.descending)))
+                }
+                (None, Some(last)) => (self.through(&range, &last), Some(rest.after(&last, self.descending))),
+                (None, None) => (range.clone(), None),
+            };
+            let unread = match self.descending {
+                true => EntryRange { from: prefix.from.clone(), to: rest.to },
+                false => EntryRange { from: rest.from, to: prefix.to.clone() },
+            };
+            range_locks::lock(scan, &self.ranges(prefix, partition), env).await?;
+            if let Some(awaited) = awaited.take().filter(|_| !has_awaited) {
+                awaited.release(scan, env).await?;
+            }
+            self.walk(unread, partition, env, sink).await?;
+            let Some(next) = next else { break };
+            rest = next;
+            if let Some(row) = contended {
+                awaited = AwaitedRow::lock(scan, row.key, env).await?;
+            }
         }
-        self.walk(rest, partition, env, sink).await
+        Ok(())
     }
 
-    /// The entry at which the consumer will probably have enough, or at which the scan has to wait. `None` stands for the end.
-    async fn last_needed(
+    /// Reads a range without locks, up to the entry at which the consumer will probably have enough or the scan has to wait.
+    async fn survey(
         &self,
-        range: &EntryRange,
-        partition: Option<PartitionId>,
+        (range, partition): (&EntryRange, Option<PartitionId>),
         extension: u32,
+        awaited: Option<&AwaitedRow>,
         env: &mut Env<'e>,
-    ) -> Result<Option<Vec<u8>>, SqlError> {
-        let rounds = if self.reader.rows.is_some() { 2 * EXACT_EXTENSIONS } else { EXACT_EXTENSIONS };
-        if extension >= rounds || range.is_empty() {
-            return Ok(None);
+    ) -> Result<Survey, SqlError> {
+        let (mut survey, waits_singly) = (Survey::default(), extension < ROW_WAITS_MAX);
+        let is_limited = self.reader.rows.is_some() && extension < 2 * EXACT_EXTENSIONS;
+        if !(waits_singly || is_limited) || range.is_empty() {
+            return Ok(survey);
         }
         let rows = self.reader.rows.unwrap_or(u64::MAX);
         let mut wanted = rows.max(1).saturating_mul(4u64.pow(extension.saturating_sub(EXACT_EXTENSIONS)));
         let mut steps = self.steps(range, partition, env);
         while let Some(results) = steps.next(env).await? {
-            for candidate in self.candidates(&results, env).await? {
+            for candidate in self.candidates(&results, waits_singly, env).await? {
+                let is_awaited = awaited.is_some_and(|awaited| awaited.key == candidate.key);
+                if candidate.is_contended() && waits_singly && !is_awaited {
+                    return Ok(Survey { contended: Some(candidate), ..survey });
+                }
+                survey.has_awaited |= is_awaited;
                 wanted -= 1;
-                if wanted == 0 || candidate.is_contended() && extension < EXACT_EXTENSIONS {
-                    return Ok(Some(candidate.entry));
+                if wanted == 0 {
+                    return Ok(Survey { last: Some(candidate.entry), ..survey });
                 }
             }
         }
-        Ok(None)
+        Ok(survey)
     }
 
     /// Locks and returns the rows of a range.
@@ -271,7 +311,7 @@ impl<'e> Cursor<'e> {
         'scan: while !range.is_empty() {
             let (mut steps, mut losses) = (self.steps(&range, partition, env), 0);
             while let Some(results) = steps.next(env).await? {
-                let mut candidates = self.candidates(&results, env).await?;
+                let mut candidates = self.candidates(&results, false, env).await?;
                 if let Some(last) = candidates.back()
                     && steps.replies.is_finished()
                     && beyond.contains(&last.entry)
@@ -283,12 +323,21 @@ impl<'e> Cursor<'e> {
                 }
                 loop {
                     let held = candidates.iter().take_while(|row| self.held.contains_key(&row.key)).count();
-                    self.emit(candidates.drain(..held), env, sink).await?;
+                    if let Some(entry) = self.emit(candidates.drain(..held), env, sink).await? {
+                        range = range.after(&entry, self.descending);
+                        continue 'scan;
+                    }
                     if candidates.is_empty() {
                         break;
                     }
                     let count = self.batch_length(&candidates);
-                    let count = self.lock(&mut candidates.make_contiguous()[..count], env).await?;
+                    let count = match self.lock(&mut candidates.make_contiguous()[..count], env).await {
+                        Err(error) if is_dismissal(&error) => {
+                            range = range.rest(candidates[0].entry.clone(), self.descending);
+                            continue 'scan;
+                        }
+                        locked => locked?,
+                    };
                     if !self.rescans || candidates.iter().take(count).all(|row| row.claim == Claim::Own) {
                         let is_lost =
                             |row: &Candidate| row.claim != Claim::Own && !self.held.contains_key(&row.key);
@@ -318,10 +367,11 @@ impl<'e> Cursor<'e> {
         Ok(())
     }
 
-    /// Decodes a step, without the rows that are not worth locking.
+    /// Decodes a step, without the rows that are not worth locking. A range lock waits for `all_pending` rows, whatever their values.
     async fn candidates(
         &self,
         results: &Results,
+        all_pending: bool,
         env: &mut Env<'e>,
     ) -> Result<VecDeque<Candidate>, SqlError> {
         let (reader, mut candidates) = (&self.reader, VecDeque::with_capacity(results.len()));
@@ -346,9 +396,12 @@ impl<'e> Cursor<'e> {
                     let values = self.spread(&self.indexed, version)?;
                     is_wanted |= may_pass(&self.index_conditions, &self.index_filters, &values, &env.context);
                 }
-                is_wanted |= versions.is_empty();
+                is_wanted |= versions.is_empty() || all_pending && claim == Claim::Pending;
             }
-            if is_wanted && !self.returned.as_ref().is_some_and(|returned| returned.contains(&key)) {
+            if is_wanted
+                && !self.passed.contains(&key)
+                && !self.returned.as_ref().is_some_and(|returned| returned.contains(&key))
+            {
                 candidates.push_back(Candidate { entry: entry.to_vec(), key, claim, row });
             }
         }
@@ -423,20 +476,33 @@ impl<'e> Cursor<'e> {
         let placing: &[u16] = if is_exact { &self.index.columns } else { &[] };
         let columns = union_of(&[&scan.read, placing]);
         let (mark, mut unused) = (env.lock_mark(), Vec::new());
-        let results = self.reader.read_some(&keys, &columns, &mut self.batch_rows, env).await?;
+        let usual = self.reader.mode.intent;
+        if let [Candidate { claim: Claim::Pending, .. }] = candidates {
+            self.reader.mode.intent = Intent::Candidate;
+        }
+        let results = self.reader.read_some(&keys, &columns, &mut self.batch_rows, env).await;
+        self.reader.mode.intent = usual;
+        let results = results?;
         for ((key, at), result) in keys.into_iter().zip(&missing).zip(results.iter()) {
             let (result, mut batch) = (result?, Batch::new(scan.read.len()));
             let is_own = !self.strays.remove(&key) && candidates[*at].claim == Claim::Own;
             if !decode(&scan.table, [&columns, &scan.read], result, None, &mut batch)?
                 || !may_pass(&scan.conditions, &self.reader.key_filters, batch.row(0), &env.context)
             {
-                // As in InnoDB, a row stays locked if the scan has had to wait for it.
+                // As in InnoDB, a row stays locked if the scan has had to wait for it, unless it has left the index range.
                 let candidate = &candidates[*at];
                 // A row that was skipped looks like a missing one, but is not locked.
                 let is_unused = if batch.is_empty() {
                     scan.when_locked != WhenLocked::Skip
                 } else {
                     !candidate.is_contended()
+                        || !placing.is_empty()
+                            && !may_pass(
+                                &self.index_conditions,
+                                &self.index_filters,
+                                batch.row(0),
+                                &env.context,
+                            )
                 };
                 if candidate.claim != Claim::Own && is_unused {
                     unused.push(key);
@@ -459,14 +525,15 @@ impl<'e> Cursor<'e> {
         Ok(missing.get(results.len()).copied().unwrap_or(candidates.len()))
     }
 
-    /// Returns the held rows that are at these entries.
+    /// Returns the held rows that are at these entries. If the write of one has waited, the scan should go on after its entry.
     async fn emit(
         &mut self,
         candidates: impl Iterator<Item = Candidate>,
         env: &mut Env<'e>,
         sink: &mut dyn Sink<'e>,
-    ) -> Flow {
-        let mut batch = self.reader.new_batch(candidates.size_hint().0);
+    ) -> Result<Option<Vec<u8>>, Halt> {
+        let (mut batch, mut sent) = (self.reader.new_batch(candidates.size_hint().0), Vec::new());
+        let is_watched = self.rescans && self.reader.scan.returns_key();
         for Candidate { entry, key, .. } in candidates {
             if self.held.get(&key).is_some_and(|held| held.may_be_at(&entry))
                 && let Some(Held { row, .. }) = self.held.remove(&key)
@@ -478,9 +545,23 @@ impl<'e> Cursor<'e> {
                     }
                 }
                 batch.push(row.into_iter().chain(self.reader.key_value(&key)));
+                sent.extend(is_watched.then_some((entry, key)));
             }
         }
-        if batch.is_empty() { Ok(()) } else { self.reader.emit(batch, false, env, sink).await }
+        if batch.is_empty() {
+            return Ok(None);
+        }
+        env.write_wait = if is_watched { WriteWait::None } else { WriteWait::Unwatched };
+        let emitted = self.reader.emit(batch, false, env, sink).await;
+        let (wait, ()) = (std::mem::take(&mut env.write_wait), emitted?);
+        let WriteWait::At(blocked) = wait else { return Ok(None) };
+        let mut rest = sent.into_iter().skip_while(|(_, key)| *key != blocked);
+        let entry = rest.next().map(|(entry, _)| entry);
+        for (_, key) in rest {
+            self.memory.more(key.len() + KEY_OVERHEAD)?;
+            self.passed.insert(key);
+        }
+        Ok(entry)
     }
 }
 

@@ -152,6 +152,7 @@ async fn sort_latest(plan: &Plan, count: u64, sets: &[KeySet], env: &mut Env<'_>
         footprint: env.footprint,
         requires_key: false,
         is_update: false,
+        write_wait: Default::default(),
         is_interactive: false,
         reads_latest: true,
         snapshot: None,

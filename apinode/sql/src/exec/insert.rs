@@ -17,8 +17,9 @@ use twofold_proto::{
 };
 
 use super::{
-    Demand, Entered, Env, Execution, Flow, Halt, Route,
+    Demand, Entered, Env, Execution, Flow, Halt, LockUse, Route,
     constraint::is_violation,
+    insert_order::is_duplicate,
     open,
     spill::Spool,
     transaction::{duplicate, failed, head, refused, write_failed},
@@ -329,9 +330,19 @@ impl<'i, 'c> Inserter<'i, 'c> {
         let route = if self.entered.is_some() { Route::Transaction(end) } else { Route::Independent };
         // With a unique index, the order decides which of two conflicting rows is reported.
         let sent = match self.insert.table.schema.has_unique() {
-            _ if skips_violations(self.insert) => Box::pin(self.env.skipping_violations(&operations)).await,
+            _ if skips_violations(self.insert) => {
+                Box::pin(self.env.skipping_violations(&self.insert.table, &operations)).await
+            }
+            true if self.env.orders_inserts(&self.insert.table) => {
+                Box::pin(self.env.insert_in_order(&self.insert.table, &operations, route, &mut self.entered))
+                    .await
+            }
             true => self.env.backend.execute(&operations, route).await,
-            false => self.env.in_key_order(&operations, route).await,
+            false if self.env.has_parents(&self.insert.table.schema) => {
+                let schema = &self.insert.table.schema;
+                Box::pin(self.env.write_children(schema, &operations, (route, true), &mut self.entered)).await
+            }
+            false => self.env.in_key_order(&operations, route, LockUse::default()).await,
         };
         let results = match sent {
             Ok(sent) => sent,
@@ -381,16 +392,15 @@ impl<'i, 'c> Inserter<'i, 'c> {
         end: End,
         mut failure: Failure,
     ) -> SqlError {
-        for probes_left in (0..=PROBES_MAX).rev() {
-            let is_duplicate =
-                matches!(failure.error.code, ErrorCode::DuplicateKey | ErrorCode::DuplicateEntry);
+        let probes = if self.env.orders_inserts(&self.insert.table) { 0 } else { PROBES_MAX };
+        for probes_left in (0..=probes).rev() {
             let Some(index) = failure.operation.map(usize::from).filter(|index| *index < ids.len()) else {
                 break;
             };
             if failure.error.code == ErrorCode::DuplicateKey {
                 self.note_duplicate(ids[index]);
             }
-            if is_duplicate && index > 0 && probes_left > 0 && self.taken_id.is_none() {
+            if is_duplicate(&failure) && index > 0 && probes_left > 0 && self.taken_id.is_none() {
                 // A failed commit ends the statement's own transaction.
                 if end == End::Commit && !self.env.in_transaction() {
                     self.entered = Some(self.env.backend.enter());

@@ -4,7 +4,8 @@ use std::rc::Rc;
 
 use twofold_cluster_client::request::Isolation;
 use twofold_proto::{
-    format::ClusterVersion, locking_scan::Contended, message::WhenLocked, operation::LockMode, schema::Schema,
+    error::ErrorCode, format::ClusterVersion, locking_scan::Contended, message::WhenLocked,
+    metadata_lock::Intent, operation::LockMode, schema::Schema,
 };
 
 use super::{Backend, Consistency, Env, Snapshot};
@@ -19,14 +20,19 @@ use crate::{
 pub(super) struct ReadMode {
     pub lock: LockMode,
     pub when_locked: WhenLocked,
+    pub intent: Intent,
     /// The source of the rows that the transaction has not written. Without it, the latest rows are read.
     pub snapshot: Option<Rc<dyn Snapshot>>,
 }
 
 impl ReadMode {
     /// The latest rows, locked for a write.
-    pub const EXCLUSIVE: ReadMode =
-        ReadMode { lock: LockMode::Exclusive, when_locked: WhenLocked::Wait, snapshot: None };
+    pub const EXCLUSIVE: ReadMode = ReadMode {
+        lock: LockMode::Exclusive,
+        when_locked: WhenLocked::Wait,
+        intent: Intent::Any,
+        snapshot: None,
+    };
 }
 
 /// The rows that a scan covers. A small extent can be consistent without a snapshot.
@@ -60,6 +66,11 @@ pub(super) fn needs_transaction(backend: &dyn Backend, footprint: &Footprint) ->
 /// Whether a scan keeps the lock on a key that it looks up and that has no row, at any isolation level.
 pub(super) fn locks_missing_keys(scan: &Scan) -> bool {
     scan.lock == LockMode::Exclusive && !scan.returns_key()
+}
+
+/// Whether a read with [`Intent::Candidate`] has stopped waiting, so that its scan must look for the row again.
+pub(super) fn is_dismissal(error: &SqlError) -> bool {
+    error.failure.as_ref().is_some_and(|failure| failure.error.code == ErrorCode::ConditionFalse)
 }
 
 /// Whether a column is in the primary key or in an index.
@@ -138,7 +149,8 @@ impl Env<'_> {
     /// How a scan reads the latest rows by key.
     pub(super) fn latest(&self, scan: &Scan) -> ReadMode {
         let least = if self.locks_plain_reads() { LockMode::Shared } else { LockMode::None };
-        ReadMode { lock: scan.lock.max(least), when_locked: scan.when_locked, snapshot: None }
+        let intent = if scan.returns_key() { Intent::Row } else { Intent::Any };
+        ReadMode { lock: scan.lock.max(least), when_locked: scan.when_locked, intent, snapshot: None }
     }
 
     /// Whether a scan keeps locks on the rows that it returns.

@@ -20,6 +20,7 @@ mod explain;
 mod first_unlocked;
 mod hash_table;
 mod insert;
+mod insert_order;
 mod isolation;
 mod join;
 mod latest_plan;
@@ -27,8 +28,10 @@ mod local_join;
 mod locked_rows;
 mod lookup;
 mod own_rows;
+mod parent_locks;
 mod pipeline;
 mod point;
+mod range_locks;
 mod read;
 mod rebuild;
 mod recursive;
@@ -54,6 +57,8 @@ use std::{collections::BTreeMap, io, pin::Pin, rc::Rc};
 use twofold_expr::batch::Batch;
 use twofold_proto::{error::Error, failure::Failure};
 
+#[doc(hidden)]
+pub use self::backend::LockUse;
 #[doc(hidden)]
 pub use self::sample::current as table_statistics;
 pub use self::{
@@ -150,6 +155,7 @@ struct Env<'e> {
     requires_key: bool,
     /// Whether the statement is an UPDATE.
     is_update: bool,
+    write_wait: transaction::WriteWait,
     /// Whether the statement runs in a transaction that outlasts it.
     is_interactive: bool,
     /// Whether reads without a locking clause use neither a snapshot nor locks, whatever the isolation level.

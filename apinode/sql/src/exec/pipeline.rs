@@ -8,9 +8,9 @@ use twofold_expr::{
     program::{KeyFilter, Output, PROGRAM_BYTES_MAX, Program, Reply},
     sort::{SortKey, compare_rows},
 };
-use twofold_proto::{format::ClusterVersion, operation::Operation};
+use twofold_proto::format::ClusterVersion;
 
-use super::{Env, Flow, Opened, Sink, isolation::Extent, read::lock_ranges, sample, trace::timed};
+use super::{Env, Flow, Opened, Sink, isolation::Extent, range_locks::RangeLocks, sample, trace::timed};
 use crate::{
     error::SqlError,
     expression::{Context, Expr},
@@ -41,7 +41,7 @@ pub(super) struct Pipeline<'e> {
     pub scan: &'e Scan,
     pub source: QuerySource,
     /// The range locks that the transaction takes first.
-    pub locks: Vec<Operation>,
+    pub locks: RangeLocks,
     pub extent: Extent,
     /// Whether the program evaluates the scan's whole filter.
     pub is_filtered: bool,
@@ -181,7 +181,7 @@ impl<'e> Pipeline<'e> {
             is_closed,
             ..
         } = *self;
-        lock_ranges(env, &locks, scan.when_locked).await?;
+        locks.take(scan, env).await?;
         let width = values.len();
         if is_closed {
             index_order.clear();

@@ -13,9 +13,7 @@ use twofold_proto::{
     ids::PartitionId,
     index::EntryRange,
     key::distribution_hash,
-    limits::REQUEST_OPERATIONS_MAX,
-    message::WhenLocked,
-    operation::{LockMode, Operation, ResultRef},
+    operation::{LockMode, ResultRef},
     schema::Schema,
     wire::Reader as Bytes,
 };
@@ -24,9 +22,10 @@ use super::{
     Env, Flow, IndexScan, Sink,
     isolation::{Extent, ReadMode, locks_missing_keys},
     own_rows::OwnRows,
+    range_locks::RangeLocks,
     rows::{all_hold, pick},
     scan::may_read_parts,
-    transaction::{LARGE_REQUEST_ROWS, lock_failed},
+    transaction::LARGE_REQUEST_ROWS,
     unique::entry_of,
 };
 use crate::{
@@ -95,7 +94,7 @@ impl Path {
     }
 
     /// Its ordered scans; `None` reads the table partition by partition.
-    fn scans(&self, schema: &Schema) -> Vec<Option<Ranges>> {
+    pub fn scans(&self, schema: &Schema) -> Vec<Option<Ranges>> {
         let Path::Ranges { index, ranges, descending } = self else {
             let whole = schema.indexes.iter().find(|index| index.columns.is_empty() && index.is_public());
             let ranges = vec![EntryRange::default()];
@@ -124,30 +123,6 @@ impl Path {
             _ => vec![EntryRange::default()],
         }
     }
-
-    /// The operations that lock its ranges against phantoms.
-    pub fn locks(&self, schema: &Schema, lock: LockMode) -> Vec<Operation> {
-        let mut locks = match self {
-            _ if lock == LockMode::None => Vec::new(),
-            Path::Ranges { .. } => {
-                self.scans(schema).iter().flat_map(|ranges| scan::locks(schema, ranges.as_ref())).collect()
-            }
-            _ => scan::locks(schema, None),
-        };
-        locks.iter_mut().for_each(|operation| operation.lock = lock);
-        locks
-    }
-}
-
-pub(super) async fn lock_ranges(
-    env: &mut Env<'_>,
-    locks: &[Operation],
-    when_locked: WhenLocked,
-) -> Result<(), SqlError> {
-    for some in locks.chunks(KEYS_AT_ONCE.min(REQUEST_OPERATIONS_MAX)) {
-        env.lock(some, when_locked).await.map_err(|failure| lock_failed(failure, when_locked))?;
-    }
-    Ok(())
 }
 
 /// Appends the `wanted` values of a result that has `columns`, followed by `extra`. Returns false if there is no row.
@@ -489,9 +464,9 @@ impl<'e> Reader<'e> {
         env: &mut Env<'e>,
         sink: &mut dyn Sink<'e>,
     ) -> Flow {
-        let Scan { table, read, when_locked, .. } = self.scan;
+        let Scan { table, read, .. } = self.scan;
         let schema = &table.schema;
-        lock_ranges(env, &path.locks(schema, env.range_lock(self.scan)), *when_locked).await?;
+        RangeLocks::of(&path, self.scan, env).take(self.scan, env).await?;
         let written = env.backend.transaction().map(|open| open.written);
         let written = written.filter(|written| written.may_include(schema.id, None));
         let mark =

@@ -15,6 +15,7 @@ use super::{
     lookup::{self, Chosen},
     own_rows::OwnRows,
     pipeline::{KEY_FILTERS_MAX, Pipeline, is_acceptable},
+    range_locks::RangeLocks,
     read::{Path, Reader},
     rows,
     trace::AccessReport,
@@ -397,7 +398,7 @@ fn query<'e>(plan: &'e Plan, scan: &'e Scan, way: Way, demand: &Demand, env: &mu
         };
         access.extra.splice(..0, scan.filter.as_ref().map(|_| where_clause(pushed).to_owned()));
     }
-    let locks = way.path.locks(&table.schema, env.range_lock(scan));
+    let locks = RangeLocks::of(&way.path, scan, env);
     let has_one_partition = way.path.has_one_partition(&table.schema, env.backend.cluster().partitions);
     let source = match way.path {
         Path::Keys(keys) => QuerySource::Keys(keys),

@@ -183,6 +183,7 @@ pub async fn execute(
             requires_key,
             is_update: query.targets.iter().any(|target| target.assignments.is_some()),
             is_interactive,
+            write_wait: Default::default(),
             reads_latest: false,
             snapshot: None,
         };

@@ -16,8 +16,8 @@ use twofold_proto::{
 };
 
 use super::{
-    Consistency, Env, Flow, Halt, Position, Route, Snapshot, Written, duplicate_entry::duplicate_entry,
-    isolation::ReadMode,
+    Consistency, Env, Flow, Halt, LockUse, Position, Route, Snapshot, Written,
+    duplicate_entry::duplicate_entry, isolation::ReadMode,
 };
 use crate::{
     bind::BoundTable,
@@ -43,6 +43,17 @@ pub struct Entered {
 impl Entered {
     /// A statement that has begun its own transaction.
     pub const OWN: Entered = Entered { own: true, from: Position::START };
+}
+
+/// Tells a scan whether the writes of its rows have waited. Rows can have appeared meanwhile in the part that it has read ahead.
+#[derive(Default)]
+pub(super) enum WriteWait {
+    /// No scan needs to know.
+    #[default]
+    Unwatched,
+    None,
+    /// The write of the row with this key was the first to wait.
+    At(Vec<u8>),
 }
 
 impl Env<'_> {
@@ -93,16 +104,17 @@ impl Env<'_> {
         &mut self,
         operations: &[Operation],
         route: Route,
+        purpose: LockUse,
     ) -> Result<Results, Failure> {
         if operations.is_sorted_by_key(|operation| &operation.key)
             || self.backend.consistency() == Consistency::Latest
         {
-            return self.backend.execute(operations, route).await;
+            return self.backend.execute_for(operations, route, purpose).await;
         }
         let mut order: Vec<usize> = (0..operations.len()).collect();
         order.sort_by_key(|index| &operations[*index].key);
         let sorted: Vec<Operation> = order.iter().map(|index| operations[*index].clone()).collect();
-        let results = self.backend.execute(&sorted, route).await.map_err(|failure| {
+        let results = self.backend.execute_for(&sorted, route, purpose).await.map_err(|failure| {
             let operation = failure.operation.and_then(|at| Some(*order.get(usize::from(at))? as u16));
             Failure { operation, ..failure }
         })?;
@@ -172,10 +184,25 @@ impl Env<'_> {
                 }
             }
             let some = &operations[start..end];
-            self.in_open(some).await.map_err(|failure| failed(table, some, failure))?;
+            self.write_watched(&table.schema, some).await.map_err(|failure| failed(table, some, failure))?;
             (start, bytes) = (end, 0);
         }
         Ok(())
+    }
+
+    /// Runs writes in the open transaction, and records a [`WriteWait`].
+    async fn write_watched(&mut self, table: &Schema, writes: &[Operation]) -> Result<Results, Failure> {
+        if let WriteWait::None = self.write_wait {
+            match self.lock(writes, WhenLocked::Fail).await {
+                Err(failure) if failure.error.code == ErrorCode::LockWaitTimeout => {
+                    let blocked =
+                        failure.operation.and_then(|at| writes.get(usize::from(at))).unwrap_or(&writes[0]);
+                    self.write_wait = WriteWait::At(blocked.key.clone());
+                }
+                result => return result,
+            }
+        }
+        self.write_in_open(table, writes).await
     }
 
     /// Reads the latest rows by key. The reads go through the transaction if they lock, if it may have `written` their rows, or if
@@ -196,7 +223,8 @@ impl Env<'_> {
             return Ok(self.backend.execute(reads, Route::Independent).await?);
         }
         reads.iter_mut().for_each(|read| read.lock = mode.lock);
-        let results = self.in_key_order(reads, locking_route(mode.when_locked)).await;
+        let results =
+            self.in_key_order(reads, locking_route(mode.when_locked), LockUse::of(mode.intent)).await;
         results.map_err(|failure| lock_failed(failure, mode.when_locked))
     }
 
@@ -302,7 +330,28 @@ impl Env<'_> {
             return head(results.get(0)?);
         }
         let route = if self.in_transaction() { Route::Transaction(End::Stay) } else { Route::Independent };
-        match self.backend.execute(std::slice::from_ref(operation), route).await {
+        let writes = std::slice::from_ref(operation);
+        if !self.has_parents(&table.schema) {
+            let sent = self.backend.execute(writes, route).await;
+            return self.outcome(table, operation, sent);
+        }
+        let mut entered = None;
+        let sent = Box::pin(self.write_children(&table.schema, writes, (route, false), &mut entered)).await;
+        let outcome = self.outcome(table, operation, sent);
+        if let Some(entered) = entered {
+            self.backend.leave(entered, outcome.is_ok()).await?;
+        }
+        outcome
+    }
+
+    /// The result of [`Env::write_one`].
+    fn outcome(
+        &self,
+        table: &BoundTable,
+        operation: &Operation,
+        sent: Result<Results, Failure>,
+    ) -> Result<(ResultCode, bool, bool), SqlError> {
+        match sent {
             Ok(results) => head(results.get(0).map_err(|failure| write_failed(table, operation, failure))?),
             Err(failure) if self.in_transaction() => match failure.error.code {
                 ErrorCode::NoSuchRow => Ok((ResultCode::NotFound, false, false)),

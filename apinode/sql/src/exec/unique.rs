@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use twofold_cluster_client::request::Results;
+use twofold_cluster_client::request::{End, Failure, Results};
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::TableId,
     message::WhenLocked,
-    operation::{Columns, LockMode, Operation, OperationKind, ResultRef},
+    metadata_lock::Intent,
+    operation::{Columns, LockMode, Operation, OperationKind, ResultCode, ResultRef},
     row::encode_row,
     schema::{Index, Schema},
     stored_program::TriggerEvent,
@@ -17,11 +18,11 @@ use twofold_proto::{
 };
 
 use super::{
-    Env, Written,
+    Env, LockUse, Route, Written,
     constraint::is_violation,
     duplicate_entry::duplicate_entry,
     isolation::ReadMode,
-    transaction::{duplicate, failed},
+    transaction::{duplicate, failed, head},
 };
 use crate::{
     bind::{BoundTable, Conflict, Insert, index_rank},
@@ -37,6 +38,8 @@ use crate::{
 
 /// How often entries are looked up whose rows have others by the time that they are read.
 const LOOKUPS_MAX: usize = 10;
+/// How often an upsert looks for its conflicts. The last time, it keeps its keys while it waits for a range.
+const PLACEMENTS_MAX: u32 = 3;
 
 /// The outcome of [`Env::insert_among`].
 pub(super) enum Placement<'i> {
@@ -49,14 +52,14 @@ pub(super) enum Placement<'i> {
 }
 
 /// The table of an index's entries.
-fn entries_of(table: &BoundTable, index: usize) -> Result<Schema, SqlError> {
+pub(super) fn entries_of(table: &BoundTable, index: usize) -> Result<Schema, Error> {
     let entries = entries_table(&table.schema.indexes[index]).map(Schema::new);
-    let none = || SqlError::new(codes::INTERNAL, "the index is not unique");
-    Ok(entries.ok_or_else(none)?.map_err(|invalid| Error::new(ErrorCode::BadTable, invalid.0))?)
+    let none = || Error::new(ErrorCode::Internal, "the index is not unique");
+    entries.ok_or_else(none)?.map_err(|invalid| Error::new(ErrorCode::BadTable, invalid.0))
 }
 
 /// The read of an entry.
-fn entry_read(entries: &Schema, entry: &[u8], lock: LockMode) -> Result<Operation, SqlError> {
+pub(super) fn entry_read(entries: &Schema, entry: &[u8], lock: LockMode) -> Result<Operation, Error> {
     let values = [ValueRef::Binary(entry.into()), ValueRef::Binary(Vec::new().into())];
     let (key, _) = encode_row(entries, &values).map_err(|refusal| refusal.error(entries, None))?;
     let mut read = Operation::new(OperationKind::Read, entries, key).map_err(Error::from)?;
@@ -190,7 +193,13 @@ impl Env<'_> {
         key_is_generated: bool,
     ) -> Result<Placement<'i>, SqlError> {
         let puts = [put];
-        let Err(failure) = self.in_open(&puts).await else { return Ok(Placement::Done(Effect::Inserted(0))) };
+        let written = match self.orders_inserts(table) {
+            true => {
+                Box::pin(self.insert_in_order(table, &puts, Route::Transaction(End::Stay), &mut None)).await
+            }
+            false => self.write_in_open(&table.schema, &puts).await,
+        };
+        let Err(failure) = written else { return Ok(Placement::Done(Effect::Inserted(0))) };
         let is_key_taken = failure.error.code == ErrorCode::DuplicateKey;
         let error = failed(table, &puts, failure);
         if error.code != codes::DUPLICATE_KEY && !is_violation(&error) || !self.in_transaction() {
@@ -203,12 +212,56 @@ impl Env<'_> {
         Ok(Placement::Done(Effect::Ignored))
     }
 
+    /// Runs the locking reads of a primary key and of unique values. If the key has a row, it does not wait for the values, and may
+    /// return only the first result.
+    async fn lock_until_found(&mut self, reads: &[Operation]) -> Result<Results, Failure> {
+        match self.lock_for_insert(reads, true).await {
+            Err(failure) if failure.error.code == ErrorCode::LockWaitTimeout => {}
+            results => return results,
+        }
+        let first = self.lock_for_insert(&reads[..1], false).await?;
+        let exists = first.get(0).is_ok_and(|result| matches!(head(result), Ok((ResultCode::Ok, ..))));
+        if exists { Ok(first) } else { self.lock_for_insert(reads, false).await }
+    }
+
+    async fn lock_for_insert(&mut self, reads: &[Operation], is_trial: bool) -> Result<Results, Failure> {
+        let purpose = LockUse { intent: Intent::Insert, is_trial };
+        self.backend.execute_for(reads, Route::Transaction(End::Stay), purpose).await
+    }
+
+    /// Locks the rows that REPLACE is to delete, and returns whether it had to wait. Like InnoDB, it then first gives up the vacant
+    /// key that it has locked in the request `mark`.
+    async fn awaited_without(
+        &mut self,
+        table: &BoundTable,
+        keys: &[Vec<u8>],
+        (vacant, mark): (&[u8], Option<u32>),
+    ) -> Result<bool, SqlError> {
+        let trial = ReadMode { when_locked: WhenLocked::Fail, ..ReadMode::EXCLUSIVE };
+        match self.read_keys(&table.schema, keys, &[], &trial).await {
+            Err(error) if error.code == codes::LOCK_NOWAIT => {}
+            locked => return locked.map(|_| false),
+        }
+        self.release(&table.schema, &[vacant.to_vec()], mark).await?;
+        self.read_keys(&table.schema, keys, &[], &ReadMode::EXCLUSIVE).await.map(|_| true)
+    }
+
     /// A row of an INSERT that may meet others, by its primary key and by unique indexes: these are locked first, missing ones too.
     pub(super) async fn insert_among<'i>(
         &mut self,
         insert: &'i Insert,
         values: &[Value],
         key_is_generated: bool,
+    ) -> Result<Placement<'i>, SqlError> {
+        self.place(insert, values, key_is_generated, PLACEMENTS_MAX).await
+    }
+
+    async fn place<'i>(
+        &mut self,
+        insert: &'i Insert,
+        values: &[Value],
+        key_is_generated: bool,
+        attempts: u32,
     ) -> Result<Placement<'i>, SqlError> {
         let table = &insert.table;
         let all: Vec<u16> = (0..table.columns.len() as u16).collect();
@@ -237,8 +290,16 @@ impl Env<'_> {
                 entries.push((place, entry));
             }
         }
-        let mark = self.backend.next_request().filter(|_| self.is_interactive && self.has_locking_scans());
-        let results = self.in_open(&reads).await.map_err(|failure| failed(table, &reads, failure))?;
+        let since = self.backend.next_request();
+        let mark = since.filter(|_| self.is_interactive && self.has_locking_scans());
+        let results = match insert.conflict {
+            Conflict::Update(_) if reads.len() > 1 && !key_is_generated && self.has_locking_scans() => {
+                self.lock_until_found(&reads).await
+            }
+            _ => self.lock_for_insert(&reads, false).await,
+        };
+        let results = results.map_err(|failure| failed(table, &reads, failure))?;
+        entries.truncate(results.len() - 1);
         let result = |index: usize| results.get(index).map_err(SqlError::from);
         let there = rows::row(table, &all, result(0)?)?;
         let mut others = Vec::new();
@@ -250,15 +311,22 @@ impl Env<'_> {
             }
         }
         others.sort_by_key(|(_, place, _)| index_rank(&table.schema, &table.schema.indexes[*place]));
-        // A row that is not inserted needs no locks on its vacant keys, at any isolation level.
+        // A row that is not inserted needs a lock only on the key that it conflicts with, at any isolation level.
         if mark.is_some() && insert.conflict != Conflict::Replace && (there.is_some() || !others.is_empty()) {
             if there.is_none() && !key_is_generated {
                 self.release(&table.schema, std::slice::from_ref(&key), mark).await?;
             }
             for (number, (place, entry)) in entries.iter().enumerate() {
-                if named(result(number + 1)?)?.is_none() {
+                if there.is_some() || named(result(number + 1)?)?.is_none() {
                     self.release_entries(table, *place, std::slice::from_ref(entry), mark).await?;
                 }
+            }
+        }
+        if insert.conflict == Conflict::Replace && there.is_none() && attempts > 1 && self.has_locking_scans()
+        {
+            let others: Vec<Vec<u8>> = others.iter().map(|(other, ..)| other.clone()).collect();
+            if !others.is_empty() && Box::pin(self.awaited_without(table, &others, (&key, since))).await? {
+                return Box::pin(self.place(insert, values, key_is_generated, attempts - 1)).await;
             }
         }
         let kind = if there.is_some() { OperationKind::Write } else { OperationKind::Insert };
@@ -266,6 +334,14 @@ impl Env<'_> {
         put.row = Some(body);
         match (&insert.conflict, there, others.first()) {
             (_, Some(_), _) if key_is_generated => Ok(Placement::KeyTaken(duplicate(table, &put))),
+            (Conflict::Replace | Conflict::Update(_), None, None)
+                if attempts > 1 && self.has_locking_scans() =>
+            {
+                match Box::pin(self.insert_vacant(table, put, since)).await? {
+                    true => Ok(Placement::Done(Effect::Inserted(0))),
+                    false => Box::pin(self.place(insert, values, key_is_generated, attempts - 1)).await,
+                }
+            }
             (conflict, None, None) => match self.put(table, &[put]).await {
                 Err(error)
                     if *conflict == Conflict::Ignore && is_violation(&error) && self.in_transaction() =>

@@ -11,6 +11,7 @@ use twofold_proto::{
 use super::{
     Demand, Env, Execution, Flow, Halt,
     constraint::is_violation,
+    isolation::is_indexed,
     open,
     spill::{Spool, replay},
     transaction::refused,
@@ -71,7 +72,8 @@ pub(super) async fn change<'e>(
     }
     if !is_done {
         let entered = env.backend.enter();
-        let result = Box::pin(change_all(query, execution.now, &mut counts, env)).await;
+        let result =
+            Box::pin(change_all(query, (execution.now, locks_first(statement)), &mut counts, env)).await;
         env.leave(entered, result).await?;
     }
     let (Counts { found, changed, .. }, warnings) = (counts, env.context.warnings.borrow().count);
@@ -140,8 +142,23 @@ pub(super) fn direct_write(
     Ok(Some(operation))
 }
 
+/// Whether MySQL locks all rows of a statement before it writes any: an UPDATE that sorts, or that may move rows in its index.
+fn locks_first(statement: &Statement) -> bool {
+    let Statement::Update(update) = statement else { return false };
+    let is_moved = |part: &Expr| {
+        matches!(part, Expr::Column(column, _) if update.assignments.iter().any(|(assigned, _)| assigned == column)
+            && is_indexed(&update.table.schema, *column as u16))
+    };
+    !update.order.is_empty() || update.filter.as_ref().is_some_and(|filter| contains(filter, &is_moved))
+}
+
 /// Changes the rows of the plan, which has locked them.
-async fn change_all<'e>(query: &'e Query, now: i64, counts: &mut Counts, env: &mut Env<'e>) -> Flow {
+async fn change_all<'e>(
+    query: &'e Query,
+    (now, locks_first): (i64, bool),
+    counts: &mut Counts,
+    env: &mut Env<'e>,
+) -> Flow {
     let rows = open(&query.root, env, Demand { visible: true, ..Demand::default() }).await?;
     let mut has_rows = vec![false; query.immediate_targets];
     let mut write = async |env: &mut Env<'e>, mut batch: Batch| {
@@ -161,7 +178,7 @@ async fn change_all<'e>(query: &'e Query, now: i64, counts: &mut Counts, env: &m
     let may_revisit =
         env.is_update && env.has_locking_scans() && env.may_have_written(query.targets[0].table.schema.id);
     // Stored programs can take longer than a scan stays open.
-    if query.is_single_scan && !may_revisit && !env.backend.runs_programs() {
+    if query.is_single_scan && !may_revisit && !locks_first && !env.backend.runs_programs() {
         return rows.run(env, &mut write).await;
     }
     // A join or a subquery could read a row after it was changed.

@@ -6,7 +6,7 @@
 
 use twofold_proto::{
     ids::{Endpoint, TransactionId},
-    message::{Kind, YieldOrd},
+    message::{Kind, WhenLocked, YieldOrd},
     unique::EntryChange,
     wire::Reader,
 };
@@ -75,9 +75,10 @@ impl Worker {
                     // A deadlock probe could overtake the order, and find the transaction waiting with a lock that it has given up.
                     let confirm = (worker != blocker && worker != self.own).then_some(statement.number);
                     statement.waits.extend(confirm.map(|_| worker));
-                    // An operation that locks a range everywhere takes the workers in ascending order.
-                    let order =
-                        YieldOrd { transaction: id, from: index + u16::from(worker < blocker), confirm };
+                    // An operation that locks a range everywhere takes the workers in ascending order. One that is about to
+                    // fail keeps nothing.
+                    let keeps = worker < blocker && statement.options.when_locked == WhenLocked::Wait;
+                    let order = YieldOrd { transaction: id, from: index + u16::from(keeps), confirm };
                     self.tell_worker(
                         worker,
                         Kind::YieldOrd,

@@ -140,7 +140,7 @@ impl Worker {
             {
                 work.skips_parent_locks = self.mutation == Some(crate::mutation::Mutation::SkipParentLock);
             }
-            match work.next_round(&self.schemas, &self.spread) {
+            match work.next_round(&self.schemas, &self.spread, statement.entries.binding) {
                 Ok(next) => round = next.map(|(count, operations)| (0, count, operations)),
                 Err((operation, error)) => {
                     self.fail_statement(id, statement, Some(operation), error);

@@ -5,7 +5,7 @@ use twofold_proto::{ids::IndexId, schema::Index};
 use super::*;
 
 /// The table with a column more, and an index by the balance: the next version is to come, or there.
-fn wider(version: u32) -> Table {
+pub(super) fn wider(version: u32) -> Table {
     let added = Column { since: 2, ..Column::new("limit", ColumnType::I64).with_default(Value::Int(5)) };
     let mut table = Table { version, ..schema().table().clone() };
     table.columns.push(added);
@@ -17,7 +17,7 @@ fn raised() -> Schema {
     Schema::new(wider(2)).unwrap()
 }
 
-fn write_wide(id: u64, limit: i64) -> Operation {
+pub(super) fn write_wide(id: u64, limit: i64) -> Operation {
     let values = [ValueRef::UInt(id), ValueRef::Int(7), ValueRef::Int(limit)];
     let (key, body) = encode_row(&raised(), &values).unwrap();
     let mut write = Operation::new(OperationKind::Write, &raised(), key).unwrap();
@@ -39,7 +39,7 @@ impl Cluster {
         cluster
     }
 
-    fn tell_table(&mut self, node: usize, version: u64, table: Table) {
+    pub(super) fn tell_table(&mut self, node: usize, version: u64, table: Table) {
         let catalog = Catalog { version, tables: vec![table], next_table: 10, ..Catalog::default() };
         self.tell(node, ToWorker::Catalog(Arc::new(catalog)));
     }

@@ -3,12 +3,18 @@
 use twofold_proto::{
     format::ClusterVersion,
     message::{TABLE_LOCK_TIMESTAMP, TransactionRef, TransactionState},
-    metadata_lock::{Barred, Binding, MetadataRequest},
+    metadata_lock::{Barred, Binding, Intent, MetadataRequest},
 };
 
 use super::*;
 
-const FIRST: Binding = Binding { catalog: 1, holds_table: false, waits_to_read: false };
+const FIRST: Binding = Binding {
+    catalog: 1,
+    holds_table: false,
+    waits_to_read: false,
+    is_read_committed: false,
+    intent: Intent::Any,
+};
 const GATE: MetadataRequest = MetadataRequest::Gate { barred: Barred::All, admits_before: 0 };
 /// The number of the schema change's transaction.
 const CHANGE: u32 = 9;
@@ -156,4 +162,16 @@ fn a_change_without_its_lock_rolls_back_the_sql_transactions_that_hold_the_table
     let refusal: TransactionRef = control(body).unwrap();
     assert_eq!((refusal.error.code, refusal.state), (ErrorCode::StaleSchema, TransactionState::Aborted));
     assert_eq!(cluster.balance(keys[1]), None);
+}
+
+#[test]
+fn a_new_column_invalidates_bindings_even_if_a_request_has_announced_it() {
+    let (mut cluster, keys) = cluster();
+    (0..2).for_each(|node| cluster.tell_table(node, 2, columns::wider(1)));
+    let node = cluster.write(1, &columns::write_wide(keys[1], 1));
+    cluster.settle();
+    assert_eq!(outcomes(&cluster.hear(node)), [Ok(())]);
+    (0..2).for_each(|node| cluster.tell_table(node, 3, columns::wider(2)));
+    let bound = Binding { catalog: 2, ..FIRST };
+    assert_eq!(cluster.bound_alone(2, bound, &write(keys[1], 1)), [Err(ErrorCode::TableChanged)]);
 }

@@ -85,7 +85,7 @@ fn lock_steps(schemas: &[Schema; 2], hash: KeyHash) -> VecDeque<Vec<Operation>> 
 
 fn bound(operation: &Operation, holds_table: bool, user: &User<'_, Waits>) -> Operations {
     let mut operations = Operations { bytes: Vec::new(), count: 1 };
-    let binding = Binding { catalog: user.catalog_version(), holds_table, waits_to_read: false };
+    let binding = Binding { catalog: user.catalog_version(), holds_table, ..Binding::default() };
     binding.encode(operation, &mut operations.bytes);
     operations
 }

@@ -14,14 +14,15 @@ use std::{
 use twofold_apinode::{
     query::{Query, StepLimits, Streams},
     request::{
-        Answer, Begin, End, Failure, Isolation, Operations, Options, Request, Results, Scope, Statement,
+        Answer, Begin, End, Failure, Isolation, Locking, Operations, Options, Request, Results, Scope,
+        Statement,
     },
     sql::{
         budget::KeptRows,
         error::SqlError,
         exec::{
-            Backend, ClusterState, Entered, IndexScan, Locked, LockedRows, Pending, Refused, Replies, Route,
-            TempFile, Transaction, Written,
+            Backend, ClusterState, Entered, IndexScan, LockUse, Locked, LockedRows, Pending, Refused,
+            Replies, Route, TempFile, Transaction, Written,
         },
         expression::{Context, Expr},
         plan::{statistics::TableStatistics, tree::SystemSource},
@@ -29,8 +30,10 @@ use twofold_apinode::{
 };
 use twofold_proto::{
     error::{Error, ErrorCode},
+    format::ClusterVersion,
     ids::TableId,
-    message::TransactionState,
+    message::{TransactionState, WhenLocked},
+    metadata_lock::{Binding, Intent},
     operation::Operation,
     schema::Schema,
 };
@@ -91,6 +94,8 @@ pub struct SimulatedBackend {
     id: u64,
     scans: u64,
     open: Option<Open>,
+    /// How the running request takes its locks.
+    locking: (WhenLocked, Intent),
 }
 
 impl SimulatedBackend {
@@ -104,7 +109,30 @@ impl SimulatedBackend {
             id,
             scans: 0,
             open: None,
+            locking: Default::default(),
         }
+    }
+
+    /// The bindings state an intent, but never wait at a gate or become stale.
+    fn encode<'o>(&self, operations: impl Iterator<Item = &'o Operation>) -> Operations {
+        if self.cluster.version < ClusterVersion::V14 {
+            return Operations::encode(operations);
+        }
+        let is_read_committed =
+            self.open.as_ref().is_some_and(|open| open.isolation == Isolation::ReadCommitted);
+        let binding = Binding {
+            catalog: u64::MAX,
+            holds_table: true,
+            is_read_committed,
+            intent: self.locking.1,
+            ..Binding::default()
+        };
+        let mut encoded = Operations::default();
+        for operation in operations {
+            binding.encode(operation, &mut encoded.bytes);
+            encoded.count += 1;
+        }
+        encoded
     }
 
     pub fn begin(&mut self, isolation: Isolation) {
@@ -142,7 +170,7 @@ impl SimulatedBackend {
         if !deferred.is_empty() {
             self.port.mark("an SQL update was deferred");
         }
-        let answer = self.send(Operations::encode(deferred.iter().chain(operations)), end, None).await;
+        let answer = self.send(self.encode(deferred.iter().chain(operations)), end, None).await;
         let result = match locked.finish(number, answer) {
             Ok(results) => Ok(results),
             Err(Refused::Request(failure)) => Err(failure),
@@ -180,7 +208,12 @@ impl SimulatedBackend {
         (open.has_begun, open.next_statement) = (true, number + 1);
         let (options, undo) = (Options::default(), undo.is_some());
         let statement = Statement { handle: self.id, begin, number, undo, operations, end, options };
-        let (state, result) = match self.port.ask(Request::Statement(statement)).await {
+        let mut request = Request::Statement(statement);
+        if let (when_locked @ (WhenLocked::Fail | WhenLocked::Skip), _) = std::mem::take(&mut self.locking) {
+            let scope = Scope::Locking(Locking { when_locked, ..Locking::default() });
+            request = Request::Within(scope, Box::new(request));
+        }
+        let (state, result) = match self.port.ask(request).await {
             Ok(Answer::Statement { state, results, .. }) => (state, Ok(results)),
             Ok(other) => panic!("{other:?} answers no statement"),
             Err(failure) => (failure.state, Err(failure)),
@@ -250,16 +283,30 @@ impl Backend for SimulatedBackend {
         operations: &'a [Operation],
         route: Route,
     ) -> Pending<'a, Result<Results, Failure>> {
+        self.execute_for(operations, route, LockUse::default())
+    }
+
+    fn execute_for<'a>(
+        &'a mut self,
+        operations: &'a [Operation],
+        route: Route,
+        purpose: LockUse,
+    ) -> Pending<'a, Result<Results, Failure>> {
         Box::pin(async move {
-            match route {
-                Route::Transaction(end) => {
-                    if self.open.as_ref().is_some_and(|open| open.locked.must_flush_before(operations)) {
-                        self.carry(&[], End::Stay).await?;
-                    }
-                    return self.carry(operations, end).await;
+            let when_locked = if purpose.is_trial { WhenLocked::Fail } else { WhenLocked::Wait };
+            let in_transaction = match route {
+                Route::Transaction(end) => Some((end, when_locked)),
+                Route::WithoutWaiting(when_locked) => Some((End::Stay, when_locked)),
+                Route::Independent => None,
+            };
+            if let Some((end, when_locked)) = in_transaction {
+                if self.open.as_ref().is_some_and(|open| open.locked.must_flush_before(operations)) {
+                    self.carry(&[], End::Stay).await?;
                 }
-                Route::WithoutWaiting(_) => unreachable!("this backend reports `Consistency::Latest`"),
-                Route::Independent => {}
+                self.locking = (when_locked, purpose.intent);
+                let result = self.carry(operations, end).await;
+                self.locking = Default::default();
+                return result;
             }
             let request = Request::Independent {
                 operations: rows::operations(operations),

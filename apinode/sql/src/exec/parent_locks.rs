@@ -1,0 +1,114 @@
+//! Makes the write of a child row wait for a locked parent before the row is written, as InnoDB does.
+//!
+//! The cluster checks a foreign key after it has written the row. The parent's owner often goes on to lock its children, and
+//! would deadlock with a write that waited there. The write is therefore sent with [`Intent::Child`], for which a locked parent
+//! counts as missing. If that fails it, the parent is locked first and the write is repeated.
+
+use twofold_cluster_client::request::{End, Failure, Results};
+use twofold_proto::{
+    constraint::Relation,
+    error::ErrorCode,
+    format::ClusterVersion,
+    key::encode_key,
+    metadata_lock::Intent,
+    operation::{Assignment, Change, LockMode, Operation, OperationKind},
+    row::RowRef,
+    schema::Schema,
+    unique::{encode_entry_key, entries_table},
+    value::ValueRef,
+};
+
+use super::{Entered, Env, LockUse, Position, Route, unique::entry_read};
+
+impl Env<'_> {
+    /// Whether writes to this table go through [`Env::write_children`].
+    #[inline]
+    pub(super) fn has_parents(&self, table: &Schema) -> bool {
+        !table.constraints().to_parents.is_empty() && self.backend.cluster().version >= ClusterVersion::V14
+    }
+
+    /// Whether a request can be sent again after it has failed. One that commits takes the earlier requests with it.
+    pub(super) fn is_repeatable(&self, route: Route) -> bool {
+        route != Route::Transaction(End::Commit)
+            || self.backend.next_request() == Some(Position::START.request)
+    }
+
+    /// Runs writes in the open transaction.
+    pub(super) async fn write_in_open(
+        &mut self,
+        table: &Schema,
+        writes: &[Operation],
+    ) -> Result<Results, Failure> {
+        if !self.has_parents(table) {
+            return self.in_open(writes).await;
+        }
+        Box::pin(self.write_children(table, writes, (Route::Transaction(End::Stay), false), &mut None)).await
+    }
+
+    /// Runs writes, in the order of their keys if it `sorts` them.
+    ///
+    /// The transaction can be left open whatever the route. If this has had to begin one, it sets `entered`.
+    pub(super) async fn write_children(
+        &mut self,
+        table: &Schema,
+        writes: &[Operation],
+        (mut route, sorts): (Route, bool),
+        entered: &mut Option<Entered>,
+    ) -> Result<Results, Failure> {
+        let mut intent = if self.is_repeatable(route) { Intent::Child } else { Intent::Any };
+        loop {
+            let result = match sorts {
+                true => self.in_key_order(writes, route, LockUse::of(intent)).await,
+                false => self.backend.execute_for(writes, route, LockUse::of(intent)).await,
+            };
+            let failure = result.as_ref().map_or_else(Some, |results| results.iter().find_map(Result::err));
+            let is_orphan = |failure: &&Failure| failure.error.code == ErrorCode::NoParentRow;
+            let Some(failure) = failure.filter(is_orphan).filter(|_| intent == Intent::Child) else {
+                return result;
+            };
+            if !self.in_transaction() {
+                if route == Route::Transaction(End::Stay) {
+                    return result;
+                }
+                *entered = Some(self.backend.enter());
+            }
+            (route, intent) = (Route::Transaction(End::Stay), Intent::Any);
+            let mut relations = table.constraints().to_parents.iter();
+            let relation =
+                relations.find(|relation| relation.violation(ErrorCode::NoParentRow) == failure.error);
+            let write = writes.get(failure.operation.map_or(0, usize::from));
+            if let Some(read) =
+                relation.zip(write).and_then(|(relation, write)| self.parent_read(table, relation, write))
+            {
+                let locked = self.backend.execute_for(&[read], route, LockUse::of(Intent::Row)).await;
+                locked.map_err(|waited| Failure { operation: failure.operation, ..waited })?;
+            }
+        }
+    }
+
+    /// The read that locks the parent of a written row. `None` if the write does not give all columns of the foreign key.
+    fn parent_read(&self, table: &Schema, relation: &Relation, write: &Operation) -> Option<Operation> {
+        let values = relation.columns.iter().map(|column| new_value(table, write, *column));
+        let (values, key) = (values.collect::<Option<Vec<_>>>()?, relation.parent.as_ref()?);
+        let (parent, mut bytes) = (self.backend.schema(key.table)?, Vec::new());
+        if let Some(index) = &key.index {
+            encode_entry_key(&parent, index, values, &mut bytes).ok()?;
+            return entry_read(&Schema::new(entries_table(index)?).ok()?, &bytes, LockMode::Shared).ok();
+        }
+        encode_key(&parent, &values, &mut bytes).ok()?;
+        let mut read = Operation::new(OperationKind::Read, &parent, bytes).ok()?;
+        read.lock = LockMode::Shared;
+        Some(read)
+    }
+}
+
+/// The value that a write gives to a column, if that does not depend on the stored row.
+fn new_value<'w>(table: &'w Schema, write: &'w Operation, column: u16) -> Option<ValueRef<'w>> {
+    if let Some(body) = &write.row {
+        return RowRef::new(table, write.schema_version, &write.key, body).ok()?.get(column).ok();
+    }
+    match write.assigned().iter().flatten().filter(|assignment| assignment.column == column).last()? {
+        Assignment { change: Change::Set(value), .. } => Some(value),
+        _ => None,
+    }
+}
