@@ -27,7 +27,7 @@ use super::{
     Env, Flow, Halt, IndexScan, Replies, Sink,
     isolation::{ReadMode, is_dismissal, is_index_condition, is_indexed},
     range_locks::{self, AwaitedRow, ROW_WAITS_MAX},
-    read::{KEY_OVERHEAD, Path, Reader, decode, may_pass, union_of},
+    read::{KEY_OVERHEAD, Path, Reader, decode, entry_start, may_pass, union_of},
     transaction::{LARGE_REQUEST_ROWS, WriteWait},
 };
 use crate::{
@@ -509,15 +509,7 @@ impl<'e> Cursor<'e> {
                 }
                 continue;
             }
-            let place = || {
-                let stored = ResultRef::parse(&mut Bytes::new(result, "row")).ok()?.before?;
-                let values = stored.values().collect::<Result<Vec<_>, _>>().ok()?;
-                let value = |column| Some(values.get(columns.binary_search(column).ok()?)?.borrowed());
-                let (equal, all) =
-                    (placing.iter().map(value).collect::<Option<Vec<_>>>()?, std::ops::Bound::Unbounded);
-                Some(EntryRange::new(schema, self.index, &equal, all, all).ok()?.from)
-            };
-            let place = if placing.is_empty() { is_exact.then(Vec::new) } else { place() };
+            let place = is_exact.then(|| entry_start(schema, self.index, &columns, result)).flatten();
             let row = batch.row_mut(0).iter_mut().map(std::mem::take).collect();
             self.held.insert(key, Held { row, place, is_own });
         }

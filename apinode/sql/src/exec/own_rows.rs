@@ -5,7 +5,12 @@ use std::{cmp::Ordering, collections::VecDeque};
 use twofold_expr::batch::Batch;
 use twofold_proto::collation::Collation;
 
-use super::{Env, scan::may_read_parts};
+use super::{
+    Demand, Env,
+    pipeline::{TIDY_BYTES_MAX, TIDY_ROWS_MAX},
+    read::{Path, key_index},
+    scan::may_read_parts,
+};
 use crate::{
     budget::{Kept, size},
     error::SqlError,
@@ -18,7 +23,7 @@ const ROWS_MAX: usize = 1024;
 
 /// One column of a scan's order.
 struct OrderColumn {
-    /// Its position among the columns that the scan reads.
+    /// Its position in the scan's rows.
     position: usize,
     collation: Collation,
     descending: bool,
@@ -27,7 +32,11 @@ struct OrderColumn {
 /// The written rows that satisfy a scan's filter and have not been returned yet.
 pub(super) struct OwnRows {
     order: Vec<OrderColumn>,
+    /// The position of the scanned index, if its order is only a courtesy. Each row then ends with its entry.
+    pub index: Option<usize>,
     rows: VecDeque<Vec<Datum>>,
+    /// The number and the bytes of all rows that were added.
+    added: (usize, usize),
     /// Whether rows are still being read.
     is_filling: bool,
     memory: Kept,
@@ -46,19 +55,52 @@ impl OwnRows {
             Some(OrderColumn { position, collation: schema.columns[column].collation, descending })
         };
         let order = scan.wish.order.iter().map(column).collect::<Option<_>>()?;
-        Some(OwnRows { order, rows: VecDeque::new(), is_filling: true, memory: env.context.keep() })
+        Some(OwnRows::new(order, None, env))
+    }
+
+    /// Keeps a small result without ORDER BY in the order of its index. Returns `None` if that is not worth its cost.
+    pub fn for_tidy_result(scan: &Scan, path: &Path, demand: &Demand, env: &Env<'_>) -> Option<OwnRows> {
+        let schema = &scan.table.schema;
+        let count = env.backend.transaction()?.written.count(schema.id)?;
+        // Under a LIMIT, the scan might otherwise not read the written rows at all.
+        if !demand.visible || demand.rows.is_some() && count > TIDY_ROWS_MAX {
+            return None;
+        }
+        let (index, descending) = match path {
+            Path::Ranges { index, descending, .. } => (*index, *descending),
+            Path::Table => (key_index(schema)?, false),
+            Path::Keys(_) | Path::Unique(_) => return None,
+        };
+        let entry = OrderColumn { position: scan.read.len(), collation: Collation::default(), descending };
+        Some(OwnRows::new(vec![entry], Some(index), env))
+    }
+
+    fn new(order: Vec<OrderColumn>, index: Option<usize>, env: &Env<'_>) -> OwnRows {
+        let memory = env.context.keep();
+        OwnRows { order, index, rows: VecDeque::new(), added: (0, 0), is_filling: true, memory }
+    }
+
+    /// Whether the place of a committed row matters.
+    pub fn has_rows(&self) -> bool {
+        !self.rows.is_empty()
     }
 
     pub fn is_filling(&self) -> bool {
         self.is_filling
     }
 
-    pub fn add(&mut self, batch: &Batch) -> Result<(), SqlError> {
+    /// Returns the rows that are not kept, because the result has become too large to be put into order.
+    pub fn add(&mut self, mut batch: Batch) -> Result<Option<Batch>, SqlError> {
+        self.added = (self.added.0 + batch.len(), self.added.1 + batch.bytes());
+        if self.index.is_some() && (self.added.0 > TIDY_ROWS_MAX || self.added.1 > TIDY_BYTES_MAX) {
+            self.rows.drain(..).for_each(|row| batch.push(row));
+            return Ok(Some(batch));
+        }
         for row in batch.rows() {
             self.memory.more(size(row))?;
             self.rows.push_back(row.to_vec());
         }
-        Ok(())
+        Ok(None)
     }
 
     /// Sorts the rows, once all have been added.

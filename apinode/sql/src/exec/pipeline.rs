@@ -28,8 +28,8 @@ pub(super) const KEY_FILTERS_MAX: usize = 2;
 /// The encoded size of the rest of a program.
 const STAGES_BYTES_MAX: usize = PROGRAM_BYTES_MAX / 4;
 /// A result of up to this many rows is put into the order of its index, as applications often assume.
-const TIDY_ROWS_MAX: usize = 2048;
-const TIDY_BYTES_MAX: usize = 1 << 20;
+pub(super) const TIDY_ROWS_MAX: usize = 2048;
+pub(super) const TIDY_BYTES_MAX: usize = 1 << 20;
 /// The estimated rows up to which their order is worth more than grouping them on the data nodes. It allows for a poor estimate.
 const UNGROUPED_ROWS_MAX: f64 = 4.0 * TIDY_ROWS_MAX as f64;
 

@@ -1,7 +1,7 @@
 //! Reads a table with key operations and ordered scans. Unlike a query scan, this can lock rows, return them in the order of an
 //! index, and see the transaction's own writes.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, ops::Bound};
 
 use twofold_cluster_client::{
     request::Results,
@@ -14,7 +14,7 @@ use twofold_proto::{
     index::EntryRange,
     key::distribution_hash,
     operation::{LockMode, ResultRef},
-    schema::Schema,
+    schema::{Index, Schema},
     wire::Reader as Bytes,
 };
 
@@ -96,7 +96,7 @@ impl Path {
     /// Its ordered scans; `None` reads the table partition by partition.
     pub fn scans(&self, schema: &Schema) -> Vec<Option<Ranges>> {
         let Path::Ranges { index, ranges, descending } = self else {
-            let whole = schema.indexes.iter().find(|index| index.columns.is_empty() && index.is_public());
+            let whole = key_index(schema).map(|position| &schema.indexes[position]);
             let ranges = vec![EntryRange::default()];
             return vec![whole.map(|index| Ranges {
                 index: index.id,
@@ -123,6 +123,23 @@ impl Path {
             _ => vec![EntryRange::default()],
         }
     }
+}
+
+/// The position of the ordered index on the primary key. A table that another protocol has created may have none.
+pub(super) fn key_index(schema: &Schema) -> Option<usize> {
+    schema.indexes.iter().position(|index| index.columns.is_empty() && index.is_public())
+}
+
+/// The start of a row's entry in an index, up to its primary key. `columns` are those of the result.
+pub(super) fn entry_start(schema: &Schema, index: &Index, columns: &[u16], result: &[u8]) -> Option<Vec<u8>> {
+    if index.columns.is_empty() {
+        return Some(Vec::new());
+    }
+    let stored = ResultRef::parse(&mut Bytes::new(result, "row")).ok()?.before?;
+    let values = stored.values().collect::<Result<Vec<_>, _>>().ok()?;
+    let value = |column| Some(values.get(columns.binary_search(column).ok()?)?.borrowed());
+    let equal = index.columns.iter().map(value).collect::<Option<Vec<_>>>()?;
+    Some(EntryRange::new(schema, index, &equal, Bound::Unbounded, Bound::Unbounded).ok()?.from)
 }
 
 /// Appends the `wanted` values of a result that has `columns`, followed by `extra`. Returns false if there is no row.
@@ -187,7 +204,7 @@ pub(super) struct Reader<'e> {
     pub locks: bool,
     /// Whether the consumer relies on the order of the index.
     pub sorted: bool,
-    /// Set if it does, and the transaction has written to the table.
+    /// Set if the rows that the transaction has written are merged into that order.
     pub own: Option<OwnRows>,
     /// The part of the filter that an ordered scan evaluates.
     pub conditions: FilterBuilder,
@@ -241,7 +258,23 @@ impl<'e> Reader<'e> {
     }
 
     pub fn new_batch(&self, rows: usize) -> Batch {
-        Batch::with_capacity(self.scan.read.len() + usize::from(self.scan.returns_key()), rows)
+        let has_extra = self.scan.returns_key() || self.tidy_index().is_some();
+        Batch::with_capacity(self.scan.read.len() + usize::from(has_extra), rows)
+    }
+
+    /// See [`OwnRows::index`].
+    fn tidy_index(&self) -> Option<&'e Index> {
+        Some(&self.scan.table.schema.indexes[self.own.as_ref()?.index?])
+    }
+
+    /// The value that ends a row if there is a [`Reader::tidy_index`].
+    fn entry_value(&self, key: &[u8], columns: &[u16], result: &[u8]) -> Option<Datum> {
+        let index = self.tidy_index()?;
+        if self.own.as_ref().is_some_and(|own| !own.is_filling() && !own.has_rows()) {
+            return Some(Datum::Null);
+        }
+        let start = entry_start(&self.scan.table.schema, index, columns, result).unwrap_or_default();
+        Some(Datum::Binary([&start[..], key].concat()))
     }
 
     pub fn key_value(&self, key: &[u8]) -> Option<Datum> {
@@ -260,7 +293,10 @@ impl<'e> Reader<'e> {
             batch.retain(|row| all_hold(&self.scan.conditions, row, &env.context))?;
         }
         match &mut self.own {
-            Some(own) if own.is_filling() => return Ok(own.add(&batch)?),
+            Some(own) if own.is_filling() => match own.add(batch)? {
+                Some(overflow) => batch = overflow,
+                None => return Ok(()),
+            },
             Some(own) => batch = own.merge(batch),
             None => {}
         }
@@ -306,7 +342,9 @@ impl<'e> Reader<'e> {
         sink: &mut dyn Sink<'e>,
     ) -> Flow {
         let Scan { table, read, .. } = self.scan;
-        let extended = seen.as_ref().map(|(_, moves)| union_of(&[read, &moves.columns]));
+        let placing = seen.as_ref().map(|(_, moves)| &moves.columns);
+        let extended =
+            placing.or(self.tidy_index().map(|index| &index.columns)).map(|more| union_of(&[read, more]));
         let columns = extended.as_ref().unwrap_or(read);
         let (mut done, mut most) = (0, if seen.is_some() { LARGE_REQUEST_ROWS } else { KEYS_AT_ONCE });
         while done < keys.len() {
@@ -317,7 +355,8 @@ impl<'e> Reader<'e> {
             let mut batch = self.new_batch(some.len());
             for (index, key) in some.iter().enumerate() {
                 let result = results.get(index)?;
-                let exists = decode(table, [columns, read], result, self.key_value(key), &mut batch)?;
+                let extra = self.key_value(key).or_else(|| self.entry_value(key, columns, result));
+                let exists = decode(table, [columns, read], result, extra, &mut batch)?;
                 if mark.is_some()
                     && !self.needs_lock(exists.then(|| batch.row(batch.len() - 1)), &env.context)
                 {
@@ -422,13 +461,20 @@ impl<'e> Reader<'e> {
     ) -> Result<Found, SqlError> {
         let Scan { table, read, .. } = self.scan;
         let written = env.backend.transaction().filter(|_| has_written).map(|open| open.written);
-        let mut batch = Batch::with_capacity(read.len(), results.len());
+        let mut batch =
+            Batch::with_capacity(read.len() + usize::from(self.tidy_index().is_some()), results.len());
         let (mut keys, mut positions) = (Vec::new(), Batch::new(moves.columns.len()));
         for result in results.iter() {
             let result = result?;
             let key = if self.locks || has_written { rows::key(table, columns, result)? } else { Vec::new() };
             if written.is_some_and(|written| written.contains(table.schema.id, &key))
-                || !decode(table, [columns, read], result, None, &mut batch)?
+                || !decode(
+                    table,
+                    [columns, read],
+                    result,
+                    self.entry_value(&key, columns, result),
+                    &mut batch,
+                )?
                 || !self.locks
             {
                 continue;
@@ -483,7 +529,8 @@ impl<'e> Reader<'e> {
             Path::Ranges { index, .. } if self.locks => &schema.indexes[*index].columns,
             _ => &[],
         };
-        let columns = union_of(&[read, key, moving]);
+        let placing = self.tidy_index().map_or(&[][..], |index| &index.columns);
+        let columns = union_of(&[read, key, moving, placing]);
         let mut moves =
             Moves { columns: union_of(&[moving]), keys: BTreeSet::new(), memory: env.context.keep() };
         let program = scan::program(&columns, &self.conditions, None);
@@ -525,9 +572,9 @@ impl<'e> Reader<'e> {
                 env.pause().await?;
             }
         }
+        let mut rest = self.new_batch(0);
         match (self.own.take(), mark) {
             (Some(own), _) => {
-                let mut rest = self.new_batch(0);
                 own.finish(&mut rest);
                 self.emit(rest, true, env, sink).await
             }

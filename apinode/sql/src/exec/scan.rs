@@ -16,7 +16,7 @@ use super::{
     own_rows::OwnRows,
     pipeline::{KEY_FILTERS_MAX, Pipeline, is_acceptable},
     range_locks::RangeLocks,
-    read::{Path, Reader},
+    read::{Path, Reader, key_index},
     rows,
     trace::AccessReport,
 };
@@ -78,8 +78,7 @@ pub(super) fn open<'e>(
         && Program::can_return(scan.read.iter().map(|column| scan.table.sql_type((*column).into())));
     // The rows that the transaction has written are read separately. Merging them into the order is worthwhile under a LIMIT.
     let wants_order = !scan.wish.order.is_empty();
-    let key_index =
-        scan.table.schema.indexes.iter().position(|index| index.columns.is_empty() && index.is_public());
+    let key_index = key_index(&scan.table.schema);
     let locks_ranges = env.range_lock(scan) != LockMode::None;
     // A cursor finds uncommitted rows, the transaction's own included, and locks no further than it has read.
     let may_walk = (locks || locks_ranges && demand.rows.is_some_and(|rows| rows <= PREFIX_ROWS_MAX))
@@ -89,7 +88,6 @@ pub(super) fn open<'e>(
     let own = merges.then(|| OwnRows::for_scan(scan, env)).flatten();
     let can_sort = wants_order && (!has_written || own.is_some() || may_walk);
     let mut way = find_way(scan, env, &demand, can_query, can_sort, locks)?;
-    let own = own.filter(|_| way.sorted);
     if locks && demand.rows.is_some() {
         way.sort_keys(scan);
     }
@@ -148,6 +146,10 @@ pub(super) fn open<'e>(
         return Ok(query(plan, scan, way, &demand, env));
     }
     let Way { path, sorted, key_filters, is_lookup, columns } = way;
+    let own = match has_written && !sorted && !locks && walked.is_none() && !scan.returns_key() {
+        true => OwnRows::for_tidy_result(scan, &path, &demand, env),
+        false => own.filter(|_| sorted),
+    };
     let mut reader = Reader {
         scan,
         locks,
