@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use super::Binder;
 use crate::{
     expression::{Conversion, Expr, convert::exact_number, datum_type, typing},
-    temporal_input::date_from_text,
+    temporal_input::{date_from_number, date_from_text},
     types::SqlType,
     value::Datum,
 };
@@ -31,6 +31,8 @@ enum Reading {
     Number,
     /// A DATE, or a DATETIME if it has a time of day.
     Date,
+    /// Likewise for a number that spells one, such as 20240131.
+    DateInNumber,
 }
 
 impl PlaceholderTypes {
@@ -49,6 +51,11 @@ fn type_of(value: &Datum, reading: Reading) -> SqlType {
             && let Some(number) = exact_number(value) =>
         {
             type_of(&number, Reading::Itself)
+        }
+        _ if reading == Reading::DateInNumber
+            && let Some(read) = value.to_i128().and_then(|number| date_from_number(number, 0)) =>
+        {
+            if read.value.has_time { SqlType::DateTime(6) } else { SqlType::Date }
         }
         _ if reading == Reading::Date && has_time_of_day(value) => SqlType::DateTime(6),
         _ if reading == Reading::Date => SqlType::Date,
@@ -142,8 +149,15 @@ impl<'a> Binder<'a> {
         let placeholder = self.typed_like(placeholder, others);
         let own = placeholder.bound_type();
         let to = match (others, own) {
-            _ if own.is_number() => return placeholder,
             (SqlType::Time(_), _) if !own.is_temporal() => SqlType::Time(6),
+            _ if own.is_number() => {
+                let spelled = others.is_temporal().then(|| self.assumed_type(index, Reading::DateInNumber));
+                match spelled.flatten().filter(|spelled| spelled.is_temporal()) {
+                    Some(spelled) if others == SqlType::Date => spelled,
+                    Some(_) => SqlType::DateTime(6),
+                    None => return placeholder,
+                }
+            }
             (_, SqlType::Time(_)) => return placeholder,
             (SqlType::Date, SqlType::DateTime(_)) | (SqlType::DateTime(_) | SqlType::Timestamp(_), _) => {
                 SqlType::DateTime(6)
