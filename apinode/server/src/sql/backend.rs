@@ -165,8 +165,8 @@ impl Backend for Runner {
         Some(Transaction { isolation: open.isolation, written: &open.written })
     }
 
-    fn schema(&self, table: TableId) -> Option<Arc<Schema>> {
-        self.handle().tables().newest().with_id(table).cloned()
+    fn parent_table(&self, table: TableId) -> Option<Arc<Schema>> {
+        self.handle().tables().newest().with_id(table).filter(|_| self.session.checks_foreign_keys()).cloned()
     }
 
     fn transaction_handle(&self) -> Option<u64> {

@@ -93,9 +93,10 @@ pub trait Backend {
         self.execute(operations, if is_trial { Route::WithoutWaiting(WhenLocked::Fail) } else { route })
     }
 
-    /// The definition of a table that the statement does not name. Without it, a write waits for a parent only after its own row.
+    /// The definition of a foreign key's parent; `None` if the session does not check foreign keys. The executor uses it only to
+    /// check a parent earlier than the cluster would.
     #[doc(hidden)]
-    fn schema(&self, _table: TableId) -> Option<Arc<Schema>> {
+    fn parent_table(&self, _table: TableId) -> Option<Arc<Schema>> {
         None
     }
 

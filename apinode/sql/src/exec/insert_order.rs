@@ -160,7 +160,7 @@ impl Env<'_> {
     }
 }
 
-fn has_row(result: &[u8]) -> bool {
+pub(super) fn has_row(result: &[u8]) -> bool {
     matches!(head(result), Ok((ResultCode::Ok, ..)))
 }
 

@@ -18,7 +18,8 @@ use twofold_proto::{
     value::ValueRef,
 };
 
-use super::{Entered, Env, LockUse, Position, Route, unique::entry_read};
+use super::{Entered, Env, LockUse, Position, Route, insert_order::has_row, unique::entry_read};
+use crate::bind::index_rank;
 
 impl Env<'_> {
     /// Whether writes to this table go through [`Env::write_children`].
@@ -86,13 +87,39 @@ impl Env<'_> {
         }
     }
 
-    /// The read that locks the parent of a written row. `None` if the write does not give all columns of the foreign key.
+    /// Checks the parents of a row that an upsert does not insert, because it has a duplicate in the unique index at this position.
+    /// MySQL has by then checked the foreign keys of the primary key and of the earlier indexes.
+    pub(super) async fn check_earlier_parents(
+        &mut self,
+        table: &Schema,
+        insert: &Operation,
+        duplicate: usize,
+    ) -> Result<(), Failure> {
+        let order = |position: usize| (index_rank(table, &table.indexes[position]), position);
+        for relation in &table.constraints().to_parents {
+            let supports = |position: &usize| table.indexes[*position].columns.starts_with(&relation.columns);
+            let is_earlier = table.primary_key.starts_with(&relation.columns)
+                || (0..table.indexes.len())
+                    .filter(supports)
+                    .any(|position| order(position) < order(duplicate));
+            if let Some(read) = self.parent_read(table, relation, insert).filter(|_| is_earlier) {
+                let route = Route::Transaction(End::Stay);
+                let found = self.backend.execute_for(&[read], route, LockUse::of(Intent::Row)).await?;
+                if !found.iter().flatten().any(has_row) {
+                    return Err(relation.violation(ErrorCode::NoParentRow).into());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The read that locks the parent of a written row. `None` if the write does not give a value to each column of the foreign key.
     fn parent_read(&self, table: &Schema, relation: &Relation, write: &Operation) -> Option<Operation> {
         let values = relation.columns.iter().map(|column| new_value(table, write, *column));
         let (values, key) = (values.collect::<Option<Vec<_>>>()?, relation.parent.as_ref()?);
-        let (parent, mut bytes) = (self.backend.schema(key.table)?, Vec::new());
+        let (parent, mut bytes) = (self.backend.parent_table(key.table)?, Vec::new());
         if let Some(index) = &key.index {
-            encode_entry_key(&parent, index, values, &mut bytes).ok()?;
+            encode_entry_key(&parent, index, values, &mut bytes).ok().filter(|has_entry| *has_entry)?;
             return entry_read(&Schema::new(entries_table(index)?).ok()?, &bytes, LockMode::Shared).ok();
         }
         encode_key(&parent, &values, &mut bytes).ok()?;

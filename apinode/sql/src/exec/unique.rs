@@ -8,7 +8,7 @@ use twofold_proto::{
     ids::TableId,
     message::WhenLocked,
     metadata_lock::Intent,
-    operation::{Columns, LockMode, Operation, OperationKind, ResultCode, ResultRef},
+    operation::{Columns, LockMode, Operation, OperationKind, ResultRef},
     row::encode_row,
     schema::{Index, Schema},
     stored_program::TriggerEvent,
@@ -21,8 +21,9 @@ use super::{
     Env, LockUse, Route, Written,
     constraint::is_violation,
     duplicate_entry::duplicate_entry,
+    insert_order::has_row,
     isolation::ReadMode,
-    transaction::{duplicate, failed, head},
+    transaction::{duplicate, failed},
 };
 use crate::{
     bind::{BoundTable, Conflict, Insert, index_rank},
@@ -220,7 +221,7 @@ impl Env<'_> {
             results => return results,
         }
         let first = self.lock_for_insert(&reads[..1], false).await?;
-        let exists = first.get(0).is_ok_and(|result| matches!(head(result), Ok((ResultCode::Ok, ..))));
+        let exists = first.get(0).is_ok_and(has_row);
         if exists { Ok(first) } else { self.lock_for_insert(reads, false).await }
     }
 
@@ -372,7 +373,9 @@ impl Env<'_> {
                 Ok(Placement::Done(Effect::Inserted(deleted)))
             }
             (Conflict::Update(assignments), Some(row), _) => Ok(Placement::Update { key, row, assignments }),
-            (Conflict::Update(assignments), None, Some((other, ..))) => {
+            (Conflict::Update(assignments), None, Some((other, place, _))) => {
+                let checked = Box::pin(self.check_earlier_parents(&table.schema, &put, *place)).await;
+                checked.map_err(|failure| failed(table, &[put], failure))?;
                 let found = self.read(table, std::slice::from_ref(other), &all, &ReadMode::EXCLUSIVE).await?;
                 let gone = || SqlError::new(codes::INTERNAL, "a unique index entry does not reference a row");
                 let (key, row) = found.into_iter().next().ok_or_else(gone)?;
