@@ -179,6 +179,10 @@ struct RunArguments {
     #[arg(long, env = "TWOFOLD_BENCH_THINK")]
     think: bool,
 
+    /// Use the SQL server's default isolation level instead of READ COMMITTED
+    #[arg(long, env = "TWOFOLD_BENCH_DEFAULT_ISOLATION")]
+    default_isolation: bool,
+
     /// Start this many transactions per second [default: as many as possible]
     #[arg(long, env = "TWOFOLD_BENCH_RATE", value_parser = rate, conflicts_with = "think")]
     rate: Option<f64>,
@@ -259,6 +263,7 @@ fn wait<T>(future: impl Future<Output = T>) -> Result<T, Failure> {
 }
 
 fn with_target(arguments: &TargetArguments, task: Task<'_>) -> Result<Verdict, Failure> {
+    let has_default_isolation = matches!(task, Task::Run(run) if run.default_isolation);
     match arguments.driver {
         Driver::Sql | Driver::Procedures => {
             let password = match &arguments.password_file {
@@ -278,6 +283,9 @@ fn with_target(arguments: &TargetArguments, task: Task<'_>) -> Result<Verdict, F
             );
             let mut server = wait(found)?
                 .map_err(|fault| format!("{}: {fault}; see --server and --user", arguments.server))?;
+            if has_default_isolation {
+                wait(server.use_default_isolation())??;
+            }
             let calls_procedures = arguments.driver == Driver::Procedures && matches!(task, Task::Run(_));
             if calls_procedures {
                 wait(server.use_procedures())??;
@@ -288,6 +296,9 @@ fn with_target(arguments: &TargetArguments, task: Task<'_>) -> Result<Verdict, F
                 std::slice::from_ref(&arguments.server),
                 task,
             )
+        }
+        Driver::Native if has_default_isolation => {
+            Err("--default-isolation cannot be used with --driver native".into())
         }
         Driver::Native if arguments.socket.is_some() => {
             Err("--socket cannot be used with --driver native".into())

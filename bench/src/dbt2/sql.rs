@@ -38,6 +38,8 @@ pub struct Server {
     version: String,
     /// Whether each transaction is one CALL.
     calls_procedures: bool,
+    /// Whether sessions keep the server's isolation level.
+    has_default_isolation: bool,
 }
 
 impl Server {
@@ -65,6 +67,7 @@ impl Server {
             database: database.into(),
             version: String::new(),
             calls_procedures: false,
+            has_default_isolation: false,
         };
         let mut session = server.session().await?;
         let row = session.first("SELECT @@version_comment, @@version", ()).await?;
@@ -82,6 +85,19 @@ impl Server {
     pub async fn use_procedures(&mut self) -> Result<(), Fault> {
         self.connect().await?.create_procedures().await?;
         self.calls_procedures = true;
+        Ok(())
+    }
+
+    /// Lets later sessions keep the server's isolation level, which the report then names.
+    ///
+    /// # Errors
+    /// If the server does not report that level.
+    pub async fn use_default_isolation(&mut self) -> Result<(), Fault> {
+        self.has_default_isolation = true;
+        let query = "SHOW VARIABLES WHERE Variable_name IN ('transaction_isolation', 'tx_isolation')";
+        let row = self.session().await?.first(query, ()).await?;
+        let row = row.ok_or_else(|| failed("the server did not report its isolation level"))?;
+        self.version = format!("{} at {}", self.version, text(&row, 1)?);
         Ok(())
     }
 
@@ -152,8 +168,10 @@ impl SqlSession {
                 Err(_) => return Err(broken("timed out connecting to the server", false)),
             };
             // The same on all servers: transactions lock what they rely on.
-            let level = "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED".ignore(&mut conn).await;
-            level.map_err(|error| fault(&error, false))?;
+            if !self.server.has_default_isolation {
+                let level = "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED".ignore(&mut conn).await;
+                level.map_err(|error| fault(&error, false))?;
+            }
             if !self.server.database.is_empty() && !self.server.version.is_empty() {
                 let used = format!("USE {}", self.server.database);
                 // It is not there before the first load.

@@ -80,6 +80,21 @@ fn the_stored_procedures_keep_all_conditions() {
     assert_eq!(done(&cluster, "native", &["check"]).matches("  holds: ").count(), 11);
 }
 
+#[test]
+fn all_conditions_hold_at_the_isolation_level_of_the_innodb_profile() {
+    let cluster = Cluster::start(&["--sql-profile", "innodb"]);
+    load(&cluster, "native", "2");
+    let json = cluster.file("profile.json");
+    let options = ["--warm-up", "0", "--measure", "2", "--cool-down", "0", "--terminals", "6", "--json"];
+    for driver in ["sql", "procedures"] {
+        let words = [&["run", "--default-isolation"], &options[..], &[json.to_str().unwrap()]].concat();
+        let report = done(&cluster, driver, &words);
+        assert!(report.contains("REPEATABLE-READ"), "{report}");
+        assert!(committed(&json).iter().sum::<u64>() > 0);
+    }
+    assert_eq!(done(&cluster, "native", &["check"]).matches("  holds: ").count(), 11);
+}
+
 /// A change of one row, and what takes it back.
 struct Corruption {
     condition: usize,
