@@ -181,9 +181,7 @@ def script_jobs(layers: set[str], quick: bool) -> list[Job]:
     if "sql" in layers and not quick:
         count = 10000 if is_exhaustive() else 2500
         jobs.append(command_job("sql generated", f"tests/sql/run generated --seed 1 --count {count}", **PREBUILT))
-        # Later schedules include the differences in docs/known-problems.md. The soak run reports those.
-        schedules = "tests/sql/run generated-schedules --seed 1 --count 130"
-        jobs.append(command_job("sql generated schedules", schedules, **PREBUILT))
+        jobs.append(command_job("sql generated schedules", "tests/sql/run generated-schedules --count 200", **PREBUILT))
     if "clients" in layers:
         jobs += [job for job in program_jobs("clients", "tests/clients") if is_exhaustive() or job.name not in SOAK_CLIENTS]
     if "lint" in layers:

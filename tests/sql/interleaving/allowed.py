@@ -2,27 +2,44 @@
 
 from dataclasses import replace
 from functools import cached_property
+from itertools import pairwise
 
-from .schedule import DEADLOCK, LOCK_NOWAIT, REPEATABLE_READ, Result, Step, Wait, sorted_rows
+from .postponed import complete, first_wait, postponed
+from .schedule import (
+    DEADLOCK,
+    DUPLICATE,
+    LOCK_NOWAIT,
+    NO_PARENT,
+    REPEATABLE_READ,
+    TABLE_CHANGED,
+    Result,
+    Step,
+    Wait,
+    sorted_rows,
+)
 from .sessions import DATA, SCHEMA_CHANGES, Region, returned_rows, sessions_at
 
 
 class Divergence:
     """The first step with different outcomes. Twofold's player is still in the state after that step."""
 
-    def __init__(self, schedule, expected, actual, mysql, twofold):
-        self.schedule, self.mysql, self.twofold = schedule, mysql, twofold
-        self.events = actual.events
+    def __init__(self, schedule, expected, actual, comparison):
+        self.schedule, self.mysql, self.twofold = schedule, comparison.mysql, comparison.twofold
+        self.compare = comparison.once
+        # Twofold's trace with all transactions committed.
+        self.completed = None
+        self.events, self.reference = actual.events, expected.events[: len(actual.events)]
         self.expected, self.actual = expected.events[len(actual.events) - 1], actual.events[-1]
         self.sessions = sessions_at(schedule.levels, self.events)
         # The statements that both servers finished alike, such as a COMMIT, precede those that differ.
         self.names = []
         self.victims = [
-            [name for name, result in event.finished.items() if result.error == DEADLOCK]
+            sorted(name for name, result in event.finished.items() if result.error == DEADLOCK)
             for event in (self.expected, self.actual)
         ]
         # On MySQL, a statement that closes a cycle finishes only because another one fails.
-        closer = self.actual.step.connection if self.victims[0] and self.actual.step.kind in DATA else None
+        has_closer = self.victims[0] not in ([], self.victims[1]) and self.actual.step.kind in DATA
+        closer = self.actual.step.connection if has_closer else None
         for name in sorted(self.expected.finished | self.actual.finished):
             is_alike = self.expected.finished.get(name) == self.actual.finished.get(name)
             if is_alike and name != closer and not self.follows_change(name):
@@ -43,20 +60,22 @@ class Divergence:
 
     def rule(self):
         """Returns the name of the rule that allows this difference, if there is one."""
-        return self.missing_key() or self.deadlock_victim() or self.fewer_locks()
+        rules = self.missing_key, self.deadlock_victim, self.old_snapshot, self.fewer_locks, self.other_waits
+        return next(filter(None, (rule() for rule in (*rules, self.read_ahead))), None)
 
     def missing_key(self):
         """Twofold waits for the very key that a FOR UPDATE by key did not find, in this or in another transaction."""
         keys = ("id", "u") if any("UNIQUE" in sql for sql in self.schedule.setup) else ("id",)
-        for name in self.names:
-            session, wait = self.sessions[name], self.actual.waiting.get(name)
+        sessions = sessions_at(self.schedule.levels, self.events)
+        for name in {*self.names, *[self.actual.step.connection] * bool(self.victims[1])}:
+            session, wait = sessions[name], self.actual.waiting.get(name)
             theirs = self.expected.finished.get(name)
             own = theirs and missing_key(session.running, theirs, keys)
-            if own and wait and (own.table, str(own.low)) in wait.keys:
-                return "missing-key"
             # A wait also shows as the error of NOWAIT, or as the edge that closes a cycle.
             error = self.actual.finished.get(name, Result()).error
             is_refused = error == LOCK_NOWAIT or (self.victims[1] and session.running is self.actual.step)
+            if own and (is_refused or (wait and (own.table, str(own.low)) in wait.keys)):
+                return "missing-key"
             for done in [done for other in self.others(name) for done in other.statements + other.undone]:
                 if not (key := missing_key(done.step, done.result, keys)):
                     continue
@@ -67,11 +86,135 @@ class Divergence:
         return None
 
     def deadlock_victim(self):
-        """Both servers find a deadlock, and Twofold rolls back a younger transaction than MySQL does."""
-        theirs, ours = self.victims
-        if len(theirs) != 1 or len(ours) != 1 or theirs == ours:
+        """Both servers find a deadlock, and Twofold rolls back younger transactions instead of one that MySQL does."""
+        theirs, ours = map(set, self.victims)
+        if not ours or not theirs - ours:
             return None
-        return "deadlock-victim" if start(self.sessions[ours[0]]) > start(self.sessions[theirs[0]]) else None
+        sessions = sessions_at(self.schedule.levels, self.events)
+        spared = min(start(sessions[name]) for name in theirs - ours)
+        return "deadlock-victim" if all(start(sessions[name]) > spared for name in ours - theirs or ours) else None
+
+    def old_snapshot(self):
+        """MySQL refuses a statement because its table has changed since the snapshot began. A write or locking read does what
+        it does on MySQL without the snapshot, and a plain read what it does without the change."""
+        refused = [name for name in self.names if self.expected.finished.get(name, Result()).error == TABLE_CHANGED]
+        if refused != self.names or len(refused) != 1:
+            return None
+        (name,), result = refused, None
+        is_read = self.sessions[name].running.kind == "read"
+        self.mysql.start(self.schedule)
+        for step in (event.step for event in self.events):
+            if step.kind == "alter" if is_read else step.connection == name and step.kind in ("begin", "read"):
+                step = step._replace(sql="BEGIN" if step.kind == "begin" else "DO 0")
+            if step.connection in self.mysql.running:
+                return None
+            result = self.mysql.step(step).finished.get(name, None if step.connection == name else result)
+        return "old-snapshot" if result == self.actual.finished.get(name) else None
+
+    def other_waits(self):
+        """A statement that waits has not taken the same part of its locks as on MySQL. The results must be those of the same
+        schedule without that wait, which is compared in turn."""
+        self.completed = complete(self.twofold, self.schedule, self.events)
+        theirs, ours = map(set, self.victims)
+        waiters = self.events[-2].waiting if len(self.events) > 1 else {}
+        ahead = list(filter(self.waits_elsewhere, waiters))
+        own = self.actual.step
+        # Such a statement meets the waiter's locks without waiting for them, so it cannot be postponed.
+        never_waits = self.names == [own.connection] and own.sql.endswith(("NOWAIT", "SKIP LOCKED"))
+        if never_waits and own.connection in self.actual.finished and self.are_cause(ahead):
+            return "lock-order"
+        if ours < theirs:
+            rule = "no-deadlock"
+        elif waiters and ours == theirs and self.actual.waiting.keys() < self.expected.waiting.keys():
+            rule = "waiter-locks-less"
+        elif self.are_cause(ahead) or self.fails_alike_later():
+            rule = "lock-order"
+        elif self.is_replace_refused():
+            rule = "replace-succeeds"
+        elif self.has_woken_two():
+            rule = "wake-order"
+        else:
+            return None
+        return rule if self.agrees_without_waits() else None
+
+    def agrees_without_waits(self):
+        schedule = self.completed and postponed(self.twofold, self.schedule, self.completed, first_wait(self.events))
+        return bool(schedule) and not self.compare(schedule).kind
+
+    def is_replace_refused(self):
+        """Whether MySQL has failed a REPLACE because another transaction inserted its primary key while it waited."""
+        return all(
+            self.sessions[name].running.sql.startswith("REPLACE")
+            and self.sessions[name].running is not self.actual.step
+            and self.expected.finished.get(name) == Result(DUPLICATE)
+            for name in self.names
+        )
+
+    def has_woken_two(self):
+        """Whether two statements were waiting for rows when the third connection released its locks."""
+        return any(
+            [wait.kind for wait in before.waiting.values()] == ["row", "row"]
+            and event.step.kind in ("end", "rollback to")
+            for before, event in pairwise(self.events[first_wait(self.events) :])
+        )
+
+    def read_ahead(self):
+        """INSERT … SELECT locks its whole source first, whereas MySQL stops at the row that it cannot insert. The statement must
+        later fail as on MySQL, or the difference must disappear without it."""
+        for name, session in sessions_at(self.schedule.levels, self.events).items():
+            if (
+                self.expected.finished.get(name) == Result(DUPLICATE)
+                and name in self.names
+                and session.running.kind == "copy"
+            ):
+                is_late = self.actual.finished.get(name) == Result(DEADLOCK) or self.fails_later(
+                    self.completed, DUPLICATE
+                )
+                if is_late and self.agrees_without_waits():
+                    return "read-ahead"
+            stopped = [(done.position, done.step) for done in session.statements + session.undone if done.result.error]
+            if session.running and session.running is not self.actual.step:
+                stopped.append((session.position, session.running))
+            for position, step in stopped:
+                is_range = step.kind == "copy" and any(c.column != "id" or c.low < c.high for c in session.claims(step))
+                if is_range and self.agrees_without({position}) and self.agrees_without_waits():
+                    return "read-ahead"
+        return None
+
+    def waits_elsewhere(self, name):
+        """Whether a statement that was already waiting had stopped at another table, row, index entry or gap on MySQL."""
+        ours, theirs = self.events[-2].waiting[name], self.reference[-2].waiting[name]
+        if ours.kind != theirs.kind:
+            return theirs.kind == "metadata"
+        # Twofold does not report which of two waiters wants which row.
+        all_theirs = {key for wait in self.reference[-2].waiting.values() for key in wait.keys}
+        return not theirs.keys <= ours.keys or len(ours.keys) > len(all_theirs)
+
+    def are_cause(self, names):
+        """Whether the difference disappears without one of these waiting statements, or without all of them."""
+        sessions = sessions_at(self.schedule.levels, self.events)
+        positions = {sessions[name].position for name in names}
+        return any(self.agrees_without({at}) for at in positions) or (
+            len(positions) > 1 and self.agrees_without(positions)
+        )
+
+    def agrees_without(self, positions):
+        steps = tuple(event.step for at, event in enumerate(self.events) if at not in positions)
+        return not self.compare(replace(self.schedule, steps=steps)).kind
+
+    def fails_alike_later(self):
+        """Whether one server waits for a lock, and then reports the missing parent or the deadlock that the other has at once."""
+        if self.victims[1] and self.expected.finished.get(self.actual.step.connection) == Result(NO_PARENT):
+            return True  # That wait has closed a cycle.
+        if self.victims[1] and not self.victims[0] and self.actual.step.connection in self.expected.waiting:
+            return self.fails_later(complete(self.mysql, self.schedule, self.reference), DEADLOCK)
+        is_orphan = all(self.expected.finished.get(name) == Result(NO_PARENT) for name in self.names)
+        return is_orphan and self.fails_later(self.completed, NO_PARENT)
+
+    def fails_later(self, trace, error):
+        return bool(trace) and any(
+            Result(error) in event.finished.values() for event in trace.events[len(self.events) :]
+        )
 
     def is_metadata_wait(self, name):
         """Whether MySQL holds a statement up for a metadata lock, or has failed it in a deadlock of such locks."""
@@ -90,15 +233,18 @@ class Divergence:
         name = min(early, key=lambda name: self.sessions[name].position)
         session, result = self.sessions[name], self.actual.finished[name]
         step, theirs = session.running, self.expected.finished.get(name)
-        is_deadlock = bool(self.victims[0])
+        is_deadlock = self.victims[0] not in ([], self.victims[1])
         is_skipped = theirs and "SKIP LOCKED" in step.sql and not theirs.error and not result.error
         if theirs and theirs.error != LOCK_NOWAIT and not is_deadlock and not is_skipped:
             return None
-        if self.victims[1]:
+        if self.victims[1] not in ([], self.victims[0]):
             return None
-        if any(other.table_lock and blocks(other.table_lock, step) for other in self.others(name)):
-            return None
-        if step.kind not in DATA:
+        if passed := [
+            other.table_lock for other in self.others(name) if other.table_lock and blocks(other.table_lock, step)
+        ]:
+            is_harmless = passed[0].sql.endswith("READ") and step.kind in DATA and changes_nothing(step, result)
+            rule = "no-row-written" if is_harmless and session.statements + session.undone else None
+        elif step.kind not in DATA:
             rule = self.table_rule(name)
         elif not self.is_metadata_wait(name):
             rule = ("no-deadlock" if is_deadlock else "unread-row") if session.takes_locks(step) else None
@@ -106,15 +252,25 @@ class Divergence:
             rule = "read-passes-queue"
         else:
             changes = [other.running for other in self.others(name) if other.running and other.running.kind not in DATA]
-            used = {table for done in session.statements for table in done.step.tables}
+            used = {table for done in session.statements + session.undone for table in done.step.tables}
             is_user = any(used & set(change.tables) for change in changes)
-            rule = "user-passes-queue" if is_user else None
+            rule = "user-passes-queue" if is_user else "passes-index-build" if self.is_building_index() else None
         if not rule:
             return None
         alone = Alone(self, name, is_last=len(early) == 1)
         if step.kind in DATA and session.takes_locks(step) and alone.has_conflict(result):
             return None
         return rule if (alone.skips_rightly(result, theirs) if is_skipped else alone.agrees(result)) else None
+
+    def is_building_index(self):
+        """Whether a CREATE UNIQUE INDEX that waits has already let a statement through that had queued behind it."""
+        return any(
+            before.waiting.get(name, Wait("row")).kind == "metadata"
+            for build in self.sessions.values()
+            if build.running and build.running.sql.startswith("CREATE UNIQUE INDEX")
+            for before, event in pairwise(self.events[build.position :])
+            for name in event.finished
+        )
 
     def table_rule(self, name):
         """A schema change or LOCK TABLES may pass transactions that hold no lock in its tables."""
@@ -195,7 +351,11 @@ class Alone:
                     region = Region(claim, self.before, returned_rows(step, result))
                     if not other.locks_ranges and is_empty(step, result) and claim.mode != "key":
                         continue
-                    yield region, other.locks_ranges and "SKIP LOCKED" not in step.sql
+                    # The keys of a row that was written count as changes, and a row that was not has read only its duplicate.
+                    is_new_key = claim.mode == "key" and claim.table == step.tables[0]
+                    yield region, other.locks_ranges and "SKIP LOCKED" not in step.sql and not is_new_key
+                    if is_new_key and result.error == DUPLICATE and region.ids | Region(claim, self.all_writes).ids:
+                        break
 
     def has_conflict(self, result):
         held = list(self.held_regions())
@@ -204,7 +364,11 @@ class Alone:
         is_skipping = "SKIP LOCKED" in self.step.sql
         for claim in self.session.claims(self.step):
             region = Region(claim, self.before, result.rows if is_skipping else None)
-            if region.is_changed(self.before, self.all_writes, found_only=is_skipping):
+            # InnoDB's semi-consistent read, in a scan of the primary key.
+            is_indexed = any(f"KEY {claim.column} " in sql for sql in self.divergence.schedule.setup)
+            is_scan = not is_indexed and (claim.column != "id" or claim.low < claim.high) and claim.order[:1] != ("k",)
+            passes_inserts = is_scan and self.step.sql.startswith("UPDATE") and not self.session.locks_ranges
+            if region.is_changed(self.before, self.all_writes, found_only=is_skipping or passes_inserts):
                 return True
             if any(region.excludes(other) for other, _ in held):
                 return True
@@ -249,6 +413,10 @@ def is_empty(step, result):
     if step.sql.startswith(("INSERT", "REPLACE")):
         return step.kind == "copy" and result.affected == 0 and "IGNORE" not in step.sql
     return result.affected == 0 or result.rows in ((), (("0", None),))
+
+
+def changes_nothing(step, result):
+    return is_empty(step, result) or result.affected == 0 or bool(result.error)
 
 
 def missing_key(step, result, keys):

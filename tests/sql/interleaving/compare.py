@@ -23,6 +23,8 @@ class Outcome:
     waits: int = 0
     # Whether it is worth shrinking.
     is_repeatable: bool = True
+    # MySQL's trace.
+    reference: tuple = ()
 
 
 def closed(schedule):
@@ -74,10 +76,11 @@ class Comparison:
                 expected, rules = clean, ["read-uncommitted"]
             actual = self.twofold.follow(schedule, expected)
             outcome = Outcome(rules, steps=len(actual.events), waits=sum(bool(e.waiting) for e in actual.events))
+            outcome.reference = tuple(expected.lines())
             if actual.tables == expected.tables:
                 return outcome
             if actual.tables is None:
-                divergence = Divergence(committed if rules else schedule, expected, actual, self.mysql, self.twofold)
+                divergence = Divergence(committed if rules else schedule, expected, actual, self)
                 if rule := divergence.rule():
                     return replace(outcome, rules=[*rules, rule])
         except Hang as hang:
@@ -95,9 +98,11 @@ class Comparison:
             again = self.once(schedule)
         finally:
             self.mysql.patience = self.twofold.patience = 1
-        return (
-            again if again.kind else replace(outcome, kind=f"{outcome.kind}, not in a second run", is_repeatable=False)
-        )
+        if again.kind:
+            return again
+        if again.reference != outcome.reference:
+            return replace(again, rules=[*again.rules, "mysql-race"])
+        return replace(outcome, kind=f"{outcome.kind}, not in a second run", is_repeatable=False)
 
     def shrink(self, schedule, outcome):
         """Removes connections and steps for as long as the same kind of difference remains."""

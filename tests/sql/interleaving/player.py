@@ -37,6 +37,8 @@ class Player:
         self.connections = {}
         self.used = set()
         self.running = {}
+        # The last event, if nothing has happened since.
+        self.last = None
         # Multiplies the reports that confirm a wait.
         self.patience = 1
 
@@ -84,6 +86,7 @@ class Player:
 
     def disconnect(self, names):
         """Kills waiting connections, which rolls their transactions back. The latest waiter goes first."""
+        self.last = None
         for name in reversed([name for name in self.running if name in names]):
             connection = self.connections.pop(name)
             del self.running[name]
@@ -126,13 +129,15 @@ class Player:
                 if reports >= (needed * self.patience if is_expected else REPORTS_UNEXPECTED):
                     if seen.is_unpredictable:
                         raise Unpredictable(step)
-                    return Event(step, finished, seen.waits)
+                    self.last = Event(step, finished, seen.waits)
+                    return self.last
             elif time.monotonic() > deadline:
                 statements = "; ".join(connection.sql for connection in self.running.values())
                 raise Hang(f"{self.server.name} neither finishes nor reports a lock wait: {statements}")
             else:
                 pause = min(pause * 2, POLL_SECONDS_MAX)
-        return Event(step, finished, {})
+        self.last = Event(step, finished, {})
+        return self.last
 
     def play(self, schedule):
         """Runs a schedule. The steps of a waiting connection are put off until its statement has finished."""
@@ -168,7 +173,7 @@ class Player:
     def final_tables(self):
         for name in self.used & set(self.connections):
             self.connections[name].reset()
-        self.used = set()
+        self.used, self.last = set(), None
         return self.tables()
 
     def tables(self, skip=()):

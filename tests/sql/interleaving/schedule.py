@@ -6,7 +6,7 @@ from typing import NamedTuple
 READ_UNCOMMITTED, READ_COMMITTED = "READ UNCOMMITTED", "READ COMMITTED"
 REPEATABLE_READ, SERIALIZABLE = "REPEATABLE READ", "SERIALIZABLE"
 LEVELS = (READ_UNCOMMITTED, READ_COMMITTED, REPEATABLE_READ, SERIALIZABLE)
-DEADLOCK, LOCK_NOWAIT = 1213, 3572
+DUPLICATE, DEADLOCK, TABLE_CHANGED, NO_PARENT, LOCK_NOWAIT = 1062, 1213, 1412, 1452, 3572
 # Every generated table starts with these columns, and every generated SELECT of rows returns them.
 COLUMNS = ("id", "k", "u", "v")
 
@@ -59,7 +59,7 @@ class Result(NamedTuple):
 
 
 class Wait(NamedTuple):
-    """A lock wait. `kind` is "row" or "metadata". Twofold also reports the (table, key) of each requested row lock."""
+    """A lock wait. `kind` is "row" or "metadata". `keys` has the (table, key) of awaited rows; in Twofold, of all waiters."""
 
     kind: str
     keys: frozenset = frozenset()

@@ -1,5 +1,6 @@
 """What differs between MySQL and Twofold: how to ask who is waiting, and how to empty a table."""
 
+import time
 from graphlib import CycleError, TopologicalSorter
 from typing import NamedTuple
 
@@ -7,6 +8,7 @@ from .connection import Connection
 from .schedule import Wait
 
 METADATA_WAIT = "Waiting for table metadata lock"
+DETECTION_SECONDS = 3
 
 S, SH, SR, SW = "SHARED", "SHARED_HIGH_PRIO", "SHARED_READ", "SHARED_WRITE"
 SU, SRO, SNW, SNRW = "SHARED_UPGRADABLE", "SHARED_READ_ONLY", "SHARED_NO_WRITE", "SHARED_NO_READ_WRITE"
@@ -43,6 +45,7 @@ class MySql:
         self.ports = [port]
         self.monitor = Connection(port)
         self.threads = {}
+        self.cycle_since = None
 
     def connect(self, port):
         connection = Connection(port)
@@ -58,19 +61,32 @@ class MySql:
     def begin_schedule(self):
         # For the same reason, this snapshot keeps the purge thread from removing rows in the middle of a schedule.
         self.monitor.query("START TRANSACTION WITH CONSISTENT SNAPSHOT")
+        self.cycle_since = None
 
     def observe(self, database, running):
         """Returns an Observation, or None while a statement is making progress."""
         names = {self.threads[connection.id]: name for name, connection in running.items()}
-        # BLOCKING_THREAD_ID is wrong for an implicit lock, so blockers are found by transaction.
-        edges = self.monitor.query(
-            "SELECT REQUESTING_THREAD_ID, REQUESTING_ENGINE_TRANSACTION_ID, BLOCKING_ENGINE_TRANSACTION_ID"
-            f" FROM performance_schema.data_lock_waits WHERE REQUESTING_THREAD_ID IN ({','.join(names)})"
+        locks = self.monitor.query(
+            "SELECT ENGINE_LOCK_ID, ENGINE_TRANSACTION_ID, THREAD_ID, OBJECT_NAME, LOCK_MODE, LOCK_DATA"
+            f" FROM performance_schema.data_locks WHERE OBJECT_SCHEMA = '{database}'"
+            " AND (LOCK_TYPE = 'TABLE' OR LOCK_STATUS = 'WAITING')"
         )
-        owners = {transaction: names[thread] for thread, transaction, _ in edges}
-        waits, blockers = {name: Wait("row") for name in owners.values()}, {name: set() for name in running}
-        for thread, _, blocker in edges:
-            blockers[names[thread]].add(owners.get(blocker))
+        # A row lock names the thread that created it, which need not be its owner's. Table locks have no data.
+        owners = {transaction: names.get(thread) for _, transaction, thread, _, _, data in locks if not data}
+        rows = {
+            lock: frozenset([(table, f"before {data}" if "INSERT" in mode else data)])
+            for lock, _, _, table, mode, data in locks
+            if data
+        }
+        edges = rows and self.monitor.query(
+            "SELECT REQUESTING_ENGINE_LOCK_ID, REQUESTING_ENGINE_TRANSACTION_ID, BLOCKING_ENGINE_TRANSACTION_ID"
+            " FROM performance_schema.data_lock_waits"
+        )
+        waits, blockers = {}, {name: set() for name in running}
+        for lock, waiter, blocker in edges:
+            if lock in rows and (name := owners.get(waiter)):
+                waits[name] = Wait("row", rows[lock])
+                blockers[name].add(owners.get(blocker))
         if len(waits) < len(running):
             for thread, blocker in self.metadata_edges(database):
                 if thread in names:
@@ -81,7 +97,10 @@ class MySql:
         try:
             TopologicalSorter(blockers).prepare()
         except CycleError:
-            return None  # MySQL is about to choose a victim.
+            # MySQL is about to choose a victim, unless it overlooks the cycle: it follows one blocker of each waiter.
+            self.cycle_since = self.cycle_since or time.monotonic()
+            is_overlooked = time.monotonic() > self.cycle_since + DETECTION_SECONDS
+            return Observation(waits, is_unpredictable=True) if is_overlooked else None
         # Waiters that do not wait for each other are woken together and race. If every connection waits, the cycle
         # has both kinds of lock, and MySQL does not detect it.
         is_race = sum(not (others & set(running)) for others in blockers.values()) > 1
@@ -142,5 +161,5 @@ class Twofold:
                 return None
         # The lock tables do not name connections, and a statement that waits for a table can be in both reports.
         is_certain = max(len(waiters), len(waits)) >= len(running)
-        keys = frozenset((table, key) for _, state, table, key in locks if state == "waiting")
+        keys = frozenset((table, key and key.strip("()")) for _, state, table, key in locks if state == "waiting")
         return Observation({name: waits.get(name, Wait("row", keys)) for name in running}, is_certain)

@@ -23,6 +23,7 @@ class Session:
     statements: list = field(default_factory=list)
     undone: list = field(default_factory=list)
     savepoint: int = 0
+    began_eagerly: bool = False
     table_lock: Step | None = None
     # The statement that has been sent and has not finished, and its position in the schedule.
     running: Step | None = None
@@ -32,6 +33,7 @@ class Session:
         step, self.running = self.running, None
         if result.error == DEADLOCK or step.kind in ("begin", "end", "lock tables", *SCHEMA_CHANGES):
             self.in_transaction, self.statements, self.undone = step.kind == "begin", [], []
+            self.began_eagerly = "SNAPSHOT" in step.sql
         if step.kind in ("begin", "unlock", "lock tables"):
             self.table_lock = step if step.kind == "lock tables" and not result.error else None
         elif step.kind == "savepoint":
@@ -39,6 +41,8 @@ class Session:
         elif step.kind == "rollback to" and not result.error:
             self.undone += self.statements[self.savepoint :]
             del self.statements[self.savepoint :]
+            if not self.savepoint and not self.began_eagerly:
+                self.undone = []  # Both servers begin the transaction again.
         elif step.kind in DATA and self.in_transaction:
             self.statements.append(Done(self.position, step, result))
 

@@ -1,0 +1,67 @@
+"""Reduces a run in which statements wait to one in which each is sent at the moment at which it finished."""
+
+from dataclasses import replace
+from itertools import permutations, product
+
+from .player import Player
+from .schedule import DEADLOCK, LOCK_NOWAIT, Event, Result, Schedule, Step, Trace
+
+Finished = tuple[Step, Result]
+
+
+def replay(player: Player, schedule: Schedule, events: list[Event]) -> bool:
+    """Runs the events again, and returns whether they have had the same outcomes."""
+    player.start(schedule)
+    return all(player.step(event.step, event.waiting).finished == event.finished for event in events)
+
+
+def complete(player: Player, schedule: Schedule, events: list[Event]) -> Trace | None:
+    """Commits every transaction after these events. Returns None if that leaves a statement waiting."""
+    # Statements that have raced may not do the same again, so a player that has just run the events goes on from there.
+    if player.last is not events[-1] and not replay(player, schedule, events):
+        return None
+    trace, left = Trace(list(events)), sorted(player.used)
+    while idle := [name for name in left if name not in player.running]:
+        left.remove(idle[0])
+        for step in Step(idle[0], "COMMIT", "end"), Step(idle[0], "UNLOCK TABLES", "unlock"):
+            trace.events.append(player.step(step, ()))
+    if left:
+        return None
+    trace.tables = player.final_tables()
+    return trace
+
+
+def has_given_way(step: Step, result: Result) -> bool:
+    """Whether NOWAIT or SKIP LOCKED has returned no row. That may depend on a waiter's locks, and has no effect."""
+    return result.error == LOCK_NOWAIT or (step.sql.endswith("SKIP LOCKED") and result.rows == ())
+
+
+def finished_by_event(events: list[Event]) -> list[list[Finished]]:
+    """The statements that each event has finished, without those that gave way. A deadlock's victim becomes a ROLLBACK."""
+    sent: dict[str, Step] = {}
+    groups = []
+    for event in events:
+        sent[event.step.connection] = event.step
+        groups.append(
+            [
+                (Step(name, "ROLLBACK", "end"), Result()) if result.error == DEADLOCK else (sent[name], result)
+                for name, result in event.finished.items()
+                if not has_given_way(sent[name], result)
+            ]
+        )
+    return groups
+
+
+def first_wait(events: list[Event]) -> int:
+    """The position from which some statement has been waiting until the last event."""
+    return max(position for position in range(len(events)) if position == 0 or not events[position - 1].waiting)
+
+
+def postponed(twofold: Player, schedule: Schedule, trace: Trace, start: int) -> Schedule | None:
+    """Returns a schedule without the waits from `start` on, if Twofold gives it the same results and tables."""
+    for order in product(*map(permutations, finished_by_event(trace.events)[start:])):
+        later = [Event(step, {step.connection: result}, {}) for group in order for step, result in group]
+        wanted = Trace(trace.events[:start] + later)
+        if twofold.follow(schedule, wanted).tables == trace.tables:
+            return replace(schedule, steps=wanted.steps)
+    return None
