@@ -102,13 +102,14 @@ CREATE PROCEDURE delivery(w INT, carrier INT, delivered DATETIME)
 BEGIN
   DECLARE d INT DEFAULT 1;
   DECLARE order_id, c INT;
+  DECLARE missed INT DEFAULT 0;
   DECLARE total DECIMAL(12, 2);
   DECLARE CONTINUE HANDLER FOR NOT FOUND SET order_id = NULL;
   START TRANSACTION;
   WHILE d <= 10 DO
-    SELECT no_o_id INTO order_id FROM new_order WHERE no_w_id = w AND no_d_id = d ORDER BY no_o_id LIMIT 1;
+    SELECT no_o_id INTO order_id FROM new_order WHERE no_w_id = w AND no_d_id = d AND no_o_id > missed ORDER BY no_o_id LIMIT 1;
     IF order_id IS NULL THEN
-      SET d = d + 1;
+      SET d = d + 1, missed = 0;
     ELSE
       DELETE FROM new_order WHERE no_w_id = w AND no_d_id = d AND no_o_id = order_id;
       IF ROW_COUNT() > 0 THEN
@@ -118,7 +119,9 @@ BEGIN
         UPDATE order_line SET ol_delivery_d = delivered WHERE ol_w_id = w AND ol_d_id = d AND ol_o_id = order_id;
         UPDATE customer SET c_balance = c_balance + total, c_delivery_cnt = c_delivery_cnt + 1
           WHERE c_w_id = w AND c_d_id = d AND c_id = c;
-        SET d = d + 1;
+        SET d = d + 1, missed = 0;
+      ELSE
+        SET missed = order_id;
       END IF;
     END IF;
   END WHILE;

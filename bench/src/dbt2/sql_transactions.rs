@@ -231,11 +231,13 @@ impl SqlSession {
 
     /// Takes the oldest order that waits in a district: whose delete finds it has it for sure, whatever others do.
     async fn oldest_new_order(&mut self, warehouse: u64, district: u64) -> Result<Option<i64>, Fault> {
+        // A snapshot goes on showing an order that another terminal has delivered.
+        let mut order = 0;
         loop {
-            let query =
-                "SELECT no_o_id FROM new_order WHERE no_w_id = ? AND no_d_id = ? ORDER BY no_o_id LIMIT 1";
-            let Some(row) = self.first(query, (warehouse, district)).await? else { return Ok(None) };
-            let order = number(&row, 0)?;
+            let query = "SELECT no_o_id FROM new_order WHERE no_w_id = ? AND no_d_id = ? AND no_o_id > ? \
+                         ORDER BY no_o_id LIMIT 1";
+            let Some(row) = self.first(query, (warehouse, district, order)).await? else { return Ok(None) };
+            order = number(&row, 0)?;
             let change = "DELETE FROM new_order WHERE no_w_id = ? AND no_d_id = ? AND no_o_id = ?";
             if self.change(change, (warehouse, district, order)).await? > 0 {
                 return Ok(Some(order));
