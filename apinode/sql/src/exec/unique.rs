@@ -376,7 +376,20 @@ impl Env<'_> {
             (Conflict::Update(assignments), None, Some((other, place, _))) => {
                 let checked = Box::pin(self.check_earlier_parents(&table.schema, &put, *place)).await;
                 checked.map_err(|failure| failed(table, &[put], failure))?;
-                let found = self.read(table, std::slice::from_ref(other), &all, &ReadMode::EXCLUSIVE).await?;
+                let other = std::slice::from_ref(other);
+                // An autocommit statement still has its vacant key, and needs to give that up only in order to wait.
+                let is_trial = mark.is_none() && !key_is_generated && self.has_locking_scans();
+                let when_locked = if is_trial { WhenLocked::Fail } else { WhenLocked::Wait };
+                let found = match self
+                    .read(table, other, &all, &ReadMode { when_locked, ..ReadMode::EXCLUSIVE })
+                    .await
+                {
+                    Err(error) if error.code == codes::LOCK_NOWAIT => {
+                        self.release(&table.schema, &[key], since).await?;
+                        self.read(table, other, &all, &ReadMode::EXCLUSIVE).await?
+                    }
+                    found => found?,
+                };
                 let gone = || SqlError::new(codes::INTERNAL, "a unique index entry does not reference a row");
                 let (key, row) = found.into_iter().next().ok_or_else(gone)?;
                 Ok(Placement::Update { key, row, assignments })
