@@ -29,6 +29,9 @@ def parse_arguments():
     add("--kind", default="", metavar="REGEX", help="show only these kinds of difference")
     add("--top", type=int, default=12, help="kinds for which examples are shown (default: 12)")
     add("--examples", type=int, default=1, help="examples that are shrunk and shown per kind (default: 1)")
+    add(
+        "--tolerate", type=int, default=0, metavar="N", help="succeed if at most N schedules differ, and only in a wait"
+    )
     add("--output", type=argparse.FileType("w", encoding="utf-8"), help="write every difference to this file, unshrunk")
     return parser.parse_args()
 
@@ -88,7 +91,9 @@ def main():
             for number in filter(examples.get, groups[kind]):
                 print(f"  --seed {options.seed} --replay {number}")
                 print(textwrap.indent(examples[number].result().text, "    "), flush=True)
-    return 1 if groups else 0
+    kinds = [outcome.kind for outcome in outcomes.values() if outcome.kind]
+    is_tolerated = len(kinds) <= options.tolerate and all(re.search("waits|error 1213", kind) for kind in kinds)
+    return 0 if is_tolerated else 1
 
 
 if __name__ == "__main__":

@@ -4,7 +4,7 @@ from dataclasses import replace
 from functools import cached_property
 from itertools import pairwise
 
-from .postponed import complete, first_wait, postponed
+from .postponed import complete, first_wait, postponed, wakings_of_two
 from .schedule import (
     DEADLOCK,
     DUPLICATE,
@@ -92,6 +92,9 @@ class Divergence:
             return None
         sessions = sessions_at(self.schedule.levels, self.events)
         spared = min(start(sessions[name]) for name in theirs - ours)
+        # Twofold's cycle omits a statement that has only queued for a lock ahead of another.
+        if len(self.events) > 1 and len(self.events[-2].waiting) == 2 and len(theirs) == len(ours) == 1:
+            spared = min(spared, *(start(sessions[name]) for name in sessions.keys() - theirs - ours))
         return "deadlock-victim" if all(start(sessions[name]) > spared for name in ours - theirs or ours) else None
 
     def old_snapshot(self):
@@ -131,7 +134,7 @@ class Divergence:
             rule = "lock-order"
         elif self.is_replace_refused():
             rule = "replace-succeeds"
-        elif self.has_woken_two():
+        elif wakings_of_two(self.events[first_wait(self.events) :]):
             rule = "wake-order"
         else:
             return None
@@ -148,14 +151,6 @@ class Divergence:
             and self.sessions[name].running is not self.actual.step
             and self.expected.finished.get(name) == Result(DUPLICATE)
             for name in self.names
-        )
-
-    def has_woken_two(self):
-        """Whether two statements were waiting for rows when the third connection released its locks."""
-        return any(
-            [wait.kind for wait in before.waiting.values()] == ["row", "row"]
-            and event.step.kind in ("end", "rollback to")
-            for before, event in pairwise(self.events[first_wait(self.events) :])
         )
 
     def read_ahead(self):
@@ -320,6 +315,7 @@ class Alone:
         self.idle_writes = mysql.uncommitted_tables(locked)
         self.end_others(mysql, "ROLLBACK", divergence.sessions)
         self.before = mysql.uncommitted_tables(locked)
+        self.own_keys = changed_keys(mysql.tables(locked), self.before)
         self.result = mysql.step(self.step).finished.get(name)
         mysql.step(Step(name, "COMMIT"))
         self.after = mysql.final_tables()
@@ -351,6 +347,10 @@ class Alone:
                     region = Region(claim, self.before, returned_rows(step, result))
                     if not other.locks_ranges and is_empty(step, result) and claim.mode != "key":
                         continue
+                    if claim.mode == "key" and step.sql.startswith("UPDATE") and result.affected == 0:
+                        continue
+                    # A row that this session has written since cannot be among those that the other has locked.
+                    region.ids -= {id for table, id in self.own_keys if table == claim.table}
                     # The keys of a row that was written count as changes, and a row that was not has read only its duplicate.
                     is_new_key = claim.mode == "key" and claim.table == step.tables[0]
                     yield region, other.locks_ranges and "SKIP LOCKED" not in step.sql and not is_new_key

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field, replace
 
 from .allowed import Divergence, at_read_committed
 from .player import Hang, Unpredictable
+from .postponed import first_wait, postponed, wakings_of_two
 from .schedule import Step, Trace, rows_text
 from .sessions import sessions_at
 
@@ -83,6 +84,10 @@ class Comparison:
                 divergence = Divergence(committed if rules else schedule, expected, actual, self)
                 if rule := divergence.rule():
                     return replace(outcome, rules=[*rules, rule])
+            elif wakings := wakings_of_two(actual.events):
+                start = first_wait(actual.events[: wakings[0] + 1])
+                if (later := postponed(self.twofold, schedule, actual, start)) and not self.once(later).kind:
+                    return replace(outcome, rules=[*rules, "wake-order"])
         except Hang as hang:
             return Outcome(
                 rules, "hang", "\n".join([*header(schedule), *expected.lines(), str(hang)]), is_repeatable=False

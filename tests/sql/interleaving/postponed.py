@@ -1,7 +1,7 @@
 """Reduces a run in which statements wait to one in which each is sent at the moment at which it finished."""
 
 from dataclasses import replace
-from itertools import permutations, product
+from itertools import pairwise, permutations, product
 
 from .player import Player
 from .schedule import DEADLOCK, LOCK_NOWAIT, Event, Result, Schedule, Step, Trace
@@ -55,6 +55,16 @@ def finished_by_event(events: list[Event]) -> list[list[Finished]]:
 def first_wait(events: list[Event]) -> int:
     """The position from which some statement has been waiting until the last event."""
     return max(position for position in range(len(events)) if position == 0 or not events[position - 1].waiting)
+
+
+def wakings_of_two(events: list[Event]) -> list[int]:
+    """The positions at which a connection has released its locks while the other two were waiting for rows."""
+    return [
+        position
+        for position, (before, event) in enumerate(pairwise(events), 1)
+        if [wait.kind for wait in before.waiting.values()] == ["row", "row"]
+        and event.step.kind in ("end", "rollback to")
+    ]
 
 
 def postponed(twofold: Player, schedule: Schedule, trace: Trace, start: int) -> Schedule | None:
