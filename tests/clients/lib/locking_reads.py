@@ -138,5 +138,11 @@ def test_a_limit_holds_after_many_writes():
             assert run(a, claim.format(9, "SKIP LOCKED")) == [0, 1, 5, 6, 7, 8, 9, 100, 102]
 
 
+def test_sorted_keys_are_found_after_a_write_to_a_table_without_an_ordered_index():
+    with sessions(1) as (a,):
+        a.execute("INSERT INTO twofold.unordered VALUES (1), (2), (3)")
+        assert run(a, "SELECT id FROM twofold.unordered WHERE id IN (3, 1, 2) ORDER BY id LIMIT 2 FOR UPDATE") == [1, 2]
+
+
 if __name__ == "__main__":
     suite.run(sys.modules[__name__])

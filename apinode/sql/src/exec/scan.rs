@@ -88,6 +88,8 @@ pub(super) fn open<'e>(
     let own = merges.then(|| OwnRows::for_scan(scan, env)).flatten();
     let can_sort = wants_order && (!has_written || own.is_some() || may_walk);
     let mut way = find_way(scan, env, &demand, can_query, can_sort, locks)?;
+    // Reads by key see the transaction's writes themselves, so this must precede the sorting of keys.
+    let own = own.filter(|_| way.sorted);
     if locks && demand.rows.is_some() {
         way.sort_keys(scan);
     }
@@ -148,7 +150,7 @@ pub(super) fn open<'e>(
     let Way { path, sorted, key_filters, is_lookup, columns } = way;
     let own = match has_written && !sorted && !locks && walked.is_none() && !scan.returns_key() {
         true => OwnRows::for_tidy_result(scan, &path, &demand, env),
-        false => own.filter(|_| sorted),
+        false => own,
     };
     let mut reader = Reader {
         scan,
