@@ -93,6 +93,21 @@ pub struct RangeLock {
 }
 
 impl RangeLock {
+    /// A shared range that is requested but not yet granted.
+    fn new(owner: Owner, age: Age, partition: PartitionId, rows: Rows) -> RangeLock {
+        RangeLock {
+            owner,
+            age,
+            partition,
+            rows,
+            gate: None,
+            granted: false,
+            for_update: false,
+            is_entry_lock: false,
+            observers: BTreeSet::new(),
+        }
+    }
+
     /// Whether it is held, not merely requested.
     pub fn is_granted(&self) -> bool {
         self.granted
@@ -184,24 +199,7 @@ impl RangeLocks {
         if is_full || self.locks.len() >= RANGES_MAX || bounds > BOUNDS_BYTES_MAX {
             (rows, for_update) = (Rows { partition: None, of_index: None }, false);
         }
-        let observers = BTreeSet::new();
-        (
-            self.insert(
-                table,
-                RangeLock {
-                    owner,
-                    age,
-                    partition,
-                    rows,
-                    gate: None,
-                    granted: false,
-                    for_update,
-                    is_entry_lock: false,
-                    observers,
-                },
-            ),
-            false,
-        )
+        (self.insert(table, RangeLock { for_update, ..RangeLock::new(owner, age, partition, rows) }), false)
     }
 
     /// Grants a gate on a table. Returns `None`, and does nothing, if the owner already has a range there.
@@ -215,21 +213,8 @@ impl RangeLocks {
         if self.of_owner(owner).any(|id| id.0 == table) {
             return None;
         }
-        let (rows, observers) = (Rows { partition: None, of_index: None }, BTreeSet::new());
-        Some(self.insert(
-            table,
-            RangeLock {
-                owner,
-                age,
-                partition,
-                rows,
-                gate: Some(timestamp),
-                granted: true,
-                for_update: false,
-                is_entry_lock: false,
-                observers,
-            },
-        ))
+        let all = RangeLock::new(owner, age, partition, Rows { partition: None, of_index: None });
+        Some(self.insert(table, RangeLock { gate: Some(timestamp), granted: true, ..all }))
     }
 
     /// Grants a lock that bars only the writes which remove a row from these. No such write may be undecided.
@@ -241,21 +226,8 @@ impl RangeLocks {
         partition: PartitionId,
         rows: Rows,
     ) -> RangeId {
-        let observers = BTreeSet::new();
-        self.insert(
-            table,
-            RangeLock {
-                owner,
-                age,
-                partition,
-                rows,
-                gate: None,
-                granted: true,
-                for_update: false,
-                is_entry_lock: true,
-                observers,
-            },
-        )
+        let lock = RangeLock::new(owner, age, partition, rows);
+        self.insert(table, RangeLock { granted: true, is_entry_lock: true, ..lock })
     }
 
     fn insert(&mut self, table: TableId, lock: RangeLock) -> RangeId {

@@ -54,13 +54,11 @@ impl Worker {
         let LockKey { table, tag, key, .. } = self.locks.key(write.lock);
         if self.version >= ClusterVersion::V14
             && write.previous.is_none()
-            && self
-                .locks
-                .held_since(write.lock, slot)
-                .is_some_and(|held| (held >> 1) as u32 == write.statement || held & FOR_INSERT != 0)
+            && let Some(held) = self.locks.held_since(write.lock, slot)
+            && ((held >> 1) as u32 == write.statement || held & FOR_INSERT != 0)
             && (self.store.row(table, partition, tag, key).is_none()
-                || self.schemas.get(&table).is_some_and(|schema| is_entries_table(schema))
-                    && self.locks.held_since(write.lock, slot).is_some_and(|held| held & FOR_INSERT == 0))
+                || held & FOR_INSERT == 0
+                    && self.schemas.get(&table).is_some_and(|schema| is_entries_table(schema)))
         {
             self.give_up(slot, partition, write.lock);
         }
