@@ -29,7 +29,7 @@ pub struct LockingProgram<'a> {
     pub includes_own: bool,
     /// What to return for the rows of others.
     pub contended: Contended,
-    /// The indexed columns to return of [`Claim::Pending`] and [`Claim::Own`] rows, each a little-endian u16.
+    /// The indexed columns to return of rows that need not pass the filter, each a little-endian u16.
     pub indexed: &'a [u8],
     /// The filter and the columns of the other rows: the body of a read.
     pub body: &'a [u8],
@@ -73,6 +73,8 @@ pub enum Claim {
     Pending,
     /// The transaction itself, exclusively. The filter was not applied.
     Own,
+    /// Another transaction. The committed row fails the filter. A step of a primary key's index reports only its first such row.
+    Unmatched,
 }
 
 /// An entry that a row has in the index, or will have if its writer commits.
@@ -98,7 +100,7 @@ impl<'a> Candidate<'a> {
     /// Reads it.
     pub fn parse(result: &'a [u8]) -> Result<Candidate<'a>, Malformed> {
         let mut reader = Reader::new(result, "candidate");
-        let all = [Claim::Free, Claim::Busy, Claim::Pending, Claim::Own];
+        let all = [Claim::Free, Claim::Busy, Claim::Pending, Claim::Own, Claim::Unmatched];
         let claim = *all.get(usize::from(reader.u8()?)).ok_or(Malformed("candidate: unknown claim"))?;
         let mut candidate =
             Candidate { claim, entry: reader.block()?, key: reader.block()?, versions: Vec::new() };

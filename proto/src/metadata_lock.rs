@@ -55,6 +55,8 @@ pub enum Intent {
     Reference = 4,
     /// A write whose foreign key checks do not wait. It fails with `NoParentRow` if a parent is locked.
     Child = 5,
+    /// The action of a foreign key on a child. As for any SQL write, a key without a row gets only a shared lock.
+    Cascade = 6,
 }
 
 impl Binding {
@@ -87,6 +89,7 @@ impl Binding {
                     3 => Intent::Candidate,
                     4 => Intent::Reference,
                     5 => Intent::Child,
+                    6 => Intent::Cascade,
                     _ => Intent::Any,
                 };
                 (Some(Binding { catalog, holds_table, waits_to_read, is_read_committed, intent }), rest)

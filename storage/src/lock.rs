@@ -351,6 +351,16 @@ impl LockTable {
         self.slots.get(id.0).waiters().iter().map(|waiter| waiter.owner)
     }
 
+    /// The first waiter for a lock, if only the queue keeps the owner from sharing it with the holders.
+    #[doc(hidden)]
+    pub fn queued_behind(&self, id: LockId, owner: Owner) -> Option<Owner> {
+        let lock = self.slots.get(id.0);
+        let (first, later) = lock.waiters().split_first()?;
+        let is_compatible = lock.holders.iter().all(|holder| holder.mode == Mode::Shared)
+            && later.iter().any(|waiter| waiter.owner == owner && waiter.mode == Mode::Shared);
+        is_compatible.then_some(first.owner)
+    }
+
     /// The holders of a lock.
     pub fn holders(&self, id: LockId) -> impl Iterator<Item = Owner> {
         self.slots.get(id.0).holders.iter().map(|holder| holder.owner)

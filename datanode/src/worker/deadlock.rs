@@ -3,6 +3,7 @@
 //! Each new wait sends a probe along the wait-for graph. A probe that returns has seen the edges of a cycle at different
 //! times, so it visits them once more before the youngest transaction is aborted.
 
+use smallvec::{SmallVec, smallvec};
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{Endpoint, TransactionId},
@@ -12,7 +13,7 @@ use twofold_proto::{
 
 use super::{
     Task, Worker,
-    local::{Origin, Wait},
+    local::{Local, Origin, Wait},
     pacing::LOCK_WORK,
 };
 
@@ -29,7 +30,7 @@ impl Worker {
     pub(super) fn search_deadlock(&mut self, slot: u32) {
         let Some(local) = self.locals.get(slot) else { return };
         let Some(waiting) = local.waiting() else { return };
-        // It holds no lock, so nothing waits for it.
+        // It holds no lock. A cycle through its place in the queue is found by a later waiter.
         if local.is_independent() && matches!(waiting.wait, Wait::Lock(_)) {
             return;
         }
@@ -63,6 +64,18 @@ impl Worker {
         Some(LockWait { transaction: local.id, timestamp, worker: self.own, number })
     }
 
+    /// The edges of a waiter. One that is compatible with the holders has an edge to the head of the queue instead, because
+    /// aborting that transaction also breaks the cycle.
+    pub(super) fn awaited(&self, slot: u32) -> SmallVec<[u32; 4]> {
+        if let Some(Wait::Lock(lock)) =
+            self.locals.get(slot).and_then(Local::waiting).map(|waiting| waiting.wait)
+            && let Some(first) = self.locks.queued_behind(lock, slot)
+        {
+            return smallvec![first];
+        }
+        self.blockers(slot)
+    }
+
     fn waiting_slot(&self, id: TransactionId) -> Option<u32> {
         self.local_ids.get(&id).or_else(|| self.lock_waits.independent.get(&id)).copied()
     }
@@ -88,7 +101,7 @@ impl Worker {
         probes.truncate(PROBES_REMEMBERED - 1);
         probes.insert(0, probe);
         path.push(wait);
-        for blocker in self.blockers(slot) {
+        for blocker in self.awaited(slot) {
             self.pacing.charge(LOCK_WORK);
             let Some(local) = self.locals.get(blocker).filter(|local| !local.prepared && !local.has_ended)
             else {
@@ -149,7 +162,7 @@ impl Worker {
                 self.locals.get(*blocker).is_some_and(|local| local.id == next && !local.has_ended)
             };
             let still_waits =
-                |slot: &u32| self.lock_wait(*slot) == Some(wait) && self.blockers(*slot).iter().any(is_next);
+                |slot: &u32| self.lock_wait(*slot) == Some(wait) && self.awaited(*slot).iter().any(is_next);
             let Some(slot) = self.waiting_slot(wait.transaction).filter(still_waits) else { return };
             if order.confirmed == order.cycle.len() {
                 self.counters.deadlocks += 1;

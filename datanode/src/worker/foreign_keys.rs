@@ -244,15 +244,14 @@ impl ForeignKeys {
                 let widths = schema.columns.iter().map(|column| column.column_type.index_bytes_max());
                 returned += widths.sum::<usize>().min(ROW_BYTES_MAX);
             }
-            match binding.filter(|_| operation.kind == OperationKind::Read) {
-                Some(binding) => {
-                    let intent = match &step {
-                        Step::LockParent { .. } => Intent::Row,
-                        Step::Act(removal, _) if !removal.action().writes() => Intent::Reference,
-                        _ => Intent::Any,
-                    };
-                    Binding { intent, ..binding }.encode(&operation, &mut bytes);
-                }
+            let intent = match &step {
+                Step::LockParent { .. } => Intent::Row,
+                Step::Act(..) if operation.kind.writes() => Intent::Cascade,
+                Step::Act(removal, _) if !removal.action().writes() => Intent::Reference,
+                _ => Intent::Any,
+            };
+            match binding.filter(|_| operation.kind == OperationKind::Read || intent == Intent::Cascade) {
+                Some(binding) => Binding { intent, ..binding }.encode(&operation, &mut bytes),
                 None => operation.encode(&mut bytes),
             }
             self.steps.push((step, Vec::new()));

@@ -53,7 +53,7 @@ impl Worker {
             Intent::Reference if self.lock_entry((slot, index), schema, operation, key).is_some() => {
                 return None;
             }
-            Intent::Any | Intent::Row | Intent::Candidate | Intent::Reference | Intent::Child => {}
+            _ => {}
         }
         Some(mode)
     }

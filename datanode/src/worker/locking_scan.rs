@@ -43,6 +43,8 @@ struct Claims<'a> {
     schema_version: u32,
     /// What to return of each version.
     body: BodyRef<'a>,
+    /// Whether the step returns a [`Claim::Unmatched`] row.
+    reports_unmatched: bool,
     by_entry: BTreeMap<Vec<u8>, Claimed>,
 }
 
@@ -62,7 +64,8 @@ impl Claims<'_> {
         }
         let new = || Claimed { claim, key: row.row.key().to_vec(), versions: Some(Vec::new()) };
         let claimed = self.by_entry.entry(entry).or_insert_with(new);
-        let Some(versions) = claimed.versions.as_mut().filter(|_| claim != Claim::Busy) else { return };
+        let is_needed = claim != Claim::Busy || self.reports_unmatched;
+        let Some(versions) = claimed.versions.as_mut().filter(|_| is_needed) else { return };
         let mut version = Vec::new();
         let is_encoded = append_scanned(row, self.schema_version, &self.body, &mut version).is_ok();
         if !versions.contains(&version) {
@@ -169,8 +172,14 @@ impl Worker {
             .take(RANGES_EXAMINED_MAX)
             .collect();
         let body = BodyRef { before: Projection::Columns(program.indexed), ..BodyRef::default() };
-        let mut claims =
-            Claims { schema, index, schema_version: step.schema_version, body, by_entry: BTreeMap::new() };
+        let mut claims = Claims {
+            schema,
+            index,
+            schema_version: step.schema_version,
+            body,
+            reports_unmatched: program.contended == Contended::AllVersions && index.columns.is_empty(),
+            by_entry: BTreeMap::new(),
+        };
         let (mode, mut committed) =
             (if program.is_exclusive { Mode::Exclusive } else { Mode::Shared }, Vec::new());
         let (mut rest, _) = self.store.scan_range_where(
@@ -271,10 +280,14 @@ fn merge(
     out: &mut Vec<u8>,
 ) -> (u32, Option<Vec<u8>>) {
     let mut candidates = Vec::new();
+    let mut unmatched = BTreeMap::new();
     for (entry, Claimed { claim, key, versions }) in &claims.by_entry {
+        let versions = || versions.iter().flatten().map(Vec::as_slice).collect();
         if *claim != Claim::Busy {
-            let versions = versions.iter().flatten().map(Vec::as_slice).collect();
-            candidates.push(Candidate { claim: *claim, entry, key, versions });
+            candidates.push(Candidate { claim: *claim, entry, key, versions: versions() });
+        } else if claims.reports_unmatched {
+            unmatched
+                .insert(&entry[..], Candidate { claim: Claim::Unmatched, entry, key, versions: versions() });
         }
     }
     let mut reader = Reader::new(committed, "rows");
@@ -284,7 +297,10 @@ fn merge(
         if matches!(claim, Claim::Free | Claim::Busy) {
             candidates.push(Candidate { claim, entry, key, versions: vec![result] });
         }
+        unmatched.remove(entry);
     }
+    candidates
+        .extend(if descending { unmatched.pop_last() } else { unmatched.pop_first() }.map(|(_, row)| row));
     candidates.retain(|candidate| range.contains(candidate.entry));
     candidates.sort_by(|a, b| if descending { b.entry.cmp(a.entry) } else { a.entry.cmp(b.entry) });
     for (count, candidate) in candidates.iter().enumerate() {

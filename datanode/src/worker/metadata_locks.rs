@@ -8,7 +8,7 @@ use twofold_proto::{
     hidden::is_hidden,
     ids::TableId,
     message::{Catalog, WhenLocked},
-    metadata_lock::{Barred, Binding, MetadataRequest},
+    metadata_lock::{Barred, Binding, Intent, MetadataRequest},
     operation::{OperationKind, OperationRef, ResultCode},
     range_lock::LockedRange,
     schema::Schema,
@@ -205,8 +205,9 @@ impl Worker {
         }
         let statement = local.statement.as_ref().expect("it runs");
         let mode = lock_mode(operation, statement.serializable);
-        // The check of a foreign key has a binding only for its intent. Its statement has not named this table.
-        let binding = binding.filter(|_| operation.writes() || !statement.alone);
+        // The check or action of a foreign key has a binding only for its intent. Its statement has not named this table.
+        let binding = binding
+            .filter(|binding| !statement.alone || operation.writes() && binding.intent != Intent::Cascade);
         if !self.metadata.is_clear(binding) {
             self.check_operation(slot, schema, operation, (binding, mode))?;
         }

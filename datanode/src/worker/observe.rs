@@ -54,7 +54,7 @@ impl Worker {
         for slot in self.lock_waits.slots() {
             let LockWait { transaction: waiter, number, .. } =
                 self.lock_wait(slot).expect("it has a deadline");
-            let blockers = self.blockers(slot).into_iter().filter_map(|blocker| self.locals.get(blocker));
+            let blockers = self.awaited(slot).into_iter().filter_map(|blocker| self.locals.get(blocker));
             edges.extend(blockers.map(|blocker| WaitEdge { waiter, number, blocker: blocker.id }));
         }
         edges

@@ -61,7 +61,7 @@ struct Candidate {
 
 impl Candidate {
     fn is_contended(&self) -> bool {
-        matches!(self.claim, Claim::Busy | Claim::Pending)
+        matches!(self.claim, Claim::Busy | Claim::Pending | Claim::Unmatched)
     }
 }
 
@@ -309,9 +309,10 @@ impl<'e> Cursor<'e> {
         let (mut beyond, mut chases) = (range.clone(), 0);
         let skips = self.reader.mode.when_locked == WhenLocked::Skip;
         'scan: while !range.is_empty() {
-            let (mut steps, mut losses) = (self.steps(&range, partition, env), 0);
+            let (mut steps, mut losses, mut unmatched) = (self.steps(&range, partition, env), 0, None);
             while let Some(results) = steps.next(env).await? {
                 let mut candidates = self.candidates(&results, false, env).await?;
+                self.keep_first_unmatched(&mut candidates, &mut unmatched);
                 if let Some(last) = candidates.back()
                     && steps.replies.is_finished()
                     && beyond.contains(&last.entry)
@@ -367,6 +368,24 @@ impl<'e> Cursor<'e> {
         Ok(())
     }
 
+    /// Removes the locked rows that do not match. If the scan has to wait anyway, it waits at the first of them, as InnoDB does, and
+    /// so finds the rows that are inserted after that one meanwhile. `earlier` is such a row from a step that had no others.
+    fn keep_first_unmatched(&self, candidates: &mut VecDeque<Candidate>, earlier: &mut Option<Candidate>) {
+        if let Some(row) = earlier.take() {
+            candidates.push_front(row);
+        }
+        let Some(at) = candidates.iter().position(|row| row.claim == Claim::Unmatched) else { return };
+        let first = candidates.remove(at).expect("it was found");
+        candidates.retain(|row| row.claim != Claim::Unmatched);
+        let wanted = self.reader.rows.map_or(usize::MAX, |rows| usize::try_from(rows).unwrap_or(usize::MAX));
+        let must_wait = |row: &Candidate| row.is_contended() && !self.held.contains_key(&row.key);
+        if candidates.iter().take(wanted).skip(at).any(must_wait) {
+            candidates.insert(at, first);
+        } else if candidates.is_empty() {
+            *earlier = Some(first);
+        }
+    }
+
     /// Decodes a step, without the rows that are not worth locking. A range lock waits for `all_pending` rows, whatever their values.
     async fn candidates(
         &self,
@@ -397,6 +416,7 @@ impl<'e> Cursor<'e> {
                     is_wanted |= may_pass(&self.index_conditions, &self.index_filters, &values, &env.context);
                 }
                 is_wanted |= versions.is_empty() || all_pending && claim == Claim::Pending;
+                is_wanted &= self.rescans || claim != Claim::Unmatched;
             }
             if is_wanted
                 && !self.passed.contains(&key)
