@@ -17,7 +17,7 @@ from .schedule import (
     Wait,
     sorted_rows,
 )
-from .sessions import DATA, SCHEMA_CHANGES, Region, returned_rows, sessions_at
+from .sessions import DATA, SCHEMA_CHANGES, Region, returned_rows, sessions_at, with_inserts
 
 
 class Divergence:
@@ -342,9 +342,11 @@ class Alone:
     def held_regions(self):
         """Yields what the other transactions have read with locks, and whether new rows are kept out of it."""
         for other in self.others:
-            for _, step, result in other.statements + [done for done in other.undone if done.step.kind == "lock"]:
+            for position, step, result in other.statements + [d for d in other.undone if d.step.kind == "lock"]:
+                # The transaction's own inserts count towards a LIMIT.
+                seen = with_inserts(self.before, [done for done in other.statements if done.position < position])
                 for claim in other.claims(step) if result.error != LOCK_NOWAIT else ():
-                    region = Region(claim, self.before, returned_rows(step, result))
+                    region = Region(claim, seen if claim.limit else self.before, returned_rows(step, result))
                     if not other.locks_ranges and is_empty(step, result) and claim.mode != "key":
                         continue
                     if claim.mode == "key" and step.sql.startswith("UPDATE") and result.affected == 0:

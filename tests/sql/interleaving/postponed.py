@@ -1,10 +1,12 @@
 """Reduces a run in which statements wait to one in which each is sent at the moment at which it finished."""
 
+import re
 from dataclasses import replace
 from itertools import pairwise, permutations, product
 
 from .player import Player
 from .schedule import DEADLOCK, LOCK_NOWAIT, Event, Result, Schedule, Step, Trace
+from .sessions import returned_rows
 
 Finished = tuple[Step, Result]
 
@@ -36,12 +38,24 @@ def has_given_way(step: Step, result: Result) -> bool:
     return result.error == LOCK_NOWAIT or (step.sql.endswith("SKIP LOCKED") and result.rows == ())
 
 
+def narrowed(step: Step, result: Result) -> Step:
+    """Restricts SKIP LOCKED to the rows that it has returned, because it may have skipped those of a waiter."""
+    rows = returned_rows(step, result)
+    if not rows or not step.sql.endswith("SKIP LOCKED"):
+        return step
+    ids = ",".join(row[0] for row in rows)
+    where = re.sub(r"( FROM \w+)( WHERE)?", lambda m: f"{m[1]} WHERE id + 0 IN ({ids}){' AND' * bool(m[2])}", step.sql)
+    return step._replace(sql=where)
+
+
 def finished_by_event(events: list[Event]) -> list[list[Finished]]:
     """The statements that each event has finished, without those that gave way. A deadlock's victim becomes a ROLLBACK."""
     sent: dict[str, Step] = {}
     groups = []
     for event in events:
         sent[event.step.connection] = event.step
+        if event.waiting and (own := event.finished.get(event.step.connection)):
+            sent[event.step.connection] = narrowed(event.step, own)
         groups.append(
             [
                 (Step(name, "ROLLBACK", "end"), Result()) if result.error == DEADLOCK else (sent[name], result)

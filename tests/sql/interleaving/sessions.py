@@ -1,5 +1,6 @@
 """What each connection has read and locked at some point of a generated schedule."""
 
+import re
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -80,6 +81,16 @@ def value(row, column):
 def returned_rows(step, result):
     """The rows that a statement has returned, if it selects whole rows."""
     return result.rows if step.sql.startswith("SELECT id,") else None
+
+
+def with_inserts(tables: dict, statements: list[Done]) -> dict:
+    """The tables with the rows that these statements have certainly inserted."""
+    tables = dict(tables)
+    for _, step, result in statements:
+        rows = [tuple(values.split(",")) for values in re.findall(r"\(([\d,]+)\)", step.sql)]
+        if step.sql.startswith("INSERT") and "UPDATE" not in step.sql and result.affected == len(rows):
+            tables[step.tables[0]] = (*tables.get(step.tables[0], ()), *rows)
+    return tables
 
 
 class Region:
