@@ -485,11 +485,13 @@ fn write_header(frame: &mut [u8], flags: u8, number: u64, acknowledged: u64, epo
 
 /// First bytes of every connection between our processes, so that other protocols can share the port.
 pub const MAGIC: [u8; 8] = *b"TWOFOLD\x01";
-/// The newest [cluster version](crate::format::ClusterVersion) that this build supports. Peers at most one apart
-/// accept each other, and use only the messages of the active cluster version.
+/// The newest [cluster version](crate::format::ClusterVersion) that this build supports. Peers that support version 13
+/// or a later one accept each other, and use only the messages of the active cluster version.
 ///
 /// Release 0.1.0 announces version 1 and is refused.
 pub const PROTOCOL_VERSION: u16 = 14;
+/// Release 0.1.1 refuses a hello that begins with a higher version. It ignores the end of a hello, which has the real version.
+pub(crate) const LEADING_VERSION_MAX: u16 = 14;
 /// Bytes of a handshake message at most, after its length.
 pub const HANDSHAKE_BYTES_MAX: usize = 64 << 10;
 
@@ -535,13 +537,16 @@ impl Hello {
     /// The bytes after the magic: a u32 length and the body.
     pub fn encode(&self) -> Vec<u8> {
         let mut body = Vec::new();
-        body.put_u16(self.version);
+        body.put_u16(self.version.min(LEADING_VERSION_MAX));
         put_endpoint(&mut body, self.from);
         body.put_u64(self.incarnation.0);
         put_endpoint(&mut body, self.to);
         body.put_u64(self.to_incarnation.0);
         body.put_u64(self.received);
         body.put_block(self.cluster.as_bytes());
+        if self.version >= LEADING_VERSION_MAX {
+            body.put_u16(self.version);
+        }
         with_length(&body)
     }
 
@@ -555,6 +560,10 @@ impl Hello {
         let to_incarnation = Incarnation(reader.u64()?);
         let received = reader.u64()?;
         let cluster = text(&mut reader)?;
+        let version = match version {
+            LEADING_VERSION_MAX if !reader.is_empty() => reader.u16()?,
+            leading => leading,
+        };
         // What a later version appends is not ours to judge.
         Ok(Hello { version, cluster, from, incarnation, to, to_incarnation, received })
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::{
     format::ClusterVersion,
     ids::{Endpoint, Epoch, Incarnation, NodeId, WorkerId},
-    link::{FrameHeader, Hello, HelloReply, Link, Received},
+    link::{FrameHeader, Hello, HelloReply, LEADING_VERSION_MAX, Link, Received},
     machine::Machine,
     time::Time,
     wire::Malformed,
@@ -261,7 +261,9 @@ impl Links {
             && (hello.cluster.as_str(), hello.to) == ("", Endpoint::node(NodeId(0)));
         let (temporary, reason) = if hello.cluster != self.cluster && !learns {
             (false, format!("this is cluster '{}', not '{}'", self.cluster, hello.cluster))
-        } else if hello.version.abs_diff(self.supported.0) > 1 {
+        } else if hello.version.min(LEADING_VERSION_MAX).abs_diff(self.supported.0.min(LEADING_VERSION_MAX))
+            > 1
+        {
             let reason = format!(
                 "incompatible releases: the connecting program uses protocol version {}, and node {} uses \
                  version {}; install the same release on both",
@@ -391,6 +393,22 @@ mod tests {
     }
 
     #[test]
+    fn release_0_1_1_and_any_later_version_accept_each_other() {
+        let mut links = links();
+        for (from, to) in [(13, 40), (40, 13), (14, 40), (40, 14), (20, 40)] {
+            links.limit_version(ClusterVersion(from));
+            let link = links.add(links.own(), Incarnation(0));
+            let bytes = links.hello(link).unwrap().encode();
+            links.remove(link);
+            // Release 0.1.1 reads only this field.
+            assert!((12..=14).contains(&u16::from_le_bytes([bytes[4], bytes[5]])));
+            let hello = Hello::decode(&bytes[4..]).unwrap();
+            links.limit_version(ClusterVersion(to));
+            assert_eq!((hello.version, links.objection(&hello)), (from, None));
+        }
+    }
+
+    #[test]
     fn a_wrong_hello_is_refused_in_words() {
         let links = links();
         let hello = Hello {
@@ -408,15 +426,12 @@ mod tests {
             other => panic!("{other:?}"),
         };
         assert!(reason(&Hello { cluster: "other".into(), ..hello.clone() }).contains("'local', not 'other'"));
-        for (version, is_neighbour) in [
-            (PROTOCOL_VERSION + 1, true),
-            (PROTOCOL_VERSION - 1, true),
-            (PROTOCOL_VERSION + 2, false),
-            (1, false),
-        ] {
+        for (version, is_accepted) in
+            [(1, false), (12, false), (13, true), (14, true), (15, true), (40, true)]
+        {
             let hello = Hello { version, ..hello.clone() };
-            assert!(is_neighbour == links.objection(&hello).is_none(), "version {version}");
-            assert!(is_neighbour || reason(&hello).contains("version"));
+            assert!(is_accepted == links.objection(&hello).is_none(), "version {version}");
+            assert!(is_accepted || reason(&hello).contains("version"));
         }
         assert!(reason(&Hello { to: Endpoint::node(NodeId(1)), ..hello.clone() }).contains("not n1"));
         assert!(reason(&Hello { to_incarnation: Incarnation(9), ..hello.clone() }).contains("has restarted"));

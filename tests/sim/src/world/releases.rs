@@ -46,7 +46,8 @@ impl World {
     }
 
     fn old_version(&self) -> ClusterVersion {
-        ClusterVersion(self.new_version().0 - 1)
+        // Release 0.1.1 is upgraded in one step.
+        ClusterVersion(self.new_version().0 - 1).min(ClusterVersion::V13)
     }
 
     /// The process that the operator restarts next.
