@@ -1,10 +1,9 @@
 # All programs of Twofold, in one image: docker build -f packaging/Dockerfile -t twofold .
-# The compiler that bench/profile is made for: programs of another one are slower.
 FROM rust:1.95.0-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target \
-    bash -eo pipefail -c '. scripts/lib/build; build; mkdir /out; cp target/release/twofold{,-mgmnode,-datanode,-apinode} /out'
+    TWOFOLD_PROFILE=dist bash -eo pipefail -c '. scripts/lib/build; build; mkdir /out; cp target/dist/twofold{,-mgmnode,-datanode,-apinode} /out'
 
 FROM debian:bookworm-slim
 # A new volume takes its owner from the directory.

@@ -1,5 +1,6 @@
 """Starts a cluster as packaging/compose.yaml says: by the same command lines, with other ports and folders."""
 
+import json
 import os
 import re
 import shlex
@@ -86,10 +87,20 @@ def test_docker_takes_the_composition():
     assert said.returncode == 0, said.stderr
 
 
-def test_the_image_has_the_compiler_that_was_profiled():
-    with open("packaging/Dockerfile") as file:
-        version = re.search(r"^FROM rust:([0-9.]+)-", file.read(), re.M)[1]
-    assert os.path.exists(f"bench/profile/rustc-{version}.profdata"), version
+def test_one_cargo_package_has_every_program_and_its_dependencies():
+    metadata = json.loads(subprocess.check_output(["cargo", "metadata", "--no-deps", "--format-version=1"]))
+    packages = {package["name"]: package for package in metadata["packages"]}
+
+    def programs(package):
+        return {(t["name"], os.path.realpath(t["src_path"])) for t in package["targets"] if t["kind"] == ["bin"]}
+
+    def dependencies(package):
+        return {(d["name"], feature) for d in package["dependencies"] if not d["kind"] for feature in ["", *d["features"]]}
+
+    parts = [packages[f"twofold-{name}"] for name in ("cli", "mgmnode-server", "datanode-server", "apinode-server", "bench")]
+    assert programs(packages["twofold"]) == set().union(*map(programs, parts))
+    difference = dependencies(packages["twofold"]) ^ set().union(*map(dependencies, parts))
+    assert difference == {("twofold-apinode-server", "")}, f"update packaging/cargo/Cargo.toml: {difference}"
 
 
 def test_nodes_start_as_the_composition_says():

@@ -47,6 +47,8 @@ use twofold_client::handle::Handle;
 use twofold_proto::{
     error::{Error, ErrorCode},
     figure::{Figure, FigureKind},
+    schema::Schema,
+    time::ClusterTime,
 };
 use twofold_runtime::{
     http::{HTTP, JSON},
@@ -72,6 +74,23 @@ const BODIES_BYTES_MAX: usize = 256 << 20;
 const IDLE_TIME: Duration = Duration::from_secs(75);
 /// How long input is discarded before a connection closes. Unread input would reset it, and could destroy the response.
 const LINGER_TIME: Duration = Duration::from_secs(2);
+
+/// Reads a body as each kind of request on this table does. Returns whether any accepts it. Only for the fuzzer.
+#[doc(hidden)]
+pub fn read_body(schema: &Schema, body: &[u8]) -> bool {
+    let mut is_accepted = false;
+    for format in [json::JsonFormat::Text, json::JsonFormat::Value] {
+        let Ok(document) = json::Document::parse(body.to_vec(), format) else { return false };
+        let root = document.root();
+        for (_, reader) in operation::READERS {
+            is_accepted |= reader(schema, root, ClusterTime(1)).is_ok();
+        }
+        is_accepted |= operation::named(schema, Some(root), "body", value::stored).is_ok()
+            | scan::request(schema, root).is_ok()
+            | sql::script(root).is_ok();
+    }
+    is_accepted
+}
 
 /// The state that all threads share.
 #[derive(Debug)]

@@ -317,7 +317,7 @@ fn delete(schema: &Schema, given: Json<'_>, _: ClusterTime) -> Result<Kind, Erro
 
 type Reader = fn(&Schema, Json<'_>, ClusterTime) -> Result<Kind, Error>;
 
-const READERS: [(&str, Reader); 5] =
+pub(super) const READERS: [(&str, Reader); 5] =
     [("read", read), ("insert", insert), ("update", update), ("write", write), ("delete", delete)];
 
 /// An operation on `table`, whose values can be converted only once its definition is known.

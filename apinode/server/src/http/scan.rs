@@ -41,7 +41,7 @@ pub(super) async fn search(mut call: Call, body: Body) -> Result<Response, Probl
     run(call, &parameters, |schema| request(schema, document.root())).await
 }
 
-fn request(schema: &Schema, body: Json<'_>) -> Result<pb::ScanRequest, Error> {
+pub(super) fn request(schema: &Schema, body: Json<'_>) -> Result<pb::ScanRequest, Error> {
     let [columns, filter, limit, index] = body.fields("body", ["columns", "where", "limit", "index"])?;
     let limit = limit.map(|limit| limit.unsigned("limit")).transpose()?;
     if limit == Some(0) {

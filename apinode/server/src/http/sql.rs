@@ -48,7 +48,7 @@ pub(super) async fn run(mut call: Call, body: Body) -> Result<Response, Problem>
     respond(call, parameters.format, Results { responses, types: Vec::new(), in_transaction: false }).await
 }
 
-fn script(body: Json<'_>) -> Result<Script, Error> {
+pub(super) fn script(body: Json<'_>) -> Result<Script, Error> {
     let [sql, params, database] = body.fields("body", ["sql", "params", "database"])?;
     let values = match params {
         Some(params) => params.items("params", PARAMETERS_MAX)?.map(parameter).collect::<Result<_, _>>()?,
