@@ -88,10 +88,11 @@ class Divergence:
     def deadlock_victim(self):
         """Both servers find a deadlock, and Twofold rolls back younger transactions instead of one that MySQL does."""
         theirs, ours = map(set, self.victims)
-        if not ours or not theirs - ours:
+        if not ours or not theirs or ours == theirs:
             return None
         sessions = sessions_at(self.schedule.levels, self.events)
-        spared = min(start(sessions[name]) for name in theirs - ours)
+        # A transaction that Twofold spares at first can close a second cycle, and lose that.
+        spared = min(start(sessions[name]) for name in theirs - ours or theirs)
         # Twofold's cycle omits a statement that has only queued for a lock ahead of another.
         if len(self.events) > 1 and len(self.events[-2].waiting) == 2 and len(theirs) == len(ours) == 1:
             spared = min(spared, *(start(sessions[name]) for name in sessions.keys() - theirs - ours))
