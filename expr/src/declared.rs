@@ -216,6 +216,12 @@ pub fn list_of(members: &[String], is_set: bool) -> String {
     format!("{}({})", if is_set { "set" } else { "enum" }, quoted.join(","))
 }
 
+/// The declaration of an ENUM with these members.
+#[deprecated = "use `list_of`"]
+pub fn enum_of(members: &[String]) -> String {
+    list_of(members, false)
+}
+
 /// Whether a declaration is that of a SET.
 pub fn is_set(declared: &str) -> bool {
     declared.starts_with("set(")

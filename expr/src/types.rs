@@ -8,8 +8,13 @@ use twofold_proto::{
 };
 
 use super::{decimal, kind::Kind, wide};
+#[expect(deprecated, reason = "a released path")]
+pub use crate::declared::enum_of;
 pub use crate::declared::{Computed, Declared, NumberFormat, declared_type, list_of, members};
 
+/// The most digits of a DECIMAL column in release 0.1.0.
+#[deprecated = "a column can have `wide::PRECISION_MAX` digits"]
+pub const COLUMN_DIGITS_MAX: u8 = decimal::DIGITS_MAX;
 /// Digits of a DECIMAL column that is stored as a 64-bit integer. A wider one is stored as [`decimal::Decimal::to_bytes`] or
 /// [`wide::Wide::to_bytes`].
 const NARROW_DIGITS_MAX: u8 = 18;
