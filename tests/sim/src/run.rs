@@ -897,6 +897,7 @@ impl Run<'_> {
             ("a refusal was planted", totals.planted),
             ("a request came to a worker that did not serve", totals.not_serving),
             ("an expired row was purged", totals.purged),
+            ("a row was evicted", totals.evicted),
             ("a page was swept", totals.pages_swept),
             ("a write was batched", totals.batched_writes),
             ("a batched write was promoted", totals.promoted_writes),

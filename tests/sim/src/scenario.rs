@@ -14,7 +14,7 @@ use twofold_proto::{
 
 use crate::{
     history::Isolation,
-    redis::Style,
+    redis::{CACHE_MEMORY, Style},
     streams::Consumer,
     workload::{
         Workload,
@@ -88,8 +88,16 @@ pub fn has_moves(seed: u64) -> bool {
     seed >= FIRST_MOVE_SEED && seed % 7 < 2 && seed % 8 != 5
 }
 
-/// The seeds that run Redis connections instead of the other workloads.
+/// Seeds that all run Redis connections, with strings and lists.
 pub const REDIS_SEEDS: std::ops::Range<u64> = 1_000_000..2_000_000;
+
+/// The first seed that can run Redis connections with the other types, or with eviction.
+pub const FIRST_COLLECTION_SEED: u64 = 4_000_000;
+
+/// Whether the scenario of a seed runs Redis connections instead of the other workloads.
+pub fn has_redis(seed: u64) -> bool {
+    REDIS_SEEDS.contains(&seed) || seed >= FIRST_COLLECTION_SEED && matches!(seed % 13, 1 | 3)
+}
 
 /// The first seed that can exchange two tables under metadata locks.
 pub const FIRST_SWAP_SEED: u64 = 3_000_000;
@@ -279,8 +287,16 @@ impl Scenario {
                 Pace { slice: if slice.is_multiple_of(3) { slice } else { 100 + slice / 20 }, least };
         }
         self.shorten_retention();
-        if REDIS_SEEDS.contains(&self.seed) {
-            let mut styles = Style::ALL;
+        if has_redis(self.seed) {
+            let mut styles = Style::BASIC.to_vec();
+            if self.seed >= FIRST_COLLECTION_SEED {
+                // A cache cannot be a disk table.
+                if !has_disk_tables(self.seed) && random.one_in(3) {
+                    self.use_cache();
+                    return self;
+                }
+                styles.extend(Style::COLLECTIONS);
+            }
             random.shuffle(&mut styles);
             self.use_redis(&styles[..3]);
             // Without pauses, most faults meet a combined write in flight.
@@ -317,6 +333,14 @@ impl Scenario {
     fn use_redis(&mut self, styles: &[Style]) {
         (self.mix, self.redis) = (Vec::new(), styles.to_vec());
         self.config.redo_bytes = self.config.redo_bytes.max(8 << 20);
+    }
+
+    fn use_cache(&mut self) {
+        self.use_redis(&[Style::Cached]);
+        self.workers.fill(1);
+        // A move waits for free memory, which a full cache does not leave.
+        self.moves = false;
+        (self.config.data_memory, self.config.redo_bytes) = (CACHE_MEMORY, 32 << 20);
     }
 
     /// Fits the scenario to a deliberate fault in Redis commands: one pair of nodes, with short epochs and slow links.
@@ -747,7 +771,7 @@ impl Scenario {
     pub fn is_upgrade(&self) -> bool {
         match self.mutation {
             Some(mutation) => mutation == Mutation::MigrateBeforeFinalize,
-            None => self.seed % 8 == 5 && self.config.replicas > 1 && !REDIS_SEEDS.contains(&self.seed),
+            None => self.seed % 8 == 5 && self.config.replicas > 1 && !has_redis(self.seed),
         }
     }
 

@@ -19,16 +19,14 @@ use twofold_datanode::mutation::Mutation;
 use twofold_sim::{
     many::{find, run_many, spread, try_run},
     scenario::{
-        DISK_SEEDS, FAULTS_MIN, FIRST_MOVE_SEED, FIRST_SWAP_SEED, Profile, REDIS_SEEDS, STABLE_SEEDS,
-        Scenario, TRANSACTIONS_MIN, has_foreign_keys, has_isolation_checks, has_large_values, has_moves,
-        has_queries, has_rebuilds, has_streams, has_swaps,
+        DISK_SEEDS, FAULTS_MIN, FIRST_COLLECTION_SEED, FIRST_MOVE_SEED, FIRST_SWAP_SEED, Profile,
+        REDIS_SEEDS, STABLE_SEEDS, Scenario, TRANSACTIONS_MIN, has_foreign_keys, has_isolation_checks,
+        has_large_values, has_moves, has_queries, has_rebuilds, has_redis, has_streams, has_swaps,
     },
 };
 
 /// The fixed set.
 const SEEDS: u64 = STABLE_SEEDS;
-/// The part of it that always runs. Later seeds run until every rare path is reached, or all with `SIM_ALL_SEEDS` set.
-const FIRST_SEEDS: u64 = 30;
 /// A second fixed set has the seeds with query scans up to this one.
 const QUERY_SEEDS: u64 = SEEDS + 100;
 /// A third has those with snapshots, lock checks and large transactions up to this one, and more until every rare path is reached.
@@ -46,34 +44,44 @@ const FIRST_FEATURE_SEEDS: u64 = SEEDS + 30;
 /// Quick seeds with disk tables that reach their rare paths together. Others follow only if they no longer do.
 const SHORT_DISK_SEEDS: &[u64] = &[1_500_000, 1_500_015, 1_500_018, 2_000_023, 2_000_081, 2_000_112];
 /// Fresh ones, besides.
-const FRESH: u64 = 6;
+const FRESH: u64 = 20;
+/// So many fresh seeds are searched for the workloads that those lack.
+const FRESH_CANDIDATES: u64 = 10_000;
 /// A deliberate fault has to be found with one of so many.
 const MUTATION_SEEDS: u64 = 100;
-/// Those that take many seeds, and the first that found them: it is tried first, and the others if it does so no more.
-const RARELY_FOUND: &[(Mutation, u64)] = &[
+/// The seed that finds each deliberate fault, unless that is seed 1. The others are tried only if it no longer does.
+const RECORDED_SEEDS: &[(Mutation, u64)] = &[
+    (Mutation::SkipFence, 8),
+    (Mutation::ServeBeforeReconciling, 2),
     (Mutation::CommitAtFirstReplica, 19),
-    (Mutation::SkipFence, 4),
+    (Mutation::CommitOnFirstConfirmation, 7),
+    (Mutation::NotFoundMeansAborted, 2),
+    (Mutation::ForgetOutcomes, 5),
+    (Mutation::LoseRangeLocks, 6),
+    (Mutation::ReadThroughPrepared, 5),
+    (Mutation::ScanUnderAnyView, 18),
+    (Mutation::ConfirmBySlotAlone, 10),
+    (Mutation::DurableBeforeFlush, 4),
+    (Mutation::RestorePastCut, 3),
+    (Mutation::CheckpointTooNew, 33),
+    (Mutation::UpBeforeDurable, 17),
+    (Mutation::ForgetReplies, 8),
+    (Mutation::GuessReplies, 40),
+    (Mutation::FollowClockJumps, 2),
+    (Mutation::ReadNewIndex, 2),
+    (Mutation::HideSealedEpochs, 2),
+    (Mutation::SwapBeforeDurable, 76),
+    (Mutation::SearchPastWriters, 2),
+    (Mutation::KeepBatchesAtView, 11),
     (Mutation::StreamCopiedEpochs, 2),
     (Mutation::KeepCatalogMarks, 4),
-    (Mutation::ConfirmBySlotAlone, 10),
-    (Mutation::LoseRangeLocks, 6),
-    (Mutation::ReadThroughPrepared, 13),
-    (Mutation::ScanUnderAnyView, 2),
-    (Mutation::RestorePastCut, 4),
-    (Mutation::CheckpointTooNew, 15),
-    (Mutation::UpBeforeDurable, 4),
-    (Mutation::CommitUnheardOf, 2),
-    (Mutation::ForgetReplies, 4),
-    (Mutation::GuessReplies, 40),
-    (Mutation::ReadNewIndex, 2),
-    (Mutation::CopyUnapplied, 2),
-    (Mutation::SwapBeforeDurable, 76),
-    (Mutation::KeepBatchesAtView, 12),
     (Mutation::SkipMoveBarrier, 2),
     (Mutation::SkipPartitionReset, 2),
-    (Mutation::ReadUnfilledCopies, 8),
+    (Mutation::ReadUnfilledCopies, 9),
     (Mutation::SkipRowFileFlush, 2),
     (Mutation::DeleteRowFilesEarly, 6),
+    (Mutation::ReleaseUnderReads, 3),
+    (Mutation::DropLostRows, 4),
 ];
 
 /// Rare paths: the fixed set has to take each of them.
@@ -257,10 +265,7 @@ fn check_feature(has_feature: fn(u64) -> bool, last: u64, rare: &[&str]) {
 fn the_fixed_set_of_seeds() {
     let early = kept();
     let seeds = early.iter().copied().chain((1..=SEEDS).filter(|seed| !early.contains(seed)));
-    let may_stop = env::var_os("SIM_ALL_SEEDS").is_none();
-    let covered = run_until(seeds, |seed, covered| {
-        may_stop && seed >= FIRST_SEEDS && !early.contains(&seed) && covered.missed(RARE).is_empty()
-    });
+    let covered = run_all(seeds);
     covered.assert_passed_through(RARE);
     assert_eq!(covered.replicas, (1..=4).collect());
     assert_eq!(covered.groups, (1..=3).collect());
@@ -389,6 +394,21 @@ fn the_fixed_set_of_seeds_with_redis() {
 }
 
 #[test]
+fn the_fixed_set_of_seeds_with_collections_and_eviction() {
+    let rare = [
+        "a history of hashes was checked",
+        "a history of sets was checked",
+        "a history of sorted sets was checked",
+        "a row was evicted",
+        "an evicted key was read",
+    ];
+    let least = FIRST_COLLECTION_SEED + if env::var_os("SIM_ALL_SEEDS").is_some() { 600 } else { 60 };
+    let seeds = (FIRST_COLLECTION_SEED..FIRST_COLLECTION_SEED + 1000).filter(|&seed| has_redis(seed));
+    run_until(seeds, |seed, covered| seed >= least && covered.missed(&rare).is_empty())
+        .assert_passed_through(&rare);
+}
+
+#[test]
 fn the_fixed_set_of_seeds_with_disk_tables() {
     let mut rare = vec![
         "a key lookup missed the row cache",
@@ -449,13 +469,40 @@ fn a_system_restart_is_survived_in_every_phase_of_a_move() {
     panic!("never happened: {missed:?}");
 }
 
-/// `SIM_SEEDS` says how many, else there are some.
+/// The names of a scenario's workloads, and of the features that combine with them.
+fn workloads(scenario: &Scenario) -> Vec<String> {
+    let mixes = scenario.mix.iter().map(|(mix, _)| format!("{mix:?}").split('(').take(1).collect());
+    let styles = scenario.redis.iter().map(|style| format!("Redis {style:?}"));
+    let consumer = scenario.consumer.map(|consumer| format!("stream {consumer:?}"));
+    let features =
+        [("moves", scenario.moves), ("disk", scenario.disk.is_some()), ("upgrade", scenario.is_upgrade())];
+    let features = features.into_iter().filter(|(_, is_used)| *is_used).map(|(name, _)| name.into());
+    mixes.chain(styles).chain(consumer).chain(features).collect()
+}
+
+/// Runs `SIM_SEEDS` consecutive seeds, and then the next seed of each workload that they lack.
 #[test]
 fn fresh_seeds() {
     let count = env::var("SIM_SEEDS").map_or(FRESH, |count| count.parse().expect("SIM_SEEDS is a number"));
     let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is later than 1970");
     let first = now.as_micros() as u64;
-    let failed = run_all(first..first + count).failed;
+    let mut covered = BTreeSet::new();
+    let is_wanted = |&seed: &u64| {
+        let before = covered.len();
+        covered.extend(workloads(&Scenario::generate(seed)));
+        seed < first + count || covered.len() > before
+    };
+    let seeds: Vec<u64> = (first..first + count + FRESH_CANDIDATES).filter(is_wanted).collect();
+    println!("seeds {seeds:?} cover {covered:?}");
+    let fixed = [1, REDIS_SEEDS.start, REDIS_SEEDS.end, FIRST_SWAP_SEED]
+        .into_iter()
+        .flat_map(|first| first..first + 1000);
+    let missed: BTreeSet<String> = fixed
+        .flat_map(|seed| workloads(&Scenario::generate(seed)))
+        .filter(|name| !covered.contains(name))
+        .collect();
+    assert!(missed.is_empty(), "fresh seeds never run {missed:?}");
+    let failed = run_all(seeds.into_iter()).failed;
     assert!(failed.is_empty(), "{}", failed.join("\n"));
 }
 
@@ -463,7 +510,7 @@ fn fresh_seeds() {
 fn every_deliberate_fault_is_found() {
     let mut missed = Vec::new();
     let look = |&mutation: &Mutation| {
-        let known = RARELY_FOUND.iter().filter(|(of, _)| *of == mutation).map(|&(_, seed)| seed);
+        let known = RECORDED_SEEDS.iter().filter(|(of, _)| *of == mutation).map(|&(_, seed)| seed);
         find(mutation, known.chain(1..=MUTATION_SEEDS))
     };
     spread(threads(), Mutation::ALL.iter().copied(), look, |mutation, found| {

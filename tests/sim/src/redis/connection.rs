@@ -16,6 +16,7 @@ use twofold_redis::{
 
 use super::{
     Shared, Style,
+    collections::Verb,
     history::Event,
     oracle::{self, Call, KEYS, Key, key_name, ok},
 };
@@ -43,11 +44,11 @@ struct Visit<'c> {
     protocol: Protocol,
 }
 
-fn command(words: &[String]) -> Command<'_> {
+pub fn command(words: &[String]) -> Command<'_> {
     Command::new(words.iter().map(String::as_bytes).collect()).expect("the workload's commands are valid")
 }
 
-fn replies(mut bytes: &[u8]) -> Vec<Reply> {
+pub fn replies(mut bytes: &[u8]) -> Vec<Reply> {
     let mut replies = Vec::new();
     while !bytes.is_empty() {
         let (reply, length) = Reply::parse(bytes).ok().flatten().expect("replies are whole");
@@ -58,7 +59,7 @@ fn replies(mut bytes: &[u8]) -> Vec<Reply> {
 }
 
 /// Whether an error reply means that a fault has kept the command from running.
-fn is_refusal(text: &str) -> bool {
+pub fn is_refusal(text: &str) -> bool {
     let codes = [ErrorCode::RegisterLost, ErrorCode::NoSuchTable];
     text.starts_with("TRYAGAIN")
         || text.starts_with(&format!("OOM TF-{}", ErrorCode::DiskFull as u16))
@@ -71,6 +72,9 @@ fn check_stop(stop: &Stop) {
 
 impl Connection {
     pub async fn work(mut self) {
+        if self.style == Style::Cached {
+            return self.use_cache().await;
+        }
         let shared = self.shared.clone();
         while !shared.is_ending.get() {
             let engine = shared.engine(self.client).await;
@@ -81,6 +85,7 @@ impl Connection {
                 (Style::Flushed, 0) => 600,
                 (Style::Quiet, 0) => 100,
                 (Style::Paged, _) => 150,
+                (Style::Collection(_), _) => 40,
                 _ if self.random.one_in(10) => shared.rest.as_millis() as u64,
                 _ => 1,
             };
@@ -88,7 +93,7 @@ impl Connection {
         }
     }
 
-    async fn pause(&mut self, longest_ms: u64) {
+    pub async fn pause(&mut self, longest_ms: u64) {
         self.shared.scheduler.sleep(Duration::from_micros(self.random.between(1, longest_ms * 1000))).await;
     }
 
@@ -125,6 +130,11 @@ impl Connection {
         let other = (key + self.random.between(1, KEYS as u64 - 1) as Key) % KEYS;
         let push = |(count, bytes): (i64, usize)| Call::Push(key, number..number + count, bytes);
         match (self.style, self.random.below(16)) {
+            (Style::Collection(_), 1) => Call::Rename(key, other),
+            (Style::Collection(_), 2) => Call::Copy(key, other),
+            (Style::Collection(kind), 3..) => {
+                Call::Collection(kind, key, Verb::generate(kind, other, &mut self.random))
+            }
             (Style::Quiet, 0..2) if self.number > 0 => Call::Get(key),
             (Style::Quiet, _) if self.number > 0 => Call::MGet,
             (Style::Quiet, 0..9) | (Style::Counters, 0..2) => Call::MSet(number),
@@ -148,11 +158,16 @@ impl Connection {
 }
 
 /// Reads all keys of a group, so that a lost write shows in its history.
-pub async fn read_group(shared: &Shared, client: usize, db: u8, group: usize) {
+pub async fn read_group(shared: &Shared, client: usize, style: Style, group: usize) {
     let engine = shared.engine(client).await;
-    let visit = Visit { shared, engine, db, group, connection: 0, protocol: Protocol::Resp2 };
-    let calls: Vec<Call> =
-        (0..KEYS).flat_map(|key| [Call::Get(key), Call::Len(key), Call::Elements(key)]).collect();
+    let visit = Visit { shared, engine, db: style.db(), group, connection: 0, protocol: Protocol::Resp2 };
+    let reads = |key| match style {
+        Style::Collection(kind) => {
+            [Verb::Count, Verb::List].map(|verb| Call::Collection(kind, key, verb)).into()
+        }
+        _ => vec![Call::Get(key), Call::Len(key), Call::Elements(key)],
+    };
+    let calls: Vec<Call> = (0..KEYS).flat_map(reads).collect();
     while visit.transact(None, &calls).await.is_empty() {}
 }
 
@@ -196,6 +211,7 @@ impl Visit<'_> {
             (Call::MGet, 1) => self.shared.mark("several keys were read without locks"),
             (Call::MGet, _) => self.shared.mark("an unlocked read was repeated with locks"),
             (Call::Move(..) | Call::Rename(..) | Call::Copy(..), _) => {}
+            (Call::Collection(.., verb), _) if verb.other_key().is_some() => {}
             (_, 0) => self.shared.mark("a write was combined with another connection's"),
             (_, requests) => assert_eq!(requests, 1, "{call:?} took several requests"),
         }

@@ -1,5 +1,7 @@
 //! Redis connections on the real engine, of which each client has one. See `docs/simulation.md`.
 
+mod cache;
+mod collections;
 mod connection;
 mod history;
 mod oracle;
@@ -14,12 +16,14 @@ use std::{
     task::{Context, Waker},
 };
 
+pub(crate) use cache::MEMORY as CACHE_MEMORY;
 pub(crate) use port::TOKENS;
 use twofold_apinode::{
     redis::{Engine, Pending},
     request::Answer,
 };
 use twofold_proto::{random::Random, time::Duration};
+use twofold_redis::value::Type;
 
 use self::{
     connection::{Connection, read_group},
@@ -27,7 +31,7 @@ use self::{
     record::Record,
 };
 use crate::{
-    checkers::Verdict,
+    checkers::{Verdict, Violation},
     scenario::Scenario,
     world::{World, process::Kind},
 };
@@ -50,12 +54,19 @@ pub enum Style {
     Paged,
     /// Use lists in a second database, which one of them flushes.
     Flushed,
+    /// Change, read, merge, rename and copy hashes, sets or sorted sets.
+    Collection(Type),
+    /// Write more lists than fit in memory to a cache database. These connections share no keys.
+    Cached,
 }
 
 impl Style {
-    /// All styles.
-    pub const ALL: [Style; 6] =
+    /// The styles that use strings and lists without eviction.
+    pub const BASIC: [Style; 6] =
         [Style::Counters, Style::Quiet, Style::Watched, Style::Queues, Style::Paged, Style::Flushed];
+    /// The styles that use the other types.
+    pub const COLLECTIONS: [Style; 3] =
+        [Style::Collection(Type::Hash), Style::Collection(Type::Set), Style::Collection(Type::SortedSet)];
 
     fn db(self) -> u8 {
         u8::from(self == Style::Flushed)
@@ -70,6 +81,10 @@ struct Shared {
     record: RefCell<Record>,
     rest: Duration,
     is_ending: Cell<bool>,
+    /// The number of system restarts.
+    restarts: Cell<u64>,
+    /// The bytes that [`Style::Cached`] has tried to write.
+    cached_bytes: Cell<u64>,
 }
 
 impl Shared {
@@ -169,6 +184,7 @@ impl Redis {
 
     pub fn restarted(&self) {
         self.shared.mark("Redis keys went through a system restart");
+        self.shared.restarts.update(|count| count + 1);
         self.shared.record.borrow_mut().groups.iter_mut().for_each(|group| group.is_closed = true);
     }
 
@@ -187,10 +203,10 @@ impl Redis {
     /// Starts the final read of all keys.
     pub fn read_all(&mut self, world: &mut World) {
         let (shared, client) = (self.shared.clone(), self.clients[0]);
-        let databases: Vec<u8> = shared.record.borrow().groups.iter().map(|group| group.style.db()).collect();
+        let styles: Vec<Style> = shared.record.borrow().groups.iter().map(|group| group.style).collect();
         self.spawn(async move {
-            for (group, db) in databases.into_iter().enumerate() {
-                read_group(&shared, client, db, group).await;
+            for (group, style) in styles.into_iter().enumerate() {
+                read_group(&shared, client, style, group).await;
             }
         });
         self.step(world);
@@ -198,12 +214,18 @@ impl Redis {
 
     /// Checks the stored values of an idle cluster, and returns how many pages the sweeper has yet to free.
     pub fn garbage(world: &World) -> usize {
-        (0..=Style::Flushed.db()).map(|db| pages::garbage(world, db)).sum()
+        (0..=cache::DB).map(|db| pages::garbage(world, db)).sum()
     }
 
     pub fn judge(self, world: &mut World, is_calm: bool) -> Verdict {
         let mut record = self.shared.record.take();
         record.judge(is_calm)?;
+        if is_calm && record.marks.contains_key(cache::REFUSED) {
+            return Err(Violation {
+                anomaly: cache::REFUSED,
+                explanation: "eviction was too slow without faults".into(),
+            });
+        }
         world.marks.append(&mut record.marks);
         world.marks.insert("pages were staged", self.shared.scheduler.stagings.get());
         Ok(())

@@ -2,7 +2,9 @@
 
 use std::{collections::BTreeMap, ops::Range, rc::Rc};
 
-use twofold_redis::resp::Reply;
+use twofold_redis::{resp::Reply, value::Type};
+
+use super::collections::{Members, Verb};
 
 /// The number of keys in a group.
 pub const KEYS: usize = 3;
@@ -28,6 +30,8 @@ pub enum Call {
     Rename(Key, Key),
     Copy(Key, Key),
     Flush,
+    /// A command on a hash, a set or a sorted set.
+    Collection(Type, Key, Verb),
     /// A connection watches a key.
     Watch(usize, Key),
     /// The key that a connection watches is unchanged. EXEC may also fail without a change, so failures are not recorded.
@@ -66,6 +70,7 @@ impl Call {
             Call::Rename(from, to) => format!("RENAME {} {}", name(from), name(to)),
             Call::Copy(from, to) => format!("COPY {} {} REPLACE", name(from), name(to)),
             Call::Flush => "FLUSHDB".into(),
+            Call::Collection(kind, key, ref verb) => return verb.words(kind, key, name),
             Call::Watch(..) | Call::Unchanged(_) | Call::NoList(_) => panic!("{self:?} is not a command"),
         };
         text.split(' ').map(String::from).collect()
@@ -73,6 +78,7 @@ impl Call {
 
     pub fn is_read(&self) -> bool {
         matches!(self, Call::Get(_) | Call::MGet | Call::Len(_) | Call::Elements(_) | Call::NoList(_))
+            || matches!(self, Call::Collection(.., verb) if verb.is_read())
     }
 }
 
@@ -80,7 +86,7 @@ pub fn key_name(group: usize, key: Key) -> String {
     format!("{group}:{key}")
 }
 
-fn element(number: i64, bytes: usize) -> String {
+pub fn element(number: i64, bytes: usize) -> String {
     let prefix = format!("{number}/{bytes}/");
     let padding = "x".repeat(bytes.saturating_sub(prefix.len()));
     prefix + &padding
@@ -110,6 +116,7 @@ pub const NO_KEY: &str = "ERR no such key";
 enum Value {
     Number(i64),
     List(Rc<[i64]>),
+    Collection(Type, Rc<Members>),
 }
 
 /// The keys of a group.
@@ -165,6 +172,19 @@ impl State {
                 reply = count(1);
             }
             Call::Flush => (0..KEYS).for_each(|key| _ = self.put(key, None)),
+            Call::Collection(kind, key, ref verb) => {
+                let keys = [Some(key), verb.other_key()];
+                let [before, other] =
+                    keys.map(|key| key.map_or(Ok(Rc::default()), |key| self.members(kind, key)));
+                let before = [before?, other?];
+                let [mut members, mut other] = before.clone().map(Rc::unwrap_or_clone);
+                reply = verb.apply(kind, &mut members, &mut other);
+                for ((key, before), after) in keys.into_iter().flatten().zip(before).zip([members, other]) {
+                    if *before != after {
+                        self.put(key, (!after.is_empty()).then(|| Value::Collection(kind, after.into())));
+                    }
+                }
+            }
             Call::Watch(connection, key) => _ = self.watches.insert(connection, key),
             Call::Unchanged(connection) => {
                 _ = self.watches.remove(&connection).ok_or("the key was modified")?
@@ -189,7 +209,7 @@ impl State {
         match self.values[key] {
             None => Ok(None),
             Some(Value::Number(number)) => Ok(Some(number)),
-            Some(Value::List(_)) => Err(WRONG_TYPE),
+            Some(_) => Err(WRONG_TYPE),
         }
     }
 
@@ -197,7 +217,15 @@ impl State {
         match &self.values[key] {
             None => Ok(Rc::default()),
             Some(Value::List(list)) => Ok(list.clone()),
-            Some(Value::Number(_)) => Err(WRONG_TYPE),
+            Some(_) => Err(WRONG_TYPE),
+        }
+    }
+
+    fn members(&self, kind: Type, key: Key) -> Result<Rc<Members>, &'static str> {
+        match &self.values[key] {
+            None => Ok(Rc::default()),
+            Some(Value::Collection(found, members)) if *found == kind => Ok(members.clone()),
+            Some(_) => Err(WRONG_TYPE),
         }
     }
 

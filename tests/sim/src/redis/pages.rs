@@ -28,7 +28,8 @@ pub fn garbage(world: &World, db: u8) -> usize {
         if head.kind == Type::String || name == super::connection::EXPIRING_KEY {
             continue;
         }
-        let mut open = vec![(head.root.to_vec(), head.len)];
+        let roots = [head.root, head.member_root].into_iter().filter(|root| !root.is_empty());
+        let mut open: Vec<_> = roots.map(|root| (root.to_vec(), head.len)).collect();
         while let Some((data, expected)) = open.pop() {
             let children = page::children(&data).expect("pages are intact");
             let below = children.iter().map(|child| u64::from(child.count)).sum();

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use twofold_proto::time::Duration;
+use twofold_redis::value::Type;
 
 use super::{
     CONNECTIONS, Style,
@@ -16,6 +17,7 @@ const EVENTS_MAX: usize = 400;
 const DOUBTS_MAX: usize = 3;
 /// The longest time that a message takes without faults.
 const DELAY_MAX: Duration = Duration::from_millis(100);
+const CHECKED: &str = "a Redis history was checked";
 
 /// Keys that are used together.
 pub struct Group {
@@ -102,11 +104,18 @@ impl Record {
                 sequences.extend([&answered[..], &doubts[..]]);
             }
             let mark = match search(&sequences) {
-                Order::Found => "a Redis history was checked",
+                Order::Found => CHECKED,
                 Order::Undecided => "a Redis history had too many orders to check",
                 Order::Impossible(text) => return Err(violation("not strictly serializable", text)),
             };
             *self.marks.entry(mark).or_default() += 1;
+            let kind = match group.style {
+                Style::Collection(Type::Hash) => "a history of hashes was checked",
+                Style::Collection(Type::Set) => "a history of sets was checked",
+                Style::Collection(_) => "a history of sorted sets was checked",
+                _ => continue,
+            };
+            *self.marks.entry(kind).or_default() += u64::from(mark == CHECKED);
         }
         Ok(())
     }

@@ -38,7 +38,7 @@ impl Scenario {
     /// Whether some values are split into parts or pages.
     pub fn has_large_rows(&self) -> bool {
         self.mix.iter().any(|(mix, _)| matches!(mix, Mix::Large(_) | Mix::Wide))
-            || self.redis.contains(&Style::Paged)
+            || self.redis.iter().any(|style| matches!(style, Style::Paged | Style::Cached))
     }
 
     /// Makes all tables disk tables, with a cache of a few rows, if the seed or the profile asks for that.

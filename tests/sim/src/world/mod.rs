@@ -177,6 +177,7 @@ impl Totals {
         sum.not_serving += counters.not_serving;
         sum.pages_swept += counters.pages_swept;
         sum.purged += counters.purged;
+        sum.evicted += counters.evicted;
         sum.batched_writes += counters.batched_writes;
         sum.promoted_writes += counters.promoted_writes;
         sum.strayed += counters.strayed;
