@@ -26,6 +26,7 @@ def parse_arguments():
     add("--kind", default="", metavar="REGEX", help="report only these kinds of difference")
     add("--top", type=int, default=12, help="groups shown per family (default: 12)")
     add("--examples", type=int, default=2, help="examples shown per group (default: 2)")
+    add("--tolerate", type=int, default=0, metavar="N", help="succeed if at most N statements differ from MySQL")
     add("--jsonl", type=argparse.FileType("w", encoding="utf-8"), help="write every difference to this file")
     return parser.parse_args()
 
@@ -60,7 +61,11 @@ def main():
                 complete = False
     finally:
         report.print(options.top, options.examples)
-    return 0 if complete and report.statements and not report.groups else 1
+    differences = [difference for group in report.groups.values() for difference in group]
+    is_tolerated = len({difference.sql for difference in differences}) <= options.tolerate and not any(
+        difference.kind == "refused" or difference.kind.startswith("plan") for difference in differences
+    )
+    return 0 if complete and report.statements and is_tolerated else 1
 
 
 if __name__ == "__main__":

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 ACCEPTED = Path(__file__).parent.parent / "accepted.toml"
+REFUSED = ACCEPTED.with_name("refused.txt")
 
 
 class Difference(NamedTuple):
@@ -38,6 +39,8 @@ class Report:
         self.kinds, self.jsonl = kinds, jsonl
         self.rules = tomllib.loads(ACCEPTED.read_text(encoding="utf-8"))
         self.statements, self.both_failed, self.refusals, self.accepted = Counter(), Counter(), Counter(), Counter()
+        lines = REFUSED.read_text(encoding="utf-8").splitlines()
+        self.refusable = [re.compile(line) for line in lines if line and not line.startswith("#")]
         self.plans = self.differences_seen = 0
         self.groups = defaultdict(list)
 
@@ -68,7 +71,11 @@ class Report:
         self.accepted[rewrite] += 1
         self.log({"kind": "spelling", "accepted": rewrite, "sql": sql, "spelling": spelling})
 
-    def refuse(self, feature, sql):
+    def refuse(self, family, feature, sql):
+        """Counts an error 1235. It is a difference unless its feature is listed."""
+        if not any(pattern.fullmatch(feature) for pattern in self.refusable):
+            unlisted = Difference(family, 0, feature, "", sql, False, "", "refused", "error 1235", REFUSED.name, "")
+            self.groups[family, feature, unlisted.kind].append(unlisted)
         self.refusals[shorten(feature, 50)] += 1
         self.log({"kind": "refused", "feature": feature, "sql": sql})
 

@@ -59,7 +59,7 @@ class Runner:
         actual, contents = execute(self.twofold, case, prepared)
         if actual.refused_feature:
             # MySQL does not run the statement, so a refused write must have changed nothing.
-            self.report.refuse(actual.refused_feature, case.sql)
+            self.report.refuse(self.family, actual.refused_feature, case.sql)
             expected, found = actual, []
             expected_contents = self.mysql.run(case.contents).rows if case.contents else []
         else:
@@ -108,7 +108,7 @@ class Runner:
             self.report.plans += 1
             actual, contents = execute(self.twofold, variant, prepared)
             if actual.refused_feature:
-                self.report.refuse(actual.refused_feature, variant.sql)
+                self.report.refuse(self.family, actual.refused_feature, variant.sql)
                 continue
             found = [*compare.outcomes(case, actual, expected), *compare.rows("contents", contents, expected_contents)]
             self.record(variant, prepared, [(f"plan {name}: {kind}", *rest) for kind, *rest in found[:1]])
