@@ -204,8 +204,8 @@ fn strangers_and_doubles_are_refused() {
     };
     let reason = refusal(&cluster, &hello);
     assert!(reason.contains("other") && reason.contains("local"), "{reason}");
-    let reason = refusal(&cluster, &Hello { cluster: "local".into(), version: 999, ..hello.clone() });
-    assert!(reason.contains("999"), "{reason}");
+    let reason = refusal(&cluster, &Hello { cluster: "local".into(), version: 12, ..hello.clone() });
+    assert!(reason.contains("version 12"), "{reason}");
     let nobody = Endpoint::new(NodeId(11), WorkerId(60));
     let reason = refusal(&cluster, &Hello { cluster: "local".into(), to: nobody, ..hello });
     assert!(reason.contains("60"), "{reason}");
