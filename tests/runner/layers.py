@@ -11,6 +11,7 @@ from jobs import Job, Stage
 LAYERS = {
     "lint": "rustfmt, clippy, shellcheck, ruff and the purity rules",
     "docs": "rustdoc warnings and documentation tests",
+    "api": "the released interfaces are intact",
     "unit": "the crates' unit and integration tests",
     "model": "the model checker",
     "sim": "the simulator",
@@ -22,9 +23,7 @@ QUICK_LAYERS = {"lint", "unit", "sim", "processes", "sql"}
 QUICK_PROCESS_TESTS = ("client::", "sql::", "upgrade::")
 # These assert that a busy worker never misses a heartbeat, so they must not compete with other clusters.
 SERIAL_PROCESS_TESTS = {"sql::a_table_is_copied_in_one_transaction"}
-# These test the simulator itself and are slow, so they run only with the whole fixed set of seeds, as under --soak.
-SOAK_SIM_TESTS = ("every_deliberate_fault_is_found", "a_seed_always_runs_the_same_way")
-# Prefixes of slow process tests, which run under the same condition.
+# Prefixes of slow process tests, which run only under --soak.
 SOAK_PROCESS_TESTS = (
     "backup_failures::",
     "changes::a_stalled_subscriber",
@@ -69,6 +68,8 @@ TARGET_LAYERS = {
 # What a target's #[ignore] tests need, as an argument of tests/runner/prerequisite.
 PREREQUISITES = {"frontends": "reference-servers", "processes": "mounts"}
 PREBUILT = {"TWOFOLD_PROFILE": "dev", "TWOFOLD_PREBUILT": "dev"}
+# The package `twofold` only repeats the programs of other packages.
+WORKSPACE = ["--workspace", "--exclude=twofold"]
 TARGET_DIR = Path(os.environ.get("CARGO_TARGET_DIR", "target"))
 
 
@@ -103,7 +104,7 @@ def is_exhaustive() -> bool:
 
 def cargo_build(targets: list[str]) -> set[TestBinary]:
     # --workspace with any test or example target always resolves the same features, so no crate compiles twice.
-    command = ["cargo", "build", "--locked", "--workspace", "--message-format=json-render-diagnostics", *targets]
+    command = ["cargo", "build", "--locked", *WORKSPACE, "--message-format=json-render-diagnostics", *targets]
     return {
         TestBinary(os.path.relpath(Path(unit["manifest_path"]).parent), unit["target"]["name"], unit["executable"])
         for unit in map(json.loads, subprocess.check_output(command).splitlines())
@@ -113,7 +114,7 @@ def cargo_build(targets: list[str]) -> set[TestBinary]:
 
 def build(layers: set[str]) -> list[TestBinary]:
     """Builds what the layers need, and returns their test binaries."""
-    programs = ["--bins", "--examples"] if layers & {"processes", "clients", "sql"} else []
+    programs = ["--bins", "--examples"] if layers & {"api", "processes", "clients", "sql"} else []
     named = [f"--test={target}" for (_, target), layer in TARGET_LAYERS.items() if layer in layers]
     binaries: set[TestBinary] = set()
     # --tests omits the process tests and overrides --test, so it needs its own invocation.
@@ -145,24 +146,28 @@ def cargo_jobs(layers: set[str], quick: bool) -> list[Job]:
     if "lint" in layers:
         jobs += [
             command_job("lint format", "cargo fmt --all --check"),
-            clippy("workspace", "--workspace", "--all-targets", "--features=twofold-fuzz/targets"),
-            clippy("process tests", "--workspace", "--test=processes"),
+            clippy("workspace", *WORKSPACE, "--all-targets", "--features=twofold-fuzz/targets"),
+            clippy("process tests", *WORKSPACE, "--test=processes"),
         ]
     if "lint" in layers and not quick:
         jobs += [
             # The tests are built with the simulator's `mutations` feature. This checks the build without it.
             clippy("default features"),
             command_job("lint format purity fixture", "cargo fmt --manifest-path=tests/lint/Cargo.toml --check"),
+            command_job("lint format API example", "cargo fmt --all --manifest-path=tests/api/example/Cargo.toml --check"),
+            clippy("API example", "--manifest-path=tests/api/example/Cargo.toml", f"--target-dir={TARGET_DIR / 'lint'}"),
             command_job("lint purity", "scripts/lib/purity"),
         ]
+    shared, workspace = clippy_environment() if "lint" in layers else {}, " ".join(WORKSPACE)
+    if "api" in layers:
+        jobs.append(command_job("api", "tests/api/run", **PREBUILT, **shared))
     if "docs" in layers:
-        shared = clippy_environment() if "lint" in layers else {}
         # A server binary has the name of its node's library, so their pages would collide in one invocation.
         jobs += [
-            command_job(f"docs {kind}", f"cargo doc --workspace --no-deps --{kind}", RUSTDOCFLAGS="-D warnings", **shared)
+            command_job(f"docs {kind}", f"cargo doc {workspace} --no-deps --{kind}", RUSTDOCFLAGS="-D warnings", **shared)
             for kind in ("bins", "lib")
         ]
-        jobs.append(command_job("docs tests", "cargo test --workspace --doc --no-fail-fast -- --include-ignored"))
+        jobs.append(command_job("docs tests", f"cargo test {workspace} --doc --no-fail-fast -- --include-ignored"))
     return jobs
 
 
@@ -181,6 +186,8 @@ def script_jobs(layers: set[str], quick: bool) -> list[Job]:
     if "sql" in layers and not quick:
         count = 10000 if is_exhaustive() else 2500
         jobs.append(command_job("sql generated", f"tests/sql/run generated --seed 1 --count {count}", **PREBUILT))
+        # About one fresh statement in 3,000 differs whatever the change; see docs/known-problems.md.
+        jobs.append(command_job("sql fresh statements", "tests/sql/run generated --count 2500 --tolerate 5", **PREBUILT))
         schedules = "tests/sql/run generated-schedules --count 200"
         jobs.append(command_job("sql generated schedules", f"{schedules} --seed 1", **PREBUILT))
         # See docs/known-problems.md. Without the tolerance, about one run in 15 would fail whatever the change.
@@ -217,8 +224,6 @@ def plan(layers: set[str], binaries: list[TestBinary], quick: bool, clusters: in
                 stage.append(binary.job(test, "--exact", test, *flags))
         elif quick and binary.layer == "sim":
             compute.append(binary.job("fresh seeds", "fresh_seeds"))
-        elif binary.layer == "sim" and not is_exhaustive():
-            compute.append(binary.job(binary.target, *flags, *(f"--skip={test}" for test in SOAK_SIM_TESTS)))
         else:
             compute.append(binary.job(binary.target, *flags))
     if "unit" in layers:
