@@ -64,17 +64,11 @@ def check(name, describe):
 
 def check_examples():
     """The Rust check must report exactly the breaking changes in the example crates."""
-
-    def api(directory, side):
-        shutil.copytree(HERE / "example", directory / side)
-        return rust_api(
-            directory / side, directory / side / "target", "--workspace", *["--features=after"] * (side == "after")
-        )
-
     with tempfile.TemporaryDirectory() as directory:
-        before = api(Path(directory), "before").facts()
-        broken = before - api(Path(directory), "after").facts(names_in(before))
-    differences = broken ^ read_facts(HERE / "example/broken.txt")
+        source = shutil.copytree(HERE / "example", Path(directory, "example"))
+        before = rust_api(source, source / "target", "--workspace").facts()
+        after = rust_api(source, source / "target", "--workspace", "--features=after").facts(names_in(before))
+    differences = (before - after) ^ read_facts(HERE / "example/broken.txt")
     return report(
         "breaking changes are found", [f"in only one of broken.txt and the report: {fact}" for fact in differences]
     )
