@@ -50,9 +50,9 @@ PURE_CRATES = {
     "datanode",
     "mgmnode",
     "apinode",
-    "apinode/cluster",
+    "client/cluster",
     "apinode/sql",
-    "stream",
+    "client/stream",
     "tests/sim",
     "tests/model",
 }

@@ -1,20 +1,22 @@
-//! Compiles every `.proto` file of this folder, without protoc.
+//! Compiles every `.proto` file of `proto/grpc`, without protoc.
 
 use std::{error::Error, path::PathBuf};
 
 use prost::Message;
 
+const DEFINITIONS: &str = "../proto/grpc";
+
 fn main() -> Result<(), Box<dyn Error>> {
-    println!("cargo::rerun-if-changed=.");
+    println!("cargo::rerun-if-changed={DEFINITIONS}");
     let mut protos = Vec::new();
-    for entry in std::fs::read_dir(".")? {
+    for entry in std::fs::read_dir(DEFINITIONS)? {
         let path = entry?.path();
         if path.extension().is_some_and(|extension| extension == "proto") {
             protos.push(path);
         }
     }
     protos.sort();
-    let descriptors = protox::compile(&protos, ["."])?;
+    let descriptors = protox::compile(&protos, [DEFINITIONS])?;
     // Reflection serves this, comments and all.
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;

@@ -6,8 +6,8 @@ use std::{
 };
 
 use twofold_proto::collation::Collation;
+pub use twofold_sql::exec::row_count as rows;
 
-pub use super::exec::row_count as rows;
 use super::{
     bind::{Aggregate, AggregateKind, BoundTable, Group, Output, Select},
     budget::{Kept, KeptRows, size},

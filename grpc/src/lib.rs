@@ -1,4 +1,4 @@
-//! The gRPC interfaces, compiled from the `.proto` files beside this crate.
+//! The gRPC interfaces, compiled from the `.proto` files in `proto/grpc`.
 
 pub mod codec;
 pub mod replication;

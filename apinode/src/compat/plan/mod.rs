@@ -1,4 +1,4 @@
-//! The planner, re-exported from [`twofold_sql::plan`], with two modules of release 0.1.0; see [`super`].
+//! The planner, re-exported from [`twofold_sql::plan`], with two modules of release 0.1.0.
 
 pub mod groups;
 pub mod join;
