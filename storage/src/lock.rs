@@ -82,7 +82,11 @@ struct Holder {
     listed: bool,
     /// See [`LockTable::list_at`].
     since: u64,
+    /// The position at which the hold became exclusive, or [`NEVER`].
+    exclusive_since: u64,
 }
+
+const NEVER: u64 = u64::MAX;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Waiter {
@@ -288,9 +292,13 @@ impl LockTable {
     #[inline]
     pub fn list_at(&mut self, id: LockId, owner: Owner, position: u64) -> bool {
         let mut holders = self.slots.get_mut(id.0).holders.iter_mut();
-        let Some(holder) = holders.find(|holder| holder.owner == owner && !holder.listed) else {
+        let Some(holder) = holders.find(|holder| holder.owner == owner) else { return false };
+        if holder.mode == Mode::Exclusive {
+            holder.exclusive_since = holder.exclusive_since.min(position);
+        }
+        if holder.listed {
             return false;
-        };
+        }
         (holder.listed, holder.since) = (true, position);
         true
     }
@@ -301,10 +309,19 @@ impl LockTable {
         self.slots.get(id.0).holders.iter().find(|holder| holder.owner == owner).map(|holder| holder.since)
     }
 
+    /// The position at which the owner first held the lock exclusively, if it does.
+    #[doc(hidden)]
+    pub fn exclusive_since(&self, id: LockId, owner: Owner) -> Option<u64> {
+        let holder = self.slots.get(id.0).holders.iter().find(|holder| holder.owner == owner)?;
+        Some(holder.exclusive_since).filter(|since| *since != NEVER)
+    }
+
     /// Turns an exclusive lock without a pending write into a shared one, and says who can go on.
     pub fn downgrade(&mut self, id: LockId, woken: &mut Woken) {
         let lock = self.slots.get_mut(id.0);
-        lock.holders.iter_mut().for_each(|holder| holder.mode = Mode::Shared);
+        lock.holders
+            .iter_mut()
+            .for_each(|holder| (holder.mode, holder.exclusive_since) = (Mode::Shared, NEVER));
         if let Some(queue) = &mut lock.queue {
             woken.observers.extend(std::mem::take(&mut queue.observers));
         }
@@ -369,7 +386,15 @@ impl LockTable {
     fn hold(lock: &mut Lock, owner: Owner, mode: Mode, age: Age) {
         match lock.holders.iter_mut().find(|holder| holder.owner == owner) {
             Some(holder) => holder.mode = holder.mode.max(mode),
-            None => lock.holders.push(Holder { owner, mode, age, prepared: false, listed: false, since: 0 }),
+            None => lock.holders.push(Holder {
+                owner,
+                mode,
+                age,
+                prepared: false,
+                listed: false,
+                since: 0,
+                exclusive_since: NEVER,
+            }),
         }
     }
 
@@ -395,6 +420,7 @@ impl LockTable {
             prepared: true,
             listed: true,
             since: 0,
+            exclusive_since: 0,
         });
         lock.pending = Some(pending);
         id

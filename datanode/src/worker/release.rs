@@ -40,27 +40,47 @@ impl Worker {
         let has_steps =
             local.extra.iter().flat_map(|extra| &extra.steps).any(|step| step.partition == partition);
         if let Some(lock) = self.locks.find(&LockKey { table: schema.id, partition, tag, key })
-            && self.locks.held_since(lock, slot).is_some_and(|held| held >= local.position(since))
             && self.locks.pending(lock).is_none()
             && !has_steps
         {
-            self.give_up(slot, partition, lock);
+            let since = local.position(since);
+            self.take_back(slot, partition, lock, |taken| taken >= since);
         }
         self.plain_result(slot, index, ResultCode::Ok)
     }
 
-    /// Releases the key of an undone insert or change of a unique index, unless an earlier statement had locked it.
+    /// Takes back the lock on the key of an undone insert or change of a unique index, unless an earlier statement needs it.
     pub(super) fn release_undone(&mut self, slot: u32, partition: PartitionId, write: PendingWrite) {
+        if self.version < ClusterVersion::V14 || write.previous.is_some() {
+            return;
+        }
         let LockKey { table, tag, key, .. } = self.locks.key(write.lock);
-        if self.version >= ClusterVersion::V14
-            && write.previous.is_none()
-            && let Some(held) = self.locks.held_since(write.lock, slot)
-            && ((held >> 1) as u32 == write.statement || held & FOR_INSERT != 0)
-            && (self.store.row(table, partition, tag, key).is_none()
-                || held & FOR_INSERT == 0
-                    && self.schemas.get(&table).is_some_and(|schema| is_entries_table(schema)))
-        {
-            self.give_up(slot, partition, write.lock);
+        let is_new = self.store.row(table, partition, tag, key).is_none();
+        let is_entry = self.schemas.get(&table).is_some_and(|schema| is_entries_table(schema));
+        self.take_back(slot, partition, write.lock, |taken| match taken & FOR_INSERT {
+            0 => (taken >> 1) as u32 == write.statement && (is_new || is_entry),
+            _ => is_new,
+        });
+    }
+
+    /// Releases a lock if the position at which it was taken is needless, or else downgrades it if that of its upgrade is.
+    fn take_back(
+        &mut self,
+        slot: u32,
+        partition: PartitionId,
+        lock: LockId,
+        is_needless: impl Fn(u64) -> bool,
+    ) {
+        if self.locks.held_since(lock, slot).is_some_and(&is_needless) {
+            self.give_up(slot, partition, lock);
+        } else if self.locks.exclusive_since(lock, slot).is_some_and(is_needless) {
+            self.locks.downgrade(lock, &mut self.woken);
+            self.wake();
+            let LockKey { table, tag, key, .. } = self.locks.key(lock);
+            let key = key.to_vec();
+            if let Some(schema) = self.schemas.get(&table).cloned() {
+                self.admit_futile_waiters(lock, &schema, &LockKey { table, partition, tag, key: &key });
+            }
         }
     }
 

@@ -142,7 +142,11 @@ class Divergence:
         return rule if self.agrees_without_waits() else None
 
     def agrees_without_waits(self):
-        schedule = self.completed and postponed(self.twofold, self.schedule, self.completed, first_wait(self.events))
+        # MySQL has no result for its victim. Without range locks, a read with LIMIT goes on from the row that it waited for.
+        spared = [self.sessions[name] for name in self.victims[0] if name not in self.victims[1]]
+        reads = [session.running for session in spared if not session.locks_ranges and session.running.kind == "lock"]
+        passers, start = [step for step in reads if " LIMIT " in step.sql], first_wait(self.events)
+        schedule = self.completed and postponed(self.twofold, self.schedule, self.completed, start, passers)
         return bool(schedule) and not self.compare(schedule).kind
 
     def is_replace_refused(self):

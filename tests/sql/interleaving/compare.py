@@ -86,7 +86,7 @@ class Comparison:
                     return replace(outcome, rules=[*rules, rule])
             elif wakings := wakings_of_two(actual.events):
                 start = first_wait(actual.events[: wakings[0] + 1])
-                if (later := postponed(self.twofold, schedule, actual, start)) and not self.once(later).kind:
+                if (later := postponed(self.twofold, schedule, actual, start, [])) and not self.once(later).kind:
                     return replace(outcome, rules=[*rules, "wake-order"])
         except Hang as hang:
             return Outcome(

@@ -39,23 +39,26 @@ def has_given_way(step: Step, result: Result) -> bool:
 
 
 def narrowed(step: Step, result: Result) -> Step:
-    """Restricts SKIP LOCKED to the rows that it has returned, because it may have skipped those of a waiter."""
+    """Restricts a read to the rows that it has returned."""
     rows = returned_rows(step, result)
-    if not rows or not step.sql.endswith("SKIP LOCKED"):
+    if not rows:
         return step
     ids = ",".join(row[0] for row in rows)
     where = re.sub(r"( FROM \w+)( WHERE)?", lambda m: f"{m[1]} WHERE id + 0 IN ({ids}){' AND' * bool(m[2])}", step.sql)
     return step._replace(sql=where)
 
 
-def finished_by_event(events: list[Event]) -> list[list[Finished]]:
+def finished_by_event(events: list[Event], passers: list[Step]) -> list[list[Finished]]:
     """The statements that each event has finished, without those that gave way. A deadlock's victim becomes a ROLLBACK."""
     sent: dict[str, Step] = {}
     groups = []
     for event in events:
         sent[event.step.connection] = event.step
-        if event.waiting and (own := event.finished.get(event.step.connection)):
-            sent[event.step.connection] = narrowed(event.step, own)
+        for name, result in event.finished.items():
+            # SKIP LOCKED may have skipped the rows of a waiter.
+            skips = sent[name] is event.step and event.waiting and event.step.sql.endswith("SKIP LOCKED")
+            if skips or sent[name] in passers:
+                sent[name] = narrowed(sent[name], result)
         groups.append(
             [
                 (Step(name, "ROLLBACK", "end"), Result()) if result.error == DEADLOCK else (sent[name], result)
@@ -81,9 +84,12 @@ def wakings_of_two(events: list[Event]) -> list[int]:
     ]
 
 
-def postponed(twofold: Player, schedule: Schedule, trace: Trace, start: int) -> Schedule | None:
-    """Returns a schedule without the waits from `start` on, if Twofold gives it the same results and tables."""
-    for order in product(*map(permutations, finished_by_event(trace.events)[start:])):
+def postponed(twofold: Player, schedule: Schedule, trace: Trace, start: int, passers: list[Step]) -> Schedule | None:
+    """Returns a schedule without the waits from `start` on, if Twofold gives it the same results and tables.
+
+    `passers` are reads that need not return the rows that were inserted behind them while they waited.
+    """
+    for order in product(*map(permutations, finished_by_event(trace.events, passers)[start:])):
         later = [Event(step, {step.connection: result}, {}) for group in order for step, result in group]
         wanted = Trace(trace.events[:start] + later)
         if twofold.follow(schedule, wanted).tables == trace.tables:

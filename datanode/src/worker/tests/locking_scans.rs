@@ -159,6 +159,23 @@ fn an_undo_frees_new_keys_and_later_releases_keep_its_other_locks() {
 }
 
 #[test]
+fn a_release_and_an_undo_take_back_an_upgrade() {
+    let mut cluster = cluster_with(&[(1, 10), (2, 20)]);
+    let (shared, exclusive) = (|id| locking(id, LockMode::Shared), |id| locking(id, LockMode::Exclusive));
+    assert!(cluster.statement((1, 1), 0, &[shared(1), shared(2), shared(8)]));
+    assert!(cluster.statement((1, 2), 0, &[exclusive(2)]));
+    assert!(cluster.statement((1, 3), 0, &[exclusive(1), exclusive(2)]));
+    assert!(cluster.statement((1, 4), 0, &[release(1, 3), release(2, 3)]));
+    assert!(cluster.statement((1, 5), 0, &[write(8, 1)]));
+    assert!(cluster.statement((1, 5), UNDO, &[]));
+    assert_eq!([1, 2, 8].map(|id| cluster.is_locked(id)), [true; 3]);
+    assert_eq!(
+        [1, 2, 8].map(|id| cluster.statement((1 + id as u32, 1), 0, &[shared(id)])),
+        [true, false, true]
+    );
+}
+
+#[test]
 fn duplicate_inserts_share_the_lock_on_the_row() {
     let mut cluster = cluster_with(&[(1, 10)]);
     let mut insert = [write(1, 5)];
