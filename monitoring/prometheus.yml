@@ -9,7 +9,7 @@ rule_files:
 
 scrape_configs:
   - job_name: twofold
-    # If the nodes use TLS (docs/security.md):
+    # If the nodes use TLS (docs/operating/security.md):
     # scheme: https
     # tls_config: {ca_file: client/ca.pem, cert_file: client/cert.pem, key_file: client/key.pem}
     static_configs:

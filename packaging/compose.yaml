@@ -1,6 +1,6 @@
 # A management node, two data nodes and an API node on one machine: docker compose -f packaging/compose.yaml up --build
 #
-# Their network is their own, and their ports are open to this machine alone: so they do without certificates (docs/security.md), and
+# Their network is their own, and their ports are open to this machine alone: so they do without certificates (docs/operating/security.md), and
 # clients of gRPC and memcached need not say who they are. SQL's root may come from the API node's own container alone. Others need a user:
 #   docker compose -f packaging/compose.yaml exec api1 twofold sql -e "CREATE USER me IDENTIFIED BY 'secret'; GRANT ALL ON *.* TO me"
 name: twofold

@@ -1,4 +1,4 @@
-//! Backups and the archived log, which are recordings of the change stream. See `docs/backup.md`.
+//! Backups and the archived log, which are recordings of the change stream. See `docs/operating/backup.md`.
 //!
 //! | Module | Responsibility |
 //! |---|---|

@@ -1,5 +1,5 @@
 //! Query scans: a program runs on all workers in parallel, no faster than its replies are read. The SQL executor uses
-//! them; see `docs/query-scans.md`.
+//! them; see `docs/internals/query-scans.md`.
 
 use std::{collections::VecDeque, future::poll_fn, task::Poll};
 

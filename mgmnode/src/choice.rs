@@ -1,4 +1,4 @@
-//! The next view, from what the leader knows: a pure function. What it must respect is in `docs/membership.md`.
+//! The next view, from what the leader knows: a pure function. What it must respect is in `docs/internals/membership.md`.
 
 mod story;
 

@@ -1,4 +1,4 @@
-//! Row images as the change stream reads them. See `docs/change-stream.md`.
+//! Row images as the change stream reads them. See `docs/internals/change-stream.md`.
 //!
 //! From cluster version 10, the primary can append *notes* to an [`Image`]. Replicas log them, and only the stream uses them.
 //!

@@ -5,7 +5,7 @@
 //! the texts themselves.
 //!
 //! Sort keys are on disk, so they never change: the tables are those of Unicode 9.0.0, whatever Unicode becomes
-//! (docs/decisions/collation.md). `collation/weights.py` makes them, and tells how they are laid out.
+//! (docs/internals/decisions/collation.md). `collation/weights.py` makes them, and tells how they are laid out.
 
 mod padded;
 mod repertoire;

@@ -1,4 +1,4 @@
-//! Foreign keys and CHECK constraints. See `docs/constraints.md`.
+//! Foreign keys and CHECK constraints. See `docs/reference/constraints.md`.
 //!
 //! The catalog stores each table's [`Constraints`]. A foreign key names its tables and columns, so its parent can be missing, or be
 //! replaced by another table. Every node [resolves](resolve) those names whenever it adopts a catalog.

@@ -1,4 +1,4 @@
-//! Cache tables, whose rows data nodes delete when memory runs low. See `docs/eviction.md`.
+//! Cache tables, whose rows data nodes delete when memory runs low. See `docs/reference/eviction.md`.
 
 use crate::{
     disk_table::redis_pages_of,

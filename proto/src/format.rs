@@ -1,4 +1,4 @@
-//! The cluster version, and the versioned encoding of metadata. See `docs/stored-formats.md`.
+//! The cluster version, and the versioned encoding of metadata. See `docs/internals/stored-formats.md`.
 //!
 //! Manifests, Raft entries, Raft snapshots and the messages that carry a catalog or a configuration are encoded for a
 //! cluster version:

@@ -2,7 +2,7 @@
 //!
 //! Those of the hot path are laid out by hand; the rest is bincode or [versioned](crate::format).
 //! The doc of each says who sends it to whom. What
-//! they mean together is in `docs/transactions.md` and `docs/membership.md`.
+//! they mean together is in `docs/internals/transactions.md` and `docs/internals/membership.md`.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,4 @@
-//! Changes of a table's definition that leave its stored rows valid. See `docs/sql-alter.md`.
+//! Changes of a table's definition that leave its stored rows valid. See `docs/reference/sql-alter.md`.
 //!
 //! The table keeps its ID and the layout of its rows. Nodes and clients that still have the old definition therefore read
 //! and write its rows correctly.

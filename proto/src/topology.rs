@@ -1,4 +1,4 @@
-//! Node groups, the partitions that they own, and changes to both. See `docs/partition-moves.md`.
+//! Node groups, the partitions that they own, and changes to both. See `docs/internals/partition-moves.md`.
 //!
 //! A view has no explicit topology until the first change. Its groups and placement then follow from the configuration.
 

@@ -94,7 +94,7 @@ pub struct View {
 }
 
 /// How long leases last, in milliseconds. Members may know two views that follow each other, so a change takes two steps:
-/// `docs/membership.md`.
+/// `docs/internals/membership.md`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize, Encode, Decode)]
 pub struct Leases {
     /// How long an acknowledged heartbeat lets a member serve as primary.

@@ -1,4 +1,4 @@
-//! Redis data types and the commands on a single key. Data nodes and API nodes share this crate. See `docs/redis-storage.md`.
+//! Redis data types and the commands on a single key. Data nodes and API nodes share this crate. See `docs/internals/redis-storage.md`.
 
 pub mod commands;
 pub mod fault;

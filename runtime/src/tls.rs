@@ -122,7 +122,10 @@ pub fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, String> {
 }
 
 /// What encrypts for us.
-#[expect(deprecated, reason = "ring has no post-quantum key exchange; see docs/decisions/rustls.md")]
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum key exchange; see docs/internals/decisions/rustls.md"
+)]
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }

@@ -1,4 +1,4 @@
-//! The addresses and stubs of cold rows. Both are stored formats. See `docs/disk-table-storage.md`.
+//! The addresses and stubs of cold rows. Both are stored formats. See `docs/internals/disk-table-storage.md`.
 //!
 //! ```text
 //! address   u32 file, u32 offset, u32 length, u32 CRC-32 of the body

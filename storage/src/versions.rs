@@ -1,4 +1,4 @@
-//! Replaced row versions that snapshots still need. See `docs/snapshots.md`.
+//! Replaced row versions that snapshots still need. See `docs/internals/snapshots.md`.
 //!
 //! A version is visible to the snapshots from its commit epoch up to, but excluding, the epoch that replaced it. Each
 //! retained version belongs to one pin that can see it. When that pin goes, the version passes to another one or is freed.

@@ -1,4 +1,4 @@
-"""Compares the interfaces with the facts that were recorded for each release. See docs/interfaces.md."""
+"""Compares the interfaces with the facts that were recorded for each release. See docs/reference/interfaces.md."""
 
 import argparse
 import difflib
@@ -99,7 +99,7 @@ def main():
         current = set(describe(source, programs))
         results.append(check(name, lambda _, current=current: current))
     if not all(results):
-        print("A released interface has changed. docs/interfaces.md explains how to keep it.")
+        print("A released interface has changed. docs/reference/interfaces.md explains how to keep it.")
     return 0 if all(results) else 1
 
 

@@ -65,7 +65,7 @@ def refused(result: Result, message: str) -> None:
 
 def follow_manual(section: str) -> None:
     """Runs the indented commands of a section of the manual."""
-    text = (ROOT / "docs/kubernetes.md").read_text().split(f"## {section}\n")[1].split("\n#")[0]
+    text = (ROOT / "docs/operating/kubernetes.md").read_text().split(f"## {section}\n")[1].split("\n#")[0]
     run("bash", "-euc", textwrap.dedent("\n".join(line for line in text.splitlines() if line.startswith("    "))))
 
 

@@ -186,11 +186,11 @@ def script_jobs(layers: set[str], quick: bool) -> list[Job]:
     if "sql" in layers and not quick:
         count = 10000 if is_exhaustive() else 2500
         jobs.append(command_job("sql generated", f"tests/sql/run generated --seed 1 --count {count}", **PREBUILT))
-        # About one fresh statement in 3,000 differs whatever the change; see docs/known-problems.md.
+        # About one fresh statement in 3,000 differs whatever the change; see docs/reference/known-problems.md.
         jobs.append(command_job("sql fresh statements", "tests/sql/run generated --count 2500 --tolerate 5", **PREBUILT))
         schedules = "tests/sql/run generated-schedules --count 200"
         jobs.append(command_job("sql generated schedules", f"{schedules} --seed 1", **PREBUILT))
-        # See docs/known-problems.md. Without the tolerance, about one run in 15 would fail whatever the change.
+        # See docs/reference/known-problems.md. Without the tolerance, about one run in 15 would fail whatever the change.
         jobs.append(command_job("sql fresh schedules", f"{schedules} --tolerate 1", **PREBUILT))
     if "clients" in layers:
         jobs += [job for job in program_jobs("clients", "tests/clients") if is_exhaustive() or job.name not in SOAK_CLIENTS]

@@ -1,4 +1,4 @@
-//! The read-only relations that show Redis data. See `docs/redis-sql.md`.
+//! The read-only relations that show Redis data. See `docs/reference/redis-sql.md`.
 //!
 //! Each is a table of `information_schema`, with an ordinary view of it in the database `redis`. Dump tools therefore treat
 //! them as they treat any view.

@@ -1,4 +1,4 @@
-//! The system tables: how the cluster is, as rows of the database `twofold` (`docs/system-tables.md`). NDB has `ndbinfo` for it.
+//! The system tables: how the cluster is, as rows of the database `twofold` (`docs/reference/system-tables.md`). NDB has `ndbinfo` for it.
 
 mod disk_tables;
 mod fit;

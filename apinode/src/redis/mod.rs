@@ -1,4 +1,4 @@
-//! Runs Redis commands on a cluster, without I/O. See `docs/redis-storage.md`.
+//! Runs Redis commands on a cluster, without I/O. See `docs/internals/redis-storage.md`.
 
 mod batch;
 mod cluster;

@@ -46,7 +46,10 @@ impl Bucket {
         check_credentials(&builder)?;
         check_endpoint(&builder)?;
         // This fails only if a provider is installed already.
-        #[expect(deprecated, reason = "ring is the provider of all TLS here; see docs/decisions/rustls.md")]
+        #[expect(
+            deprecated,
+            reason = "ring is the provider of all TLS here; see docs/internals/decisions/rustls.md"
+        )]
         let _ = rustls::crypto::ring::default_provider().install_default();
         let store =
             builder.build().map_err(|error| format!("invalid S3 configuration: {}", describe(&error)))?;

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt, time::Duration};
 
 use twofold_proto::message::Kind;
 
-/// What a turn of a thread takes beside what its machine does, whatever that is. From `bench/sketches.md`: a message there and back
+/// What a turn of a thread takes beside what its machine does, whatever that is. From `docs/reference/benchmarks.md`: a message there and back
 /// between two threads takes 43 µs when they sleep in between, and 10 when they do not, by one read and one write each.
 pub const SYSTEM: [(&str, f64); 3] = [
     ("waking a sleeping thread", WAKE),
@@ -52,7 +52,7 @@ const fn message(kind: Kind, each: f64, byte: f64) -> Cost {
     cost(What::Message(kind), each, byte)
 }
 
-/// Of single rows in batches. What clients have is all that they do for an operation, as `bench/sketches.md` has it.
+/// Of single rows in batches. What clients have is all that they do for an operation, as `docs/reference/benchmarks.md` has it.
 pub const LOOKUP: &[Cost] = &[
     message(Kind::ReadReq, 0.38, 0.0),
     message(Kind::WriteReq, 1.3, 0.0),

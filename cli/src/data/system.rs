@@ -1,4 +1,4 @@
-//! What the system tables of SQL tell (`docs/system-tables.md`).
+//! What the system tables of SQL tell (`docs/reference/system-tables.md`).
 
 use std::{
     collections::BTreeMap,

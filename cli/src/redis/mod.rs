@@ -1,4 +1,4 @@
-//! `twofold redis`: moves data between a running Redis and the cluster. See `docs/redis-migration.md`.
+//! `twofold redis`: moves data between a running Redis and the cluster. See `docs/operating/redis-migration.md`.
 
 mod connection;
 mod endpoint;

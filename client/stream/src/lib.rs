@@ -1,4 +1,4 @@
-//! The change stream, and the procedures that apply it to another cluster. See `docs/change-stream.md`.
+//! The change stream, and the procedures that apply it to another cluster. See `docs/internals/change-stream.md`.
 //!
 //! This crate performs no I/O. It reaches a cluster only through [`Host`], which the Rust client and the simulator implement.
 //!

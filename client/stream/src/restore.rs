@@ -1,4 +1,4 @@
-//! Loads a recorded stream into hidden tables, and publishes them in one catalog change. See `docs/backup.md`.
+//! Loads a recorded stream into hidden tables, and publishes them in one catalog change. See `docs/operating/backup.md`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

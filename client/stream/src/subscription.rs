@@ -1,4 +1,4 @@
-//! Decodes a [`Feed`] into the changes that users subscribe to. See `docs/changes.md`.
+//! Decodes a [`Feed`] into the changes that users subscribe to. See `docs/operating/changes.md`.
 
 mod batch;
 mod schema;

@@ -1,5 +1,5 @@
 //! The row files of disk tables: writing them, deciding when they can be deleted, and watching the free space. See
-//! `docs/disk-table-storage.md`.
+//! `docs/internals/disk-table-storage.md`.
 //!
 //! Workers decide what goes into a file, and read it without this machine. The files belong to the node nevertheless, because
 //! after a restart with another number of workers, several of them have rows in one file.

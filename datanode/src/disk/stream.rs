@@ -1,4 +1,4 @@
-//! Retains redo and reads it for change streams. See `docs/change-stream.md`.
+//! Retains redo and reads it for change streams. See `docs/internals/change-stream.md`.
 //!
 //! Reads have a lane of their own and never keep a segment from being reused, so they cannot delay a commit.
 

@@ -1,7 +1,7 @@
 //! The data node's machine that is no worker: membership, leases, fencing, epochs, reports, and its end.
 //!
 //! It talks to the management nodes, to the same machine of the other data nodes, and to its own workers. What it keeps
-//! is described in `docs/membership.md`. Three rules are its own:
+//! is described in `docs/internals/membership.md`. Three rules are its own:
 //!
 //! - *A lease is taken back for sure.* A worker holds its lease until it has read that it is shorter, so wherever
 //!   somebody else relies on that (a new buddy that is to be counted, a goodbye) the node first has every worker's

@@ -1,4 +1,4 @@
-//! Reports the progress of topology changes, and the sizes of partitions. See `docs/partition-moves.md`.
+//! Reports the progress of topology changes, and the sizes of partitions. See `docs/internals/partition-moves.md`.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What the node has to do with its disk: what is restored, and when the disk counts. See `docs/disk.md`.
+//! What the node has to do with its disk: what is restored, and when the disk counts. See `docs/internals/disk.md`.
 
 use twofold_proto::{
     format::ClusterVersion,

@@ -1,4 +1,4 @@
-//! Applies large committed write sets in slices. See `docs/large-transactions.md`.
+//! Applies large committed write sets in slices. See `docs/internals/large-transactions.md`.
 //!
 //! Such a write set is logged and its outcome is recorded at the decision, so it does not hold its epoch open. Until it is
 //! applied, it keeps its locks at the primary, and readers of its rows wait. A replica has no locks, so it queues the later

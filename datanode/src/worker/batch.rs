@@ -1,4 +1,4 @@
-//! Batches of single-row autocommit writes at their primary. See `docs/transactions.md`.
+//! Batches of single-row autocommit writes at their primary. See `docs/internals/transactions.md`.
 //!
 //! Most such writes meet no other transaction, so they need no transaction state, lock or write set of their own. A batch holds
 //! the new rows of consecutive requests in one buffer, marks their keys, and waits for one acknowledgement.

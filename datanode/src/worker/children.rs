@@ -1,4 +1,4 @@
-//! Finds the rows that may refer to a parent key which a transaction has removed. See `docs/constraints.md`.
+//! Finds the rows that may refer to a parent key which a transaction has removed. See `docs/reference/constraints.md`.
 //!
 //! A search covers a range of a child index in all partitions that the worker serves. It returns the keys of the committed rows and
 //! of the transaction's own pending ones. They are only candidates: the coordinator locks each row and tests it again.

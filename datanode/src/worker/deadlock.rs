@@ -1,4 +1,4 @@
-//! Deadlock detection by edge chasing (Chandy, Misra and Haas, 1983). See `docs/locking.md`.
+//! Deadlock detection by edge chasing (Chandy, Misra and Haas, 1983). See `docs/internals/locking.md`.
 //!
 //! Each new wait sends a probe along the wait-for graph. A probe that returns has seen the edges of a cycle at different
 //! times, so it visits them once more before the youngest transaction is aborted.

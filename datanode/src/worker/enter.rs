@@ -1,5 +1,5 @@
 //! Unique indexes that come to tables with rows: each primary goes through its rows, and sees to it that they have their entries. See
-//! `docs/indexes.md`. The same pass deletes and backfills the copies of fully replicated tables when their layout changes.
+//! `docs/internals/indexes.md`. The same pass deletes and backfills the copies of fully replicated tables when their layout changes.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Deletes the least recently used rows of cache tables when memory runs low. See `docs/eviction.md`.
+//! Deletes the least recently used rows of cache tables when memory runs low. See `docs/reference/eviction.md`.
 //!
 //! Only a row's primary evicts it, by an ordinary replicated delete. Eviction starts well below the limit of writes, so they
 //! rarely wait for it.

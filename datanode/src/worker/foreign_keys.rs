@@ -1,4 +1,4 @@
-//! The coordinator's queue of the work that foreign keys add to a statement. See `docs/constraints.md`.
+//! The coordinator's queue of the work that foreign keys add to a statement. See `docs/reference/constraints.md`.
 //!
 //! Primaries report [changed keys](super::constraints). A new child value needs a shared lock on its parent. A removed parent key needs
 //! a [search](super::children) at every worker, and then one operation on each row that it finds, which may report further changes.

@@ -1,4 +1,4 @@
-//! Weakens the lock of a read whose binding states its [`Intent`]. See `docs/locking.md`.
+//! Weakens the lock of a read whose binding states its [`Intent`]. See `docs/internals/locking.md`.
 
 use twofold_proto::{
     error::{Error, ErrorCode},

@@ -1,5 +1,5 @@
 //! Steps of index scans that also report locked and uncommitted rows, for a transaction that is about to lock what it finds.
-//! See `docs/transactions.md`.
+//! See `docs/internals/transactions.md`.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
 //! A worker: the machine of one thread of a data node. It alone owns its fragments and their locks, coordinates
 //! transactions, and is primary or replica of its partitions. How its parts play together is in
-//! `docs/transactions.md` and `docs/membership.md`.
+//! `docs/internals/transactions.md` and `docs/internals/membership.md`.
 //!
 //! | module | what it does |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! A worker's part in moving partitions between node groups. See `docs/partition-moves.md`.
+//! A worker's part in moving partitions between node groups. See `docs/internals/partition-moves.md`.
 //!
 //! The view makes the destination a replica, so `copy` and `takeover` do most of the work. This module starts and paces the
 //! copies, and decides which group's redo a commit belongs to.

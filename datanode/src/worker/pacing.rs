@@ -1,4 +1,4 @@
-//! Bounds the work of one event-loop iteration. See `docs/large-transactions.md`.
+//! Bounds the work of one event-loop iteration. See `docs/internals/large-transactions.md`.
 //!
 //! Work is estimated in units of about 10 ns. A request that exceeds its slice leaves the rest as a job. The worker then asks
 //! for its timer at once, and continues the jobs after it has served the other requests.

@@ -1,5 +1,5 @@
 //! Range locks: of the rows that a scan of a SERIALIZABLE transaction reads, so that nobody changes them or puts others among them until it has
-//! ended (`docs/transactions.md`). The scan itself reads committed rows as any other does.
+//! ended (`docs/internals/transactions.md`). The scan itself reads committed rows as any other does.
 
 use std::{cell::Cell, collections::BTreeSet};
 

@@ -1,4 +1,4 @@
-//! What the worker has on disk: what it logs, its checkpoint, and loading. See `docs/disk.md`.
+//! What the worker has on disk: what it logs, its checkpoint, and loading. See `docs/internals/disk.md`.
 
 use std::{
     collections::{BTreeMap, VecDeque},

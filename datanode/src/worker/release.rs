@@ -1,4 +1,4 @@
-//! Key locks that protect nothing, and are given up or weakened before their transaction ends. See `docs/locking.md`.
+//! Key locks that protect nothing, and are given up or weakened before their transaction ends. See `docs/internals/locking.md`.
 
 use twofold_proto::{
     format::ClusterVersion,

@@ -1,4 +1,4 @@
-//! Pins, seals and reads of snapshots. See `docs/snapshots.md`.
+//! Pins, seals and reads of snapshots. See `docs/internals/snapshots.md`.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Gives each write of an active-active table a stamp, in the same write set. See `docs/replication.md`.
+//! Gives each write of an active-active table a stamp, in the same write set. See `docs/operating/replication.md`.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Finds out when this worker has finished a step of a topology change. See `docs/partition-moves.md`.
+//! Finds out when this worker has finished a step of a topology change. See `docs/internals/partition-moves.md`.
 
 use twofold_proto::{
     error::{Error, ErrorCode},

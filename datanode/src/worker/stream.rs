@@ -1,5 +1,5 @@
 //! A worker's part in the change stream: it dates catalog changes, exports rows and relays reads of redo. See
-//! `docs/change-stream.md`.
+//! `docs/internals/change-stream.md`.
 
 use std::collections::BTreeMap;
 

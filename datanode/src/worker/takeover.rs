@@ -1,4 +1,4 @@
-//! A new view: links, roles, and the change of primaries. The order of things is that of `docs/membership.md`.
+//! A new view: links, roles, and the change of primaries. The order of things is that of `docs/internals/membership.md`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

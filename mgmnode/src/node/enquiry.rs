@@ -2,7 +2,7 @@
 //!
 //! It may have voted, and acknowledged entries, and a vote or an acknowledgement that is forgotten can make two leaders, or a
 //! leader that lacks what was agreed. So before all others have answered it takes no part; then it takes part as `Replica`
-//! says, which bounds what it can have promised by what they say. Why that is safe: `docs/membership.md`.
+//! says, which bounds what it can have promised by what they say. Why that is safe: `docs/internals/membership.md`.
 //!
 //! Where nobody has a log, the one with the lowest id begins one, and the others take over its name for it: messages about
 //! another log are not read, so that a directory that comes back after the register was rebuilt does no harm.

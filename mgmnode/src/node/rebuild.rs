@@ -3,7 +3,7 @@
 //! Whatever was agreed on and acted upon is known to a data node. So all of them are asked, and each has to remember
 //! something, but for those that people give up; the register goes on from the newest view and catalog that any of them
 //! knows, in the next generation: what somebody who was given up knows beyond that leads nowhere. See
-//! `docs/membership.md`.
+//! `docs/internals/membership.md`.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Raising the cluster version. See `docs/stored-formats.md`.
+//! Raising the cluster version. See `docs/internals/stored-formats.md`.
 //!
 //! The cluster version is the highest version of any committed Raft entry. The leader finalizes an upgrade by
 //! proposing an entry in the new encoding, once it sees that every node supports it.

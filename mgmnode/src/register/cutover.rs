@@ -1,4 +1,4 @@
-//! The catalog changes that replace a table by its rebuilt copy. See `docs/rebuild.md`.
+//! The catalog changes that replace a table by its rebuilt copy. See `docs/internals/rebuild.md`.
 
 use twofold_proto::{
     error::{Error, ErrorCode},

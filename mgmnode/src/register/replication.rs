@@ -1,4 +1,4 @@
-//! Catalog patches, and the schema changes that replication forbids. See `docs/replication.md`.
+//! Catalog patches, and the schema changes that replication forbids. See `docs/operating/replication.md`.
 
 use std::collections::BTreeSet;
 

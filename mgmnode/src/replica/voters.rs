@@ -1,4 +1,4 @@
-//! Changes of Raft's voters and learners. See "Changing the management nodes" in `docs/membership.md`.
+//! Changes of Raft's voters and learners. See "Changing the management nodes" in `docs/internals/membership.md`.
 
 use raft::{
     INVALID_ID, SnapshotStatus, StateRole,

@@ -1,4 +1,4 @@
-//! Decides how node groups and placement change. See `docs/partition-moves.md`.
+//! Decides how node groups and placement change. See `docs/internals/partition-moves.md`.
 
 mod plan;
 mod request;

@@ -1,4 +1,4 @@
-# See docs/kubernetes.md. Values marked "fixed" cannot be changed after installation.
+# See docs/operating/kubernetes.md. Values marked "fixed" cannot be changed after installation.
 
 # Required: an image built from packaging/Dockerfile, with a tag or digest.
 image: ""

@@ -1,4 +1,4 @@
-//! Lock options, ordered locking and deadlock detection, from cluster version 6. See `docs/locking.md`.
+//! Lock options, ordered locking and deadlock detection, from cluster version 6. See `docs/internals/locking.md`.
 
 use serde::{Deserialize, Serialize};
 

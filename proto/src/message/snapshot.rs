@@ -1,4 +1,4 @@
-//! Snapshots, from cluster version 6. See `docs/snapshots.md`.
+//! Snapshots, from cluster version 6. See `docs/internals/snapshots.md`.
 
 use serde::{Deserialize, Serialize};
 

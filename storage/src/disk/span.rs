@@ -1,4 +1,4 @@
-//! An index of redo by epoch, for the change stream. See `docs/change-stream.md`.
+//! An index of redo by epoch, for the change stream. See `docs/internals/change-stream.md`.
 
 use std::{collections::VecDeque, ops::Range};
 

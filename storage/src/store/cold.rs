@@ -1,4 +1,4 @@
-//! The disk tables of a store, and their stubs in checkpoints. See `docs/disk-table-storage.md`.
+//! The disk tables of a store, and their stubs in checkpoints. See `docs/internals/disk-table-storage.md`.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -1,4 +1,4 @@
-"""Follows docs/upgrade.md on a running cluster of the previous release, while clients of SQL and the native protocol write."""
+"""Follows docs/operating/upgrade.md on a cluster of the previous release, while SQL and native clients write."""
 
 import itertools
 import json

@@ -1,4 +1,4 @@
-//! Support shared by the fuzz targets. See `docs/fuzzing.md`.
+//! Support shared by the fuzz targets. See `docs/internals/fuzzing.md`.
 
 pub mod cluster;
 pub mod directory;

@@ -1,4 +1,4 @@
-//! A model of one row at three active-active sites, with the real [`Stamp`]. See `docs/model.md`.
+//! A model of one row at three active-active sites, with the real [`Stamp`]. See `docs/internals/model.md`.
 //!
 //! Each site's clock advances on its own. A write commits at once, so tombstones need no grace period here.
 

@@ -1,5 +1,5 @@
 //! A model of two autocommit increments of one row, which its primary may batch. The primary can be handed over to the backup at
-//! any step. See `docs/model.md`.
+//! any step. See `docs/internals/model.md`.
 
 use stateright::{Model, Property};
 

@@ -1,4 +1,4 @@
-//! A model of a reader that copies two rows and follows the redo of two replicas. See `docs/model.md`.
+//! A model of a reader that copies two rows and follows the redo of two replicas. See `docs/internals/model.md`.
 //!
 //! Each epoch has one commit, which writes or deletes one row. The commit protocol has its own model.
 

@@ -90,7 +90,7 @@ pub enum Mutation {
     ReplicateWithoutReply,
     /// A copy has outcomes without their replies.
     CopyWithoutReply,
-    /// A TC counts a confirmation from before the change of the primary. Not a fault: see docs/model.md.
+    /// A TC counts a confirmation from before the change of the primary. Not a fault: see docs/internals/model.md.
     CountDeposedConfirmation,
 }
 

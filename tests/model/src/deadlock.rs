@@ -1,4 +1,4 @@
-//! A model of lock queues, batched lock requests and deadlock detection by edge chasing. See `docs/model.md`.
+//! A model of lock queues, batched lock requests and deadlock detection by edge chasing. See `docs/internals/model.md`.
 //!
 //! Each key is on its own worker. A request is handled at any time after it was sent, and its reply arrives at once. A probe
 //! reaches a holder's wait in one step, because the holder's TC only forwards it. Instead of carrying wait IDs, a probe is

@@ -1,5 +1,5 @@
 //! A model of one transaction that inserts a child row, one that deletes its parent, and a failure of the parent's primary. See
-//! `docs/model.md`.
+//! `docs/internals/model.md`.
 //!
 //! The commit protocol is reduced to its effect on locks: other models check it.
 

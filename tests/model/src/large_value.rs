@@ -1,4 +1,4 @@
-//! A model of one row with a large value, a writer that replaces it, and a reader without locks. See `docs/model.md`.
+//! A model of one row with a large value, a writer that replaces it, and a reader without locks. See `docs/internals/model.md`.
 //!
 //! Commits are atomic here, and a snapshot is a copy of the committed state: other models check both.
 

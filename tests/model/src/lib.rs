@@ -1,7 +1,7 @@
 //! A model of commit, takeover and the change of views, for a model checker.
 //!
 //! One transaction with two participants, its client, its TC, all replicas, the register of views, and every
-//! interleaving of them: see docs/model.md for what is abstracted and what was found.
+//! interleaving of them: see docs/internals/model.md for what is abstracted and what was found.
 
 pub mod active_active;
 pub mod batch;

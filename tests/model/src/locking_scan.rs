@@ -1,4 +1,4 @@
-//! A model of a locking scan beside two transactions that insert rows. See `docs/model.md`.
+//! A model of a locking scan beside two transactions that insert rows. See `docs/internals/model.md`.
 //!
 //! Each transaction writes its keys in ascending order, and locks each until it ends. A step of the scan reads all keys at once.
 //! Every key is at a worker of its own, so a range lock is granted key by key, in any order.

@@ -1,4 +1,4 @@
-//! A model of a schema change beside a transaction that writes at two workers. See `docs/model.md`.
+//! A model of a schema change beside a transaction that writes at two workers. See `docs/internals/model.md`.
 //!
 //! The workers and the transaction's API node learn of the change separately. The commit is atomic here.
 

@@ -1,4 +1,4 @@
-//! A model of a partition that moves between two groups of two nodes, and back. See `docs/model.md`.
+//! A model of a partition that moves between two groups of two nodes, and back. See `docs/internals/model.md`.
 //!
 //! A commit is one step; its protocol has its own model. A node that is killed or cut off simply adopts no more views, so it
 //! may go on serving under its lease after it was dropped.

@@ -1,4 +1,4 @@
-//! A model of a query scan whose streams are split while primaries move. See `docs/model.md`.
+//! A model of a query scan whose streams are split while primaries move. See `docs/internals/model.md`.
 //!
 //! Workers keep no state, so a lost request or reply changes nothing and is left out. The client may split a stream in any
 //! way, which covers every outdated view.

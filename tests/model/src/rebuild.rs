@@ -1,4 +1,4 @@
-//! A model of a table rebuild: one row, a writer, and two workers that learn of catalog changes separately. See `docs/model.md`.
+//! A model of a table rebuild: one row, a writer, and two workers that learn of catalog changes separately. See `docs/internals/model.md`.
 //!
 //! One worker has the row of the old table and the other that of the shadow. Commits and catch-up passes are atomic here.
 

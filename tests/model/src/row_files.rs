@@ -1,4 +1,4 @@
-//! A model of the row files of one data node, from a spill to the deletion of its file. See `docs/model.md`.
+//! A model of the row files of one data node, from a spill to the deletion of its file. See `docs/internals/model.md`.
 //!
 //! Two workers have one row each. Both rows start in one file, as after a change of the worker count. One row can go to a second file.
 //! Redo is always durable, and the checkpoint protocol has its own tests.

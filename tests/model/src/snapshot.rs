@@ -1,4 +1,4 @@
-//! A model of one snapshot that is opened and read during commits, a failover and a rejoin. See `docs/model.md`.
+//! A model of one snapshot that is opened and read during commits, a failover and a rejoin. See `docs/internals/model.md`.
 //!
 //! Partitions p and q have one row each. Only p is replicated. A request is handled at any time after it was sent, and its
 //! reply arrives at once. A frame raises its receiver's epoch as little as possible, and `Step::Tick` covers the rest.

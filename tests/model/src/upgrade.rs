@@ -1,4 +1,4 @@
-//! A model of finalizing an upgrade while nodes crash and are rolled back at any moment. See `docs/model.md`.
+//! A model of finalizing an upgrade while nodes crash and are rolled back at any moment. See `docs/internals/model.md`.
 //!
 //! There are three management nodes and one data node. Raft is reduced to the finalizing entry: voters store it one
 //! by one, it commits on a majority, and until then a new leader may discard it.

@@ -1,4 +1,4 @@
-//! The HTTP/JSON frontend. See `docs/http.md`; `openapi.json` specifies it.
+//! The HTTP/JSON frontend. See `docs/reference/http.md`; `openapi.json` specifies it.
 //!
 //! It translates between JSON and the gRPC frontend's service, which checks privileges and quotas and runs the requests.
 

@@ -1,4 +1,4 @@
-//! The Redis frontend: connections, and the commands that do not operate on keys. See `docs/redis.md`.
+//! The Redis frontend: connections, and the commands that do not operate on keys. See `docs/reference/redis.md`.
 
 mod admin;
 mod blocking;

@@ -1,4 +1,4 @@
-//! Replication between clusters. See `docs/replication.md`.
+//! Replication between clusters. See `docs/operating/replication.md`.
 //!
 //! `service` sends this cluster's stream to others. `supervisor` decides which incoming links this API node runs, and `receiver`
 //! runs one of them.

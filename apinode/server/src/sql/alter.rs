@@ -1,4 +1,4 @@
-//! ALTER TABLE, RENAME TABLE and OPTIMIZE TABLE. See `docs/sql-alter.md`.
+//! ALTER TABLE, RENAME TABLE and OPTIMIZE TABLE. See `docs/reference/sql-alter.md`.
 
 use std::{collections::BTreeSet, pin::pin, time::Duration};
 

@@ -1,4 +1,4 @@
-//! ALTER TABLE, CREATE INDEX, DROP INDEX, OPTIMIZE TABLE and ALTER DATABASE. See `docs/sql-alter.md`.
+//! ALTER TABLE, CREATE INDEX, DROP INDEX, OPTIMIZE TABLE and ALTER DATABASE. See `docs/reference/sql-alter.md`.
 //!
 //! The clauses edit the table's columns and keys, which are then assembled as in CREATE TABLE. An altered table is therefore valid
 //! exactly if it could have been created, and fails with the same errors.

@@ -1,4 +1,4 @@
-//! The STORAGE option of CREATE TABLE and ALTER TABLE. See `docs/disk-tables.md`.
+//! The STORAGE option of CREATE TABLE and ALTER TABLE. See `docs/reference/disk-tables.md`.
 
 use sqlparser::ast;
 use twofold_proto::{

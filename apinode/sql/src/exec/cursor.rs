@@ -1,4 +1,4 @@
-//! Locks the rows of an index range in the index's order. See `docs/sql-transactions.md`.
+//! Locks the rows of an index range in the index's order. See `docs/reference/sql-transactions.md`.
 //!
 //! Rows are locked in batches, but the result is that of a cursor which locks one row before it looks for the next. After each
 //! batch, the range is scanned again from the batch's first row. A locked row is returned once that scan has reached it without

@@ -1,4 +1,4 @@
-//! Takes range locks. See `docs/locking.md`.
+//! Takes range locks. See `docs/internals/locking.md`.
 //!
 //! Each worker grants its part of a range separately, so a request that waits would hold an arbitrary part of it. A scan
 //! therefore locks its range only up to the first contended row, and waits for that row's key.

@@ -1,4 +1,4 @@
-//! Stored procedures, functions and triggers. See `docs/sql-programs.md`.
+//! Stored procedures, functions and triggers. See `docs/reference/sql-programs.md`.
 //!
 //! [`Program::compile`] turns the catalog's text into a list of instructions, and a [`Machine`] steps through it. Neither runs
 //! SQL: the machine hands out the program's statements and expressions as tasks. They are parsed once and bound when they first

@@ -1,4 +1,4 @@
-//! Opens snapshots, and routes their reads to workers that have their versions. See `docs/snapshots.md`.
+//! Opens snapshots, and routes their reads to workers that have their versions. See `docs/internals/snapshots.md`.
 //!
 //! The requests of one event-loop iteration share a snapshot, because its pins leave only when the iteration ends.
 

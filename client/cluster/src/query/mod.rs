@@ -1,4 +1,4 @@
-//! Query scans: a program runs on all workers in parallel, in short steps. See `docs/query-scans.md`.
+//! Query scans: a program runs on all workers in parallel, in short steps. See `docs/internals/query-scans.md`.
 //!
 //! [`Streams`] turns a [`Query`] into requests for the cluster client, and their answers into replies.
 

@@ -1,4 +1,4 @@
-//! Asynchronous replication between clusters. See `docs/replication.md`.
+//! Asynchronous replication between clusters. See `docs/operating/replication.md`.
 //!
 //! A [`Link`] belongs to the cluster that receives. Its [`Applier`] consumes the events of a [`Source`] at the other cluster. After
 //! any error, both are dropped and started again: the link's row has the position of the last applied transaction.

@@ -1,4 +1,4 @@
-//! Reads row files for a worker, without blocking its thread. See `docs/decisions/io-uring.md`.
+//! Reads row files for a worker, without blocking its thread. See `docs/internals/decisions/io-uring.md`.
 //!
 //! A task in the worker's thread submits reads to an io_uring. Helper threads take the reads that the ring cannot: those that
 //! must open their file, those that failed in the ring, and all of them where io_uring is unavailable.

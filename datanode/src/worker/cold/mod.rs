@@ -1,4 +1,4 @@
-//! Disk tables at a worker. See `docs/disk-table-storage.md`.
+//! Disk tables at a worker. See `docs/internals/disk-table-storage.md`.
 //!
 //! | module | responsibility |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! Steps of query scans. See `docs/query-scans.md`.
+//! Steps of query scans. See `docs/internals/query-scans.md`.
 //!
 //! One event-loop iteration runs only about a millisecond of steps. Further steps wait in a queue, so that other requests
 //! and the node's liveness checks are served in between, however many scans are running.

@@ -1,4 +1,4 @@
-//! Redis commands at the primary of their key. See `docs/redis-storage.md`.
+//! Redis commands at the primary of their key. See `docs/internals/redis-storage.md`.
 //!
 //! Every change of a value writes its head row, so the head's lock and version cover the pages as well.
 

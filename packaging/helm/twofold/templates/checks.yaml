@@ -17,7 +17,7 @@
   {{- end }}
 {{- end }}
 
-{{- /* The memory formulas are those of docs/resources.md. */}}
+{{- /* The memory formulas are those of docs/operating/resources.md. */}}
 {{- with .Values.api }}
   {{- if gt (include "twofold.mib" .queryMemory | mul 4) (include "twofold.mib" .memory | int) }}
     {{- fail (printf "api.queryMemory is %s, but must be at most a quarter of api.memory (%s)" .queryMemory .memory) }}

@@ -1,4 +1,4 @@
-//! Models of the rules that Redis commands add to transactions. See `docs/model.md`.
+//! Models of the rules that Redis commands add to transactions. See `docs/internals/model.md`.
 //!
 //! A failover is one step here, which keeps commits and prepared writes: the main model checks that.
 

@@ -1,4 +1,4 @@
-//! Redis connections on the real engine, of which each client has one. See `docs/simulation.md`.
+//! Redis connections on the real engine, of which each client has one. See `docs/internals/simulation.md`.
 
 mod cache;
 mod collections;

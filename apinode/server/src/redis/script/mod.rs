@@ -1,4 +1,4 @@
-//! EVAL, EVALSHA and SCRIPT. See `docs/redis-scripts.md`.
+//! EVAL, EVALSHA and SCRIPT. See `docs/reference/redis-scripts.md`.
 //!
 //! The connection's thread owns the transaction. Lua runs on a thread of the pool and sends each command back.
 

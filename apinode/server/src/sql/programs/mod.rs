@@ -1,4 +1,4 @@
-//! Runs stored procedures, functions and triggers, and changes their definitions. See `docs/sql-programs.md`.
+//! Runs stored procedures, functions and triggers, and changes their definitions. See `docs/reference/sql-programs.md`.
 
 mod cache;
 mod call;

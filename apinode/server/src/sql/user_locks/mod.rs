@@ -1,4 +1,4 @@
-//! Cluster-wide GET_LOCK and its relatives. See `docs/sql-locks.md`.
+//! Cluster-wide GET_LOCK and its relatives. See `docs/reference/sql-locks.md`.
 //!
 //! A lock is a row with an expiry time ([`rows`]), not a transaction's row lock, so it survives a data node's failure.
 //! Its session renews it ([`leases`]), and is closed if that fails for too long.
