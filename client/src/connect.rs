@@ -15,7 +15,7 @@ use tokio::{
     task::spawn_local,
 };
 use twofold_cluster_client::client::{Bounds, Client, Effect, Input, Setup};
-use twofold_proto::{config::ClusterConfig, ids::Endpoint};
+use twofold_proto::{catalog::Definitions, config::ClusterConfig, ids::Endpoint};
 use twofold_runtime::{
     Directory, Driver, Local, Mailbox, Owner, clock::Clock, metrics::DriverMetrics, panics,
 };
@@ -23,7 +23,7 @@ use twofold_runtime::{
 use crate::{
     clock::SharedClock,
     find::setup,
-    handle::{HandedOut, Handle, Reply, SharedTables, Submission, Tables},
+    handle::{HandedOut, Handle, Reply, SharedTables, Submission},
 };
 
 type ThreadClient = Local<Client, ClientOwner>;
@@ -46,14 +46,27 @@ pub struct ClientOwner {
     serving: watch::Sender<bool>,
     /// The last [`Effect::Serves`].
     connected: bool,
+    /// `serving` changes only after the step's catalog has been published.
+    is_serving_stale: bool,
+    /// The start time of the cluster, and the client's last catalog.
+    catalog: Option<(u32, Definitions)>,
     clock: SharedClock,
     version: Arc<AtomicU16>,
     partitions: u16,
 }
 
 impl ClientOwner {
+    fn publish_catalog(&mut self, (begun, catalog): (u32, Definitions)) {
+        let previous = self.catalog.as_ref().map(|(begun, previous)| (*begun, previous));
+        if let Err(error) = self.tables.update((begun, &catalog), previous, self.partitions) {
+            tracing::error!("catalog {} cannot be used: {error}", catalog.version);
+        }
+        self.catalog = Some((begun, catalog));
+    }
+
     /// The client serves once it is connected and can compute expiry times.
-    fn publish_serving(&self) {
+    fn publish_serving(&mut self) {
+        self.is_serving_stale = false;
         let serves = self.connected && self.clock.is_known();
         self.serving.send_if_modified(|serving| std::mem::replace(serving, serves) != serves);
     }
@@ -84,22 +97,32 @@ impl Owner<Client> for ClientOwner {
                 self.directory.publish(&config);
                 self.tables.map_keys(&config.memcached);
             }
-            Effect::Catalog { begun, catalog } => match Tables::new(begun, &catalog, self.partitions) {
-                Ok(tables) => self.tables.publish(tables),
-                Err(error) => tracing::error!("catalog {} cannot be used: {error}", catalog.version),
-            },
-            Effect::Serves(serves) => {
-                self.connected = serves;
-                self.publish_serving();
-            }
+            Effect::Serves(serves) => (self.connected, self.is_serving_stale) = (serves, true),
             Effect::Clock(clock) => {
                 self.clock.publish(Clock.now(), clock);
-                self.publish_serving();
+                self.is_serving_stale = true;
             }
             Effect::Version(version) => self.version.store(version.0, Ordering::Relaxed),
             Effect::Ended => self.mailbox.stop(),
             Effect::Replies(replies) => unreachable!("no single operations are submitted: {replies:?}"),
             Effect::Link(effect) => unreachable!("the driver carries out {effect:?}"),
+            Effect::Catalog { .. } => unreachable!("the client hands off its catalogs"),
+        }
+    }
+
+    #[inline]
+    fn stepped(&mut self, client: &mut Client) {
+        if let Some(catalog) = client.take_catalog() {
+            self.publish_catalog(catalog);
+        }
+        if self.is_serving_stale {
+            self.publish_serving();
+        }
+    }
+
+    fn end_turn(&mut self) {
+        if self.is_serving_stale {
+            self.publish_serving();
         }
     }
 }
@@ -132,6 +155,7 @@ pub fn connect_bounded(
 ) -> (Driver<Client, ClientOwner>, Handle) {
     let Connect { own, config, directory, tables, mailbox } = connect;
     let mut client = Client::new(Setup { bounds, ..setup(own, &config) });
+    client.hand_off_catalogs();
     let (waiting, handed_out) = (Waiting::default(), HandedOut::default());
     client.count_handed_out(Box::new(handed_out.clone()));
     let (handle, submissions) = Handle::new(tables.clone(), handed_out);
@@ -142,6 +166,8 @@ pub fn connect_bounded(
         tables,
         serving: handle.serving().clone(),
         connected: false,
+        is_serving_stale: false,
+        catalog: None,
         clock: handle.clock.clone(),
         version: handle.version.clone(),
         partitions: config.partitions,

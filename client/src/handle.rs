@@ -1,7 +1,6 @@
-//! What frontends hold: the way to a thread's cluster client, and what the process knows of the tables.
+//! What frontends hold: the way to a thread's cluster client.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
     future::poll_fn,
     pin::Pin,
     sync::{
@@ -19,25 +18,16 @@ use tokio::{
         oneshot, watch,
     },
 };
-use twofold_cluster_client::request::{
-    self, Answer, CatalogVersion, Failure, Operations, Options, Request, Results, Scope,
-};
+use twofold_cluster_client::request::{self, Answer, Failure, Operations, Options, Request, Results, Scope};
 use twofold_proto::{
-    config::MemcachedPrefix,
     error::{Error, ErrorCode},
     format::ClusterVersion,
-    hidden::is_hidden,
-    ids::{Epoch, TableId, TableSet},
-    message::{Catalog, FailedBuild},
-    schema::Schema,
-    sql_profile::{SQL_SETTINGS_TABLE, SqlProfile, SqlSettings},
-    sql_view::SqlView,
-    stored_program::{ProgramKey, StoredProgram},
+    ids::{Epoch, TableSet},
     time::ClusterTime,
-    value::Value,
 };
 use twofold_runtime::{clock::Clock, panics};
 
+pub use crate::tables::{SharedTables, Tables};
 use crate::{
     admission::{self, Admission, Places},
     clock::SharedClock,
@@ -109,269 +99,6 @@ impl Reply {
         // A frontend that has gone needs no answer.
         let _ = self.answer.send((answer, held));
     }
-}
-
-/// What the process knows of the cluster's tables.
-#[derive(Clone, Debug, Default)]
-pub struct Tables {
-    /// Version of the catalog.
-    pub version: CatalogVersion,
-    /// How many partitions a table has; 0 before anything is known.
-    pub partitions: u16,
-    /// Which of memcached's keys live in which of them, by the config.
-    pub prefixes: Vec<MemcachedPrefix>,
-    by_name: BTreeMap<String, Arc<Schema>>,
-    views: BTreeMap<String, Arc<SqlView>>,
-    programs: BTreeMap<ProgramKey, Arc<StoredProgram>>,
-    /// By the name of their table, in the order in which they fire.
-    triggers: BTreeMap<String, Vec<Arc<StoredProgram>>>,
-    failed_builds: Vec<FailedBuild>,
-    token_key: Option<Arc<Schema>>,
-    sql_settings: SqlSettings,
-    generated: BTreeSet<TableId>,
-    /// See [`Catalog::first_ids`].
-    pub(crate) first_ids: BTreeMap<TableId, TableId>,
-}
-
-impl Tables {
-    /// The tables of a catalog, laid out. Its cluster began at this time.
-    ///
-    /// # Errors
-    /// The first table whose definition makes no sense.
-    pub fn new(begun: u32, catalog: &Catalog, partitions: u16) -> Result<Tables, Error> {
-        let (mut by_name, mut constraints) = (BTreeMap::new(), twofold_proto::constraint::resolve(catalog));
-        let sql_settings = SqlSettings::of(catalog);
-        for table in &catalog.tables {
-            let schema =
-                Schema::new(table.clone()).map_err(|invalid| Error::new(ErrorCode::BadTable, invalid.0))?;
-            let parts = catalog.parts.get(&table.id).copied();
-            let schema =
-                schema.with_constraints(constraints.remove(&table.id)).with_role(catalog.role(table.id));
-            let schema = schema.with_normal_json(sql_settings.profile == SqlProfile::Innodb);
-            let is_closed = catalog.closed.contains_key(&table.id);
-            by_name.insert(table.name.clone(), Arc::new(schema.with_parts(parts).with_closed(is_closed)));
-        }
-        let version = CatalogVersion { begun, number: catalog.version };
-        let failed_builds = catalog.failed_builds.clone();
-        let token_key = by_name.remove(TOKEN_KEY_TABLE);
-        by_name.remove(twofold_stream::replication::sources::SOURCES_TABLE);
-        by_name.remove(SQL_SETTINGS_TABLE);
-        let views = catalog.views.iter().map(|view| (view.name.clone(), Arc::new(view.clone()))).collect();
-        let (prefixes, first_ids) = (Vec::new(), catalog.first_ids.clone());
-        let generated = catalog.with_generated_columns();
-        let (mut programs, mut triggers) = (BTreeMap::new(), BTreeMap::<String, Vec<_>>::new());
-        for program in catalog.programs.iter().cloned().map(Arc::new) {
-            if let Some(activation) = &program.activation {
-                triggers.entry(activation.table.clone()).or_default().push(program.clone());
-            }
-            programs.insert(program.key(), program);
-        }
-        Ok(Tables {
-            programs,
-            triggers,
-            generated,
-            version,
-            partitions,
-            prefixes,
-            by_name,
-            views,
-            failed_builds,
-            token_key,
-            sql_settings,
-            first_ids,
-        })
-    }
-
-    /// Whether the table with this ID has generated columns.
-    pub fn has_generated_columns(&self, table: TableId) -> bool {
-        self.generated.contains(&table)
-    }
-
-    /// The key with which API nodes sign transaction tokens, once one of them has created it.
-    pub fn token_key(&self) -> Option<&[u8]> {
-        match &self.token_key.as_ref()?.columns.get(1)?.default {
-            Some(Value::Binary(key)) => Some(key),
-            _ => None,
-        }
-    }
-
-    /// The cluster's `sql_profile`.
-    #[doc(hidden)]
-    pub fn sql_settings(&self) -> SqlSettings {
-        self.sql_settings
-    }
-
-    /// Whether this is more than nothing.
-    pub fn is_known(&self) -> bool {
-        self.partitions > 0
-    }
-
-    /// The table of this name.
-    ///
-    /// # Errors
-    /// [`ErrorCode::NoSuchTable`], or [`ErrorCode::NotServing`] before anything is known.
-    pub fn table(&self, name: &str) -> Result<&Arc<Schema>, Error> {
-        if !self.is_known() {
-            return Err(Error::new(ErrorCode::NotServing, "the catalog has not been loaded yet"));
-        }
-        self.by_name.get(name).ok_or_else(|| {
-            let text = if name.is_empty() {
-                "no table specified".into()
-            } else {
-                format!("table `{name}` does not exist")
-            };
-            Error::new(ErrorCode::NoSuchTable, text)
-        })
-    }
-
-    /// The SQL view of this name.
-    pub fn view(&self, name: &str) -> Option<&Arc<SqlView>> {
-        self.views.get(name)
-    }
-
-    /// All SQL views, by ascending name.
-    pub fn views(&self) -> impl Iterator<Item = &Arc<SqlView>> {
-        self.views.values()
-    }
-
-    /// The stored procedure, function or trigger with this key.
-    pub fn program(&self, key: &ProgramKey) -> Option<&Arc<StoredProgram>> {
-        self.programs.get(key)
-    }
-
-    /// All stored programs, by ascending key.
-    pub fn programs(&self) -> impl Iterator<Item = &Arc<StoredProgram>> {
-        self.programs.values()
-    }
-
-    /// The triggers of the table with this name, in the order in which they fire.
-    pub fn triggers(&self, table: &str) -> &[Arc<StoredProgram>] {
-        self.triggers.get(table).map_or(&[], Vec::as_slice)
-    }
-
-    /// All tables that are not [hidden](twofold_proto::hidden), by ascending name.
-    pub fn schemas(&self) -> impl Iterator<Item = &Arc<Schema>> {
-        self.by_name.values().filter(|schema| !is_hidden(&schema.name))
-    }
-
-    /// The names of all tables that are not [hidden](twofold_proto::hidden), ascending.
-    pub fn names(&self) -> impl Iterator<Item = &str> {
-        self.by_name.keys().map(String::as_str).filter(|name| !is_hidden(name))
-    }
-
-    /// The names of the [hidden](twofold_proto::hidden) tables, ascending.
-    pub fn hidden_names(&self) -> impl Iterator<Item = &str> {
-        self.by_name.keys().map(String::as_str).filter(|name| is_hidden(name))
-    }
-}
-
-/// The tables that all threads of the process know: whoever learns of a newer catalog publishes it to all.
-#[derive(Clone, Debug, Default)]
-pub struct SharedTables(watch::Sender<Arc<Tables>>);
-
-impl SharedTables {
-    /// Nothing yet.
-    pub fn new() -> SharedTables {
-        SharedTables::default()
-    }
-
-    /// Publishes these unless newer ones are known. Where memcached's keys live stays.
-    pub fn publish(&self, tables: Tables) {
-        self.0.send_if_modified(|known| {
-            let newer = !known.is_known() || tables.version > known.version;
-            if newer {
-                *known = Arc::new(Tables { prefixes: known.prefixes.clone(), ..tables });
-            }
-            newer
-        });
-    }
-
-    /// Publishes which of memcached's keys live in which tables.
-    pub fn map_keys(&self, prefixes: &[MemcachedPrefix]) {
-        self.0.send_if_modified(|known| {
-            let changed = known.prefixes != prefixes;
-            if changed {
-                *known = Arc::new(Tables { prefixes: prefixes.to_vec(), ..Tables::clone(known) });
-            }
-            changed
-        });
-    }
-
-    /// The newest.
-    pub fn newest(&self) -> Arc<Tables> {
-        self.0.borrow().clone()
-    }
-
-    /// Waits for this version of the catalog, or a newer one.
-    pub async fn wait_for(&self, version: CatalogVersion) -> Arc<Tables> {
-        let mut receiver = self.0.subscribe();
-        let tables = receiver.wait_for(|tables| tables.version >= version).await;
-        tables.expect("the sender lives in self").clone()
-    }
-
-    /// The table, once it has this column, which was added to it.
-    ///
-    /// # Errors
-    /// [`ErrorCode::NoSuchTable`] if it was dropped meanwhile.
-    pub async fn wait_for_column(&self, table: &Schema, column: &str) -> Result<Arc<Schema>, Error> {
-        self.wait_until(table, |_, newest| Ok(newest.column_index(column).is_some())).await
-    }
-
-    /// The table, once this index can be asked, which was given to it.
-    ///
-    /// # Errors
-    /// Why it cannot be built: [`ErrorCode::DuplicateEntry`] for a unique one if two rows have the same, [`ErrorCode::TableFull`] if a data
-    /// node lacks the memory. [`ErrorCode::StaleSchema`] if index or table were dropped meanwhile.
-    pub async fn wait_for_index(&self, table: &Schema, index: &str) -> Result<Arc<Schema>, Error> {
-        let is_built = |tables: &Tables, newest: &Schema| {
-            if let Some(place) = newest.index_named(index) {
-                return Ok(newest.indexes[place].is_public());
-            }
-            if is_losing_index(newest) {
-                return Ok(false);
-            }
-            let is_meant = |failed: &&FailedBuild| failed.table == newest.id && failed.index == index;
-            Err(match tables.failed_builds.iter().rfind(is_meant) {
-                Some(failed) => failed.error.clone(),
-                None => {
-                    let text = format!("index `{index}` of table `{}` was dropped concurrently", table.name);
-                    Error::new(ErrorCode::StaleSchema, text)
-                }
-            })
-        };
-        self.wait_until(table, is_built).await
-    }
-
-    /// The table, once no data node refuses a value by a unique index that it had.
-    ///
-    /// # Errors
-    /// [`ErrorCode::NoSuchTable`] if it was dropped meanwhile.
-    pub async fn wait_for_drop(&self, table: &Schema) -> Result<Arc<Schema>, Error> {
-        self.wait_until(table, |_, newest| Ok(!is_losing_index(newest))).await
-    }
-
-    async fn wait_until(
-        &self,
-        table: &Schema,
-        is_so: impl Fn(&Tables, &Schema) -> Result<bool, Error>,
-    ) -> Result<Arc<Schema>, Error> {
-        loop {
-            let tables = self.newest();
-            let newest = tables.table(&table.name)?;
-            if newest.id != table.id && tables.successor(table).is_none() {
-                let text = format!("table `{}` was dropped and recreated concurrently", table.name);
-                return Err(Error::new(ErrorCode::NoSuchTable, text));
-            }
-            if is_so(&tables, newest)? {
-                return Ok(newest.clone());
-            }
-            self.wait_for(tables.version.next()).await;
-        }
-    }
-}
-
-fn is_losing_index(table: &Schema) -> bool {
-    table.indexes.iter().any(|index| index.state.is_going())
 }
 
 /// The way to a thread's cluster client.

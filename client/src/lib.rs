@@ -72,6 +72,7 @@ mod row;
 pub mod scan;
 mod snapshot;
 mod stream_host;
+mod tables;
 #[cfg(test)]
 mod tests;
 mod transaction;

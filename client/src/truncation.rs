@@ -27,25 +27,16 @@ const ATTEMPTS: usize = 32;
 impl Tables {
     /// The present table, if `old` has been truncated. A table that was dropped and created again is no successor.
     pub fn successor(&self, old: &Schema) -> Option<&Arc<Schema>> {
-        if self.first_ids.is_empty() {
-            return None;
-        }
         let present = self.table(&old.name).ok()?;
         // IDs ascend. If the table got its name by a rename, an ID in this range can be that of an earlier table with the
         // name, whose operations may not fit.
-        let first = *self.first_ids.get(&present.id)?;
+        let first = self.definitions().table_by_id(present.id)?.first_id?;
         let fits = || {
             (&old.primary_key, &old.distribution_key) == (&present.primary_key, &present.distribution_key)
                 && old.columns.len() <= present.columns.len()
                 && old.columns.iter().zip(&present.columns).all(|(old, new)| keeps_values(old, new))
         };
         ((first..present.id).contains(&old.id) && fits()).then_some(present)
-    }
-
-    /// The table with this ID. Takes linear time.
-    pub fn with_id(&self, id: TableId) -> Option<&Arc<Schema>> {
-        let names = self.names().chain(self.hidden_names());
-        names.filter_map(|name| self.table(name).ok()).find(|schema| schema.id == id)
     }
 
     /// Makes a data node's refusal of an old table ID a temporary error, unless one of the tables that the request

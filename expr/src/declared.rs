@@ -1,11 +1,13 @@
 //! What SQL has declared about a column, and how [`Column::declared`] stores it.
 //!
-//! The text is the type as SHOW CREATE TABLE writes it, then the flags for AUTO_INCREMENT and CURRENT_TIMESTAMP, then
-//! [annotations](twofold_proto::annotation).
+//! This module reads and writes the type, as SHOW CREATE TABLE does. The catalog's codec handles the attributes.
 
 use std::fmt;
 
-use twofold_proto::{annotation::unannotated, schema::Column};
+use twofold_proto::{
+    catalog::{ColumnAttributes, Generated, split_declaration},
+    schema::Column,
+};
 
 use crate::{
     types::{SqlType, SqlType::*},
@@ -15,9 +17,6 @@ use crate::{
 /// The annotation of the generated key of a table without a primary key.
 pub const HIDDEN: &str = "hidden";
 
-const AUTO_INCREMENT: &str = " auto_increment";
-const DEFAULT_NOW: &str = " default now";
-const UPDATE_NOW: &str = " on update now";
 const UNSIGNED: &str = " unsigned";
 const ZEROFILL: &str = " zerofill";
 
@@ -54,8 +53,6 @@ pub enum Computed {
 }
 
 impl Computed {
-    const ALL: [Computed; 3] = [Computed::Default, Computed::Virtual, Computed::Stored];
-
     /// The name of the annotation that holds the expression's text.
     pub fn annotation(self) -> &'static str {
         match self {
@@ -67,9 +64,15 @@ impl Computed {
 
     /// The role and text of a column's expression.
     pub fn of_column(column: &Column) -> Option<(Computed, String)> {
-        column.annotations().find_map(|(name, text)| {
-            Some((Computed::ALL.into_iter().find(|role| role.annotation() == name)?, text))
-        })
+        Computed::of(column.attributes())
+    }
+
+    fn of(attributes: ColumnAttributes) -> Option<(Computed, String)> {
+        match attributes.generated {
+            Some(Generated { expression, is_stored: true }) => Some((Computed::Stored, expression)),
+            Some(Generated { expression, is_stored: false }) => Some((Computed::Virtual, expression)),
+            None => attributes.default_expression.map(|text| (Computed::Default, text)),
+        }
     }
 }
 
@@ -118,34 +121,26 @@ impl Declared {
 
     /// The declaration of any column, also of one that another frontend has created.
     pub fn of_column(column: &Column) -> Declared {
-        let declared =
-            Declared::parse(&column.declared).unwrap_or_else(|| Declared::new(SqlType::of_column(column)));
-        let computed = Computed::of_column(column).map(|(role, _)| role);
-        Declared { is_hidden: column.annotation(HIDDEN).is_some(), computed, ..declared }
-    }
-
-    /// Whether a column has AUTO_INCREMENT, CURRENT_TIMESTAMP or a default expression, or is hidden. It parses nothing else.
-    #[doc(hidden)]
-    #[inline]
-    pub fn is_automatic(column: &Column) -> bool {
-        let declaration = unannotated(&column.declared);
-        let annotations = &column.declared[declaration.len()..];
-        let is_source = |annotation: &str| {
-            annotation
-                .split('=')
-                .next()
-                .is_some_and(|name| name == HIDDEN || name == Computed::Default.annotation())
-        };
-        [AUTO_INCREMENT, DEFAULT_NOW, UPDATE_NOW].iter().any(|flag| declaration.ends_with(flag))
-            || !annotations.is_empty() && annotations.split('\0').any(is_source)
+        let (text, attributes) = split_declaration(&column.declared);
+        let declared = Declared::with_type(text, &attributes)
+            .unwrap_or_else(|| Declared::new(SqlType::of_column(column)));
+        Declared {
+            is_hidden: attributes.is_hidden,
+            computed: Computed::of(attributes).map(|(role, _)| role),
+            ..declared
+        }
     }
 
     /// Reads what [`Declared`] displays, and ignores annotations; `None` for anything else.
     pub fn parse(text: &str) -> Option<Declared> {
-        let mut rest = unannotated(text);
+        let (text, attributes) = split_declaration(text);
+        Declared::with_type(text, &attributes)
+    }
+
+    fn with_type(mut rest: &str, attributes: &ColumnAttributes) -> Option<Declared> {
+        let ColumnAttributes { auto_increment, default_now, update_now, .. } = *attributes;
         let mut ends_with = |part: &str| rest.strip_suffix(part).map(|before| rest = before).is_some();
-        let [update_now, default_now, auto_increment, zerofill, unsigned] =
-            [UPDATE_NOW, DEFAULT_NOW, AUTO_INCREMENT, ZEROFILL, UNSIGNED].map(&mut ends_with);
+        let [zerofill, unsigned] = [ZEROFILL, UNSIGNED].map(&mut ends_with);
         let (name, arguments) = match rest.strip_suffix(')') {
             Some(open) => open.split_once('(')?,
             None => (rest, ""),
@@ -189,16 +184,15 @@ fn when(condition: bool, text: &str) -> &str {
 /// The text for [`Column::declared`], without members and annotations.
 impl fmt::Display for Declared {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let auto_increment = when(self.auto_increment, AUTO_INCREMENT);
-        let (default, update) = (when(self.default_now, DEFAULT_NOW), when(self.update_now, UPDATE_NOW));
-        write!(f, "{}{auto_increment}{default}{update}", self.type_text())
+        let flags = ColumnAttributes::flags_text(self.auto_increment, self.default_now, self.update_now);
+        write!(f, "{}{flags}", self.type_text())
     }
 }
 
 /// The type of a column as SHOW CREATE TABLE writes it.
 pub fn declared_type(column: &Column) -> String {
     match Declared::of_column(column) {
-        Declared { sql_type: Enum(_), .. } => unannotated(&column.declared).to_owned(),
+        Declared { sql_type: Enum(_), .. } => column.sql_type_text().to_owned(),
         other => other.type_text(),
     }
 }

@@ -27,6 +27,7 @@ mod upgrade;
 use std::collections::{BTreeMap, BTreeSet};
 
 use twofold_proto::{
+    catalog::Definitions,
     config::ClusterConfig,
     error::{Error, ErrorCode},
     figure::Figure,
@@ -119,6 +120,8 @@ pub struct ManagementNode {
     reshape: reshape::Reshape,
     links: Links,
     peers: BTreeMap<LinkId, Peer>,
+    /// The last catalog that was sent on each link, from which its next delta starts.
+    sent_catalogs: BTreeMap<LinkId, Definitions>,
     replica: Replica,
     /// While its directory is empty.
     enquiry: Option<Enquiry>,
@@ -242,6 +245,7 @@ impl ManagementNode {
             lists: lists::Lists::new(&config),
             reshape: reshape::Reshape::default(),
             peers: BTreeMap::new(),
+            sent_catalogs: BTreeMap::new(),
             replica,
             enquiry: None,
             strangers: BTreeSet::new(),
@@ -468,8 +472,11 @@ impl ManagementNode {
     }
 
     fn apply(&mut self, committed: Committed, effects: &mut Vec<Effect>) {
-        let before =
-            (self.register.config().cloned(), self.register.view().clone(), self.register.catalog().version);
+        let before = (
+            self.register.config().cloned(),
+            self.register.view().clone(),
+            self.register.definitions().version,
+        );
         let version = self.register.version();
         let mut notices = Vec::new();
         let is_news = !matches!(committed, Committed::Command { replayed: true, .. });
@@ -504,7 +511,7 @@ impl ManagementNode {
         if self.register.view() != &view {
             self.publish(Kind::ViewOrd);
         }
-        if self.register.catalog().version != catalog || upgraded {
+        if self.register.definitions().version != catalog || upgraded {
             self.publish(Kind::CatalogOrd);
         }
         if is_news {
@@ -548,7 +555,7 @@ impl ManagementNode {
     fn note_recalled(&mut self, effects: &mut Vec<Effect>) {
         if !self.recalled && self.replica.knows_history() {
             self.recalled = true;
-            let (view, tables) = (self.register.view().clone(), self.register.catalog().tables.len());
+            let (view, tables) = (self.register.view().clone(), self.register.definitions().table_count());
             if self.register.config().is_some() {
                 effects.push(Effect::Notice(Notice::Recalled { view, tables }));
             }
@@ -696,7 +703,7 @@ impl Machine for ManagementNode {
         gauge("leads", "1 if this node is the Raft leader", u64::from(self.replica.leads()));
         gauge("has_leader", "1 if this node knows of a leader", u64::from(self.replica.leader().is_some()));
         gauge("term", "Current Raft term", self.replica.term());
-        let (view, catalog) = (self.register.view(), self.register.catalog());
+        let (view, catalog) = (self.register.view(), self.register.definitions());
         gauge("view", "Number of the latest membership view", view.number.counter());
         gauge("restart", "Number of system restarts", view.restart.into());
         for (name, help, state) in [
@@ -727,7 +734,7 @@ impl Machine for ManagementNode {
             self.links.supported().0.into(),
         );
         gauge("catalog", "Version of the catalog", catalog.version);
-        gauge("tables", "Tables", catalog.tables.len() as u64);
+        gauge("tables", "Tables", catalog.table_count() as u64);
         gauge("peers", "Processes connected to this node", self.peers.len() as u64);
     }
 

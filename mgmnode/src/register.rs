@@ -1,5 +1,6 @@
 //! The replicated state: config, views, catalog, the cluster's log. Commands are applied in the log's order and give the same everywhere.
 
+mod change;
 mod constraints;
 mod cutover;
 mod history;
@@ -8,6 +9,7 @@ mod programs;
 mod redefine;
 mod replication;
 mod sql_views;
+mod tables;
 mod topology;
 mod truncate;
 
@@ -18,13 +20,13 @@ use protobuf::Message;
 use raft::eraftpb;
 use serde::{Deserialize, Serialize};
 use twofold_proto::{
+    catalog::Definitions,
     config::{ClusterConfig, DataNodeConfig},
-    error::{Error, ErrorCode},
+    error::Error,
     format::{self, ClusterVersion},
-    ids::{Epoch, Incarnation, IndexId, NodeId, TableId, ViewNumber},
-    limits::{MESSAGE_BYTES_MAX, TABLES_MAX},
-    message::{Catalog, CatalogChange, FailedBuild},
-    schema::{Column, Index, IndexState, Table},
+    ids::{Epoch, Incarnation, NodeId, ViewNumber},
+    limits::MESSAGE_BYTES_MAX,
+    message::{Catalog, CatalogChange},
     view::View,
     wire::Malformed,
 };
@@ -40,9 +42,6 @@ use crate::{
 pub const CATALOG_BYTES_MAX: usize = 16 << 20;
 /// Bytes of one command: some of them have to fit a message between management nodes.
 pub const COMMAND_BYTES_MAX: usize = 4 << 20;
-
-/// How many indexes that could not be built are remembered: who waits for one hears of it within moments.
-const FAILED_BUILDS_MAX: usize = 32;
 
 const EVENTS_BYTES_MAX: usize = events::ENTRIES_MAX * (events::TEXT_BYTES_MAX + 32);
 
@@ -240,7 +239,7 @@ pub struct Register {
     #[n(2)]
     membership: Membership,
     #[n(3)]
-    catalog: Catalog,
+    catalog: Definitions,
     /// The last one; it stays true until the next.
     #[n(4)]
     system_restart: Option<SystemRestart>,
@@ -314,8 +313,13 @@ impl Register {
         self.membership.view()
     }
 
-    /// The schemas.
+    /// The schemas. The first call after a change copies them.
     pub fn catalog(&self) -> &Catalog {
+        self.catalog.catalog()
+    }
+
+    /// The schemas.
+    pub(crate) fn definitions(&self) -> &Definitions {
         &self.catalog
     }
 
@@ -378,44 +382,14 @@ impl Register {
         }
     }
 
-    fn apply_change(&mut self, change: CatalogChange) -> Result<u64, Error> {
-        match change {
-            CatalogChange::CreateTable(table) => self.create(table),
-            CatalogChange::DropTable(name) => self.check_unreferenced(&name).and_then(|()| self.drop(&name)),
-            CatalogChange::CreateIndex { table, index } => self.create_index(&table, index),
-            CatalogChange::DropIndex { table, index } => self.drop_index(&table, &index),
-            CatalogChange::EndBuild { index, view, failure } => self.end_build(index, view, failure),
-            CatalogChange::AddColumns { table, columns } => self.add_columns(&table, columns),
-            CatalogChange::Advance { view, catalog } => self.advance(view, catalog),
-            CatalogChange::CreateView { view, replace } => self.create_view(view, replace),
-            CatalogChange::DropView(name) => self.drop_view(&name),
-            CatalogChange::TruncateTable(name) => {
-                self.check_unreferenced(&name).and_then(|()| self.truncate(&name))
-            }
-            CatalogChange::CreateConstrained { table, constraints } => {
-                self.create_constrained(table, *constraints)
-            }
-            CatalogChange::ReplaceConstraints { table, old, new } => {
-                self.replace_constraints(table, &old, new)
-            }
-            CatalogChange::DropReferenced(name) => self.drop(&name),
-            CatalogChange::TruncateReferenced(name) => self.truncate(&name),
-            CatalogChange::AddParts(table) => self.add_parts(table),
-            CatalogChange::Redefine { tables, views } => self.redefine(tables, views),
-            CatalogChange::CloseTable { table, shadow } => self.close_table(table, shadow),
-            CatalogChange::SwapTable(swap) => self.swap_table(*swap),
-            CatalogChange::Program(change) => self.change_program(*change),
-            CatalogChange::Patch(delta) => self.patch(&delta),
-        }
-    }
-
     fn rebuild(&mut self, predecessor: ViewNumber, view: View, catalog: Catalog) -> bool {
         let Some(config) = self.config.as_ref().filter(|_| predecessor == self.view().number) else {
             return false;
         };
         self.history = Default::default();
         self.system_restart = SystemRestart::told_by(&view, 0);
-        (self.membership, self.catalog) = (Membership::rebuilt(config, &view), catalog);
+        (self.membership, self.catalog) =
+            (Membership::rebuilt(config, &view), self.catalog.replaced_by(&catalog));
         true
     }
 
@@ -502,170 +476,6 @@ impl Register {
         self.config = Some(ClusterConfig { version, ..changed });
         Ok(())
     }
-
-    fn create(&mut self, table: Table) -> Result<u64, Error> {
-        let id = TableId(self.catalog.next_table.max(first_table(self.view().number)));
-        let mut table = Table { id, version: 1, ..table };
-        let next = number_parts(&mut table);
-        check(&table, self.version)?;
-        if self.catalog.table(&table.name).is_some() {
-            return Err(Error::new(ErrorCode::TableExists, format!("table `{}` already exists", table.name)));
-        }
-        if self.catalog.view(&table.name).is_some() {
-            return Err(Error::new(ErrorCode::TableExists, format!("view `{}` already exists", table.name)));
-        }
-        if self.catalog.tables.len() >= TABLES_MAX {
-            return Err(Error::new(
-                ErrorCode::TooMany,
-                format!("too many tables (the limit is {TABLES_MAX})"),
-            ));
-        }
-        let name = table.name.clone();
-        // Ids ascend, so the newest is the last.
-        self.catalog.tables.push(table);
-        self.check_size(&format!("table `{name}`")).inspect_err(|_| drop(self.catalog.tables.pop()))?;
-        self.catalog.next_table = next;
-        Ok(self.changed())
-    }
-
-    /// Whether the catalog may have what was put into it.
-    fn check_size(&self, what: &str) -> Result<(), Error> {
-        let bytes = format::encode(self.version, &self.catalog);
-        if bytes.len() <= CATALOG_BYTES_MAX {
-            return Ok(());
-        }
-        let text = format!(
-            "with {what} the catalog would be {} bytes; the limit is {CATALOG_BYTES_MAX}",
-            bytes.len()
-        );
-        Err(Error::new(ErrorCode::TooMany, text))
-    }
-
-    fn changed(&mut self) -> u64 {
-        self.reopen_abandoned();
-        self.catalog.version += 1;
-        self.catalog.version
-    }
-
-    fn place(&self, name: &str) -> Result<usize, Error> {
-        let place = self.catalog.tables.iter().position(|table| table.name == name);
-        place.ok_or_else(|| Error::new(ErrorCode::NoSuchTable, format!("there is no table `{name}`")))
-    }
-
-    fn create_index(&mut self, table: &str, index: Index) -> Result<u64, Error> {
-        let place = self.place(table)?;
-        let mut changed = self.catalog.tables[place].clone();
-        if changed.index_named(&index.name).is_some() {
-            let text = format!("table `{table}` already has an index `{}`", index.name);
-            return Err(Error::new(ErrorCode::IndexExists, text));
-        }
-        let what = format!("index `{}`", index.name);
-        let state = match index.is_unique() {
-            true => IndexState::Announced,
-            false => IndexState::Building { since: self.catalog.version + 1 },
-        };
-        let mut index = Index { state, ..index };
-        let next = number_index(self.catalog.next_table, &mut index);
-        let (id, name) = (changed.id, index.name.clone());
-        changed.indexes.push(index);
-        check(&changed, self.version)?;
-        let before = std::mem::replace(&mut self.catalog.tables[place], changed);
-        self.check_size(&what).inspect_err(|_| self.catalog.tables[place] = before)?;
-        self.catalog.next_table = next;
-        self.catalog.failed_builds.retain(|failed| (failed.table, &failed.index) != (id, &name));
-        Ok(self.changed())
-    }
-
-    fn drop_index(&mut self, table: &str, name: &str) -> Result<u64, Error> {
-        let place = self.place(table)?;
-        let Some(found) = self.catalog.tables[place].index_named(name) else {
-            return Err(Error::new(ErrorCode::NoSuchIndex, format!("table `{table}` has no index `{name}`")));
-        };
-        self.release_index(place, found)?;
-        withdraw(&mut self.catalog.tables[place], found);
-        Ok(self.changed())
-    }
-
-    fn add_columns(&mut self, table: &str, columns: Vec<Column>) -> Result<u64, Error> {
-        let place = self.place(table)?;
-        let mut changed = self.catalog.tables[place].clone();
-        if let Some(twice) = columns.iter().find(|new| changed.column_index(&new.name).is_some()) {
-            let text = format!("table `{table}` already has a column `{}`", twice.name);
-            return Err(Error::new(ErrorCode::ColumnExists, text));
-        }
-        let since = changed.version + 1;
-        changed.columns.extend(columns.into_iter().map(|column| Column { since, ..column }));
-        check(&changed, self.version)?;
-        let before = std::mem::replace(&mut self.catalog.tables[place], changed);
-        let what = format!("the new columns of table `{table}`");
-        self.check_size(&what).inspect_err(|_| self.catalog.tables[place] = before)?;
-        Ok(self.changed())
-    }
-
-    /// Whoever joined or was told of more since the leader asked might not know what is to come.
-    fn advance(&mut self, view: ViewNumber, catalog: u64) -> Result<u64, Error> {
-        if (view, catalog) != (self.view().number, self.catalog.version) {
-            return Err(Error::new(
-                ErrorCode::StaleSchema,
-                "the membership view or the catalog changed concurrently",
-            ));
-        }
-        self.catalog.closed.retain(|_, shadow| shadow.is_some());
-        let mirrored: Vec<bool> =
-            self.catalog.tables.iter().map(|table| self.catalog.is_read_only(&table.name)).collect();
-        for (table, _) in self.catalog.tables.iter_mut().zip(mirrored).filter(|(_, is_mirrored)| !is_mirrored)
-        {
-            table.version = table.newest_version();
-            table.retain_indexes(|index| index.state != IndexState::Leaving);
-            for index in &mut table.indexes {
-                index.state = match index.state {
-                    IndexState::Announced => IndexState::DeleteOnly,
-                    IndexState::DeleteOnly => IndexState::Building { since: catalog + 1 },
-                    IndexState::Withdrawn => IndexState::Leaving,
-                    other => other,
-                };
-            }
-        }
-        Ok(self.changed())
-    }
-
-    /// Whoever joined since the leader asked might not know that all writes are entered.
-    fn end_build(&mut self, id: IndexId, view: ViewNumber, failure: Option<Error>) -> Result<u64, Error> {
-        if view != self.view().number {
-            return Err(Error::new(ErrorCode::StaleSchema, "the membership view changed concurrently"));
-        }
-        let is_meant = |index: &Index| index.id == id && !index.is_public() && !index.state.is_going();
-        let tables = &mut self.catalog.tables;
-        let Some(table) = tables.iter_mut().find(|table| table.indexes.iter().any(is_meant)) else {
-            return Err(Error::new(ErrorCode::NoSuchIndex, format!("no index number {id} is being built")));
-        };
-        let place = table.indexes.iter().position(is_meant).expect("just found");
-        match failure {
-            None => table.indexes[place].state = IndexState::Public,
-            Some(error) => {
-                let (id, index) = (table.id, table.indexes[place].name.clone());
-                withdraw(table, place);
-                let failed = &mut self.catalog.failed_builds;
-                if failed.len() == FAILED_BUILDS_MAX {
-                    failed.remove(0);
-                }
-                failed.push(FailedBuild { table: id, index, error });
-            }
-        }
-        Ok(self.changed())
-    }
-
-    fn drop(&mut self, name: &str) -> Result<u64, Error> {
-        let place = self.place(name)?;
-        self.catalog.replication.active.remove(&self.catalog.tables[place].id);
-        self.remove_table(place);
-        self.drop_triggers(name);
-        Ok(self.changed())
-    }
-
-    fn remove_table(&mut self, place: usize) {
-        self.catalog.remove(self.catalog.tables[place].id);
-    }
 }
 
 /// The newest config that is stored for sure, if any: that of the snapshot, or the first of the log.
@@ -690,52 +500,14 @@ pub(crate) fn first_table(view: ViewNumber) -> u32 {
     1 + ((view.begun() % 2048) << 20)
 }
 
-/// Gives a table's indexes and internal tables the IDs that follow its own. Returns the next free ID.
-fn number_parts(table: &mut Table) -> u32 {
-    let mut next = table.indexes.iter_mut().fold(table.id.0 + 1, number_index);
-    if let Some(copies) = &mut table.copies {
-        *copies = TableId(next);
-        next += 1;
-    }
-    next
-}
-
-/// Numbers an index, and the table of its entries, from this number on; the next one.
-fn number_index(number: u32, index: &mut Index) -> u32 {
-    index.id = IndexId(number);
-    match &mut index.entries {
-        Some(entries) => {
-            *entries = TableId(number + 1);
-            number + 2
-        }
-        None => number + 1,
-    }
-}
-
-/// Takes an index out of its table. A unique one goes in steps: as long as some data node refuses values by its entries, all keep them.
-fn withdraw(table: &mut Table, place: usize) {
-    let index = &mut table.indexes[place];
-    if !index.is_unique() {
-        table.remove_index(place);
-        return;
-    }
-    index.state = match index.state {
-        IndexState::Building { .. } | IndexState::Public | IndexState::Withdrawn => IndexState::Withdrawn,
-        IndexState::Announced | IndexState::DeleteOnly | IndexState::Leaving => IndexState::Leaving,
-    };
-    // Another one may have its name at once.
-    let name = format!("dropped {}", index.id);
-    table.rename_index(place, name);
-}
-
-fn check(table: &Table, version: ClusterVersion) -> Result<(), Error> {
-    table.check().map_err(|invalid| Error::new(ErrorCode::BadTable, invalid.to_string()))?;
-    version.objection_to_table(table).map_or(Ok(()), Err)
-}
-
 #[cfg(test)]
 mod tests {
-    use twofold_proto::schema::ColumnType;
+    use twofold_proto::{
+        error::ErrorCode,
+        ids::{IndexId, TableId},
+        message::FailedBuild,
+        schema::{Column, ColumnType, Index, IndexState, Table},
+    };
 
     use super::*;
     use crate::testing::{config, table, view};

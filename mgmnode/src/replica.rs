@@ -32,8 +32,10 @@ pub const TICK: Duration = Duration::from_millis(50);
 /// longer, and so on: all different and fixed, so there is no randomness, and hardly ever a split vote.
 const ELECTION_TICKS: usize = 6;
 const ELECTION_TICKS_APART: usize = 2;
-/// A snapshot takes the place of the entries whenever so many were applied.
+/// A snapshot takes the place of the entries once so many were applied, and they are as large as the previous snapshot.
 pub const SNAPSHOT_EVERY: u64 = 256;
+/// What an entry counts beyond its payload. A snapshot of up to 256 KiB is thus replaced every [`SNAPSHOT_EVERY`] entries.
+const ENTRY_OVERHEAD: u64 = 1 << 10;
 const MESSAGE_ENTRIES_BYTES: u64 = 1 << 20;
 const UNCOMMITTED_BYTES: u64 = 32 << 20;
 const MESSAGES_IN_FLIGHT: usize = 64;
@@ -96,6 +98,8 @@ pub struct Replica {
     applied: (u64, u64),
     /// The index of the newest entry that this node had, or may have had, when it started.
     history: u64,
+    /// The payloads that were applied since the last snapshot, in bytes.
+    applied_bytes: u64,
     /// The members have changed since the last snapshot.
     snapshot_due: bool,
     /// The disk may hold a discarded log, which the next write must remove.
@@ -168,6 +172,7 @@ impl Replica {
                 last_write: 0,
                 applied: snapshot,
                 history,
+                applied_bytes: 0,
                 snapshot_due: false,
                 erase: false,
             },
@@ -303,10 +308,12 @@ impl Replica {
             let snapshot = ready.snapshot().clone();
             if !snapshot.is_empty() {
                 self.applied = (snapshot.get_metadata().index, snapshot.get_metadata().term);
+                self.applied_bytes = 0;
                 output.committed.push(Committed::Snapshot(snapshot.get_data().to_vec()));
             }
             for entry in ready.take_committed_entries() {
                 self.applied = (entry.index, entry.term);
+                self.applied_bytes += payload(&entry).len() as u64;
                 if !payload(&entry).is_empty() {
                     let replayed = entry.index <= self.history;
                     output.committed.push(Committed::Command { bytes: payload(&entry).to_vec(), replayed });
@@ -338,10 +345,16 @@ impl Replica {
     /// Puts `state()`, the state with all that was handed out applied, in the place of old entries, if there are many.
     pub fn compact(&mut self, state: impl FnOnce() -> Vec<u8>, output: &mut Output) {
         let (index, _) = self.applied;
-        let interval = if std::mem::take(&mut self.snapshot_due) { 1 } else { SNAPSHOT_EVERY };
-        if index < self.node.store().snapshot_index() + interval {
+        let store = self.node.store();
+        let entries = index.saturating_sub(store.snapshot_index());
+        let is_long = entries >= SNAPSHOT_EVERY
+            && self.applied_bytes + entries * ENTRY_OVERHEAD
+                >= store.snapshot_data().map_or(0, <[u8]>::len) as u64;
+        let members_changed = std::mem::take(&mut self.snapshot_due) && entries > 0;
+        if !is_long && !members_changed {
             return;
         }
+        self.applied_bytes = 0;
         let write = self.node.mut_store().compact(index, state());
         self.last_write += 1;
         output.writes.push((self.last_write, write));

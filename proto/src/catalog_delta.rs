@@ -3,14 +3,23 @@
 //! Deltas form the catalog's history, the schema changes of the change stream, and the changes that a restore or a standby makes.
 //! They ignore [`Catalog::failed_builds`], [`Catalog::closed`] and [`Catalog::identity`].
 
-use std::collections::BTreeMap;
+use std::{borrow::Borrow, collections::BTreeMap, sync::Arc};
 
 use minicbor::{Decode, Encode};
 
 use crate::{
-    constraint::Constraints, ids::TableId, message::Catalog, replication::Replication, schema::Table,
-    sql_view::SqlView, stored_program::StoredProgram, wire::Malformed,
+    catalog::{Definitions, TableDef},
+    constraint::Constraints,
+    ids::TableId,
+    message::Catalog,
+    replication::Replication,
+    schema::Table,
+    sql_view::SqlView,
+    stored_program::StoredProgram,
+    wire::Malformed,
 };
+
+const OUT_OF_ORDER: Malformed = Malformed("schema change: it does not follow the previous one");
 
 /// Turns the catalog of version `from` into that of version `to`.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
@@ -65,20 +74,30 @@ struct Splice<T> {
     items: Vec<T>,
 }
 
-impl<T: Clone + PartialEq> Splice<T> {
-    fn between(old: &[T], new: &[T]) -> Splice<T> {
+impl<T: Clone> Splice<T> {
+    fn between<I: Borrow<T> + PartialEq>(old: &[I], new: &[I]) -> Splice<T> {
         let start = old.iter().zip(new).take_while(|(old, new)| old == new).count();
         let from_end = old[start..].iter().rev().zip(new[start..].iter().rev());
         let common = from_end.take_while(|(old, new)| old == new).count();
-        Splice { start, end: old.len() - common, items: new[start..new.len() - common].to_vec() }
+        let items = new[start..new.len() - common].iter().map(|item| item.borrow().clone()).collect();
+        Splice { start, end: old.len() - common, items }
     }
 
-    fn fits(&self, list: &[T]) -> bool {
+    /// What `between` returns for two equal lists of this length.
+    fn empty(length: usize) -> Splice<T> {
+        Splice { start: length, end: length, items: Vec::new() }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.start == self.end && self.items.is_empty()
+    }
+
+    fn fits<I>(&self, list: &[I]) -> bool {
         self.start <= self.end && self.end <= list.len()
     }
 
-    fn apply(&self, list: &mut Vec<T>) {
-        list.splice(self.start..self.end, self.items.iter().cloned());
+    fn apply<I: From<T>>(&self, list: &mut Vec<I>) {
+        list.splice(self.start..self.end, self.items.iter().cloned().map(I::from));
     }
 }
 
@@ -121,7 +140,7 @@ impl CatalogDelta {
             || !self.views.fits(&catalog.views)
             || !self.programs.fits(&catalog.programs)
         {
-            return Err(Malformed("schema change: it does not follow the previous one"));
+            return Err(OUT_OF_ORDER);
         }
         (catalog.version, catalog.next_table) = (self.to, self.next_table);
         self.removed.iter().for_each(|&id| catalog.remove(id));
@@ -154,6 +173,60 @@ impl CatalogDelta {
     /// Reads [`CatalogDelta::to_bytes`].
     pub fn parse(bytes: &[u8]) -> Result<CatalogDelta, Malformed> {
         minicbor::decode(bytes).map_err(|_| Malformed("schema change"))
+    }
+}
+
+impl Definitions {
+    /// Like [`CatalogDelta::between`], in time that is proportional to the changes.
+    pub fn delta_to(&self, new: &Definitions) -> CatalogDelta {
+        let changed = new.changed_tables(self);
+        let (views, programs) = match self.has_objects_of(new) {
+            true => (Splice::empty(new.views().len()), Splice::empty(new.programs().len())),
+            false => {
+                (Splice::between(self.views(), new.views()), Splice::between(self.programs(), new.programs()))
+            }
+        };
+        CatalogDelta {
+            from: self.version,
+            to: new.version,
+            next_table: new.next_table,
+            removed: changed.iter().copied().filter(|&id| new.table_by_id(id).is_none()).collect(),
+            tables: changed.iter().filter_map(|&id| new.table_by_id(id)).map(TableDef::entry).collect(),
+            views,
+            programs,
+            replication: (self.replication != new.replication).then(|| (*new.replication).clone()),
+        }
+    }
+
+    /// Like [`CatalogDelta::apply`].
+    ///
+    /// # Errors
+    /// If the delta was made for another catalog.
+    pub fn apply(&mut self, delta: &CatalogDelta) -> Result<(), Malformed> {
+        if delta.from == 0 {
+            let identity = std::mem::take(self).identity;
+            self.identity = identity;
+        }
+        if self.version != delta.from
+            || !delta.views.fits(self.views())
+            || !delta.programs.fits(self.programs())
+        {
+            return Err(OUT_OF_ORDER);
+        }
+        self.version = delta.to;
+        self.next_table = delta.next_table;
+        delta.removed.iter().for_each(|&id| self.remove(id));
+        delta.tables.iter().for_each(|entry| self.insert(entry.clone()));
+        if !delta.views.is_empty() {
+            self.edit_views(|views| delta.views.apply(views));
+        }
+        if !delta.programs.is_empty() {
+            self.edit_programs(|programs| delta.programs.apply(programs));
+        }
+        if let Some(replication) = &delta.replication {
+            self.replication = Arc::new(replication.clone());
+        }
+        Ok(())
     }
 }
 

@@ -9,6 +9,7 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    catalog::Definitions,
     error::{Error, ErrorCode},
     ids::{IndexId, TableId},
     message::Catalog,
@@ -407,32 +408,8 @@ impl TableConstraints {
 
 /// The constraints of each table that has any, or is referenced by any.
 pub fn resolve(catalog: &Catalog) -> BTreeMap<TableId, Arc<TableConstraints>> {
-    if catalog.constraints.is_empty() {
-        return BTreeMap::new();
-    }
-    let by_name: BTreeMap<&str, &Table> = catalog.tables.iter().map(|table| (&*table.name, table)).collect();
-    let mut all: BTreeMap<TableId, TableConstraints> = BTreeMap::new();
-    for child in &catalog.tables {
-        let Some(declared) = catalog.constraints.get(&child.id) else { continue };
-        all.entry(child.id).or_default().declared = declared.clone();
-        for key in &declared.foreign_keys {
-            let Some(relation) = Relation::new(key, child, by_name.get(&*key.parent).copied()) else {
-                continue;
-            };
-            let relation = Arc::new(relation);
-            if let Some(parent) = &relation.parent {
-                all.entry(parent.table).or_default().from_children.push(relation.clone());
-            }
-            all.entry(child.id).or_default().to_parents.push(relation);
-        }
-    }
-    // InnoDB reports the first violated constraint in the order of their names.
-    let sorted = |(id, mut constraints): (TableId, TableConstraints)| {
-        constraints.to_parents.sort_by(|a, b| a.key.name.cmp(&b.key.name));
-        constraints.from_children.sort_by(|a, b| a.key.name.cmp(&b.key.name));
-        (id, Arc::new(constraints))
-    };
-    all.into_iter().map(sorted).collect()
+    let catalog = Definitions::from(catalog);
+    catalog.tables().filter_map(|table| Some((table.id, catalog.resolved_constraints(table)?))).collect()
 }
 
 /// A row that a referential action has written.

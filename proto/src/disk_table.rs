@@ -3,13 +3,11 @@
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    error::{Error, ErrorCode},
+    catalog::{Definitions, legacy},
+    error::Error,
     message::Catalog,
     schema::{Column, Table},
 };
-
-/// Starts the stored comment of a disk table. Only SQL sets comments, and no release accepts one that contains this text.
-const ON_DISK: &str = "\0twofold=DISK\0";
 
 /// Where a table's rows are kept.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -25,7 +23,7 @@ impl Table {
     /// Whether its cold rows are kept on disk.
     #[inline]
     pub fn is_on_disk(&self) -> bool {
-        self.comment.starts_with(ON_DISK)
+        self.storage() == Storage::Disk
     }
 
     /// The same table as a disk table.
@@ -36,19 +34,19 @@ impl Table {
 
     /// Where its rows are kept.
     pub fn storage(&self) -> Storage {
-        if self.is_on_disk() { Storage::Disk } else { Storage::Memory }
+        legacy::split_storage(&self.comment).0
     }
 
     /// The same table with this storage. [`Table::comment`] records it, so assign that field first.
     #[must_use]
-    pub fn with_storage(self, storage: Storage) -> Table {
-        let mark = if storage == Storage::Disk { ON_DISK } else { "" };
-        Table { comment: [mark, self.comment_without_storage()].concat(), ..self }
+    pub fn with_storage(mut self, storage: Storage) -> Table {
+        self.edit_options(|options| options.storage = storage);
+        self
     }
 
     /// [`Table::comment`] without the mark of a disk table.
     pub fn comment_without_storage(&self) -> &str {
-        self.comment.strip_prefix(ON_DISK).unwrap_or(&self.comment)
+        legacy::split_storage(&self.comment).1
     }
 
     /// Whether every row's value of this column is in memory.
@@ -78,27 +76,17 @@ impl Table {
 
 /// For the head table of a Redis database, the name of its page table. A change of storage applies to both.
 pub fn redis_pages_of(table: &str) -> Option<String> {
-    table.strip_prefix("redis.db")?.parse::<u8>().ok().map(|_| format!("{table}_pages"))
+    legacy::redis_pages_of(table)
 }
 
 impl Catalog {
     /// Checks that the stubs of cold rows that were made under the catalog `before` stay usable.
     ///
     /// # Errors
-    /// [`ErrorCode::NotSupported`] for a change that requires a rebuild.
+    /// [`NotSupported`](crate::error::ErrorCode::NotSupported) for a change that requires a rebuild.
     pub fn check_disk_tables(&self, before: &Catalog) -> Result<(), Error> {
-        for old in before.tables.iter().filter(|table| table.is_on_disk()) {
-            let Some(new) = self.table_by_id(old.id) else { continue };
-            let (change, statement) = match old.nonresident_indexed(new) {
-                _ if !new.is_on_disk() => ("move it to memory".into(), "ALTER TABLE ... STORAGE MEMORY"),
-                Some(column) => (format!("index column `{}`", column.name), "CREATE INDEX"),
-                None => continue,
-            };
-            let text =
-                format!("disk table `{}` must be rebuilt to {change}; run {statement} in SQL", old.name);
-            return Err(Error::new(ErrorCode::NotSupported, text));
-        }
-        Ok(())
+        let (old, new) = (Definitions::from(before), Definitions::from(self));
+        old.tables().try_for_each(|old| new.table_by_id(old.id).map_or(Ok(()), |new| new.check_stubs(old)))
     }
 }
 

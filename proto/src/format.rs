@@ -59,6 +59,8 @@ impl ClusterVersion {
     pub const V13: ClusterVersion = ClusterVersion(13);
     /// Adds metadata locks, locking scans that see pending rows, and the `sql_profile` setting.
     pub const V14: ClusterVersion = ClusterVersion(14);
+    /// Sends and stores changes of the catalog as deltas.
+    pub const V15: ClusterVersion = ClusterVersion(15);
     /// The oldest version that this build supports.
     pub const OLDEST: ClusterVersion = ClusterVersion::V3;
     /// The newest version that this build supports. It announces this number in its handshakes.
@@ -264,11 +266,15 @@ pub fn encode<T: Versioned>(version: ClusterVersion, value: &T) -> Vec<u8> {
 }
 
 fn put<T: Versioned>(version: ClusterVersion, value: &T, out: &mut Vec<u8>) {
+    put_header(version, out);
+    put_body(version, value, out);
+}
+
+pub(crate) fn put_header(version: ClusterVersion, out: &mut Vec<u8>) {
     if version > ClusterVersion::V3 {
         out.put_u8(HEADER_MARK);
         out.put_u16(version.0);
     }
-    put_body(version, value, out);
 }
 
 /// Appends `value` without a header, for containers that record the version themselves.
@@ -282,7 +288,7 @@ pub fn put_body<T: Versioned>(version: ClusterVersion, value: &T, out: &mut Vec<
     }
 }
 
-fn split(bytes: &[u8]) -> (ClusterVersion, &[u8]) {
+pub(crate) fn split(bytes: &[u8]) -> (ClusterVersion, &[u8]) {
     match bytes {
         [HEADER_MARK, low, high, body @ ..] => (ClusterVersion(u16::from_le_bytes([*low, *high])), body),
         _ => (ClusterVersion::V3, bytes),

@@ -1,13 +1,10 @@
 //! What SQL declares about an index beyond its columns: prefix lengths, directions, a method and a comment.
 //!
-//! Each column of the index holds its part as an [annotation](crate::annotation) named after the index. An index must
+//! Each column of the index holds its part under the name of the index. An index must
 //! therefore be renamed with [`Table::rename_index`]. Only prefix lengths affect data nodes: they decide which rows a unique
 //! index takes for duplicates, and they admit columns that are otherwise too long for an index.
 
 use crate::schema::{Column, ColumnType, Index, Table};
-
-/// The start of an annotation's name. The name of the index follows.
-const KEY: &str = "key ";
 
 /// The options of one column of an index.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -22,31 +19,10 @@ pub struct KeyPart {
     pub comment: String,
 }
 
-impl KeyPart {
-    fn parse(text: &str) -> Option<KeyPart> {
-        let mut fields = text.splitn(4, ',');
-        Some(KeyPart {
-            prefix: fields.next()?.parse().ok(),
-            descending: fields.next()? == "desc",
-            method: fields.next()?.to_owned(),
-            comment: fields.next()?.to_owned(),
-        })
-    }
-
-    /// The value of its annotation; `None` if it needs none.
-    fn text(&self) -> Option<String> {
-        let prefix = self.prefix.map(|length| length.to_string()).unwrap_or_default();
-        let direction = if self.descending { "desc" } else { "" };
-        (*self != KeyPart::default())
-            .then(|| format!("{prefix},{direction},{},{}", self.method, self.comment))
-    }
-}
-
 impl Column {
     /// Its options in the index with this name.
     pub fn key_part(&self, index: &str) -> KeyPart {
-        let text = self.annotations().find(|(name, _)| name.strip_prefix(KEY) == Some(index));
-        text.and_then(|(_, text)| KeyPart::parse(&text)).unwrap_or_default()
+        self.attributes().key_parts.remove(index).unwrap_or_default()
     }
 
     /// The bytes that it, or this prefix of it, counts toward the length of a key. As in MySQL, a character counts as the
@@ -63,7 +39,7 @@ impl Column {
 
     /// Sets its options in the index with this name.
     pub fn set_key_part(&mut self, index: &str, part: &KeyPart) {
-        self.annotate(&format!("{KEY}{index}"), part.text().as_deref());
+        self.edit_attributes(|attributes| _ = attributes.key_parts.insert(index.to_owned(), part.clone()));
     }
 }
 

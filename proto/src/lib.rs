@@ -3,6 +3,8 @@
 
 pub mod aggregate;
 pub mod annotation;
+#[doc(hidden)]
+pub mod catalog;
 pub mod catalog_delta;
 pub mod change;
 pub mod collation;

@@ -7,7 +7,6 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    annotation::SPREAD,
     index::truncation,
     schema::{Column, ColumnType, Index, Table},
     sql_view::SqlView,
@@ -95,6 +94,6 @@ pub fn keeps_values(old: &Column, new: &Column) -> bool {
     };
     is_wider
         && (old.collation, old.nullable, old.since) == (new.collation, new.nullable, new.since)
-        && old.annotation(SPREAD) == new.annotation(SPREAD)
+        && old.attributes().is_spread == new.attributes().is_spread
         && (old.since == 1 || old.initial_value() == new.initial_value())
 }

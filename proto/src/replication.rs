@@ -5,14 +5,13 @@ use std::collections::BTreeMap;
 use minicbor::{Decode, Encode};
 
 use crate::{
+    catalog::{Definitions, Purpose},
     error::{Error, ErrorCode},
-    hidden::hidden_owner,
     ids::TableId,
     message::Catalog,
     operation::Refusal,
     row::{RowRef, encode_body},
     schema::{Column, ColumnType, Schema, Table},
-    sql_profile::SQL_SETTINGS_TABLE,
     time::ClusterTime,
     value::{Value, ValueRef},
     wire::Malformed,
@@ -87,10 +86,7 @@ pub enum Role {
 
 /// Whether a table describes this cluster itself. Such a table is never replaced by a restore, and is writable on a standby.
 pub fn is_cluster_local(name: &str) -> bool {
-    matches!(
-        name,
-        COUNTERS_TABLE | "mysql.user_locks" | "mysql.token_key" | "mysql.backups" | SQL_SETTINGS_TABLE
-    ) || name.starts_with("mysql.replication_")
+    Purpose::of(name) == Purpose::ClusterLocal
 }
 
 /// The error for changing `what` on a standby.
@@ -98,40 +94,47 @@ pub fn read_only(what: &str) -> Error {
     Error::new(ErrorCode::ReadOnly, format!("cannot change {what}: this cluster is a read-only standby"))
 }
 
+impl Replication {
+    /// Whether only replication may change a table with this purpose. A standby's own temporary tables stay writable.
+    pub(crate) fn is_read_only(&self, purpose: Purpose) -> bool {
+        self.standby.is_some()
+            && match purpose {
+                Purpose::ClusterLocal => false,
+                Purpose::Hidden { owner } => owner == STANDBY_OWNER,
+                Purpose::User | Purpose::RedisKeys | Purpose::RedisInternal | Purpose::UniqueEntries => true,
+            }
+    }
+
+    pub(crate) fn role(&self, id: TableId, is_read_only: bool) -> Role {
+        match self.active.get(&id) {
+            Some(active) => Role::Active { stamps: active.stamps, site: self.site, grace_ms: self.grace_ms },
+            None if is_read_only => Role::ReadOnly,
+            None => Role::Ordinary,
+        }
+    }
+}
+
 impl Catalog {
     /// Whether only replication may change the table with this name. A standby's own temporary tables stay writable.
     pub fn is_read_only(&self, name: &str) -> bool {
-        self.replication.standby.is_some()
-            && !is_cluster_local(name)
-            && hidden_owner(name).is_none_or(|owner| owner == STANDBY_OWNER)
+        self.replication.is_read_only(Purpose::of(name))
     }
 
     /// The role of a table. Internal tables are ordinary.
     pub fn role(&self, id: TableId) -> Role {
-        let Replication { site, grace_ms, ref active, .. } = self.replication;
-        match active.get(&id) {
-            Some(active) => Role::Active { stamps: active.stamps, site, grace_ms },
-            None if self.table_by_id(id).is_some_and(|table| self.is_read_only(&table.name)) => {
-                Role::ReadOnly
-            }
-            None => Role::Ordinary,
-        }
+        self.replication.role(id, self.table_by_id(id).is_some_and(|table| self.is_read_only(&table.name)))
     }
 
     /// The reason why a table cannot converge row by row, if any.
     pub fn obstacle_to_convergence(&self, table: &Table) -> Option<&'static str> {
-        let has_foreign_key = self.constraints.iter().any(|(&child, constraints)| {
-            constraints.foreign_keys.iter().any(|key| child == table.id || key.parent == table.name)
+        let mut catalog = Definitions::default();
+        let children = self.tables.iter().filter(|child| {
+            self.constraints
+                .get(&child.id)
+                .is_some_and(|it| it.foreign_keys.iter().any(|key| key.parent == table.name))
         });
-        let is_hidden = |&column: &u16| table.columns[usize::from(column)].annotation("hidden").is_some();
-        let obstacles = [
-            (is_cluster_local(&table.name), "it describes one cluster"),
-            (table.primary_key.iter().any(is_hidden), "it has no primary key"),
-            (table.indexes.iter().any(|index| index.is_unique()), "it has a secondary unique index"),
-            (has_foreign_key, "it is the child or the parent of a foreign key"),
-            (self.parts.contains_key(&table.id), "it has rows of more than 1 MiB"),
-        ];
-        obstacles.into_iter().find_map(|(applies, reason)| applies.then_some(reason))
+        children.chain([table]).for_each(|table| catalog.insert(self.entry(table)));
+        catalog.obstacle_to_convergence(catalog.table_by_id(table.id)?)
     }
 }
 

@@ -9,7 +9,7 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    annotation::SPREAD,
+    catalog::{Purpose, TableAttributes},
     collation::{Collation, Repertoire},
     constraint::TableConstraints,
     ids::{IndexId, TableId},
@@ -833,6 +833,7 @@ pub(crate) enum Distribution {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Schema {
     table: Table,
+    attributes: TableAttributes,
     /// With the columns of the next version, if that is to come.
     next: Option<Arc<Schema>>,
     /// By ascending `since`.
@@ -847,7 +848,7 @@ pub struct Schema {
     row_bytes_max: usize,
     constraints: Option<Arc<TableConstraints>>,
     pub(crate) distribution: Distribution,
-    /// Whether the distribution key is one integer column with the annotation [`SPREAD`].
+    /// Whether the distribution key is one integer column that PARTITION BY HASH names.
     is_spread: bool,
     /// The name of the index, the column and the length of each prefix in a unique index.
     unique_prefixes: Vec<(String, u16, u32)>,
@@ -873,9 +874,10 @@ impl Schema {
         let has_unique = table.indexes.iter().any(Index::is_unique);
         let owns_parts = table.columns.iter().any(|column| column.column_type.is_large());
         let (parts, row_bytes_max, constraints) = (None, ROW_BYTES_MAX, None);
+        let attributes = TableAttributes::of(&table);
         let is_spread = matches!(table.distribution_key[..], [only] if {
-            let column = &table.columns[usize::from(only)];
-            column.column_type.width().is_some() && column.annotation(SPREAD).is_some()
+            let only = usize::from(only);
+            table.columns[only].column_type.width().is_some() && attributes.columns[only].is_spread
         });
         let mut unique_prefixes = Vec::new();
         for index in table.indexes.iter().filter(|index| index.is_unique()) {
@@ -885,6 +887,7 @@ impl Schema {
         }
         Ok(Schema {
             table,
+            attributes,
             next,
             layouts,
             has_unique,
@@ -899,6 +902,37 @@ impl Schema {
             is_spread,
             unique_prefixes,
         })
+    }
+
+    /// Its purpose, its options and the attributes of its columns.
+    #[doc(hidden)]
+    #[inline]
+    pub fn attributes(&self) -> &TableAttributes {
+        &self.attributes
+    }
+
+    /// The same schema for an internal table, whose name does not tell its purpose.
+    #[must_use]
+    pub(crate) fn with_purpose(self, purpose: Purpose) -> Schema {
+        self.changed(|schema| schema.attributes.purpose = purpose)
+    }
+
+    /// Whether its cold rows are kept on disk.
+    #[inline]
+    pub fn is_on_disk(&self) -> bool {
+        self.attributes.is_on_disk()
+    }
+
+    /// Whether its least recently used rows may be evicted.
+    #[inline]
+    pub fn is_cache(&self) -> bool {
+        self.attributes.is_cache
+    }
+
+    /// Whether it is a [hidden](crate::hidden) table.
+    #[doc(hidden)]
+    pub fn is_hidden(&self) -> bool {
+        self.attributes.purpose.is_hidden()
     }
 
     /// Whether rows are placed by [`KeyHash::spread`](crate::placement::KeyHash::spread), as PARTITION BY HASH asks.

@@ -4,6 +4,7 @@
 //! As with the key for transaction tokens, the values are the column defaults of an empty, hidden table.
 
 use crate::{
+    catalog::Definitions,
     ids::TableId,
     message::Catalog,
     schema::{Column, ColumnType, Table},
@@ -58,6 +59,13 @@ pub struct SqlSettings {
     pub has_lock_wait_timeout: bool,
 }
 
+impl Definitions {
+    /// The settings that it holds.
+    pub fn sql_settings(&self) -> SqlSettings {
+        self.table(SQL_SETTINGS_TABLE).map(|table| SqlSettings::in_table(table)).unwrap_or_default()
+    }
+}
+
 impl SqlSettings {
     /// Whether the profile makes REPEATABLE READ read snapshots, whatever the default of `repeatable_read` is.
     pub fn reads_snapshots(self) -> bool {
@@ -71,7 +79,10 @@ impl SqlSettings {
 
     /// The settings that a catalog holds.
     pub fn of(catalog: &Catalog) -> SqlSettings {
-        let Some(table) = catalog.table(SQL_SETTINGS_TABLE) else { return SqlSettings::default() };
+        catalog.table(SQL_SETTINGS_TABLE).map(SqlSettings::in_table).unwrap_or_default()
+    }
+
+    fn in_table(table: &Table) -> SqlSettings {
         let flag = |name| {
             let mut columns = table.columns.iter();
             columns.any(|column| column.name == name && column.default == Some(Value::Bool(true)))

@@ -55,6 +55,17 @@ pub trait Owner<M: Linked> {
     /// mailbox, or from a task that this wakes.
     fn effect(&mut self, effect: M::Effect);
 
+    /// Steps the machine with a message. An owner overrides this for messages that the machine's input type cannot express.
+    #[doc(hidden)]
+    fn deliver(message: Self::Message, machine: &mut M, now: Time, effects: &mut Vec<M::Effect>) {
+        machine.step(now, Self::input(message), effects);
+    }
+
+    /// The effects of a step have been carried out. The owner can collect output that the effect type cannot express.
+    #[doc(hidden)]
+    #[inline]
+    fn stepped(&mut self, _machine: &mut M) {}
+
     /// The turn is over: its effects have all been handed over, its frames are about to be written.
     fn end_turn(&mut self) {}
 }
@@ -231,12 +242,18 @@ impl<M: Linked, O: Owner<M>> Core<M, O> {
     }
 
     fn step(&mut self, now: Time, record: Input, input: M::Input<'_>) {
+        self.step_with(now, record, |machine, effects| machine.step(now, input, effects));
+    }
+
+    #[inline]
+    fn step_with(&mut self, now: Time, record: Input, step: impl FnOnce(&mut M, &mut Vec<M::Effect>)) {
         recorder::record(now, record);
         self.open = true;
-        self.machine.step(now, input, &mut self.effects);
+        step(&mut self.machine, &mut self.effects);
         if !self.effects.is_empty() {
             self.carry_out();
         }
+        self.owner.stepped(&mut self.machine);
     }
 
     fn carry_out(&mut self) {
@@ -304,7 +321,9 @@ impl<M: Linked, O: Owner<M>> Core<M, O> {
         match delivery {
             Delivery::Message(message) => {
                 self.network.tally.messages += 1;
-                self.step(now, Input::Message, O::input(message));
+                self.step_with(now, Input::Message, |machine, effects| {
+                    O::deliver(message, machine, now, effects)
+                });
             }
             Delivery::Connection(socket, hello) => {
                 let connection = self.network.greeted(socket);

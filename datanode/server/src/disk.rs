@@ -19,9 +19,11 @@ use twofold_datanode::{
     local::ToWorker,
 };
 use twofold_proto::{
+    catalog::Definitions,
     ids::WorkerId,
     machine::Machine,
     time::{Duration, Time},
+    view::View,
 };
 use twofold_runtime::{Clock, Metrics};
 
@@ -34,20 +36,32 @@ use crate::{
 /// How often the disk tells its figures, while there is something to do.
 const TELL_EVERY: Duration = Duration::from_secs(1);
 
+/// What the disk's thread receives.
+#[derive(Debug)]
+pub enum Message {
+    Input(Input),
+    Remember(Arc<View>, Box<Definitions>),
+}
+
 /// Where to say something to the disk.
 #[derive(Clone, Debug)]
-pub struct DiskMailbox(Sender<Input>);
+pub struct DiskMailbox(Sender<Message>);
 
 impl DiskMailbox {
     /// Says it.
     pub fn send(&self, message: ToDisk) {
         // Without its thread the process is about to end.
-        let _ = self.0.send(Input::Local(message));
+        let _ = self.0.send(Message::Input(Input::Local(message)));
+    }
+
+    /// Has the disk store a view and a catalog.
+    pub fn remember(&self, view: Arc<View>, catalog: Definitions) {
+        let _ = self.0.send(Message::Remember(view, Box::new(catalog)));
     }
 }
 
 /// A mailbox, and its other end.
-pub fn mailbox() -> (DiskMailbox, Receiver<Input>) {
+pub fn mailbox() -> (DiskMailbox, Receiver<Message>) {
     let (sender, receiver) = channel();
     (DiskMailbox(sender), receiver)
 }
@@ -60,7 +74,7 @@ pub fn start(
     disk: Disk,
     directory: &Path,
     open_files: Arc<OpenFiles>,
-    (mailbox, inputs): (DiskMailbox, Receiver<Input>),
+    (mailbox, inputs): (DiskMailbox, Receiver<Message>),
     metrics: Metrics,
     to_worker: impl Fn(WorkerId, ToWorker) + Send + 'static,
     to_node: impl Fn(Word) + Send + 'static,
@@ -86,7 +100,9 @@ pub fn start(
                 Ok(rows) => _ = rows.send(request),
                 Err(error) => {
                     let text = format!("cannot start the thread for row files: {error}");
-                    _ = mailbox.0.send(Input::Io(Lane::Rows, Err(Fault { full: false, text })));
+                    _ = mailbox
+                        .0
+                        .send(Message::Input(Input::Io(Lane::Rows, Err(Fault { full: false, text }))));
                 }
             },
             Effect::Worker(worker, message) => to_worker(worker, ToWorker::Disk(message)),
@@ -101,18 +117,19 @@ fn spawn(name: &str, main: impl FnOnce() + Send + 'static) -> io::Result<()> {
 }
 
 /// Steps the machine until nobody can say anything to it.
-fn run(mut disk: Disk, inputs: &Receiver<Input>, metrics: &Metrics, mut carry_out: impl FnMut(Effect)) {
+fn run(mut disk: Disk, inputs: &Receiver<Message>, metrics: &Metrics, mut carry_out: impl FnMut(Effect)) {
     let mut effects = Vec::new();
     let mut told = Time(0);
     loop {
         let now = Clock.now();
         let input = match disk.next_timeout() {
-            Some(due) if due <= now => Ok(Input::Timer),
+            Some(due) if due <= now => Err(RecvTimeoutError::Timeout),
             Some(due) => inputs.recv_timeout(due.since(now)),
             None => inputs.recv().map_err(|_| RecvTimeoutError::Disconnected),
         };
         match input {
-            Ok(input) => disk.step(Clock.now(), input, &mut effects),
+            Ok(Message::Input(input)) => disk.step(Clock.now(), input, &mut effects),
+            Ok(Message::Remember(view, catalog)) => disk.remember(Clock.now(), &view, *catalog, &mut effects),
             Err(RecvTimeoutError::Timeout) => disk.step(Clock.now(), Input::Timer, &mut effects),
             Err(RecvTimeoutError::Disconnected) => return,
         }
@@ -124,10 +141,10 @@ fn run(mut disk: Disk, inputs: &Receiver<Input>, metrics: &Metrics, mut carry_ou
     }
 }
 
-fn carry_out_all(lane: Lane, files: &Files, requests: &Receiver<Request>, answers: &Sender<Input>) {
+fn carry_out_all(lane: Lane, files: &Files, requests: &Receiver<Request>, answers: &Sender<Message>) {
     let mut writer = Writer::new();
     for request in requests {
-        if answers.send(Input::Io(lane, files.answer(lane, &mut writer, &request))).is_err() {
+        if answers.send(Message::Input(Input::Io(lane, files.answer(lane, &mut writer, &request)))).is_err() {
             return;
         }
     }

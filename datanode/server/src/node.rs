@@ -7,14 +7,17 @@ use tokio::{sync::mpsc, task::spawn_local, time};
 use twofold_datanode::{
     disk::{self, Disk, FromDisk, FromRowFiles},
     local::{FromWorker, ToWorker},
-    node::{self, Event, Node, Settings},
+    node::{self, Event, Handoff, Node, Settings},
     worker::{self, Worker},
 };
 use twofold_proto::{
+    catalog::Definitions,
     config::{ClusterConfig, DataNodeConfig},
     figure::Figure,
     ids::{Endpoint, Incarnation, WorkerId},
     limits::WORKERS_MAX,
+    machine::Machine,
+    time::Time,
 };
 use twofold_runtime::{
     Clock, Credentials, Directory, Driver, EXIT_RESTART, Listener, Mailbox, Metrics, Owner, angel,
@@ -151,7 +154,7 @@ fn start(
     let directory = Directory::with_credentials(credentials.clone());
     directory.publish(config);
     let node = Mailbox::<ToNode>::new();
-    let mailboxes: Vec<Mailbox<ToWorker>> = (0..workers).map(|_| Mailbox::new()).collect();
+    let mailboxes: Vec<Mailbox<WorkerMessage>> = (0..workers).map(|_| Mailbox::new()).collect();
     let (exit, exits) = mpsc::unbounded_channel();
     let (disk, inputs) = disk_mailbox();
     let (open_files, use_io_uring) = (Arc::new(OpenFiles::new(dir)), !arguments.no_io_uring);
@@ -166,7 +169,9 @@ fn start(
         let memory = config.data_memory / u64::from(workers);
         thread::spawn(&name, move || {
             let rows = RowReader::start(open_files, use_io_uring, move |results| {
-                _ = to_worker.send(ToWorker::Disk(FromDisk::RowFiles(FromRowFiles::Read(results))));
+                _ = to_worker.send(WorkerMessage::Node(ToWorker::Disk(FromDisk::RowFiles(
+                    FromRowFiles::Read(results),
+                ))));
             });
             let owner = WorkerOwner { node, disk, rows };
             let worker = Worker::new(config, own, incarnation, memory);
@@ -203,7 +208,7 @@ fn start(
         open_files,
         (disk.clone(), inputs),
         metrics.clone(),
-        move |worker, message| _ = to_workers[usize::from(worker.0)].send(message),
+        move |worker, message| _ = to_workers[usize::from(worker.0)].send(WorkerMessage::Node(message)),
         move |word| _ = to_node.send(ToNode::Disk(word)),
     )?;
     let settings = Settings { config: config.clone(), id, incarnation, workers };
@@ -212,7 +217,7 @@ fn start(
     let contacts = contacts::Recorder::start(dir.to_path_buf())?;
     contacts.record(config);
     thread::spawn("node", move || {
-        let machine = Node::new(Clock.now(), settings);
+        let machine = Node::new(Clock.now(), settings).with_handoffs();
         let owner = NodeOwner {
             addresses: directory.clone(),
             contacts,
@@ -231,7 +236,7 @@ fn start(
 struct NodeOwner {
     addresses: Directory,
     contacts: contacts::Recorder,
-    workers: Vec<Mailbox<ToWorker>>,
+    workers: Vec<Mailbox<WorkerMessage>>,
     disk: DiskMailbox,
     exit: mpsc::UnboundedSender<Exit>,
     /// The `data_memory` in effect on this node.
@@ -288,7 +293,7 @@ impl Owner<Node> for NodeOwner {
                     *data_memory = self.data_memory / self.workers.len() as u64;
                 }
                 // A worker that has ended does not answer, which the node notices.
-                let _ = self.workers[usize::from(worker.0)].send(message);
+                let _ = self.workers[usize::from(worker.0)].send(WorkerMessage::Node(message));
             }
             node::Effect::Disk(message) => self.disk.send(message),
             node::Effect::Exit { restart, refused, reason } => {
@@ -297,6 +302,17 @@ impl Owner<Node> for NodeOwner {
             }
             node::Effect::Event(event) => log(&event),
             node::Effect::Link(effect) => unreachable!("the driver carries out {effect:?}"),
+        }
+    }
+
+    fn stepped(&mut self, node: &mut Node) {
+        for handoff in node.take_handoffs() {
+            match handoff {
+                Handoff::Worker(worker, catalog) => {
+                    _ = self.workers[usize::from(worker.0)].send(WorkerMessage::Catalog(Box::new(catalog)));
+                }
+                Handoff::Disk(view, catalog) => self.disk.remember(view, catalog),
+            }
         }
     }
 }
@@ -311,6 +327,13 @@ fn log(event: &Event) {
     }
 }
 
+/// What a worker's machine is told by this process.
+#[derive(Debug)]
+enum WorkerMessage {
+    Node(ToWorker),
+    Catalog(Box<Definitions>),
+}
+
 struct WorkerOwner {
     node: Mailbox<ToNode>,
     disk: DiskMailbox,
@@ -318,10 +341,20 @@ struct WorkerOwner {
 }
 
 impl Owner<Worker> for WorkerOwner {
-    type Message = ToWorker;
+    type Message = WorkerMessage;
 
-    fn input(message: ToWorker) -> worker::Input<'static> {
-        worker::Input::Node(message)
+    fn input(message: WorkerMessage) -> worker::Input<'static> {
+        match message {
+            WorkerMessage::Node(message) => worker::Input::Node(message),
+            WorkerMessage::Catalog(_) => unreachable!("`deliver` handles a catalog"),
+        }
+    }
+
+    fn deliver(message: WorkerMessage, worker: &mut Worker, now: Time, effects: &mut Vec<worker::Effect>) {
+        match message {
+            WorkerMessage::Catalog(catalog) => worker.adopt_definitions(now, *catalog, effects),
+            message => worker.step(now, Self::input(message), effects),
+        }
     }
 
     fn timer() -> worker::Input<'static> {

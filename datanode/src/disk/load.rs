@@ -78,6 +78,7 @@ impl Disk {
             return self.run(Epoch::default(), effects);
         };
         self.manifest = open.manifest().expect("something was found").clone();
+        self.catalog.current = (&std::mem::take(&mut self.manifest.catalog)).into();
         self.version = self.version.max(open.version);
         self.manifest.branches.push(Branch { at: Position::new(segment, 0), limit: horizon.limit });
         let begin = self.manifest.redo.segment();

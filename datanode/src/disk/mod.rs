@@ -14,6 +14,7 @@
 //!
 //! Files are never longer than [`Settings::segment_bytes`], so each is read as a whole.
 
+mod catalog;
 mod checkpoint;
 mod load;
 mod log;
@@ -26,6 +27,7 @@ mod stream;
 use std::{collections::VecDeque, sync::Arc};
 
 use twofold_proto::{
+    catalog::Definitions,
     config::ClusterConfig,
     figure::Figure,
     format::ClusterVersion,
@@ -38,7 +40,11 @@ use twofold_proto::{
 };
 use twofold_storage::disk::{manifest::Manifest, redo::Position};
 
-use self::{checkpoint::Checkpoints, load::Load, log::Log, open::Open, stream::Retained};
+use self::{
+    catalog::StoredCatalog, checkpoint::Checkpoints, load::Load, log::Log, open::Open, stream::Retained,
+};
+#[doc(hidden)]
+pub use catalog::CATALOG_LOG;
 pub use row_files::{
     FromRowFiles, RowRead, RowReadResult, Space, ToRowFiles, row_file_name, row_file_number,
 };
@@ -327,6 +333,8 @@ enum Purpose {
     Part,
     /// Then this is said, and these files go.
     Manifest(Box<Word>, Vec<String>),
+    /// A step of an append to the catalog log, other than the last.
+    CatalogLog,
     Remove,
     /// The removal of what must not stand here any more when the manifest names this life.
     Clear,
@@ -348,7 +356,9 @@ enum Stage {
 pub struct Disk {
     settings: Settings,
     stage: Stage,
+    /// Its catalog is empty, except while it is being encoded.
     manifest: Manifest,
+    catalog: StoredCatalog,
     /// The version in which the manifest is written.
     version: ClusterVersion,
     /// Whether the manifest has changed since it was last written.
@@ -387,6 +397,7 @@ impl Disk {
         Disk {
             stage: Stage::Opening(Open::default()),
             manifest,
+            catalog: StoredCatalog::default(),
             version: ClusterVersion::default(),
             manifest_changed: false,
             unneeded: Vec::new(),
@@ -438,7 +449,7 @@ impl Disk {
                     self.do_without(file, effects);
                 }
             }
-            Purpose::Flush(_) | Purpose::Remove | Purpose::Clear => {}
+            Purpose::Flush(_) | Purpose::CatalogLog | Purpose::Remove | Purpose::Clear => {}
         }
         self.go_on(now, effects);
     }
@@ -471,33 +482,67 @@ impl Disk {
     fn write_manifest(&mut self, effects: &mut Vec<Effect>) {
         // What is cleared in another lane may be the former manifest, which must not take this one with it, or redo that would
         // stand before this life's.
-        if !self.manifest_changed || self.background.contains(&Purpose::Clear) {
+        if !(self.manifest_changed || self.catalog.is_due) || self.background.contains(&Purpose::Clear) {
             return;
         }
-        self.manifest_changed = false;
-        let Manifest { life, view, catalog, .. } = &self.manifest;
-        let word = Word::Remembered { life: *life, view: view.number, catalog: catalog.version };
+        let Manifest { life, view, .. } = &self.manifest;
+        let word = Box::new(Word::Remembered {
+            life: *life,
+            view: view.number,
+            catalog: self.catalog.current.version,
+        });
+        if !std::mem::take(&mut self.manifest_changed)
+            && let Some(mut requests) = self.catalog.append()
+        {
+            let flush = requests.pop().expect("an append ends with a flush");
+            requests
+                .into_iter()
+                .for_each(|request| self.request(Lane::Log, Purpose::CatalogLog, request, effects));
+            return self.request(Lane::Log, Purpose::Manifest(word, Vec::new()), flush, effects);
+        }
         let mut unneeded = std::mem::take(&mut self.unneeded);
         unneeded.extend(self.take_unneeded());
-        let request = Request::Replace(MANIFEST.into(), self.manifest.encode_for(self.version));
-        self.request(Lane::Log, Purpose::Manifest(Box::new(word), unneeded), request, effects);
+        self.manifest.catalog = self.catalog.current.to_catalog();
+        let bytes = self.manifest.encode_for(self.version);
+        self.manifest.catalog = Catalog::default();
+        self.catalog.restart_log(&bytes, self.version);
+        self.request(
+            Lane::Log,
+            Purpose::Manifest(word, unneeded),
+            Request::Replace(MANIFEST.into(), bytes),
+            effects,
+        );
+    }
+
+    /// Like a step with [`ToDisk::Remember`], without a copy of the catalog.
+    #[doc(hidden)]
+    pub fn remember(&mut self, now: Time, view: &View, catalog: Definitions, effects: &mut Vec<Effect>) {
+        if matches!(self.stage, Stage::Failed) {
+            return;
+        }
+        self.manifest_changed |= self.manifest.life != self.settings.life || self.manifest.view != *view;
+        // It has copied all; until it is `up` it may have to once more.
+        let is_up = view.member(self.settings.node).is_some_and(|own| own.state == MemberState::Up);
+        if self.manifest.life != self.settings.life || !is_up {
+            self.manifest.life = self.settings.life;
+            self.checkpoints.granted = self.redo_bytes();
+        }
+        (self.manifest.view, self.catalog.current, self.catalog.is_due) = (view.clone(), catalog, true);
+        self.go_on(now, effects);
     }
 
     fn on_local(&mut self, now: Time, message: ToDisk, effects: &mut Vec<Effect>) {
         match message {
             ToDisk::ReadLog(relayed) => return self.read_log(*relayed, effects),
             _ if matches!(self.stage, Stage::Failed) => return,
-            ToDisk::LogsAfter(epoch) => self.retained.serve_after(epoch),
+            ToDisk::LogsAfter(epoch) => {
+                if self.retained.serve_after(epoch) {
+                    self.catalog.close_log();
+                }
+            }
             ToDisk::Restore(horizon) => self.restore(horizon, effects),
             ToDisk::Remember { view, catalog } => {
-                // It has copied all; until it is `up` it may have to once more.
-                let is_up = view.member(self.settings.node).is_some_and(|own| own.state == MemberState::Up);
-                if self.manifest.life != self.settings.life || !is_up {
-                    self.manifest.life = self.settings.life;
-                    self.checkpoints.granted = self.redo_bytes();
-                }
-                (self.manifest.view, self.manifest.catalog) = ((*view).clone(), (*catalog).clone());
-                self.manifest_changed = true;
+                return self.remember(now, &view, self.catalog.current.replaced_by(&catalog), effects);
             }
             ToDisk::Config(config) => {
                 (self.settings.redo_bytes, self.settings.flush) = (config.redo_bytes, config.flush());

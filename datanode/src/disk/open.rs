@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use twofold_proto::{
+    catalog::Definitions,
     format::ClusterVersion,
     ids::{Epoch, Incarnation, WorkerId},
     time::ClusterTime,
 };
 use twofold_storage::disk::{
+    catalog_log::Base,
     frame::{FrameHeader, Frames, NoFrame},
     manifest::{Manifest, ManifestError},
     redo::{Position, Record, records},
@@ -15,7 +17,7 @@ use twofold_storage::disk::{
 
 use super::{
     Answer, Disk, Effect, Found, INITIAL, Lane, MANIFEST, PART, Purpose, Request, SEGMENT, Stage, Word,
-    number_of, part_name, row_file_number, segment_name,
+    catalog::CATALOG_LOG, number_of, part_name, row_file_number, segment_name,
 };
 
 /// What a life's workers have written.
@@ -92,6 +94,8 @@ pub(super) struct Open {
     pub(super) row_files: BTreeMap<u32, u64>,
     pub(super) referenced: BTreeSet<u32>,
     manifest: Option<Manifest>,
+    /// Set while the manifest's catalog log is yet to be read.
+    catalog_log: Option<Base>,
     /// The manifest's version.
     pub(super) version: ClusterVersion,
     /// Segments yet to be looked through, the last one first; and parts of checkpoints.
@@ -174,6 +178,15 @@ impl Open {
         let complete = self.logged(manifest).max(begun).unwrap_or_default();
         let (view, catalog) = (manifest.view.clone(), manifest.catalog.clone());
         Some(Found { life: manifest.life, complete, time: self.time, view, catalog })
+    }
+
+    fn replay_catalog_log(&mut self, log: &[u8]) -> Result<(), ManifestError> {
+        if let (Some(base), Some(manifest)) = (self.catalog_log.take(), &mut self.manifest) {
+            let mut catalog = Definitions::from(&manifest.catalog);
+            base.replay(log, &mut catalog)?;
+            manifest.catalog = catalog.to_catalog();
+        }
+        Ok(())
     }
 
     /// The frames of a file.
@@ -289,6 +302,7 @@ impl Disk {
                 let ours = |name: &String| {
                     name == MANIFEST
                         || name == INITIAL
+                        || name == CATALOG_LOG
                         || number_of(name, SEGMENT).is_some()
                         || number_of(name, PART).is_some()
                 };
@@ -315,11 +329,17 @@ impl Disk {
             Answer::Bytes(bytes) if open.manifest.is_none() => match Manifest::read(&bytes) {
                 Ok((manifest, version)) => {
                     open.version = version;
+                    open.catalog_log =
+                        open.files.iter().any(|name| name == CATALOG_LOG).then(|| Base::of(&bytes));
                     self.on_manifest(manifest);
                 }
-                Err(ManifestError::Damaged(error)) => self.unusable(format!("{MANIFEST}: {error}")),
-                Err(ManifestError::Unreadable(error)) => self.refuse(format!("{MANIFEST}: {error}"), effects),
+                Err(error) => self.reject(MANIFEST, error, effects),
             },
+            Answer::Bytes(bytes) if open.catalog_log.is_some() => {
+                if let Err(error) = open.replay_catalog_log(&bytes) {
+                    self.reject(CATALOG_LOG, error, effects);
+                }
+            }
             Answer::Bytes(bytes) => {
                 let looked = match open.left.pop() {
                     Some(number) => open.scan(number, &bytes),
@@ -356,6 +376,13 @@ impl Disk {
         }
     }
 
+    fn reject(&mut self, file: &str, error: ManifestError, effects: &mut Vec<Effect>) {
+        match error {
+            ManifestError::Damaged(error) => self.unusable(format!("{file}: {error}")),
+            ManifestError::Unreadable(error) => self.refuse(format!("{file}: {error}"), effects),
+        }
+    }
+
     fn refuse(&mut self, reason: String, effects: &mut Vec<Effect>) {
         self.stage = Stage::Failed;
         effects.push(Effect::Node(Word::Unreadable(reason)));
@@ -366,6 +393,7 @@ impl Disk {
         let Stage::Opening(open) = &mut self.stage else { return };
         open.left.clear();
         open.parts.clear();
+        open.catalog_log = None;
         open.fault = Some(fault);
     }
 
@@ -373,7 +401,10 @@ impl Disk {
     fn look_on(&mut self, effects: &mut Vec<Effect>) {
         let Stage::Opening(open) = &mut self.stage else { return };
         let segment = open.left.last().map(|number| segment_name(*number));
-        if let Some(name) = segment.or_else(|| open.parts.last().map(|number| part_name(*number))) {
+        let catalog_log = open.catalog_log.map(|_| CATALOG_LOG.to_owned());
+        if let Some(name) =
+            catalog_log.or(segment).or_else(|| open.parts.last().map(|number| part_name(*number)))
+        {
             return self.request(Lane::Background, Purpose::Open, Request::Read(name), effects);
         }
         if open.fault.is_none()

@@ -80,8 +80,12 @@ impl Retained {
         }
     }
 
-    pub fn serve_after(&mut self, epoch: Epoch) {
+    ///
+    /// Returns whether that changes the manifest's spans.
+    pub fn serve_after(&mut self, epoch: Epoch) -> bool {
+        let is_new = !self.is_serving || epoch > self.current.after;
         (self.current.after, self.is_serving) = (self.current.after.max(epoch), true);
+        is_new
     }
 
     /// The span that has the epoch after this one, or will have it.

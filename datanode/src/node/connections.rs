@@ -4,19 +4,20 @@
 use std::sync::Arc;
 
 use twofold_proto::{
+    catalog::{CatalogReceiver, Definitions},
     config::ClusterConfig,
     error::{Error, ErrorCode},
     format::{self, ClusterVersion},
     ids::{Endpoint, ViewNumber, WorkerId},
     link::{FrameHeader, Hello, HelloReply, Link, Message, Messages, Received},
     links::{LinkEffect, LinkId, LinkInput},
-    message::{Catalog, EpochDoneRep, EpochOrd, GoneOrd, Kind, Life, StopOrd, control},
+    message::{EpochDoneRep, EpochOrd, GoneOrd, Kind, Life, StopOrd, control},
     time::Time,
     view::View,
     wire::{Malformed, Reader},
 };
 
-use super::{Effect, Event, Node};
+use super::{Effect, Event, Handoff, Node};
 use crate::{disk::ToDisk, local::ToWorker};
 
 /// Unacknowledged bytes past which nothing more is said to a peer that does not read: all that is said here is
@@ -29,7 +30,8 @@ pub(super) struct Register {
     /// Its newest view.
     view: ViewNumber,
     /// A catalog that was not looked at yet, as that view is older than the one adopted here.
-    catalog: Option<Catalog>,
+    catalog: Option<Definitions>,
+    receiver: CatalogReceiver,
 }
 
 impl Node {
@@ -277,11 +279,10 @@ impl Node {
         match kind {
             Kind::ConfigOrd => self.learn_config(now, &format::decode(body)?, effects),
             Kind::CatalogOrd => {
-                let catalog: Catalog = format::decode(body)?;
+                let Some(register) = self.registers.get_mut(&id) else { return Ok(()) };
+                let adopted = self.catalog.clone().unwrap_or_default();
+                register.catalog = register.receiver.receive(body, &adopted)?;
                 self.learn_version(format::version_of(body), effects);
-                if let Some(register) = self.registers.get_mut(&id) {
-                    register.catalog = Some(catalog);
-                }
                 self.learn_catalog(id, effects);
             }
             Kind::RegisterReq if self.storage.is_open() => {
@@ -373,9 +374,10 @@ impl Node {
         };
         let Some(catalog) = register.catalog.take() else { return };
         if self.catalog.as_ref().is_none_or(|known| catalog.version > known.version) {
-            let catalog = Arc::new(catalog);
-            self.catalog = Some(catalog.clone());
-            self.tell(&ToWorker::Catalog(catalog), effects);
+            for worker in self.workers.ids().collect::<Vec<_>>() {
+                self.hand_off(Handoff::Worker(worker, catalog.clone()), effects);
+            }
+            self.catalog = Some(catalog);
             self.remember(effects);
         }
     }

@@ -19,6 +19,7 @@ mod departure;
 
 mod epochs;
 mod event;
+mod handoff;
 mod membership;
 mod moves;
 mod storage;
@@ -31,12 +32,13 @@ use std::{
 };
 
 use twofold_proto::{
+    catalog::Definitions,
     config::ClusterConfig,
     figure::Figure,
     ids::{Endpoint, Epoch, Incarnation, NodeId, ViewNumber, WorkerId},
     links::{LinkEffect, LinkId, LinkInput, Linked, Links},
     machine::Machine,
-    message::{Catalog, Life, ReportOrd},
+    message::{Life, ReportOrd},
     time::{Duration, Time},
     view::{MemberState, View},
 };
@@ -54,6 +56,8 @@ use crate::{
     disk::ToDisk,
     local::{FromWorker, ToWorker, Word},
 };
+#[doc(hidden)]
+pub use handoff::Handoff;
 
 /// What happens to a node.
 #[derive(Clone, PartialEq, Debug)]
@@ -137,7 +141,9 @@ pub struct Node {
     was_member: bool,
     /// Whether it was said that no view has it.
     told_to_wait: bool,
-    catalog: Option<Arc<Catalog>>,
+    catalog: Option<Definitions>,
+    /// `None` unless the driver takes them.
+    handoffs: Option<Vec<Handoff>>,
     /// The other members of the view.
     peers: BTreeMap<Life, Peer>,
     /// Lives that are provably gone and still in the view, or not yet.
@@ -183,6 +189,7 @@ impl Node {
             was_member: false,
             told_to_wait: false,
             catalog: None,
+            handoffs: None,
             peers: BTreeMap::new(),
             gone: BTreeSet::new(),
             fences: BTreeMap::new(),

@@ -1,6 +1,7 @@
 //! What the node has to do with its disk: what is restored, and when the disk counts. See `docs/internals/disk.md`.
 
 use twofold_proto::{
+    catalog::Definitions,
     format::ClusterVersion,
     ids::{Epoch, ViewNumber},
     limits::REBUILD_WITHIN,
@@ -9,7 +10,7 @@ use twofold_proto::{
     view::{MemberState, View},
 };
 
-use super::{Effect, Event, Node, departure::Exit};
+use super::{Effect, Event, Handoff, Node, departure::Exit};
 use crate::{
     disk::{Found, Horizon, ToDisk, Word},
     local::ToWorker,
@@ -203,12 +204,12 @@ impl Node {
         let (view, catalog) = &self.storage.remembered;
         let is_former = view.number.is_of_former_cluster(self.view.number);
         let view = if view.number > self.view.number { view } else { &*self.view };
-        let newer = self.catalog.as_deref().filter(|known| is_former || known.version >= catalog.version);
+        let newer = self.catalog.as_ref().filter(|known| is_former || known.version >= catalog.version);
         // The management nodes may agree on it later than whoever asked for it is answered.
         self.storage.told = Some((view.number, now + REBUILD_WITHIN * 4));
         RegisterConf {
             view: view.clone(),
-            catalog: newer.unwrap_or(catalog).clone(),
+            catalog: newer.map_or_else(|| catalog.clone(), Definitions::to_catalog),
             took_part: self.took_part(),
             config: (*self.config).clone(),
         }
@@ -237,7 +238,7 @@ impl Node {
             effects.push(Effect::Disk(ToDisk::LogsAfter(copied)));
         }
         let (view, catalog) = (self.view.clone(), self.catalog.clone().unwrap_or_default());
-        effects.push(Effect::Disk(ToDisk::Remember { view, catalog }));
+        self.hand_off(Handoff::Disk(view, catalog), effects);
     }
 
     /// What is done under these will be known whatever becomes of this life.

@@ -801,6 +801,19 @@ impl Worker {
 /// After so many epochs without the president's word a worker ticks by itself.
 const TICKS_MISSED: u32 = 5;
 
+impl Worker {
+    /// Like a step with [`ToWorker::Catalog`].
+    #[doc(hidden)]
+    pub fn adopt_definitions(
+        &mut self,
+        now: Time,
+        catalog: twofold_proto::catalog::Definitions,
+        effects: &mut Vec<Effect>,
+    ) {
+        self.step(now, Input::Node(ToWorker::Catalog(catalog.catalog().clone())), effects);
+    }
+}
+
 impl Machine for Worker {
     type Input<'a> = Input<'a>;
     type Effect = Effect;

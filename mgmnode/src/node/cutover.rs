@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use twofold_proto::{
+    catalog::Definitions,
     ids::TableId,
-    message::{Catalog, CatalogChange},
+    message::CatalogChange,
     time::{Duration, Time},
 };
 
@@ -17,11 +18,11 @@ pub(super) struct Cutovers(BTreeMap<TableId, Time>);
 
 impl Cutovers {
     /// The change that abandons an overdue rebuild, if there is one.
-    pub fn overdue(&mut self, catalog: &Catalog, now: Time) -> Option<CatalogChange> {
+    pub fn overdue(&mut self, catalog: &Definitions, now: Time) -> Option<CatalogChange> {
         let since = |shadow: &TableId| (*shadow, self.0.get(shadow).copied().unwrap_or(now));
         self.0 = catalog.closed.values().flatten().map(since).collect();
         let (shadow, _) = self.0.iter().find(|(_, since)| now.since(**since) >= CLOSED_MAX)?;
-        let table = catalog.tables.iter().find(|table| table.id == *shadow)?;
+        let table = catalog.table_by_id(*shadow)?;
         Some(CatalogChange::DropTable(table.name.clone()))
     }
 }

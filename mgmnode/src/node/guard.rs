@@ -33,7 +33,7 @@ impl ManagementNode {
     /// register has. What is known of another cluster of this name says nothing, where this one is known too.
     fn ahead(&self) -> Option<(ViewNumber, u64, NodeId)> {
         self.leading?;
-        let (view, catalog) = (self.register.view().number, self.register.catalog().version);
+        let (view, catalog) = (self.register.view().number, self.register.definitions().version);
         let is_known = self.is_known();
         let reports = self.reporters.iter().filter(|(life, _)| !self.gone.contains_key(life));
         reports
@@ -81,7 +81,7 @@ impl ManagementNode {
                  serving, but membership and schema cannot change",
                 node,
                 self.register.view().number,
-                self.register.catalog().version
+                self.register.definitions().version
             );
             Error::new(ErrorCode::RegisterLost, text)
         })

@@ -110,7 +110,7 @@ impl ManagementNode {
         // it. A rebuilt store has another catalog generation.
         let log_id = (1 << 63)
             | (u64::from(self.register.view().number.begun()) << 16)
-            | (self.register.catalog().version >> 48);
+            | (self.register.definitions().version >> 48);
         self.replica.reconfigure(members(config), log_id);
         if config.roster.revision > self.file.roster.revision {
             self.adopt_lists(self.file.with_nodes_of(config), effects);

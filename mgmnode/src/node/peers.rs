@@ -183,6 +183,7 @@ impl ManagementNode {
 
     fn drop_link(&mut self, link: LinkId, effects: &mut Vec<Effect>) {
         self.peers.remove(&link);
+        self.sent_catalogs.remove(&link);
         if let Some(gone) = self.links.remove(link) {
             effects.push(Effect::Link(LinkEffect::Close { link }));
             if self.is_management(gone.peer().node) {
@@ -296,6 +297,7 @@ impl ManagementNode {
         if let Some(peer) = self.peers.get_mut(&link) {
             peer.missed = false;
         }
+        self.sent_catalogs.remove(&link);
         for kind in [Kind::ConfigOrd, Kind::ViewOrd, Kind::CatalogOrd] {
             self.publish_to(link, kind);
         }
@@ -321,16 +323,16 @@ impl ManagementNode {
         self.last_step.since(self.awake_since) < SETTLING_GRACE
     }
 
-    fn publish_to(&mut self, link: LinkId, kind: Kind) {
-        let Some(peer) = self.peers.get(&link) else { return };
+    fn publish_to(&mut self, id: LinkId, kind: Kind) {
+        let Some(peer) = self.peers.get(&id) else { return };
         // A removed management node keeps its link for a moment.
         let name = self.file.roster.names.get(&peer.endpoint.node);
         let was_management = name.is_some_and(|name| NodeKind::Management.number_in(name).is_some());
-        if was_management || self.is_management(peer.endpoint.node) || !self.can_be_told(link) {
+        if was_management || self.is_management(peer.endpoint.node) || !self.can_be_told(id) {
             return;
         }
         let is_settled = !self.is_settling() || self.register.goes_by(&self.file);
-        let Some(link) = self.links.get_mut(link) else { return };
+        let Some(link) = self.links.get_mut(id) else { return };
         match kind {
             Kind::ConfigOrd => {
                 // A view without a topology would derive wrong groups from a changed list of data nodes.
@@ -343,7 +345,11 @@ impl ManagementNode {
                 }
             }
             Kind::ViewOrd => link.send(kind as u8, 0, |out| self.register.view().put(out)),
-            Kind::CatalogOrd => link.send_versioned(kind, self.register.version(), self.register.catalog()),
+            Kind::CatalogOrd => {
+                let catalog = self.register.definitions();
+                let previous = self.sent_catalogs.insert(id, catalog.clone());
+                link.send_catalog(self.register.version(), previous.as_ref(), catalog);
+            }
             other => unreachable!("{other:?} is not published"),
         }
     }

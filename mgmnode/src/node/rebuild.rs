@@ -181,7 +181,7 @@ impl ManagementNode {
             view => format!(
                 "the management nodes have view {view} and catalog {}, and no data node has anything \
                  newer: there is nothing to rebuild",
-                self.register.catalog().version
+                self.register.definitions().version
             ),
         };
         Error::new(ErrorCode::NotRebuilt, text)
@@ -210,7 +210,7 @@ impl ManagementNode {
                 ));
             }
         }
-        let (own_view, own_catalog) = (self.register.view().number, self.register.catalog().version);
+        let (own_view, own_catalog) = (self.register.view().number, self.register.definitions().version);
         let known = || told.iter().filter(|(_, known)| known.took_part);
         let Some(view) = known().map(|(_, known)| &known.view).max_by_key(|view| view.number) else {
             return Err(self.nothing_to_rebuild());

@@ -177,7 +177,7 @@ impl ManagementNode {
             (life, heard)
         };
         // Who joins may be sent rows of any version that there is.
-        let (view, catalog) = (self.register.view(), self.register.catalog().version);
+        let (view, catalog) = (self.register.view(), self.register.definitions().version);
         let counts = |(life, reporter): &(&Life, &Reporter)| {
             view.contains(life.node, life.incarnation) || reporter.report.catalog >= catalog
         };

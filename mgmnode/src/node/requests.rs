@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use twofold_proto::{
+    catalog::TableDef,
     config::Address,
     error::{Error, ErrorCode},
     format::{self, ClusterVersion},
@@ -319,7 +320,7 @@ impl ManagementNode {
         if self.end_proposed || self.register.view().members.is_empty() {
             return false;
         }
-        let overdue = self.cutovers.overdue(self.register.catalog(), now);
+        let overdue = self.cutovers.overdue(self.register.definitions(), now);
         let Some(change) = overdue.or_else(|| self.end_of_build()).or_else(|| self.next_step()) else {
             return false;
         };
@@ -339,13 +340,13 @@ impl ManagementNode {
     /// Tables get their next versions, and unique indexes come nearer, once all data nodes know of the step before: nobody is sent a row
     /// that it cannot read, and nobody leaves an entry behind.
     fn next_step(&self) -> Option<CatalogChange> {
-        let catalog = self.register.catalog();
+        let catalog = self.register.definitions();
         let waits = |index: &Index| !matches!(index.state, IndexState::Building { .. } | IndexState::Public);
-        let is_to_come = |table: &Table| {
+        let is_to_come = |table: &TableDef| {
             (table.newest_version() > table.version || table.indexes.iter().any(waits))
-                && !catalog.is_read_only(&table.name)
+                && !catalog.is_read_only(table)
         };
-        if !catalog.tables.iter().any(is_to_come) && catalog.closed.values().all(Option::is_some) {
+        if !catalog.changing_tables().any(is_to_come) && catalog.closed.values().all(Option::is_some) {
             return None;
         }
         let view = self.register.view();
@@ -358,8 +359,8 @@ impl ManagementNode {
     /// An index is public, once all nodes that serve have built it, and dropped, if one of them finds that it cannot be. If one has no
     /// memory for all that are being built, the newest is dropped, and then it is seen whether the others fit.
     fn end_of_build(&self) -> Option<CatalogChange> {
-        let (catalog, view) = (self.register.catalog(), self.register.view());
-        let indexes = catalog.tables.iter().flat_map(|table| &table.indexes);
+        let (catalog, view) = (self.register.definitions(), self.register.view());
+        let indexes = catalog.changing_tables().flat_map(|table| &table.indexes);
         let unbuilt: Vec<&Index> =
             indexes.filter(|index| !index.is_public() && !index.state.is_going()).collect();
         let newest = unbuilt.iter().max_by_key(|index| index.id)?;
@@ -560,8 +561,8 @@ impl ManagementNode {
             term: self.replica.term(),
             view: self.register.view().number,
             restart: self.register.view().restart,
-            catalog: self.register.catalog().version,
-            tables: self.register.catalog().tables.len(),
+            catalog: self.register.definitions().version,
+            tables: self.register.definitions().table_count(),
             replicas: config.replicas,
             trouble: self.loss(now).map(|error| error.to_string()).or_else(|| self.stopped_groups(now)),
             system_restart: self.register.system_restart().cloned(),

@@ -173,7 +173,7 @@ impl ManagementNode {
     /// Answers a change that affects the SQL settings, once the data nodes have them on disk.
     pub(super) fn finish_setting(&mut self, now: Time, effects: &mut Vec<Effect>) {
         let Some(deadline) = self.setting.as_ref().and_then(|setting| setting.deadline) else { return };
-        let version = self.register.catalog().version;
+        let version = self.register.definitions().version;
         let is_done = self.sql_settings() == self.wanted_sql_settings()
             && self
                 .register

@@ -37,7 +37,7 @@ impl ManagementNode {
     }
 
     pub(super) fn sql_settings(&self) -> SqlSettings {
-        SqlSettings::of(self.register.catalog())
+        self.register.definitions().sql_settings()
     }
 
     /// The settings that the catalog should hold.

@@ -571,19 +571,33 @@ fn who_was_too_far_behind_to_be_told_is_told_once_it_reads_again() {
     }
     driver.paused.push(NodeId(21));
     for number in 0..32 {
-        let mut large = table(&format!("t{number}"));
-        large.columns.extend((0..900).map(|n| Column::new(format!("{n:0>250}"), ColumnType::I64)));
-        driver.change(a, number, CatalogChange::CreateTable(large));
+        let large = twofold_proto::schema::Table { comment: "c".repeat(3 << 20), ..table("t") };
+        driver.change(a, 2 * number, CatalogChange::CreateTable(large));
+        driver.change(a, 2 * number + 1, CatalogChange::DropTable("t".into()));
         driver.run(10);
     }
     driver.run(50);
-    assert_eq!(driver.node(1).register().catalog().version, 32);
+    assert_eq!(driver.node(1).register().catalog().version, 64);
     driver.paused.clear();
     driver.run(200);
-    assert_eq!(driver.probe_ref(client).catalog(), 32);
+    assert_eq!(driver.probe_ref(client).catalog(), 64);
     let catalogs =
         driver.probe_ref(client).received.iter().filter(|(_, kind, _)| *kind == Kind::CatalogOrd).count();
-    assert!(catalogs < 30, "{catalogs}: nothing was left out");
+    assert!(catalogs < 60, "{catalogs}: nothing was left out");
+}
+
+#[test]
+fn the_bytes_sent_for_a_new_table_do_not_grow_with_the_catalog() {
+    let (mut driver, _, [a, _]) = running(1);
+    let sent: Vec<usize> = (100..130)
+        .map(|number| {
+            let before = driver.probe_ref(a).catalog_bytes;
+            driver.change(a, number, CatalogChange::CreateTable(table(&format!("t{number}"))));
+            driver.until("the table", |driver| driver.probe_ref(a).catalog() == u64::from(number) - 99);
+            driver.probe_ref(a).catalog_bytes - before
+        })
+        .collect();
+    assert!(sent[29] <= sent[0] + 8, "{sent:?}");
 }
 
 #[test]

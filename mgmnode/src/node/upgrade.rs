@@ -7,7 +7,6 @@ use raft::eraftpb;
 use twofold_proto::{
     error::{Error, ErrorCode, counted},
     format::{self, ClusterVersion},
-    hidden::is_hidden,
     ids::{Endpoint, NodeId, WorkerId},
     link::Hello,
     links::LinkId,
@@ -114,15 +113,15 @@ impl ManagementNode {
             let text = format!("cannot finalize cluster version {target}: {}", blockers.join(", "));
             return refuse(Error::new(ErrorCode::NotRunning, text));
         }
-        let mut names = self.register.catalog().tables.iter().map(|table| &table.name);
-        if let Some(name) = names.find(|name| versions.active < ClusterVersion::V8 && is_hidden(name)) {
+        let hidden = self.register.definitions().tables().find(|table| table.attributes.purpose.is_hidden());
+        if let Some(name) = hidden.map(|table| &table.name).filter(|_| versions.active < ClusterVersion::V8) {
             let text = format!(
                 "cannot finalize cluster version {target}: the name of table `{name}` is now reserved for \
                  temporary tables; copy its rows to another table and drop it"
             );
             return refuse(Error::new(ErrorCode::NotSupported, text));
         }
-        let bytes = format::encode(target, self.register.catalog()).len();
+        let bytes = format::encode(target, self.register.definitions()).len();
         if bytes > CATALOG_BYTES_MAX {
             let text = format!(
                 "cannot finalize cluster version {target}: the catalog would have {bytes} bytes, above the limit \

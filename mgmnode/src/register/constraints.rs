@@ -1,13 +1,23 @@
 //! Stores [constraints](twofold_proto::constraint), and refuses schema changes that would break a foreign key.
 
+use std::collections::BTreeSet;
+
 use twofold_proto::{
-    constraint::{self, Constraints, Revision, rename_columns},
+    catalog::TableDef,
+    constraint::{Constraints, Revision, rename_columns},
     error::{Error, ErrorCode},
     ids::TableId,
-    schema::Table,
+    schema::{Index, Table},
 };
 
 use super::Register;
+
+fn changed_concurrently(table: &str) -> Error {
+    Error::new(
+        ErrorCode::TableChanged,
+        format!("the constraints of table `{table}` were changed concurrently"),
+    )
+}
 
 impl Register {
     pub(super) fn create_constrained(
@@ -16,13 +26,9 @@ impl Register {
         constraints: Constraints,
     ) -> Result<u64, Error> {
         constraints.check(&table)?;
-        let (version, next_table) = (self.catalog.version, self.catalog.next_table);
+        let name = table.name.clone();
         let changed = self.create(table)?;
-        let id = self.catalog.tables.last().expect("just created").id;
-        self.store_constraints(id, constraints).inspect_err(|_| {
-            self.catalog.tables.pop();
-            (self.catalog.version, self.catalog.next_table) = (version, next_table);
-        })?;
+        self.store_constraints(self.named(&name)?.id, constraints)?;
         Ok(changed)
     }
 
@@ -33,42 +39,40 @@ impl Register {
         old: &Constraints,
         new: Constraints,
     ) -> Result<u64, Error> {
-        let stale = |text: String| Error::new(ErrorCode::TableChanged, text);
-        let table = self.catalog.tables.iter().find(|table| table.id == id);
-        let table =
-            table.ok_or_else(|| stale(format!("table number {id} was dropped or replaced concurrently")))?;
-        let current = self.catalog.constraints.get(&id).cloned().unwrap_or_default();
-        if current == new {
+        let Some(table) = self.catalog.table_by_id(id) else {
+            let text = format!("table number {id} was dropped or replaced concurrently");
+            return Err(Error::new(ErrorCode::TableChanged, text));
+        };
+        if table.constraints == new {
             return Ok(self.catalog.version);
         }
-        if current != *old {
-            return Err(stale(format!(
-                "the constraints of table `{}` were changed concurrently",
-                table.name
-            )));
+        if table.constraints != *old {
+            return Err(changed_concurrently(&table.name));
         }
         new.check(table)?;
         self.store_constraints(id, new)?;
         Ok(self.changed())
     }
 
-    /// Gives `new`, which replaces `old`, its constraints. A failure changes nothing.
+    /// Gives `new`, which replaces `old`, its constraints.
     pub(super) fn revise_constraints(
         &mut self,
         old: &Table,
         new: &Table,
         revision: Revision,
     ) -> Result<(), Error> {
-        if self.catalog.constraints.get(&old.id).unwrap_or(&Constraints::default()) != &revision.old {
-            let text = format!("the constraints of table `{}` were changed concurrently", old.name);
-            return Err(Error::new(ErrorCode::TableChanged, text));
+        if self.catalog.table_by_id(old.id).is_none_or(|table| table.constraints != revision.old) {
+            return Err(changed_concurrently(&old.name));
         }
         revision.new.check(new)?;
         self.store_constraints(new.id, revision.new)?;
-        let others = self.catalog.constraints.iter_mut().filter(|(id, _)| **id != new.id);
-        for key in others.flat_map(|(_, other)| &mut other.foreign_keys).filter(|key| key.parent == old.name)
-        {
-            rename_columns(&mut key.parent_columns, &revision.renamed_columns);
+        let others: Vec<TableId> = self.catalog.children_of(&old.name).map(|child| child.id).collect();
+        for id in others.into_iter().filter(|id| *id != new.id) {
+            self.catalog.edit(id, |child| {
+                for key in child.constraints.foreign_keys.iter_mut().filter(|key| key.parent == old.name) {
+                    rename_columns(&mut key.parent_columns, &revision.renamed_columns);
+                }
+            });
         }
         Ok(())
     }
@@ -76,36 +80,35 @@ impl Register {
     /// Makes all constraints follow simultaneous renames of tables, each given with its ID, old name and new name.
     pub(super) fn follow_renames(&mut self, renames: &[(TableId, String, String)]) {
         self.rename_trigger_tables(renames);
-        for (id, constraints) in &mut self.catalog.constraints {
-            for key in &mut constraints.foreign_keys {
-                if let Some((.., new)) = renames.iter().find(|(_, old, _)| *old == key.parent) {
-                    key.parent.clone_from(new);
+        let children = renames.iter().flat_map(|(_, old, _)| self.catalog.children_of(old));
+        let ids: BTreeSet<TableId> =
+            children.map(|child| child.id).chain(renames.iter().map(|(id, ..)| *id)).collect();
+        for id in ids {
+            self.catalog.edit(id, |entry| {
+                for key in &mut entry.constraints.foreign_keys {
+                    if let Some((.., new)) = renames.iter().find(|(_, old, _)| *old == key.parent) {
+                        key.parent.clone_from(new);
+                    }
                 }
-            }
-            if let Some((_, old, new)) = renames.iter().find(|(renamed, ..)| renamed == id) {
-                constraints.rename_table(old, new);
-            }
+                if let Some((_, old, new)) = renames.iter().find(|(renamed, ..)| *renamed == id) {
+                    entry.constraints.rename_table(old, new);
+                }
+            });
         }
     }
 
     fn store_constraints(&mut self, id: TableId, constraints: Constraints) -> Result<(), Error> {
-        let old = self.catalog.constraints.remove(&id);
-        if constraints.is_empty() {
-            return Ok(());
-        }
-        self.catalog.constraints.insert(id, constraints);
-        self.check_size("the constraints").inspect_err(|_| {
-            self.catalog.constraints.remove(&id);
-            self.catalog.constraints.extend(old.map(|old| (id, old)));
-        })
+        let is_empty = constraints.is_empty();
+        self.catalog.edit(id, |entry| entry.constraints = constraints);
+        if is_empty { Ok(()) } else { self.check_size("the constraints") }
     }
 
     /// Fails if a foreign key of another table references this one.
     pub(super) fn check_unreferenced(&self, name: &str) -> Result<(), Error> {
-        let id = self.catalog.tables[self.place(name)?].id;
-        let all = constraint::resolve(&self.catalog);
-        let mut children = all.get(&id).into_iter().flat_map(|constraints| &constraints.from_children);
-        let Some(relation) = children.find(|relation| relation.child != id) else { return Ok(()) };
+        let table = self.named(name)?;
+        let resolved = self.catalog.resolved_constraints(table);
+        let mut children = resolved.iter().flat_map(|constraints| &constraints.from_children);
+        let Some(relation) = children.find(|relation| relation.child != table.id) else { return Ok(()) };
         let text = format!(
             "table `{name}` is referenced by foreign key `{}` of table `{}`",
             relation.key.name, relation.child_name
@@ -113,20 +116,15 @@ impl Register {
         Err(Error::new(ErrorCode::NeededByConstraint, text))
     }
 
-    /// Prepares to drop an index, given the positions of its table and of itself. Fails if a foreign key needs it.
-    pub(super) fn release_index(&mut self, table: usize, index: usize) -> Result<(), Error> {
-        let table = &self.catalog.tables[table];
-        let index = &table.indexes[index];
-        let all = constraint::resolve(&self.catalog);
-        if all.get(&table.id).is_some_and(|constraints| constraints.need_index(table, index)) {
+    /// Fails if a foreign key needs this index.
+    pub(super) fn check_index_unneeded(&self, table: &TableDef, index: &Index) -> Result<(), Error> {
+        if self
+            .catalog
+            .resolved_constraints(table)
+            .is_some_and(|constraints| constraints.need_index(table, index))
+        {
             let text = format!("index `{}` of table `{}` is needed by a foreign key", index.name, table.name);
             return Err(Error::new(ErrorCode::NeededByConstraint, text));
-        }
-        if let Some(constraints) = self.catalog.constraints.get_mut(&table.id) {
-            constraints.implicit_indexes.retain(|name| *name != index.name);
-            if constraints.is_empty() {
-                self.catalog.constraints.remove(&table.id);
-            }
         }
         Ok(())
     }
@@ -185,18 +183,18 @@ mod tests {
         register.check_unreferenced("parent").unwrap_err();
         assert_eq!(Register::decode(&register.encode()).as_ref(), Ok(&register));
         register.drop("child").unwrap();
-        assert!(register.check_unreferenced("parent").is_ok() && register.catalog.constraints.is_empty());
+        assert!(register.check_unreferenced("parent").is_ok() && register.catalog().constraints.is_empty());
     }
 
     #[test]
     fn constraints_are_replaced_only_if_they_are_as_expected() {
         let (mut register, none) = (register(), Constraints::default());
-        let id = register.catalog.table("child").unwrap().id;
+        let id = register.catalog().table("child").unwrap().id;
         let stale = register.replace_constraints(id, &referencing("id"), none.clone());
         assert_eq!(stale.unwrap_err().code, ErrorCode::TableChanged);
         for _ in 0..2 {
             assert_eq!(register.replace_constraints(id, &referencing("other"), none.clone()), Ok(3));
         }
-        assert!(register.catalog.constraints.is_empty());
+        assert!(register.catalog().constraints.is_empty());
     }
 }

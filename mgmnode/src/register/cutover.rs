@@ -4,21 +4,19 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     ids::TableId,
     message::Swap,
+    schema::Table,
 };
 
-use super::{Register, check};
+use super::{Register, tables::check};
 
 fn changed_concurrently(what: &str) -> Error {
     Error::new(ErrorCode::TableChanged, format!("{what} during the rebuild"))
 }
 
 impl Register {
-    fn position(&self, id: TableId) -> Option<usize> {
-        self.catalog.tables.iter().position(|table| table.id == id)
-    }
-
     pub(super) fn close_table(&mut self, table: TableId, shadow: TableId) -> Result<u64, Error> {
-        if table == shadow || self.position(table).and(self.position(shadow)).is_none() {
+        if table == shadow || self.catalog.table_by_id(table).and(self.catalog.table_by_id(shadow)).is_none()
+        {
             return Err(changed_concurrently("the table was dropped, truncated or replaced"));
         }
         if self.catalog.closed.get(&table).is_some_and(|other| *other != Some(shadow)) {
@@ -30,30 +28,30 @@ impl Register {
 
     pub(super) fn swap_table(&mut self, Swap { old, shadow, name, constraints }: Swap) -> Result<u64, Error> {
         // A client repeats a change whose answer was lost.
-        if self.position(old.id).is_none()
+        if self.catalog.table_by_id(old.id).is_none()
             && self.catalog.table(&name).is_some_and(|table| table.id == shadow)
         {
             return Ok(self.catalog.version);
         }
-        let (Some(from), Some(to)) = (self.position(old.id), self.position(shadow)) else {
+        let (Some(from), Some(to)) = (self.catalog.table_by_id(old.id), self.catalog.table_by_id(shadow))
+        else {
             return Err(changed_concurrently("the table or its copy was dropped"));
         };
         if self.catalog.closed.get(&old.id) != Some(&Some(shadow)) {
             return Err(changed_concurrently("the table was reopened"));
         }
-        if self.catalog.tables[from] != old {
+        if from.table != old {
             return Err(changed_concurrently("another statement altered the table"));
         }
         if name != old.name && (self.catalog.table(&name).is_some() || self.catalog.view(&name).is_some()) {
             return Err(Error::new(ErrorCode::TableExists, format!("table `{name}` already exists")));
         }
-        let mut renamed = self.catalog.tables[to].clone();
-        renamed.name = name;
+        let renamed = Table { name, ..to.table.clone() };
         check(&renamed, self.version)?;
         self.revise_constraints(&old, &renamed, constraints)?;
         self.follow_renames(&[(shadow, old.name, renamed.name.clone())]);
-        self.catalog.tables[to] = renamed;
-        self.remove_table(from);
+        self.catalog.edit(shadow, |entry| entry.table = renamed);
+        self.catalog.remove(old.id);
         // A worker that has not heard of the swap still answers reads of the old table, so the rows must not change yet.
         self.catalog.closed.insert(shadow, None);
         Ok(self.changed())
@@ -61,9 +59,10 @@ impl Register {
 
     /// Reopens the tables whose shadows are gone, and forgets those that are gone themselves.
     pub(super) fn reopen_abandoned(&mut self) {
-        let tables = &self.catalog.tables;
-        let exists = |id: TableId| tables.iter().any(|table| table.id == id);
-        self.catalog.closed.retain(|&table, shadow| exists(table) && shadow.is_none_or(exists));
+        let mut closed = std::mem::take(&mut self.catalog.closed);
+        let exists = |id: TableId| self.catalog.table_by_id(id).is_some();
+        closed.retain(|&table, shadow| exists(table) && shadow.is_none_or(exists));
+        self.catalog.closed = closed;
     }
 }
 
@@ -79,7 +78,7 @@ mod tests {
         let mut register = Register { version: ClusterVersion::V8, ..Register::default() };
         register.create(table("t")).unwrap();
         register.create(table("shadow")).unwrap();
-        let (old, shadow) = (register.catalog.tables[0].clone(), register.catalog.tables[1].id);
+        let (old, shadow) = (register.catalog().tables[0].clone(), register.catalog().tables[1].id);
         register.close_table(old.id, shadow).unwrap();
         (register, Swap { old, shadow, name: "t".into(), constraints: Default::default() })
     }
@@ -90,20 +89,20 @@ mod tests {
         assert_eq!(Register::decode(&register.encode()).as_ref(), Ok(&register));
         let version = register.swap_table(swap.clone()).unwrap();
         assert_eq!(register.swap_table(swap.clone()), Ok(version));
-        let tables: Vec<_> = register.catalog.tables.iter().map(|table| (table.id, &*table.name)).collect();
+        let tables: Vec<_> = register.catalog().tables.iter().map(|table| (table.id, &*table.name)).collect();
         assert_eq!(tables, [(swap.shadow, "t")]);
-        assert_eq!(register.catalog.closed, [(swap.shadow, None)].into());
+        assert_eq!(register.catalog().closed, [(swap.shadow, None)].into());
         register.advance(register.view().number, version).unwrap();
-        assert!(register.catalog.closed.is_empty());
+        assert!(register.catalog().closed.is_empty());
     }
 
     #[test]
     fn dropping_the_shadow_reopens_the_table_and_voids_the_swap() {
         let (mut register, swap) = closed();
-        register.advance(register.view().number, register.catalog.version).unwrap();
-        assert_eq!(register.catalog.closed.len(), 1);
+        register.advance(register.view().number, register.catalog().version).unwrap();
+        assert_eq!(register.catalog().closed.len(), 1);
         register.drop("shadow").unwrap();
-        assert!(register.catalog.closed.is_empty());
+        assert!(register.catalog().closed.is_empty());
         assert_eq!(register.swap_table(swap).unwrap_err().code, ErrorCode::TableChanged);
     }
 

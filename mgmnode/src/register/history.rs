@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 
 use minicbor::{Decode, Encode, bytes::ByteVec};
 use twofold_proto::{
+    catalog::Definitions,
     catalog_delta::CatalogDelta,
     error::{Error, ErrorCode},
-    message::Catalog,
 };
 
 /// The history shares a Raft snapshot with the catalog, and that must fit one message.
@@ -38,7 +38,7 @@ impl History {
         }
     }
 
-    pub fn catalog_at(&self, current: &Catalog, version: u64) -> Result<Catalog, Error> {
+    pub fn catalog_at(&self, current: &Definitions, version: u64) -> Result<Definitions, Error> {
         let Some(age) = current.version.checked_sub(version) else {
             let text = format!("this management node does not have schema version {version} yet");
             return Err(Error::new(ErrorCode::NotServing, text));
@@ -51,7 +51,7 @@ impl History {
         }
         let mut catalog = current.clone();
         for undo in self.undo.iter().take(age as usize) {
-            CatalogDelta::parse(undo)?.apply(&mut catalog)?;
+            catalog.apply(&CatalogDelta::parse(undo)?)?;
         }
         Ok(catalog)
     }

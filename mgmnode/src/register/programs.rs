@@ -1,5 +1,7 @@
 //! Creating, altering and dropping stored programs, and keeping triggers with their tables.
 
+use std::sync::Arc;
+
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::TableId,
@@ -29,33 +31,34 @@ impl Register {
             ProgramChange::Replace { old, new } => {
                 check_bytes(&new)?;
                 let (key, what) = (new.key(), described(&new.key()));
-                let place = self.program_place(&key).filter(|place| self.catalog.programs[*place] == *old);
+                let place = self.program_place(&key).filter(|place| *self.catalog.programs()[*place] == *old);
                 let changed =
                     || Error::new(ErrorCode::TableChanged, format!("{what} was changed concurrently"));
                 let place = place.ok_or_else(changed)?;
-                self.catalog.programs[place] = new;
-                self.check_size(&what).inspect_err(|_| self.catalog.programs[place] = *old)?;
+                self.catalog.edit_programs(|programs| programs[place] = new.into());
+                self.check_size(&what)?;
             }
             ProgramChange::Drop(key) => {
                 let missing =
                     || Error::new(ErrorCode::NoSuchTable, format!("there is no {}", described(&key)));
                 let place = self.program_place(&key).ok_or_else(missing)?;
-                self.catalog.programs.remove(place);
+                self.catalog.edit_programs(|programs| drop(programs.remove(place)));
             }
             ProgramChange::DropAll(database) => {
-                self.catalog.programs.retain(|program| program.database != database);
+                self.catalog
+                    .edit_programs(|programs| programs.retain(|program| program.database != database));
             }
         }
         Ok(self.changed())
     }
 
     fn program_place(&self, key: &ProgramKey) -> Option<usize> {
-        self.catalog.programs.iter().position(|program| program.has_key(key))
+        self.catalog.programs().iter().position(|program| program.has_key(key))
     }
 
     fn create_program(&mut self, program: StoredProgram, precedes: Option<String>) -> Result<(), Error> {
         check_bytes(&program)?;
-        let (key, count) = (program.key(), self.catalog.programs.len());
+        let (key, count) = (program.key(), self.catalog.programs().len());
         if self.program_place(&key).is_some() {
             return Err(Error::new(ErrorCode::TableExists, format!("{} already exists", described(&key))));
         }
@@ -64,28 +67,39 @@ impl Register {
             return Err(Error::new(ErrorCode::TooMany, text));
         }
         if let Some(activation) = &program.activation {
-            self.place(&activation.table)?;
+            self.named(&activation.table)?;
         }
         let next =
             precedes.and_then(|name| self.program_place(&ProgramKey::new(key.kind, &key.database, &name)));
         let place = next.unwrap_or(count);
-        self.catalog.programs.insert(place, program);
-        self.check_size(&described(&key)).inspect_err(|_| drop(self.catalog.programs.remove(place)))
+        self.catalog.edit_programs(|programs| programs.insert(place, program.into()));
+        self.check_size(&described(&key))
     }
 
     /// Moves triggers to the new names of their tables.
     pub(super) fn rename_trigger_tables(&mut self, renames: &[(TableId, String, String)]) {
-        for activation in self.catalog.programs.iter_mut().flat_map(|program| &mut program.activation) {
-            if let Some((.., new)) = renames.iter().find(|(_, old, _)| *old == activation.table) {
-                activation.table.clone_from(new);
-            }
+        if renames.iter().all(|(_, old, new)| old == new || self.catalog.triggers(old).is_empty()) {
+            return;
         }
+        self.catalog.edit_programs(|programs| {
+            for program in programs {
+                let rename = program
+                    .activation
+                    .as_ref()
+                    .and_then(|on| renames.iter().find(|(_, old, _)| *old == on.table));
+                if let Some((.., new)) = rename {
+                    Arc::make_mut(program).activation.iter_mut().for_each(|on| on.table.clone_from(new));
+                }
+            }
+        });
     }
 
     pub(super) fn drop_triggers(&mut self, table: &str) {
-        self.catalog
-            .programs
-            .retain(|program| program.activation.as_ref().is_none_or(|on| on.table != table));
+        if !self.catalog.triggers(table).is_empty() {
+            let stays =
+                |program: &Arc<StoredProgram>| program.activation.as_ref().is_none_or(|on| on.table != table);
+            self.catalog.edit_programs(|programs| programs.retain(stays));
+        }
     }
 }
 
@@ -142,7 +156,7 @@ mod tests {
         assert_eq!(create(&mut register, large, None), Err(ErrorCode::BadTable));
         assert_eq!(Register::decode(&register.encode()).as_ref(), Ok(&register));
         register.change_program(ProgramChange::DropAll("d".into())).unwrap();
-        assert_eq!(register.catalog.programs, []);
+        assert_eq!(register.catalog().programs, []);
     }
 
     #[test]
@@ -152,9 +166,9 @@ mod tests {
             create(&mut register, program(ProgramKind::Trigger, name), precedes).unwrap();
         }
         register.truncate("t").unwrap();
-        let rename = Redefinition::rename(&register.catalog.tables[0], "u".into());
+        let rename = Redefinition::rename(&register.catalog().tables[0], "u".into());
         register.redefine(vec![rename], Vec::new()).unwrap();
-        let triggers = register.catalog.programs.iter();
+        let triggers = register.catalog().programs.iter();
         let triggers: Vec<_> =
             triggers.map(|one| (&*one.name, &*one.activation.as_ref().unwrap().table)).collect();
         assert_eq!(triggers, [("a", "u"), ("c", "u"), ("b", "u")]);
@@ -163,7 +177,7 @@ mod tests {
             Err(ErrorCode::NoSuchTable)
         );
         register.drop("u").unwrap();
-        assert_eq!(register.catalog.programs, []);
+        assert_eq!(register.catalog().programs, []);
     }
 
     #[test]

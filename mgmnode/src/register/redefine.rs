@@ -1,28 +1,25 @@
 //! In-place changes and renames of tables and views, several at once.
 
-use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use twofold_proto::{
     error::{Error, ErrorCode},
     redefine::{Redefinition, ViewRename},
-    schema::{Index, IndexState},
+    schema::Index,
 };
 
-use super::{Register, check, number_index, withdraw};
+use super::{
+    Register,
+    tables::{check, withdraw},
+};
 
 impl Register {
-    /// Applies all changes or none. They are simultaneous, so names can be swapped.
+    /// The changes are simultaneous, so names can be swapped.
     pub(super) fn redefine(
         &mut self,
         tables: Vec<Redefinition>,
         views: Vec<ViewRename>,
     ) -> Result<u64, Error> {
-        let before = self.catalog.clone();
-        self.redefine_all(tables, views).inspect_err(|_| self.catalog = before)?;
-        Ok(self.changed())
-    }
-
-    fn redefine_all(&mut self, tables: Vec<Redefinition>, views: Vec<ViewRename>) -> Result<(), Error> {
         let changed =
             |name: &str| Error::new(ErrorCode::TableChanged, format!("`{name}` was changed concurrently"));
         let renames: Vec<_> = tables
@@ -30,31 +27,32 @@ impl Register {
             .map(|change| (change.old.id, change.old.name.clone(), change.new.name.clone()))
             .collect();
         for change in tables {
-            let place = self.catalog.tables.iter().position(|table| *table == change.old);
-            self.redefine_table(place.ok_or_else(|| changed(&change.old.name))?, change)?;
+            if self.catalog.table_by_id(change.old.id).is_none_or(|table| table.table != change.old) {
+                return Err(changed(&change.old.name));
+            }
+            self.redefine_table(change)?;
         }
         self.follow_renames(&renames);
         let place = |rename: &ViewRename| {
             self.catalog
-                .views
+                .views()
                 .iter()
-                .position(|view| *view == rename.old)
+                .position(|view| **view == rename.old)
                 .ok_or_else(|| changed(&rename.old.name))
         };
         let places = views.iter().map(place).collect::<Result<Vec<_>, _>>()?;
-        for (place, rename) in places.into_iter().zip(views) {
-            self.catalog.views[place].name = rename.name;
+        for (place, rename) in places.into_iter().zip(&views) {
+            self.catalog.edit_views(|list| Arc::make_mut(&mut list[place]).name.clone_from(&rename.name));
         }
-        let mut seen = BTreeSet::new();
-        let tables = self.catalog.tables.iter().map(|table| &table.name);
-        let mut names = tables.chain(self.catalog.views.iter().map(|view| &view.name));
-        if let Some(name) = names.find(|name| !seen.insert(*name)) {
+        let mut names = renames.iter().map(|(.., new)| new).chain(views.iter().map(|rename| &rename.name));
+        if let Some(name) = names.find(|name| self.catalog.is_ambiguous(name)) {
             return Err(Error::new(ErrorCode::TableExists, format!("table or view `{name}` already exists")));
         }
-        self.check_size("the new definitions")
+        self.check_size("the new definitions")?;
+        Ok(self.changed())
     }
 
-    fn redefine_table(&mut self, place: usize, change: Redefinition) -> Result<(), Error> {
+    fn redefine_table(&mut self, change: Redefinition) -> Result<(), Error> {
         if !change.keeps_rows() {
             let text =
                 format!("table `{}`: the new definition does not fit the stored rows", change.old.name);
@@ -77,12 +75,8 @@ impl Register {
             }
         }
         for index in wanted.into_iter().filter(|index| index.id.0 == 0) {
-            let state = match index.is_unique() {
-                true => IndexState::Announced,
-                false => IndexState::Building { since: self.catalog.version + 1 },
-            };
-            let mut index = Index { state, ..index };
-            self.catalog.next_table = number_index(self.catalog.next_table, &mut index);
+            let (index, next) = self.new_index(index);
+            self.catalog.next_table = next;
             self.catalog
                 .failed_builds
                 .retain(|failed| (failed.table, &failed.index) != (table.id, &index.name));
@@ -90,11 +84,11 @@ impl Register {
         }
         check(&table, self.version)?;
         constraints.map_or(Ok(()), |revision| self.revise_constraints(&old, &table, revision))?;
-        // Clients find the successor of a truncated table by its name.
-        if table.name != old.name {
-            self.catalog.first_ids.remove(&table.id);
-        }
-        self.catalog.tables[place] = table;
+        self.catalog.edit(table.id, |entry| {
+            // Clients find the successor of a truncated table by its name.
+            entry.first_id = entry.first_id.filter(|_| table.name == old.name);
+            entry.table = table;
+        });
         Ok(())
     }
 }
@@ -104,12 +98,13 @@ mod tests {
     use twofold_proto::{
         format::ClusterVersion,
         message::CatalogChange,
-        schema::{Column, ColumnType, Table},
+        schema::{Column, ColumnType, IndexState, Table},
         sql_view::SqlView,
         value::Value,
     };
 
     use super::*;
+    use twofold_proto::message::CatalogChange;
 
     fn register() -> Register {
         let mut register = Register { version: ClusterVersion::V8, ..Register::default() };
@@ -125,7 +120,7 @@ mod tests {
     }
 
     fn edit(register: &Register, name: &str, change: impl Fn(&mut Table)) -> Redefinition {
-        let old = register.catalog.table(name).unwrap().clone();
+        let old = register.catalog().table(name).unwrap().clone();
         let mut new = old.clone();
         change(&mut new);
         Redefinition { old, new, constraints: None }
@@ -140,13 +135,17 @@ mod tests {
         let (swap, clash) =
             (vec![rename("a", "b"), rename("b", "v")], vec![rename("a", "c"), rename("b", "v")]);
         let before = register.clone();
-        assert_eq!(register.redefine(clash, vec![]).unwrap_err().code, ErrorCode::TableExists);
+        assert_eq!(
+            register.try_change(CatalogChange::Redefine { tables: clash, views: vec![] }).unwrap_err().code,
+            ErrorCode::TableExists
+        );
         assert_eq!(register, before);
         let views = vec![ViewRename { old: view, name: "a".into() }];
         register.redefine(swap.clone(), views.clone()).unwrap();
-        assert_eq!(register.catalog.table("b").unwrap().id, before.catalog.table("a").unwrap().id);
+        assert_eq!(register.catalog().table("b").unwrap().id, before.catalog().table("a").unwrap().id);
         assert!(
-            register.catalog.view("a").is_some() && swap[1].has_made(register.catalog.table("v").unwrap())
+            register.catalog().view("a").is_some()
+                && swap[1].has_made(register.catalog().table("v").unwrap())
         );
         assert_eq!(register.redefine(swap, views).unwrap_err().code, ErrorCode::TableChanged);
     }
@@ -161,7 +160,7 @@ mod tests {
             table.indexes[1] = Index::new("unique", vec![0]);
         });
         assert_eq!(register.redefine(vec![change.clone()], vec![]), Ok(3));
-        let table = register.catalog.table("a").unwrap();
+        let table = register.catalog().table("a").unwrap();
         assert!(change.has_made(table));
         assert_eq!((table.version, table.newest_version()), (1, 2));
         let indexes: Vec<_> = table.indexes.iter().map(|index| (&*index.name, index.state)).collect();
@@ -177,7 +176,7 @@ mod tests {
     fn changes_that_invalidate_rows_are_refused() {
         let mut register = register();
         register.add_columns("a", vec![Column::new("added", ColumnType::I8).nullable()]).unwrap();
-        register.advance(register.view().number, register.catalog.version).unwrap();
+        register.advance(register.view().number, register.catalog().version).unwrap();
         let changes: [fn(&mut Table); 9] = [
             |table| table.columns[0].column_type = ColumnType::I32,
             |table| table.columns[1].column_type = ColumnType::Text { max_chars: 9 },

@@ -3,72 +3,27 @@
 use std::collections::BTreeSet;
 
 use twofold_proto::{
+    catalog::{Definitions, TableDef},
     catalog_delta::CatalogDelta,
     error::{Error, ErrorCode},
-    format::ClusterVersion,
-    limits::TABLES_MAX,
-    message::{Catalog, CatalogChange},
+    ids::TableId,
     replication::{SITES_MAX, read_only},
     schema::Table,
-    sql_profile::SQL_SETTINGS_TABLE,
 };
 
-use super::{Origin, Register, check, first_table};
+use super::{
+    Register, first_table,
+    tables::{check, check_count},
+};
 
 impl Register {
-    /// Applies a change unless replication forbids it, and records it in the history.
-    pub(super) fn change_catalog(&mut self, origin: Origin, change: CatalogChange) -> Result<u64, Error> {
-        use CatalogChange::{Advance, EndBuild, Patch};
-        if self.version < ClusterVersion::V10 {
-            return self.apply_change(change);
-        }
-        let before = self.catalog.clone();
-        let is_by_user = !matches!(change, Patch(_) | Advance { .. } | EndBuild { .. });
-        let checked = self.apply_change(change).and_then(|_| {
-            let undo = CatalogDelta::between(&self.catalog, &before);
-            if is_by_user {
-                check_standby(&before, &self.catalog, &undo)?;
-                if self.version >= ClusterVersion::V14
-                    && before.table(SQL_SETTINGS_TABLE) != self.catalog.table(SQL_SETTINGS_TABLE)
-                {
-                    let text =
-                        format!("table `{SQL_SETTINGS_TABLE}` is reserved for the setting `sql_profile`");
-                    return Err(Error::new(ErrorCode::NotSupported, text));
-                }
-            }
-            if self.version >= ClusterVersion::V12 {
-                self.catalog.check_caches()?;
-            }
-            self.catalog.check_disk_tables(&before)?;
-            check_active(&before, &self.catalog).map(|()| undo)
-        });
-        let undo = checked.inspect_err(|_| self.catalog = before)?;
-        if undo.from != undo.to {
-            self.history.record(&undo);
-            if self.catalog.identity == 0 {
-                // Incarnations are random, and the same on all replicas of the entry.
-                self.catalog.identity = origin.incarnation.0;
-            }
-        }
-        Ok(self.catalog.version)
-    }
-
-    /// The catalog as it was at a version.
-    ///
-    /// # Errors
-    /// If the history does not reach back that far, or the version is not known here yet.
-    pub fn catalog_at(&self, version: u64) -> Result<Catalog, Error> {
-        self.history.catalog_at(&self.catalog, version)
-    }
-
-    /// On failure, the caller restores the catalog.
     pub(super) fn patch(&mut self, delta: &[u8]) -> Result<u64, Error> {
         let delta = CatalogDelta::parse(delta)?;
         let (version, next_table) = (self.catalog.version, self.catalog.next_table);
         if delta.from != version {
             return Err(Error::new(ErrorCode::TableChanged, "the catalog was changed concurrently"));
         }
-        delta.apply(&mut self.catalog)?;
+        self.catalog.apply(&delta)?;
         self.catalog.version = version;
         self.catalog.next_table =
             self.catalog.next_table.max(next_table).max(first_table(self.view().number));
@@ -77,15 +32,13 @@ impl Register {
             entry.constraints.check(&entry.table)?;
         }
         let catalog = &self.catalog;
-        if catalog.tables.len() > TABLES_MAX {
-            return Err(Error::new(
-                ErrorCode::TooMany,
-                format!("too many tables (the limit is {TABLES_MAX})"),
-            ));
-        }
-        let (mut ids, mut names) = (BTreeSet::new(), BTreeSet::new());
-        let is_valid = |table: &Table| table.id.0 < catalog.next_table && table.check().is_ok();
-        if !catalog.stored().all(|table| is_valid(&table) && ids.insert(table.id))
+        check_count(catalog.table_count())?;
+        let mut ids = BTreeSet::new();
+        let mut is_valid =
+            |table: &Table| table.id.0 < catalog.next_table && table.check().is_ok() && ids.insert(table.id);
+        if !catalog
+            .tables()
+            .all(|table| is_valid(table) && catalog.internal_tables(table).iter().all(&mut is_valid))
             || catalog.replication.site > SITES_MAX
         {
             return Err(Error::new(
@@ -93,9 +46,10 @@ impl Register {
                 "the catalog patch has an invalid ID or internal table",
             ));
         }
-        let mut all =
-            catalog.tables.iter().map(|table| &table.name).chain(catalog.views.iter().map(|view| &view.name));
-        if let Some(name) = all.find(|name| !names.insert(*name)) {
+        let views = catalog.views().iter().map(|view| &view.name);
+        if let Some(name) =
+            catalog.tables().map(|table| &table.name).chain(views).find(|name| catalog.is_ambiguous(name))
+        {
             return Err(Error::new(ErrorCode::TableExists, format!("table or view `{name}` already exists")));
         }
         self.check_size("the new definitions")?;
@@ -103,25 +57,27 @@ impl Register {
     }
 }
 
-fn check_standby(before: &Catalog, after: &Catalog, undo: &CatalogDelta) -> Result<(), Error> {
+pub(super) fn check_standby(before: &Definitions, after: &Definitions) -> Result<(), Error> {
     if before.replication.standby.is_none() {
         return Ok(());
     }
-    let changed =
-        undo.tables.iter().map(|entry| &entry.table.id).chain(&undo.removed).chain(after.closed.keys());
-    let mut tables = changed.flat_map(|&id| [before.table_by_id(id), after.table_by_id(id)]).flatten();
-    match tables.find(|table| before.is_read_only(&table.name)) {
+    let changed = after.changed_tables(before).into_iter().chain(after.closed.keys().copied());
+    let mut tables = changed.flat_map(|id| [before.table_by_id(id), after.table_by_id(id)]).flatten();
+    match tables.find(|table| before.is_read_only(table)) {
         Some(table) => Err(read_only(&format!("table `{}`", table.name))),
-        None if (&before.views, &before.programs) != (&after.views, &after.programs) => {
-            Err(read_only("views or stored programs"))
-        }
+        None if !before.has_objects_of(after) => Err(read_only("views or stored programs")),
         None => Ok(()),
     }
 }
 
 /// Sites match tables and columns by name, and a replaced table would lose its stamps.
-fn check_active(before: &Catalog, after: &Catalog) -> Result<(), Error> {
-    for id in after.replication.active.keys() {
+pub(super) fn check_active(
+    before: &Definitions,
+    after: &Definitions,
+    affected: &BTreeSet<TableId>,
+) -> Result<(), Error> {
+    let needs_check = |id: &&TableId| affected.contains(id) || !before.replication.active.contains_key(id);
+    for id in after.replication.active.keys().filter(needs_check) {
         let old = before
             .table_by_id(*id)
             .ok_or_else(|| Error::new(ErrorCode::Malformed, "unknown active-active table"))?;
@@ -129,11 +85,9 @@ fn check_active(before: &Catalog, after: &Catalog) -> Result<(), Error> {
             old.name == new.name
                 && old.columns.iter().zip(&new.columns).all(|(old, new)| old.name == new.name)
         };
-        // Each site would fill the existing rows from its own clock. `expr::declared` defines the text.
-        let adds_time = |new: &Table| {
-            let mut added = new.columns.iter().skip(old.columns.len());
-            added.any(|column| column.declared.contains(" default now"))
-        };
+        // Each site would fill the existing rows from its own clock.
+        let adds_time =
+            |new: &TableDef| new.attributes.columns.iter().skip(old.columns.len()).any(|it| it.default_now);
         let obstacle = match after.table_by_id(*id).filter(|_| !after.closed.contains_key(id)) {
             Some(new) if adds_time(new) => Some("a column with DEFAULT CURRENT_TIMESTAMP is added"),
             Some(new) if keeps_names(new) => after.obstacle_to_convergence(new),
@@ -153,15 +107,17 @@ mod tests {
     use twofold_proto::{
         disk_table::Storage,
         eviction::EVICT_LRU,
+        format::ClusterVersion,
         hidden::hidden_name,
         ids::{Incarnation, NodeId, TableId},
+        message::{Catalog, CatalogChange},
         redefine::Redefinition,
         replication::{ActiveTable, Standby},
         schema::{Column, ColumnType, Index},
     };
 
     use super::*;
-    use crate::testing::table;
+    use crate::{register::Origin, testing::table};
 
     fn change(register: &mut Register, change: CatalogChange) -> Result<u64, ErrorCode> {
         let origin = Origin { node: NodeId(1), incarnation: Incarnation(7), number: 1 };
@@ -172,9 +128,9 @@ mod tests {
     fn patched(edit: impl Fn(&mut Catalog)) -> Register {
         let mut register = Register { version: ClusterVersion::V10, ..Register::default() };
         change(&mut register, CatalogChange::CreateTable(table("t"))).unwrap();
-        let mut wanted = register.catalog.clone();
+        let mut wanted = register.catalog().clone();
         edit(&mut wanted);
-        let patch = CatalogChange::Patch(CatalogDelta::between(&register.catalog, &wanted).to_bytes());
+        let patch = CatalogChange::Patch(CatalogDelta::between(register.catalog(), &wanted).to_bytes());
         assert_eq!(change(&mut register, patch.clone()), Ok(2));
         assert_eq!(change(&mut register, patch), Err(ErrorCode::TableChanged));
         register
@@ -183,7 +139,7 @@ mod tests {
     #[test]
     fn the_history_survives_a_snapshot_and_is_bounded() {
         let mut register = patched(|_| ());
-        let before = register.catalog.clone();
+        let before = register.catalog().clone();
         change(&mut register, CatalogChange::TruncateTable("t".into())).unwrap();
         change(&mut register, CatalogChange::DropTable("t".into())).unwrap();
         assert_eq!(Register::decode(&register.encode()).unwrap().catalog_at(2), Ok(before));
@@ -212,14 +168,14 @@ mod tests {
         let columns = ["id", "indexed", "cold"].map(|name| Column::new(name, ColumnType::I64)).into();
         let table = Table { indexes: vec![Index::new("i", vec![1])], ..Table::new("t", columns, vec![0]) };
         change(&mut register, CatalogChange::CreateTable(table.on_disk())).unwrap();
-        let (before, old) = (register.clone(), register.catalog.tables[0].clone());
+        let (before, old) = (register.clone(), register.catalog().tables[0].clone());
         for new in [
             old.clone().with_storage(Storage::Memory),
             Table { indexes: vec![Index::new("cold", vec![1, 2])], ..old.clone() },
             Table { comment: EVICT_LRU.into(), ..old.clone() }.on_disk(),
         ] {
-            let wanted = Catalog { tables: vec![new.clone()], ..before.catalog.clone() };
-            let patch = CatalogChange::Patch(CatalogDelta::between(&before.catalog, &wanted).to_bytes());
+            let wanted = Catalog { tables: vec![new.clone()], ..before.catalog().clone() };
+            let patch = CatalogChange::Patch(CatalogDelta::between(before.catalog(), &wanted).to_bytes());
             let tables = vec![Redefinition { old: old.clone(), new: new.clone(), constraints: None }];
             for refused in [patch, CatalogChange::Redefine { tables, views: Vec::new() }] {
                 assert_eq!(ClusterVersion::V12.objection(&refused).is_some(), new.is_on_disk());
@@ -250,6 +206,6 @@ mod tests {
             assert_eq!(change(&mut register, refused), Err(ErrorCode::Replication));
         }
         assert_eq!(change(&mut register, CatalogChange::DropTable("t".into())), Ok(3));
-        assert_eq!(register.catalog.stored().count(), 0);
+        assert_eq!(register.catalog().stored().count(), 0);
     }
 }

@@ -18,34 +18,32 @@ impl Register {
             return Err(Error::new(ErrorCode::TableExists, format!("table `{name}` already exists")));
         }
         let what = format!("view `{name}`");
-        let views = &mut self.catalog.views;
-        match views.iter().position(|known| known.name == name) {
+        match self.view_place(&name) {
             Some(_) if !replace => {
                 return Err(Error::new(ErrorCode::TableExists, format!("{what} already exists")));
             }
-            Some(place) => {
-                let before = std::mem::replace(&mut views[place], view);
-                self.check_size(&what).inspect_err(|_| self.catalog.views[place] = before)?;
-            }
-            None if views.len() >= VIEWS_MAX => {
+            Some(place) => self.catalog.edit_views(|views| views[place] = view.into()),
+            None if self.catalog.views().len() >= VIEWS_MAX => {
                 return Err(Error::new(
                     ErrorCode::TooMany,
                     format!("too many views (the limit is {VIEWS_MAX})"),
                 ));
             }
-            None => {
-                views.push(view);
-                self.check_size(&what).inspect_err(|_| drop(self.catalog.views.pop()))?;
-            }
+            None => self.catalog.edit_views(|views| views.push(view.into())),
         }
+        self.check_size(&what)?;
         Ok(self.changed())
     }
 
     pub(super) fn drop_view(&mut self, name: &str) -> Result<u64, Error> {
-        let place = self.catalog.views.iter().position(|view| view.name == name);
         let missing = || Error::new(ErrorCode::NoSuchTable, format!("there is no view `{name}`"));
-        self.catalog.views.remove(place.ok_or_else(missing)?);
+        let place = self.view_place(name).ok_or_else(missing)?;
+        self.catalog.edit_views(|views| drop(views.remove(place)));
         Ok(self.changed())
+    }
+
+    fn view_place(&self, name: &str) -> Option<usize> {
+        self.catalog.views().iter().position(|view| view.name == name)
     }
 }
 
@@ -55,6 +53,7 @@ mod tests {
 
     use super::*;
     use crate::{register::CATALOG_BYTES_MAX, testing::table};
+    use twofold_proto::message::CatalogChange;
 
     fn view(name: &str, bytes: usize) -> SqlView {
         SqlView { name: name.into(), query: "x".repeat(bytes), ..SqlView::default() }
@@ -74,7 +73,7 @@ mod tests {
         assert_eq!(code(register.create_view(view("v", 2), false)), ErrorCode::TableExists);
         assert_eq!(code(register.drop_view("t")), ErrorCode::NoSuchTable);
         assert_eq!(register.create_view(view("v", 2), true), Ok(3));
-        assert_eq!(Register::decode(&register.encode()).unwrap().catalog.views, [view("v", 2)]);
+        assert_eq!(Register::decode(&register.encode()).unwrap().catalog().views, [view("v", 2)]);
         assert_eq!(register.drop_view("v"), Ok(4));
         assert_eq!(register.create(table("v")), Ok(5));
     }
@@ -83,10 +82,17 @@ mod tests {
     fn views_are_bounded_in_size() {
         let mut register = Register { version: ClusterVersion::V5, ..Register::default() };
         assert_eq!(code(register.create_view(view("v", VIEW_BYTES_MAX), false)), ErrorCode::BadTable);
-        register.catalog.views = vec![view("large", CATALOG_BYTES_MAX - 1000), view("v", 1)];
+        register.catalog.edit_views(|views| {
+            *views = vec![view("large", CATALOG_BYTES_MAX - 1000).into(), view("v", 1).into()]
+        });
         let before = register.clone();
         for name in ["v", "w"] {
-            assert_eq!(code(register.create_view(view(name, 1000), true)), ErrorCode::TooMany);
+            assert_eq!(
+                code(
+                    register.try_change(CatalogChange::CreateView { view: view(name, 1000), replace: true })
+                ),
+                ErrorCode::TooMany
+            );
         }
         assert!(register == before);
     }

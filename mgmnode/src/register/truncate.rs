@@ -1,42 +1,31 @@
 //! TRUNCATE TABLE. Data nodes see one table dropped and another created, in the same version of the catalog.
 
 use twofold_proto::{
+    catalog_delta::TableEntry,
     error::Error,
     format::ClusterVersion,
     ids::TableId,
     schema::{IndexState, Table},
 };
 
-use super::{Register, number_parts};
+use super::{Register, tables::number_parts};
 
 impl Register {
     pub(super) fn truncate(&mut self, name: &str) -> Result<u64, Error> {
-        let place = self.place(name)?;
+        let old = self.named(name)?.entry();
         let id = TableId(self.catalog.next_table);
-        let mut table = Table { id, ..self.catalog.tables[place].clone() };
+        let mut table = Table { id, ..old.table.clone() };
         // No row predates the new table's indexes, so unfinished builds and drops need no further steps.
         table.retain_indexes(|index| !index.state.is_going());
         table.indexes.iter_mut().for_each(|index| index.state = IndexState::Public);
         let next = number_parts(&mut table);
 
-        // Tables are ordered by ID.
-        let old = self.catalog.tables.remove(place);
-        self.catalog.tables.push(table);
-        let earlier = self.catalog.first_ids.remove(&old.id);
-        self.catalog.first_ids.insert(id, earlier.unwrap_or(old.id));
-        if let Err(error) = self.check_size(&format!("the new IDs of table `{name}`")) {
-            self.catalog.first_ids.remove(&id);
-            self.catalog.first_ids.extend(earlier.map(|first| (old.id, first)));
-            self.catalog.tables.pop();
-            self.catalog.tables.insert(place, old);
-            return Err(error);
-        }
-        for failed in self.catalog.failed_builds.iter_mut().filter(|failed| failed.table == old.id) {
+        let first_id = Some(old.first_id.unwrap_or(old.table.id));
+        self.catalog.remove(old.table.id);
+        self.catalog.insert(TableEntry { table, first_id, parts: None, constraints: old.constraints });
+        self.check_size(&format!("the new IDs of table `{name}`"))?;
+        for failed in self.catalog.failed_builds.iter_mut().filter(|failed| failed.table == old.table.id) {
             failed.table = id;
-        }
-        self.catalog.parts.remove(&old.id);
-        if let Some(constraints) = self.catalog.constraints.remove(&old.id) {
-            self.catalog.constraints.insert(id, constraints);
         }
         // FLUSHDB must take effect at one instant, and no page may be swept while a node still serves its old head.
         if self.version >= ClusterVersion::V12 && name.starts_with("redis.") {
@@ -70,11 +59,11 @@ mod tests {
     fn every_id_is_replaced_in_one_change() {
         let mut register = register();
         let stored =
-            |register: &Register| register.catalog.stored().map(|table| table.id.0).collect::<Vec<_>>();
+            |register: &Register| register.catalog().stored().map(|table| table.id.0).collect::<Vec<_>>();
         assert_eq!(stored(&register), [1, 4, 5, 6]);
         assert_eq!(register.truncate("t"), Ok(3));
         assert_eq!(stored(&register), [6, 7, 10, 11]);
-        let indexes = register.catalog.table("t").unwrap().indexes.iter();
+        let indexes = register.catalog().table("t").unwrap().indexes.iter();
         assert_eq!(
             indexes.map(|index| (index.id.0, &*index.name)).collect::<Vec<_>>(),
             [(8, "ordered"), (9, "unique")]
@@ -87,10 +76,10 @@ mod tests {
         let mut register = register();
         register.truncate("t").unwrap();
         register.truncate("t").unwrap();
-        assert_eq!(register.catalog.first_ids, [(TableId(12), TableId(1))].into());
+        assert_eq!(register.catalog().first_ids, [(TableId(12), TableId(1))].into());
         assert_eq!(Register::decode(&register.encode()).as_ref(), Ok(&register));
         register.drop("t").unwrap();
-        assert!(register.catalog.first_ids.is_empty());
+        assert!(register.catalog().first_ids.is_empty());
     }
 
     #[test]
@@ -100,7 +89,7 @@ mod tests {
         register.create_index("t", Index::unique("new", vec![1])).unwrap();
         register.add_columns("t", vec![Column::new("added", ColumnType::I64).nullable()]).unwrap();
         register.truncate("t").unwrap();
-        let table = register.catalog.table("t").unwrap();
+        let table = register.catalog().table("t").unwrap();
         let indexes: Vec<_> = table.indexes.iter().map(|index| (&*index.name, index.state)).collect();
         assert_eq!(indexes, [("ordered", IndexState::Public), ("new", IndexState::Public)]);
         assert_eq!((table.version, table.newest_version()), (1, 2));

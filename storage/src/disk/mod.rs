@@ -8,6 +8,8 @@
 //!
 //! Frames carry [`FORMAT`]. The manifest carries the cluster version, which covers the whole directory.
 
+#[doc(hidden)]
+pub mod catalog_log;
 pub mod frame;
 pub mod manifest;
 pub mod redo;

@@ -4,12 +4,14 @@
 use twofold_fuzz::fixture::{self, CATALOG, NODES};
 use twofold_mgmnode::register::{Command, Origin, Proposal, Register};
 use twofold_proto::{
+    catalog::{CatalogReceiver, Definitions, Update},
     config::ClusterConfig,
     format::{ClusterVersion, Versioned, decode, encode},
     ids::{Incarnation, ViewNumber},
     message::{Catalog, CatalogChange, CatalogReq, RegisterConf},
     schema::{Column, ColumnType, Index, Schema, Table},
 };
+use twofold_storage::disk::catalog_log::Base;
 
 libfuzzer_sys::fuzz_target!(init: twofold_fuzz::init(seeds), |input: &[u8]| run(input));
 
@@ -46,6 +48,16 @@ fn run(input: &[u8]) {
             let encoded = register.encode();
             assert_eq!(Register::decode(&encoded).unwrap().encode(), encoded);
         }
+        [6, bytes @ ..] => {
+            let (mut receiver, base) = (CatalogReceiver::default(), Definitions::from(&**CATALOG));
+            receiver.receive(&encode(ClusterVersion::NEWEST, &base), &base).unwrap();
+            let Ok(Some(catalog)) = receiver.receive(bytes, &base) else { return };
+            for table in catalog.affected_tables(&base).into_iter().filter_map(|id| catalog.table_by_id(id)) {
+                assert!(catalog.table(&table.name).is_some());
+                _ = catalog.schema(table);
+            }
+        }
+        [7, bytes @ ..] => _ = Base::of(b"seed").replay(bytes, &mut Definitions::from(&**CATALOG)),
         _ => {}
     }
 }
@@ -103,5 +115,12 @@ fn seeds() -> Vec<Vec<u8>> {
         CatalogChange::Advance { view: conf.view.number, catalog: 1 },
     ]);
     seeds.extend(changes.map(|change| both(4, &CatalogReq { request: 1, change })));
+    let (base, mut changed) = (Definitions::from(&**CATALOG), Definitions::from(&**CATALOG));
+    changed.edit(CATALOG.tables[0].id, |entry| entry.table.name = "renamed".into());
+    let update = Update::between(&base, &changed);
+    seeds.push([
+        [vec![6, 0xff, 15, 0], update.to_bytes()].concat(),
+        [vec![7], Base::of(b"seed").record(&update)].concat(),
+    ]);
     seeds.concat()
 }

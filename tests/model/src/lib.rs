@@ -5,6 +5,8 @@
 
 pub mod active_active;
 pub mod batch;
+#[doc(hidden)]
+pub mod catalog;
 pub mod change_stream;
 pub mod check;
 pub mod config;

@@ -180,6 +180,24 @@ fn finalizing_an_upgrade_is_safe_and_needs_every_rule() {
 }
 
 #[test]
+fn catalog_deltas_give_a_published_catalog_and_need_every_rule() {
+    use stateright::{Checker, HasDiscoveries, Model};
+    use twofold_model::catalog::{Deltas, Rule};
+
+    let check = |rule| Deltas(rule).checker().finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
+    check(None).assert_properties();
+    for (rule, property) in [
+        (Rule::FollowEachLink, "the node has a catalog that was published"),
+        (Rule::StartWhole, "every delta applies"),
+        (Rule::BindLogToManifest, "a reported version survives"),
+        (Rule::ManifestBeforeTruncation, "a reported version survives"),
+        (Rule::FlushBeforeReport, "a reported version survives"),
+    ] {
+        assert!(check(Some(rule)).discovery(property).is_some(), "{rule:?}");
+    }
+}
+
+#[test]
 fn a_query_scan_returns_each_row_once_and_needs_every_rule() {
     use stateright::{Checker, Model};
     use twofold_model::query_scan::{QueryScan, Rule};

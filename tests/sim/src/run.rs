@@ -792,6 +792,7 @@ impl Run<'_> {
         self.inquiry.judge()?;
         checkers::replicas::check(&self.replicas())?;
         self.check_stores();
+        self.world.check_catalogs();
         self.check_placement();
         let rows = self.read_all();
         let now = self.world.now();

@@ -9,7 +9,6 @@ use twofold_apinode::sql::{
 use twofold_client::assemble::{self, Assembly};
 use twofold_grpc::v1::{self as pb, Comparator, condition::Kind as Test, operation::Kind};
 use twofold_proto::{
-    annotation::unannotated,
     error::{Error, ErrorCode, counted},
     limits::COLUMNS_MAX,
     schema::{Column, ColumnType, Schema},
@@ -74,7 +73,7 @@ pub(super) fn named(
     let Some(given) = given else { return Ok(values) };
     for (member, value) in given.members(name)? {
         let column = column(schema, &member.text(name)?)?;
-        let value = match unannotated(&column.declared) {
+        let value = match column.sql_type_text() {
             "json" => value.document(&column.name)?,
             _ => value.scalar(&column.name)?,
         };

@@ -7,7 +7,6 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use sqlparser::ast;
 use twofold_proto::{
-    annotation::SPREAD,
     collation::Collation,
     constraint::Constraints,
     disk_table::Storage,
@@ -20,10 +19,7 @@ use super::{
     alter_columns::DraftColumns,
     alter_constraints::DraftConstraints,
     alter_keys::DraftKeys,
-    charset::{
-        CharsetClauses, default_collation, is_binary_table, record_binary, settle_default_collation,
-        split_comment,
-    },
+    charset::{CharsetClauses, default_collation, is_binary_table, record_binary, settle_default_collation},
     column_def::Columns,
     constraint::{Declaration, check_temporary},
     define::{TableOptions, check_first_id, is_fully_replicated},
@@ -112,7 +108,7 @@ fn is_about_text(option: &ast::SqlOption) -> bool {
 /// The PARTITION BY clause of an existing table. Fails if one of its columns is dropped or renamed.
 fn partitioning(table: &Table, columns: &DraftColumns<'_>) -> Result<Option<Partitioning>, SqlError> {
     let placing = || table.distribution_key.iter().map(|&at| (at, &table.columns[usize::from(at)]));
-    let is_hash = placing().any(|(_, column)| column.annotation(SPREAD).is_some());
+    let is_hash = placing().any(|(_, column)| column.attributes().is_spread);
     if !is_hash && table.distribution_key == table.primary_key {
         return Ok(None);
     }
@@ -228,7 +224,7 @@ impl Binder<'_> {
         match options.comment {
             Some(comment) if is_fully_replicated(&comment)? => new = new.fully_replicated(),
             Some(comment) => new.comment = comment,
-            None => (new.comment, new.copies) = (split_comment(&old.schema).0.to_owned(), old.schema.copies),
+            None => (new.comment, new.copies) = (old.schema.options().comment, old.schema.copies),
         }
         new = new.with_storage(options.storage.unwrap_or(old.schema.storage()));
         let definitions = clauses.iter().filter_map(|clause| match clause {

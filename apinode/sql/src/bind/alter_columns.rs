@@ -4,7 +4,6 @@
 
 use sqlparser::ast::{self, ColumnOption};
 use twofold_proto::{
-    annotation::{SPREAD, unannotated},
     collation::Collation,
     schema::{Column, ColumnType, Table},
     value::Value,
@@ -62,7 +61,7 @@ fn convert(column: &mut Column, collation: Collation) {
         let size =
             [0xff, 0xffff, 0xff_ffff].into_iter().find(|size| u64::from(*size) >= needed.max(bytes.into()));
         let grown = SqlType::Text(size.unwrap_or(u32::MAX));
-        column.declared.replace_range(..unannotated(&column.declared).len(), &grown.to_string());
+        column.set_sql_type_text(&grown.to_string());
         column.column_type = grown.column_type();
     }
     column.collation = collation;
@@ -209,7 +208,7 @@ impl<'c> DraftColumns<'c> {
                 }
                 (_, None) => unreachable!("an added column has a definition"),
             };
-            column.annotate(SPREAD, None);
+            column.edit_attributes(|attributes| attributes.is_spread = false);
             converted.into_iter().for_each(|collation| convert(&mut column, collation));
             if let Edit::SetDefault(default) = edit {
                 binder.set_default(&mut column, *default)?;

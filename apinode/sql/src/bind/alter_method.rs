@@ -8,7 +8,7 @@ use twofold_proto::{
 use super::{
     Alteration,
     alter_columns::is_derived,
-    charset::{default_collation, is_binary_table, split_comment},
+    charset::{default_collation, is_binary_table, recorded_default},
     index::TableChange,
 };
 use crate::{
@@ -169,11 +169,11 @@ impl Alteration {
         self.unless_empty.clone().map_or(Ok(()), Err)?;
         let (old, behind) = (self.old.table(), self.old.columns.len());
         let keeps_rest = |new: &Table| {
-            (&new.name, split_comment(new).0) == (&old.name, split_comment(old).0)
+            (&new.name, new.sql_comment()) == (&old.name, old.sql_comment())
                 && new.columns[..behind] == old.columns
                 && is_binary_table(new) == is_binary_table(old)
                 && default_collation(old)
-                    .map_or(split_comment(new).1.is_none(), |old| default_collation(new) == Some(old))
+                    .map_or(recorded_default(new).is_none(), |old| default_collation(new) == Some(old))
                 && self.kept_indexes.iter().all(|(old, new)| old == new)
                 && self.declarations.is_empty()
         };

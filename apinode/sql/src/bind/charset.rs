@@ -14,10 +14,6 @@ use crate::{
 /// The character set and the collation of byte strings.
 pub(super) const BINARY: &str = "binary";
 
-/// The stored [`Table`] has no field for a default collation. The default is that of the first text column, unless the
-/// stored comment ends with this marker and a collation name.
-const DEFAULT_MARKER: &str = "\0collate=";
-
 /// The CHARACTER SET and COLLATE clauses of a database, table or column.
 #[derive(Default)]
 pub(super) struct CharsetClauses {
@@ -66,40 +62,30 @@ fn unquoted(name: &str) -> String {
     name.trim_matches(['\'', '"', '`']).to_lowercase()
 }
 
-/// Splits a table's stored comment into the user's text and the recorded default collation.
-pub(super) fn split_comment(table: &Table) -> (&str, Option<Collation>) {
-    let comment = table.comment_without_storage();
-    let parts = comment.rsplit_once(DEFAULT_MARKER);
-    let recorded = parts.and_then(|(text, name)| Some((text, Some(collation::by_name(name).ok()?))));
-    recorded.unwrap_or((comment, None))
-}
-
-fn forget_default(table: &mut Table) {
-    let recorded = table.comment_without_storage().len() - split_comment(table).0.len();
-    table.comment.truncate(table.comment.len() - recorded);
+/// The default collation that a table's options name.
+pub(super) fn recorded_default(table: &Table) -> Option<Collation> {
+    collation::by_name(&table.options().default_collation?).ok()
 }
 
 /// The collation of columns added without a clause; `None` if the table leaves it to its database.
 pub(super) fn default_collation(table: &Table) -> Option<Collation> {
     let is_text = |column: &&Column| matches!(column.column_type, ColumnType::Text { .. });
-    split_comment(table).1.or_else(|| table.columns.iter().find(is_text).map(|column| column.collation))
+    recorded_default(table).or_else(|| table.columns.iter().find(is_text).map(|column| column.collation))
 }
 
 /// Records the default collation of a new table.
 pub(super) fn record_default(table: &mut Table, default: Collation) {
-    table.comment += DEFAULT_MARKER;
-    table.comment += collation::name(default);
+    table.edit_options(|options| options.default_collation = Some(collation::name(default).into()));
 }
 
 /// Whether string columns without a clause hold bytes, because the table's default character set is `binary`.
 pub(super) fn is_binary_table(table: &Table) -> bool {
-    table.comment_without_storage().rsplit_once(DEFAULT_MARKER).is_some_and(|(_, name)| name == BINARY)
+    table.options().default_collation.as_deref() == Some(BINARY)
 }
 
 /// Records `binary` as a table's default character set, in place of any other.
 pub(super) fn record_binary(table: &mut Table) {
-    forget_default(table);
-    table.comment.extend([DEFAULT_MARKER, BINARY]);
+    table.edit_options(|options| options.default_collation = Some(BINARY.into()));
 }
 
 /// Gives the columns at the positions `inherits` the collation of their database. One that has the attribute BINARY, and therefore a
@@ -117,8 +103,8 @@ pub fn settle_default_collation(table: &mut Table, of_database: Collation) {
     if is_binary_table(table) {
         return;
     }
-    let default = split_comment(table).1.unwrap_or(of_database);
-    forget_default(table);
+    let default = recorded_default(table).unwrap_or(of_database);
+    table.edit_options(|options| options.default_collation = None);
     if default_collation(table) != Some(default) {
         record_default(table, default);
     }

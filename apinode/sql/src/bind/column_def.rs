@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use sqlparser::ast::{self, ColumnOption};
 use twofold_proto::{
-    annotation::unannotated, collation::Collation, format::ClusterVersion, schema::Column, value::Value,
+    catalog::Generated, collation::Collation, format::ClusterVersion, schema::Column, value::Value,
 };
 
 use super::{
@@ -175,7 +175,8 @@ impl Binder<'_> {
                     "AUTO_INCREMENT"
                 }));
             }
-            column.annotate(role.annotation(), Some(text));
+            let generated = Generated { expression: text.to_owned(), is_stored: role == Computed::Stored };
+            column.edit_attributes(|attributes| attributes.generated = Some(generated));
         }
         if default.is_some() {
             self.set_default(&mut column, default)?;
@@ -213,11 +214,14 @@ impl Binder<'_> {
         if declared.auto_increment && (column.default.is_some() || expression.is_some()) {
             return Err(invalid_default(column));
         }
-        let type_length = unannotated(&column.declared).len();
-        if type_length > 0 && !matches!(sql_type, SqlType::Enum(_)) || declared.default_now {
-            column.declared.replace_range(..type_length, &declared.to_string());
+        // Only a column that is native to another frontend lacks the text, which the flag of the default needs.
+        if declared.default_now && column.sql_type_text().is_empty() {
+            column.set_sql_type_text(&declared.type_text());
         }
-        column.annotate(Computed::Default.annotation(), expression);
+        column.edit_attributes(|attributes| {
+            attributes.default_now = declared.default_now;
+            attributes.default_expression = expression.map(str::to_owned);
+        });
         Ok(())
     }
 

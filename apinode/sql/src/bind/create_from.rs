@@ -6,7 +6,7 @@ use twofold_proto::schema::{Column, Index, Table};
 use super::{
     Binder, Define, NAME_MAX, PRIMARY, Select, TableName,
     alter_columns::as_new,
-    charset::{default_collation, is_binary_table, record_binary, record_default, split_comment},
+    charset::{default_collation, is_binary_table, record_binary, record_default},
     constraint::{check_temporary, copied_declarations},
     float_scale::is_float,
     names::same_name,
@@ -163,7 +163,7 @@ impl Binder<'_> {
             name: name.catalog(),
             version: 1,
             columns: source.columns.iter().map(as_new).collect(),
-            comment: split_comment(&source).0.to_owned(),
+            comment: source.options().comment,
             ..source.table().clone()
         };
         table.retain_indexes(Index::is_public);

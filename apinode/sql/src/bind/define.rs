@@ -2,7 +2,6 @@
 
 use sqlparser::ast;
 use twofold_proto::{
-    annotation::SPREAD,
     collation::Collation,
     disk_table::Storage,
     eviction::EVICT_LRU,
@@ -434,7 +433,7 @@ pub(super) fn partition(table: &mut Table, partitioning: &Partitioning) -> Resul
                 format!("Field '{}' is of a not allowed type for this type of partitioning", column.name);
             return Err(SqlError::new(codes::PARTITION_COLUMN_TYPE, text));
         }
-        column.annotate(SPREAD, is_spread.then_some(""));
+        column.edit_attributes(|attributes| attributes.is_spread = is_spread);
     }
     Ok(())
 }

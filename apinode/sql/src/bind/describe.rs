@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use twofold_proto::{
-    annotation::SPREAD,
     collation::Collation,
     constraint::Constraints,
     schema::{Column, ColumnType, Index, Schema, Table},
@@ -11,7 +10,7 @@ use twofold_proto::{
 };
 
 use super::{
-    charset::{BINARY, default_collation, is_binary_table, split_comment},
+    charset::{BINARY, default_collation, is_binary_table},
     define::PRIMARY,
     key::declared_key,
     key_expression,
@@ -30,7 +29,7 @@ pub(super) const FULLY_REPLICATED: &str = "twofold=FULLY_REPLICATED";
 
 /// A table's comment; empty if it has none.
 pub fn table_comment(table: &Table) -> &str {
-    if table.copies.is_some() { FULLY_REPLICATED } else { split_comment(table).0 }
+    if table.copies.is_some() { FULLY_REPLICATED } else { table.sql_comment() }
 }
 
 /// A table's default collation.
@@ -221,7 +220,7 @@ pub fn show_create_with_constraints(
         options += &format!(" COMMENT='{}'", literal(comment));
     }
     let is_spread =
-        table.distribution_key.iter().any(|&at| table.columns[usize::from(at)].annotation(SPREAD).is_some());
+        table.distribution_key.iter().any(|&at| table.columns[usize::from(at)].attributes().is_spread);
     if is_spread || table.distribution_key != table.primary_key {
         let placing =
             table.distribution_key.iter().map(|&column| quoted(&table.columns[usize::from(column)].name));

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use sqlparser::ast;
-use twofold_expr::declared::HIDDEN;
 use twofold_proto::{
+    catalog::Generated,
     collation::Collation,
     format::ClusterVersion,
     schema::{Column, Schema},
@@ -29,7 +29,7 @@ use crate::{
     error::{SqlError, codes},
     expression::{Binary, Expr, Function},
     plan::conditions::{contains, map_operands},
-    types::{Computed, SqlType},
+    types::SqlType,
 };
 
 /// The name of an unnamed index that starts with an expression.
@@ -37,7 +37,8 @@ pub(super) const DEFAULT_NAME: &str = "functional_index";
 
 /// The text of the expression whose values a hidden column holds; `None` for other columns.
 pub fn key_expression(column: &Column) -> Option<String> {
-    column.annotation(HIDDEN).and(column.annotation(Computed::Virtual.annotation()))
+    let attributes = column.attributes();
+    attributes.generated.filter(|it| attributes.is_hidden && !it.is_stored).map(|it| it.expression)
 }
 
 /// The canonical text of an expression that is declared as a key part.
@@ -136,8 +137,10 @@ impl Binder<'_> {
             let sql_type = indexed_type(&expr)?;
             let mut column = Column::new(format!("!index!{number}"), sql_type.column_type()).nullable();
             column.declared = sql_type.to_string();
-            column.annotate(HIDDEN, Some(""));
-            column.annotate(Computed::Virtual.annotation(), Some(&text));
+            column.edit_attributes(|attributes| {
+                attributes.is_hidden = true;
+                attributes.generated = Some(Generated { expression: text.clone(), is_stored: false });
+            });
             if sql_type.is_text() {
                 column.collation = collation;
                 let other = varied.as_ref().and_then(|varied| self.key_part(varied, &index, &text).ok());

@@ -1,7 +1,6 @@
 //! The definitions of primary keys and indexes.
 
 use sqlparser::ast;
-use twofold_expr::declared::HIDDEN;
 use twofold_proto::{
     key_part::KeyPart,
     limits::KEY_BYTES_MAX,
@@ -272,7 +271,7 @@ pub(super) fn keyed_table(
         refuse([(reserved, &format!("a column named {ROW_ID} in a table without a primary key"))])?;
         let mut hidden =
             Column { declared: SqlType::UNSIGNED.to_string(), ..Column::new(ROW_ID, ColumnType::U64) };
-        hidden.annotate(HIDDEN, Some(""));
+        hidden.edit_attributes(|attributes| attributes.is_hidden = true);
         stored = vec![columns.len() as u16];
         columns.push(hidden);
     }

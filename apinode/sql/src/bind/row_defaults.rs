@@ -28,7 +28,7 @@ pub struct RowDefaults {
 impl RowDefaults {
     /// Whether a table has columns that depend on a counter, the clock or an expression.
     pub fn has_automatic(schema: &Schema) -> bool {
-        schema.columns.iter().any(Declared::is_automatic)
+        schema.attributes().columns.iter().any(|column| column.is_automatic())
     }
 
     /// Whether it has a default that only SQL's rules apply: that of a key column, or the first member of an ENUM.

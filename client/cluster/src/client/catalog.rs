@@ -4,9 +4,8 @@
 //! client then commits a *barrier*, an empty change. Raft applies the lost request before the barrier or never, so the
 //! request is sent again only if the barrier is the sole change since it was sent.
 
-use std::sync::Arc;
-
 use twofold_proto::{
+    catalog::Definitions,
     error::{Error, ErrorCode},
     format::ClusterVersion,
     hidden::is_hidden,
@@ -50,7 +49,7 @@ pub(super) struct Change {
     /// A request for it went away with its link: it may have been done.
     lost: bool,
     /// The catalog when it was last sent.
-    before: Arc<Catalog>,
+    before: Definitions,
     error: Option<Error>,
 }
 
@@ -145,7 +144,7 @@ impl Client {
                 return self.send_change(conf.request, None);
             }
             Err(_) if change.needs_barrier() => Err(unknown_outcome()),
-            Err(error) if change.lost && was_done(&self.catalog, &change.change, error.code) => {
+            Err(error) if change.lost && was_done(self.catalog.catalog(), &change.change, error.code) => {
                 Ok(self.catalog.version)
             }
             // The lost request may have made the change, in a catalog that has not arrived yet.
@@ -192,7 +191,7 @@ impl Client {
             self.changes.iter().filter(|(_, change)| known(change)).map(|(&n, _)| n).collect();
         for number in done {
             let change = &self.changes[&number];
-            let is_done = !change.needs_barrier() || shows_effect(&self.catalog, change);
+            let is_done = !change.needs_barrier() || shows_effect(self.catalog(), change);
             self.end_change(number, if is_done { Ok(version) } else { Err(unknown_outcome()) });
         }
     }
@@ -268,6 +267,7 @@ fn is_repeatable(change: &CatalogChange) -> bool {
 
 /// Whether a catalog from after the barrier has the result of a lost change.
 fn shows_effect(catalog: &Catalog, Change { change, before, .. }: &Change) -> bool {
+    let before = &**before.catalog();
     let refusal = match change {
         CatalogChange::TruncateTable(name) | CatalogChange::TruncateReferenced(name) => {
             // SQL has locked the table. FLUSHDB has not, so the new ID may be from an earlier flush that `before` lacks.

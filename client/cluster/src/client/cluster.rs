@@ -6,12 +6,13 @@ use std::{
 };
 
 use twofold_proto::{
+    catalog::Definitions,
     config::ClusterConfig,
     format,
     ids::{Endpoint, Epoch, Incarnation, PartitionId, WorkerId},
     link::{FrameHeader, Message, Messages, Received},
     links::{LinkEffect, LinkId, LinkInput},
-    message::{self, Catalog, Kind, Life},
+    message::{self, Kind, Life},
     partition_set::PartitionSet,
     placement::PartitionMap,
     time::{ClusterClock, ClusterTime, Duration},
@@ -91,6 +92,7 @@ impl Client {
 
     fn remove_link(&mut self, link: LinkId) {
         self.peers.remove(&link);
+        self.catalog_receivers.remove(&link);
         self.links.remove(link);
         self.push_link_effect(LinkEffect::Close { link });
     }
@@ -284,7 +286,8 @@ impl Client {
             Kind::ConfigOrd => self.adopt_config(format::decode(body)?),
             Kind::ViewOrd => self.adopt_view(View::parse(body)?),
             Kind::CatalogOrd => {
-                let catalog = format::decode(body)?;
+                let receiver = self.catalog_receivers.entry(link).or_default();
+                let Some(catalog) = receiver.receive(body, &self.catalog)? else { return Ok(()) };
                 let version = format::version_of(body);
                 if version > self.cluster_version {
                     self.cluster_version = version;
@@ -333,12 +336,12 @@ impl Client {
         obsolete.iter().for_each(|&link| self.changes_lost(link));
     }
 
-    fn adopt_catalog(&mut self, catalog: Catalog) {
+    fn adopt_catalog(&mut self, catalog: Definitions) {
         if self.has_catalog && catalog.version <= self.catalog.version {
             return;
         }
         self.has_catalog = true;
-        self.catalog = Arc::new(catalog);
+        self.catalog = catalog;
         self.announce_catalog();
         self.tell_catalog();
         self.changes_known();
@@ -350,7 +353,10 @@ impl Client {
         let version = Some(CatalogVersion { begun, number: self.catalog.version });
         if self.is_ready() && self.told_catalog != version {
             self.told_catalog = version;
-            self.effects.push(Effect::Catalog { begun, catalog: self.catalog.clone() });
+            match self.hands_off_catalogs {
+                true => self.untaken_catalog = Some((begun, self.catalog.clone())),
+                false => self.effects.push(Effect::Catalog { begun, catalog: self.catalog().clone() }),
+            }
         }
         self.tell_serves();
     }
@@ -388,7 +394,7 @@ impl Client {
 
     /// The cluster was begun anew: nothing of what the former one had is there. Of tables it hears when there are some.
     fn forget_cluster(&mut self) {
-        self.catalog = Arc::default();
+        self.catalog = Definitions::default();
         self.epoch = Epoch::default();
         self.lose_held();
         // Revisions of the node lists start again too.

@@ -59,6 +59,7 @@ use std::{
 };
 
 use twofold_proto::{
+    catalog::{CatalogReceiver, Definitions},
     config::ClusterConfig,
     counters,
     error::{Error, ErrorCode},
@@ -270,8 +271,13 @@ pub struct Client {
     config: Option<Arc<ClusterConfig>>,
     /// The last configuration that was ignored for its older node lists. It applies if the cluster was recreated.
     outdated_config: Option<Box<ClusterConfig>>,
-    catalog: Arc<Catalog>,
+    catalog: Definitions,
     has_catalog: bool,
+    /// By the links to management nodes.
+    catalog_receivers: BTreeMap<LinkId, CatalogReceiver>,
+    /// Whether the driver calls [`Client::take_catalog`], and the catalog that it has yet to take.
+    hands_off_catalogs: bool,
+    untaken_catalog: Option<(u32, Definitions)>,
     /// The highest version in which a catalog has arrived.
     cluster_version: ClusterVersion,
     /// The version of the last [`Effect::Catalog`].
@@ -338,7 +344,10 @@ impl Client {
             peers: BTreeMap::new(),
             config: None,
             outdated_config: None,
-            catalog: Arc::default(),
+            catalog: Definitions::default(),
+            catalog_receivers: BTreeMap::new(),
+            hands_off_catalogs: false,
+            untaken_catalog: None,
             has_catalog: false,
             cluster_version: ClusterVersion::default(),
             told_catalog: None,
@@ -389,7 +398,21 @@ impl Client {
 
     /// The tables; version 0 before a management node has sent them.
     pub fn catalog(&self) -> &Arc<Catalog> {
-        &self.catalog
+        self.catalog.catalog()
+    }
+
+    /// Replaces [`Effect::Catalog`], which copies the whole catalog, by [`Client::take_catalog`].
+    #[doc(hidden)]
+    pub fn hand_off_catalogs(&mut self) {
+        self.hands_off_catalogs = true;
+    }
+
+    /// The start time of the cluster and its catalog, if that has changed since the last call.
+    #[doc(hidden)]
+    #[inline]
+    pub fn take_catalog(&mut self) -> Option<(u32, Definitions)> {
+        self.untaken_catalog.as_ref()?;
+        self.untaken_catalog.take()
     }
 
     /// The highest cluster version that a management node has reported.

@@ -519,13 +519,14 @@ impl Client {
         /// limited, because the table may instead be one of a cluster that this one has replaced.
         const AHEAD_ATTEMPTS: u32 = 24;
         let fits = |id: TableId, version: u32| {
-            self.catalog.stored().any(|table| table.id == id && table.version >= version)
+            self.catalog.has_version(id, version)
                 || id.0 >= self.catalog.next_table && call.attempts < AHEAD_ATTEMPTS
         };
         let count = match call.work {
             Work::Scan { table, schema_version, .. } => return fits(table, schema_version),
             Work::Range { table, schema_version, index, .. } => {
-                let mut indexes = self.catalog.tables.iter().flat_map(|table| &table.indexes);
+                let mut indexes =
+                    self.catalog.table_by_id(table).into_iter().flat_map(|table| &table.indexes);
                 return fits(table, schema_version) && indexes.any(|known| known.id == index);
             }
             Work::Query(target) => return self.knows_target(target),

@@ -77,9 +77,8 @@ impl Client {
 
     /// Whether the client's catalog has the target, so that a worker that lacks it is merely behind.
     pub(super) fn knows_target(&self, target: QueryTarget) -> bool {
-        self.catalog.tables.iter().any(|table| {
-            table.id == target.table
-                && table.version >= target.schema_version
+        self.catalog.table_by_id(target.table).is_some_and(|table| {
+            table.version >= target.schema_version
                 && target.index.is_none_or(|id| table.indexes.iter().any(|index| index.id == id))
         })
     }

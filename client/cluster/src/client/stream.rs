@@ -122,7 +122,7 @@ impl Client {
             Ok(_) if self.cluster_version < ClusterVersion::V10 => {
                 self.answer_error(token, self.cluster_version.unsupported(feature, ClusterVersion::V10));
             }
-            Ok(_) => self.answer(token, Answer::Schema(self.catalog.clone())),
+            Ok(_) => self.answer(token, Answer::Schema(self.catalog().clone())),
         }
     }
 }

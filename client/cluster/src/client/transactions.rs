@@ -392,7 +392,7 @@ impl Client {
         let (catalog, Interactive { tables, catalog: began, .. }) =
             (&self.catalog, &self.transactions[&handle]);
         let is_unknown = |table: TableId| table.0 >= catalog.next_table;
-        let is_dropped = |table: &TableId| !is_unknown(*table) && catalog.stored().all(|it| it.id != *table);
+        let is_dropped = |table: &TableId| !is_unknown(*table) && catalog.owner_of(*table).is_none();
         if *began != catalog.version && tables.iter().any(is_dropped) {
             let text = "a table in which the transaction has written was dropped, truncated or rebuilt";
             return Err(Error::new(ErrorCode::StaleSchema, text));

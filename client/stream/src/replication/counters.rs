@@ -2,7 +2,6 @@
 //! among those that this site generates.
 
 use twofold_proto::{
-    annotation::unannotated,
     change::RowChange,
     error::{Error, ErrorCode},
     filter::Comparison,
@@ -27,8 +26,7 @@ pub fn definition() -> Table {
 /// Moves a table's counter past the ids in these changes, if it has an AUTO_INCREMENT column.
 pub(super) async fn pass(host: &impl Host, pair: &Pair, changes: &[Vec<RowChange<'_>>]) -> Result<(), Error> {
     let mut shared = pair.local.columns.iter().take(pair.source.columns.len());
-    let Some(column) = shared.position(|column| unannotated(&column.declared).ends_with(" auto_increment"))
-    else {
+    let Some(column) = shared.position(|column| column.attributes().auto_increment) else {
         return Ok(());
     };
     let mut largest = 0;

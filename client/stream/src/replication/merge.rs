@@ -1,7 +1,6 @@
 //! The rules by which active-active sites converge.
 
 use twofold_proto::{
-    annotation::unannotated,
     change::{Notes, RowChange, row_changes},
     error::Error,
     message::Catalog,
@@ -113,7 +112,7 @@ fn accepts(local: &Column, source: &Column) -> bool {
         }
         (own, other) => own == other,
     };
-    accepts_sql_type(unannotated(&local.declared), unannotated(&source.declared))
+    accepts_sql_type(local.sql_type_text(), source.sql_type_text())
         && is_wide_enough
         && (&local.name, local.collation, local.nullable) == (&source.name, source.collation, source.nullable)
 }

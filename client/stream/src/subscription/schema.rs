@@ -41,7 +41,7 @@ impl StreamTable {
         entry.table.retain_indexes(Index::is_public);
         entry.constraints.implicit_indexes.clear();
         let is_delivered = |at: &u16| {
-            table.primary_key.contains(at) || table.columns[usize::from(*at)].annotation("hidden").is_none()
+            table.primary_key.contains(at) || !table.columns[usize::from(*at)].attributes().is_hidden
         };
         Ok(StreamTable {
             schema: rows::schema(entry.table)?,

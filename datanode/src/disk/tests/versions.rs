@@ -1,5 +1,7 @@
 //! Migrating the manifest, and refusing the files of a newer release.
 
+use std::collections::BTreeSet;
+
 use super::*;
 
 pub(super) fn read(tested: &mut Tested, name: &str) -> Vec<u8> {
@@ -67,4 +69,32 @@ fn a_newer_file_is_refused_and_nothing_changes() {
         tested.io_all();
         assert!(contents(&mut tested) == before, "{name}");
     }
+}
+
+#[test]
+fn catalog_changes_are_appended_and_survive_power_loss_at_any_point() {
+    let remember = |version| ToDisk::Remember {
+        view: Arc::default(),
+        catalog: Arc::new(Catalog { version, ..Catalog::default() }),
+    };
+    let mut lost = BTreeSet::new();
+    for seed in 0..48 {
+        let mut tested = written(seed % 4);
+        tested.tell(ToDisk::Upgrade(ClusterVersion::V15));
+        tested.io_all();
+        // The log has room for 32 records, so later seeds cross the start of a second one.
+        for version in 1..=seed {
+            tested.tell(remember(version));
+            tested.io_all();
+        }
+        assert_eq!(manifest(&mut tested).0.catalog.version, if seed < 33 { 0 } else { 33 });
+        tested.tell(remember(seed + 1));
+        for _ in 0..seed % 3 {
+            tested.io();
+        }
+        tested.lose_power();
+        let Word::Found(Some(found)) = tested.start(2) else { panic!("seed {seed}") };
+        lost.insert(seed + 1 - found.catalog.version);
+    }
+    assert_eq!(lost, [0, 1].into());
 }

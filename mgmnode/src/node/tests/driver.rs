@@ -28,7 +28,11 @@ const STEP_MS: u64 = 5;
 pub struct Probe {
     pub life: Life,
     links: Links,
+    /// Catalogs are listed whole, even if they arrived as deltas.
     pub received: Vec<(NodeId, Kind, Vec<u8>)>,
+    catalog_receivers: BTreeMap<LinkId, twofold_proto::catalog::CatalogReceiver>,
+    /// The size of the catalogs and deltas as they arrived.
+    pub catalog_bytes: usize,
     pub refused: Vec<String>,
     /// What it reports of itself every 50 ms, if it is a data node that runs.
     pub report: Option<ReportOrd>,
@@ -228,6 +232,8 @@ impl Driver {
             life,
             links,
             received: Vec::new(),
+            catalog_receivers: BTreeMap::new(),
+            catalog_bytes: 0,
             refused: Vec::new(),
             report: None,
             is_good: false,
@@ -453,7 +459,14 @@ impl Driver {
                         for message in Messages::new(payload) {
                             let message = message.unwrap();
                             let kind = Kind::from_number(message.kind).unwrap();
-                            probe.received.push((node, kind, message.body.to_vec()));
+                            let mut body = message.body.to_vec();
+                            if kind == Kind::CatalogOrd {
+                                let receiver = probe.catalog_receivers.entry(link).or_default();
+                                let catalog = receiver.receive(&body, &Default::default()).unwrap().unwrap();
+                                probe.catalog_bytes += body.len();
+                                body = format::encode(format::version_of(&body), &catalog);
+                            }
+                            probe.received.push((node, kind, body));
                             if kind == Kind::ConfigOrd {
                                 probe.adopt_lists();
                             }

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use twofold_datanode::worker::WaitEdge;
+use twofold_datanode::{node::Handoff, worker::WaitEdge};
 use twofold_proto::{
     link::{FRAME_HEADER, FrameHeader, Hello, HelloReply},
     links::{LinkEffect, LinkId, LinkInput},
@@ -362,6 +362,13 @@ impl World {
                 Effect::Link(effect) => self.carry_out_link(id, driver, effect),
                 Effect::ToWorker(worker, message) => {
                     self.post_to(id, 1 + usize::from(worker.0), Message::ToWorker(message));
+                }
+                Effect::Handoff(handoff) => {
+                    let worker = match &handoff {
+                        Handoff::Worker(worker, _) => worker.0,
+                        Handoff::Disk(..) => self.processes[id.process].workers,
+                    };
+                    self.post_to(id, 1 + usize::from(worker), Message::Handoff(handoff));
                 }
                 Effect::FromWorker(word) => self.post_to(id, 0, Message::FromWorker(word)),
                 Effect::FromDisk(word) => self.post_to(id, 0, Message::FromDisk(word)),

@@ -7,7 +7,7 @@ use twofold_apinode::{
 use twofold_datanode::{
     disk::{self, Answer as FileAnswer, Disk, Fault, Lane, Request as FileRequest, ToDisk},
     local::{FromWorker, ToWorker},
-    node::{self, Node},
+    node::{self, Handoff, Node},
     worker::{self, Worker},
 };
 use twofold_mgmnode::{
@@ -44,13 +44,11 @@ pub enum Actor {
 
 /// What comes to a machine other than over links.
 #[derive(Clone, PartialEq, Debug)]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "only the variant with a catalog is large, and few messages are queued"
-)]
 pub enum Message {
     /// To a worker from its node.
     ToWorker(ToWorker),
+    /// To a worker or a disk from its node.
+    Handoff(Handoff),
     /// To a node from its worker.
     FromWorker(FromWorker),
     /// To a disk from its node or a worker.
@@ -89,12 +87,13 @@ pub enum Input<'a> {
 
 /// What a machine wants.
 #[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "the large variant is rare")]
 pub enum Effect {
     /// Of its links.
     Link(LinkEffect),
     /// Of a node: tell a worker.
     ToWorker(WorkerId, ToWorker),
+    /// Of a node: give its catalog to a worker or the disk.
+    Handoff(Handoff),
     /// Of a worker: tell the node.
     FromWorker(FromWorker),
     /// Of a node or a worker: tell the disk.
@@ -139,6 +138,7 @@ impl Actor {
                 };
                 machine.step(now, input, &mut wanted);
                 effects.extend(wanted.into_iter().map(of_node));
+                effects.extend(machine.take_handoffs().into_iter().map(Effect::Handoff));
             }
             Actor::Worker(machine) => {
                 let mut wanted = Vec::new();
@@ -146,6 +146,10 @@ impl Actor {
                     Input::Link(input) => worker::Input::Link(input),
                     Input::Timer => worker::Input::Timer,
                     Input::Message(Message::ToWorker(word)) => worker::Input::Node(word),
+                    Input::Message(Message::Handoff(Handoff::Worker(_, catalog))) => {
+                        machine.adopt_definitions(now, catalog, &mut wanted);
+                        return effects.extend(wanted.into_iter().map(of_worker));
+                    }
                     Input::Message(other) => panic!("{other:?} is not for a worker"),
                 };
                 machine.step(now, input, &mut wanted);
@@ -177,6 +181,10 @@ impl Actor {
                     Input::Timer => disk::Input::Timer,
                     Input::Message(Message::ToDisk(message)) => disk::Input::Local(message),
                     Input::Message(Message::File(lane, result)) => disk::Input::Io(lane, result),
+                    Input::Message(Message::Handoff(Handoff::Disk(view, catalog))) => {
+                        machine.remember(now, &view, catalog, &mut wanted);
+                        return effects.extend(wanted.into_iter().map(of_disk));
+                    }
                     other => panic!("{other:?} is not for a disk"),
                 };
                 machine.step(now, input, &mut wanted);

@@ -2,6 +2,7 @@
 //! events; true time is known here and to no machine.
 
 pub mod angel;
+mod catalogs;
 pub mod clock;
 mod describe;
 pub mod driver;

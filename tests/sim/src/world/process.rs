@@ -233,7 +233,7 @@ impl World {
             }
             Kind::Data => {
                 let settings = Settings { config: config.clone(), id: node, incarnation, workers };
-                let mut machine = Node::new(local, settings);
+                let mut machine = Node::new(local, settings).with_handoffs();
                 machine.set_mutation(self.mutation);
                 let mut actors = vec![Actor::Node(Box::new(machine))];
                 for number in 0..workers {

@@ -127,10 +127,9 @@ impl Job {
             return known.clone();
         }
         let catalog = self.port.with(|client| client.catalog.clone()).await;
-        let table = catalog.tables.iter().find(|table| table.id == id);
-        let schema = table.and_then(|table| Schema::new(table.clone()).ok());
-        let schema =
-            schema.map(|schema| Arc::new(schema.with_parts(catalog.parts.get(&id).copied()).expanded()));
+        let schema = catalog.table_by_id(id).and_then(|table| {
+            Some(Arc::new(Schema::new(table.table.clone()).ok()?.with_parts(table.parts).expanded()))
+        });
         self.schemas.entry(id).or_insert(schema).clone()
     }
 

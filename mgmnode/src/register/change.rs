@@ -1,0 +1,129 @@
+//! The path of every catalog change: apply it, check the tables that it affects, and record it in the history.
+
+use twofold_proto::{
+    catalog::Definitions,
+    error::{Error, ErrorCode},
+    format::{self, ClusterVersion},
+    message::{Catalog, CatalogChange},
+    sql_profile::SQL_SETTINGS_TABLE,
+};
+
+use super::{
+    CATALOG_BYTES_MAX, Origin, Register,
+    replication::{check_active, check_standby},
+};
+
+impl Register {
+    /// Applies a change. A failure changes nothing.
+    pub(super) fn change_catalog(&mut self, origin: Origin, change: CatalogChange) -> Result<u64, Error> {
+        use CatalogChange::{Advance, EndBuild, Patch};
+        let before = self.catalog.clone();
+        let is_by_user = !matches!(change, Patch(_) | Advance { .. } | EndBuild { .. });
+        if let Err(error) = self.apply_change(change).and_then(|_| self.check_change(&before, is_by_user)) {
+            self.catalog = before;
+            return Err(error);
+        }
+        if self.version >= ClusterVersion::V10 && self.catalog.version != before.version {
+            self.history.record(&self.catalog.delta_to(&before));
+            if self.catalog.identity == 0 {
+                // Incarnations are random, and the same on all replicas of the entry.
+                self.catalog.identity = origin.incarnation.0;
+            }
+        }
+        Ok(self.catalog.version)
+    }
+
+    /// A failure can leave the catalog half changed.
+    fn apply_change(&mut self, change: CatalogChange) -> Result<u64, Error> {
+        match change {
+            CatalogChange::CreateTable(table) => self.create(table),
+            CatalogChange::DropTable(name) => self.check_unreferenced(&name).and_then(|()| self.drop(&name)),
+            CatalogChange::CreateIndex { table, index } => self.create_index(&table, index),
+            CatalogChange::DropIndex { table, index } => self.drop_index(&table, &index),
+            CatalogChange::EndBuild { index, view, failure } => self.end_build(index, view, failure),
+            CatalogChange::AddColumns { table, columns } => self.add_columns(&table, columns),
+            CatalogChange::Advance { view, catalog } => self.advance(view, catalog),
+            CatalogChange::CreateView { view, replace } => self.create_view(view, replace),
+            CatalogChange::DropView(name) => self.drop_view(&name),
+            CatalogChange::TruncateTable(name) => {
+                self.check_unreferenced(&name).and_then(|()| self.truncate(&name))
+            }
+            CatalogChange::CreateConstrained { table, constraints } => {
+                self.create_constrained(table, *constraints)
+            }
+            CatalogChange::ReplaceConstraints { table, old, new } => {
+                self.replace_constraints(table, &old, new)
+            }
+            CatalogChange::DropReferenced(name) => self.drop(&name),
+            CatalogChange::TruncateReferenced(name) => self.truncate(&name),
+            CatalogChange::AddParts(table) => self.add_parts(table),
+            CatalogChange::Redefine { tables, views } => self.redefine(tables, views),
+            CatalogChange::CloseTable { table, shadow } => self.close_table(table, shadow),
+            CatalogChange::SwapTable(swap) => self.swap_table(*swap),
+            CatalogChange::Program(change) => self.change_program(*change),
+            CatalogChange::Patch(delta) => self.patch(&delta),
+        }
+    }
+
+    /// The catalog passed these checks before the change, so only the affected tables can fail them.
+    fn check_change(&self, before: &Definitions, is_by_user: bool) -> Result<(), Error> {
+        if self.version < ClusterVersion::V10 {
+            return Ok(());
+        }
+        let after = &self.catalog;
+        if is_by_user {
+            check_standby(before, after)?;
+            let settings = |catalog| Definitions::table(catalog, SQL_SETTINGS_TABLE).map(|it| &it.table);
+            if self.version >= ClusterVersion::V14 && settings(before) != settings(after) {
+                let text = format!("table `{SQL_SETTINGS_TABLE}` is reserved for the setting `sql_profile`");
+                return Err(Error::new(ErrorCode::NotSupported, text));
+            }
+        }
+        let affected = after.affected_tables(before);
+        let tables = || affected.iter().filter_map(|&id| after.table_by_id(id));
+        if self.version >= ClusterVersion::V12 {
+            tables().try_for_each(|table| after.check_cache(table))?;
+        }
+        tables().try_for_each(|new| before.table_by_id(new.id).map_or(Ok(()), |old| new.check_stubs(old)))?;
+        check_active(before, after, &affected)
+    }
+
+    /// Whether the catalog may have what was put into it.
+    pub(super) fn check_size(&self, what: &str) -> Result<(), Error> {
+        // Replicas of older releases decide by the exact size, so only that may refuse a change.
+        if self.version > ClusterVersion::V3 && self.catalog.encoded_bytes_max() <= CATALOG_BYTES_MAX {
+            return Ok(());
+        }
+        let bytes = format::encode(self.version, &self.catalog).len();
+        if bytes <= CATALOG_BYTES_MAX {
+            return Ok(());
+        }
+        let text =
+            format!("with {what} the catalog would be {bytes} bytes; the limit is {CATALOG_BYTES_MAX}");
+        Err(Error::new(ErrorCode::TooMany, text))
+    }
+
+    /// Ends a change, and returns the catalog's new version.
+    pub(super) fn changed(&mut self) -> u64 {
+        self.reopen_abandoned();
+        self.catalog.version += 1;
+        self.catalog.version
+    }
+
+    /// The catalog as it was at a version.
+    ///
+    /// # Errors
+    /// If the history does not reach back that far, or the version is not known here yet.
+    pub fn catalog_at(&self, version: u64) -> Result<Catalog, Error> {
+        Ok(self.history.catalog_at(&self.catalog, version)?.to_catalog())
+    }
+}
+
+#[cfg(test)]
+impl Register {
+    pub(super) fn try_change(&mut self, change: CatalogChange) -> Result<u64, Error> {
+        let origin =
+            Origin { node: twofold_proto::ids::NodeId(1), incarnation: Default::default(), number: 1 };
+        self.change_catalog(origin, change)
+    }
+}

@@ -1,0 +1,112 @@
+//! The properties of tables and columns that [`Table`] and [`Column`] have no fields for. [`legacy`](super::legacy) stores them.
+
+use std::collections::BTreeMap;
+
+#[cfg(doc)]
+use crate::schema::{Column, Table};
+use crate::{disk_table::Storage, key_part::KeyPart};
+
+/// What a table is for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Purpose {
+    /// An ordinary table.
+    #[default]
+    User,
+    /// A temporary table, or one that a statement is still filling. See [`crate::hidden`].
+    Hidden {
+        /// The lease that keeps it alive.
+        owner: u64,
+    },
+    /// It describes this cluster itself. A restore never replaces it, and it is writable on a standby.
+    ClusterLocal,
+    /// The keys of a Redis database.
+    RedisKeys,
+    /// The pages of large Redis values, or Redis's scripts and subscriptions.
+    RedisInternal,
+    /// The entries of a [unique index](crate::unique).
+    UniqueEntries,
+}
+
+impl Purpose {
+    /// Whether it is [`Purpose::Hidden`].
+    pub fn is_hidden(self) -> bool {
+        matches!(self, Purpose::Hidden { .. })
+    }
+}
+
+/// The options of CREATE TABLE, as [`Table::options`] reads them and [`Table::edit_options`] changes them.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct TableOptions {
+    /// Where the rows are kept.
+    pub storage: Storage,
+    /// The text after COMMENT.
+    pub comment: String,
+    /// The name of the default collation, or `binary`; `None` if it is that of the first text column.
+    pub default_collation: Option<String>,
+}
+
+/// A generated column's definition.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Generated {
+    /// Its SQL text.
+    pub expression: String,
+    /// STORED rather than VIRTUAL. The values of both kinds are stored.
+    pub is_stored: bool,
+}
+
+/// What SQL declares about a column beyond its type, as [`Column::attributes`] reads it and [`Column::edit_attributes`] changes it.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ColumnAttributes {
+    /// AUTO_INCREMENT.
+    pub auto_increment: bool,
+    /// DEFAULT CURRENT_TIMESTAMP.
+    pub default_now: bool,
+    /// ON UPDATE CURRENT_TIMESTAMP.
+    pub update_now: bool,
+    /// Whether it is the key of a table without a primary key, or holds an indexed expression.
+    pub is_hidden: bool,
+    /// Whether it places the rows of a table with PARTITION BY HASH; see [`crate::placement::KeyHash::spread`].
+    pub is_spread: bool,
+    /// The SQL text of `DEFAULT (expression)`.
+    pub default_expression: Option<String>,
+    /// Its expression, if it is a generated column.
+    pub generated: Option<Generated>,
+    /// Its options in each index that has any, by the name of the index.
+    pub key_parts: BTreeMap<String, KeyPart>,
+}
+
+impl ColumnAttributes {
+    /// Whether a value that a client omits comes from a counter, the clock or an expression.
+    pub fn is_automatic(&self) -> bool {
+        self.auto_increment
+            || self.default_now
+            || self.update_now
+            || self.is_hidden
+            || self.default_expression.is_some()
+    }
+}
+
+/// All such properties of a table, decoded once for each of its definitions.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct TableAttributes {
+    /// What it is for.
+    pub purpose: Purpose,
+    /// Its options.
+    pub options: TableOptions,
+    /// Whether its least recently used rows may be evicted.
+    pub is_cache: bool,
+    /// Those of each column.
+    pub columns: Vec<ColumnAttributes>,
+}
+
+impl TableAttributes {
+    /// Whether its cold rows are kept on disk.
+    pub fn is_on_disk(&self) -> bool {
+        self.options.storage == Storage::Disk
+    }
+
+    /// Whether SQL computes the values of some column.
+    pub fn has_generated_columns(&self) -> bool {
+        self.columns.iter().any(|column| column.generated.is_some())
+    }
+}

@@ -1,0 +1,80 @@
+//! The combinations of features that a table cannot have.
+
+use super::{
+    Definitions, Purpose, TableDef,
+    legacy::{redis_keys_of, redis_pages_of},
+};
+use crate::{
+    error::{Error, ErrorCode},
+    schema::Index,
+};
+
+fn first<const N: usize>(obstacles: [(bool, &'static str); N]) -> Option<&'static str> {
+    obstacles.into_iter().find_map(|(applies, reason)| applies.then_some(reason))
+}
+
+impl Definitions {
+    /// Checks that a worker can delete any row of a cache table without changing another row. For the page table of a Redis
+    /// database, this also checks the key table.
+    ///
+    /// # Errors
+    /// [`ErrorCode::NotSupported`], with the table and the feature that prevents it.
+    pub fn check_cache(&self, table: &TableDef) -> Result<(), Error> {
+        if let Some(keys) = redis_keys_of(&table.name).and_then(|name| self.table(name)) {
+            self.check_cache(keys)?;
+        }
+        if !table.attributes.is_cache {
+            return Ok(());
+        }
+        let pages = redis_pages_of(&table.name).and_then(|name| self.table(&name));
+        let obstacle = first([
+            (pages.into_iter().chain([table]).any(|it| it.attributes.is_on_disk()), "be stored on disk"),
+            (table.indexes.iter().any(Index::is_unique), "have a secondary unique index"),
+            (self.children_of(&table.name).next().is_some(), "be referenced by a foreign key"),
+            (table.copies.is_some(), "be fully replicated"),
+            (table.parts.is_some(), "have rows of more than 1 MiB"),
+            (self.replication.active.contains_key(&table.id), "be active-active"),
+            (
+                table.attributes.purpose == Purpose::RedisInternal,
+                "hold internal Redis data; set the policy on `redis.dbN`",
+            ),
+        ]);
+        obstacle.map_or(Ok(()), |obstacle| {
+            let text = format!("table `{}` cannot both evict rows and {obstacle}", table.name);
+            Err(Error::new(ErrorCode::NotSupported, text))
+        })
+    }
+
+    /// The reason why a table cannot converge row by row, if any.
+    pub fn obstacle_to_convergence(&self, table: &TableDef) -> Option<&'static str> {
+        let is_hidden = |&column: &u16| table.attributes.columns[usize::from(column)].is_hidden;
+        let has_foreign_key =
+            !table.constraints.foreign_keys.is_empty() || self.children_of(&table.name).next().is_some();
+        first([
+            (table.attributes.purpose == Purpose::ClusterLocal, "it describes one cluster"),
+            (table.primary_key.iter().any(is_hidden), "it has no primary key"),
+            (table.indexes.iter().any(Index::is_unique), "it has a secondary unique index"),
+            (has_foreign_key, "it is the child or the parent of a foreign key"),
+            (table.parts.is_some(), "it has rows of more than 1 MiB"),
+        ])
+    }
+}
+
+impl TableDef {
+    /// Checks that the stubs of cold rows that were made under the definition `old` stay usable.
+    ///
+    /// # Errors
+    /// [`ErrorCode::NotSupported`] for a change that requires a rebuild.
+    pub fn check_stubs(&self, old: &TableDef) -> Result<(), Error> {
+        let (change, statement) = match old.nonresident_indexed(self) {
+            _ if !old.attributes.is_on_disk() => return Ok(()),
+            _ if !self.attributes.is_on_disk() => {
+                ("move it to memory".into(), "ALTER TABLE ... STORAGE MEMORY")
+            }
+            Some(column) => (format!("index column `{}`", column.name), "CREATE INDEX"),
+            None => return Ok(()),
+        };
+        let text = format!("disk table `{}` must be rebuilt to {change}; run {statement} in SQL", old.name);
+        Err(Error::new(ErrorCode::NotSupported, text))
+    }
+}

@@ -1,0 +1,265 @@
+//! The codec between typed [attributes](super::attributes) and the strings in which the stored catalog keeps them. No other module
+//! knows these encodings:
+//!
+//! ```text
+//! Table::name        tells the purpose
+//! Table::comment     ["\0twofold=DISK\0"] comment ["\0collate=" name]
+//! Column::declared   type [" auto_increment"] [" default now"] [" on update now"] {"\0" name "=" value "\0"}
+//! ```
+//!
+//! The pairs at the end of a declaration are its *annotations*, sorted by name. In them, `%`, `=` and the zero byte are written as
+//! `%25`, `%3D` and `%00`. The text before them never ends with a zero byte, so they are read from the end.
+
+use super::{ColumnAttributes, Generated, Purpose, TableAttributes, TableOptions};
+use crate::{
+    annotation::{SPREAD, STORED, VIRTUAL},
+    disk_table::Storage,
+    eviction::EVICT_LRU,
+    hidden::hidden_owner,
+    key_part::KeyPart,
+    replication::COUNTERS_TABLE,
+    schema::{Column, Table},
+    sql_profile::SQL_SETTINGS_TABLE,
+};
+
+/// Only SQL sets comments, and no release accepts one that contains either mark.
+const ON_DISK: &str = "\0twofold=DISK\0";
+const DEFAULT_COLLATION: &str = "\0collate=";
+
+const AUTO_INCREMENT: &str = " auto_increment";
+const DEFAULT_NOW: &str = " default now";
+const UPDATE_NOW: &str = " on update now";
+
+const HIDDEN: &str = "hidden";
+const DEFAULT: &str = "default";
+/// The name of an index follows.
+const KEY: &str = "key ";
+
+const REDIS_PAGES: &str = "_pages";
+
+impl Purpose {
+    /// The purpose of the catalog's table with this name.
+    pub fn of(name: &str) -> Purpose {
+        if let Some(owner) = hidden_owner(name) {
+            return Purpose::Hidden { owner };
+        }
+        match name.split_once('.') {
+            _ if [COUNTERS_TABLE, SQL_SETTINGS_TABLE].contains(&name) => Purpose::ClusterLocal,
+            Some(("mysql", "user_locks" | "token_key" | "backups")) => Purpose::ClusterLocal,
+            Some(("mysql", table)) if table.starts_with("replication_") => Purpose::ClusterLocal,
+            Some(("redis", table)) if table == "internal" || table.ends_with(REDIS_PAGES) => {
+                Purpose::RedisInternal
+            }
+            Some(("redis", table)) if table.strip_prefix("db").is_some_and(|db| db.parse::<u8>().is_ok()) => {
+                Purpose::RedisKeys
+            }
+            _ => Purpose::User,
+        }
+    }
+}
+
+/// For the key table of a Redis database, the name of its page table.
+pub(crate) fn redis_pages_of(keys: &str) -> Option<String> {
+    (Purpose::of(keys) == Purpose::RedisKeys).then(|| format!("{keys}{REDIS_PAGES}"))
+}
+
+/// The reverse of [`redis_pages_of`].
+pub(super) fn redis_keys_of(pages: &str) -> Option<&str> {
+    pages.strip_suffix(REDIS_PAGES).filter(|keys| Purpose::of(keys) == Purpose::RedisKeys)
+}
+
+/// Splits a stored comment into the table's storage and the rest.
+#[inline]
+pub(crate) fn split_storage(comment: &str) -> (Storage, &str) {
+    comment.strip_prefix(ON_DISK).map_or((Storage::Memory, comment), |rest| (Storage::Disk, rest))
+}
+
+fn split_options(comment: &str) -> (Storage, &str, Option<&str>) {
+    let (storage, rest) = split_storage(comment);
+    let (comment, collation) = rest.rsplit_once(DEFAULT_COLLATION).unzip();
+    (storage, comment.unwrap_or(rest), collation)
+}
+
+/// Whether a stored comment makes its table a cache.
+pub(crate) fn is_cache(comment: &str) -> bool {
+    let rest = split_storage(comment).1.strip_prefix(EVICT_LRU);
+    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('\0'))
+}
+
+impl Table {
+    /// Its options.
+    #[doc(hidden)]
+    pub fn options(&self) -> TableOptions {
+        let (storage, comment, collation) = split_options(&self.comment);
+        TableOptions { storage, comment: comment.to_owned(), default_collation: collation.map(str::to_owned) }
+    }
+
+    /// [`TableOptions::comment`], without a copy.
+    #[doc(hidden)]
+    pub fn sql_comment(&self) -> &str {
+        split_options(&self.comment).1
+    }
+
+    /// Changes its options.
+    #[doc(hidden)]
+    pub fn edit_options(&mut self, change: impl FnOnce(&mut TableOptions)) {
+        let mut options = self.options();
+        change(&mut options);
+        let TableOptions { storage, comment, default_collation } = options;
+        self.comment = [when(storage == Storage::Disk, ON_DISK), &comment].concat();
+        self.comment.extend(default_collation.iter().flat_map(|name| [DEFAULT_COLLATION, name]));
+    }
+}
+
+impl TableAttributes {
+    /// Decodes those of a table.
+    pub fn of(table: &Table) -> TableAttributes {
+        TableAttributes {
+            purpose: Purpose::of(&table.name),
+            options: table.options(),
+            is_cache: is_cache(&table.comment),
+            columns: table.columns.iter().map(Column::attributes).collect(),
+        }
+    }
+}
+
+fn when(condition: bool, text: &str) -> &str {
+    if condition { text } else { "" }
+}
+
+/// Splits the text of [`Column::declared`] into the SQL type and the attributes.
+pub fn split_declaration(declared: &str) -> (&str, ColumnAttributes) {
+    let mut rest = unannotated(declared);
+    let mut ends_with = |flag: &str| rest.strip_suffix(flag).map(|before| rest = before).is_some();
+    let [update_now, default_now, auto_increment] =
+        [UPDATE_NOW, DEFAULT_NOW, AUTO_INCREMENT].map(&mut ends_with);
+    let mut attributes = ColumnAttributes { auto_increment, default_now, update_now, ..Default::default() };
+    for (name, value) in raw_annotations(declared) {
+        match name {
+            HIDDEN => attributes.is_hidden = true,
+            SPREAD => attributes.is_spread = true,
+            DEFAULT => attributes.default_expression = Some(unescaped(value)),
+            VIRTUAL | STORED => {
+                attributes.generated =
+                    Some(Generated { expression: unescaped(value), is_stored: name == STORED });
+            }
+            _ => {
+                let part = || Some((unescaped(name.strip_prefix(KEY)?), parse_key_part(&unescaped(value))?));
+                attributes.key_parts.extend(part());
+            }
+        }
+    }
+    (rest, attributes)
+}
+
+impl ColumnAttributes {
+    /// The end of a declaration that has these flags.
+    pub fn flags_text(auto_increment: bool, default_now: bool, update_now: bool) -> String {
+        [when(auto_increment, AUTO_INCREMENT), when(default_now, DEFAULT_NOW), when(update_now, UPDATE_NOW)]
+            .concat()
+    }
+}
+
+impl Column {
+    /// Its type as SHOW CREATE TABLE writes it; empty if SQL did not create the column.
+    #[doc(hidden)]
+    pub fn sql_type_text(&self) -> &str {
+        split_declaration(unannotated(&self.declared)).0
+    }
+
+    /// Replaces that text, and keeps the attributes.
+    #[doc(hidden)]
+    pub fn set_sql_type_text(&mut self, text: &str) {
+        self.declared.replace_range(..self.sql_type_text().len(), text);
+    }
+
+    /// Its attributes.
+    #[doc(hidden)]
+    pub fn attributes(&self) -> ColumnAttributes {
+        split_declaration(&self.declared).1
+    }
+
+    /// Changes its attributes. Annotations that this release does not know are kept.
+    #[doc(hidden)]
+    pub fn edit_attributes(&mut self, change: impl FnOnce(&mut ColumnAttributes)) {
+        let (sql_type, mut attributes) = split_declaration(&self.declared);
+        change(&mut attributes);
+        let ColumnAttributes {
+            auto_increment,
+            default_now,
+            update_now,
+            is_hidden,
+            is_spread,
+            default_expression,
+            generated,
+            key_parts,
+        } = attributes;
+        let is_known =
+            |name: &str| [HIDDEN, SPREAD, DEFAULT, VIRTUAL, STORED].contains(&name) || name.starts_with(KEY);
+        let mut all: Vec<_> = annotations(&self.declared).filter(|(name, _)| !is_known(name)).collect();
+        all.extend(is_hidden.then(|| (HIDDEN.into(), String::new())));
+        all.extend(is_spread.then(|| (SPREAD.into(), String::new())));
+        all.extend(default_expression.map(|text| (DEFAULT.into(), text)));
+        all.extend(generated.map(|it| (if it.is_stored { STORED } else { VIRTUAL }.into(), it.expression)));
+        let parts = key_parts.iter().filter(|(_, part)| **part != KeyPart::default());
+        all.extend(parts.map(|(index, part)| (format!("{KEY}{index}"), key_part_text(part))));
+        let flags = ColumnAttributes::flags_text(auto_increment, default_now, update_now);
+        self.declared = annotated([sql_type, &flags].concat(), all);
+    }
+}
+
+fn parse_key_part(text: &str) -> Option<KeyPart> {
+    let mut fields = text.splitn(4, ',');
+    Some(KeyPart {
+        prefix: fields.next()?.parse().ok(),
+        descending: fields.next()? == "desc",
+        method: fields.next()?.to_owned(),
+        comment: fields.next()?.to_owned(),
+    })
+}
+
+fn key_part_text(KeyPart { prefix, descending, method, comment }: &KeyPart) -> String {
+    let prefix = prefix.map(|length| length.to_string()).unwrap_or_default();
+    format!("{prefix},{},{method},{comment}", when(*descending, "desc"))
+}
+
+/// Splits off the last annotation, and returns its escaped name and value.
+fn split_last(declared: &str) -> Option<(&str, (&str, &str))> {
+    let (before, annotation) = declared.strip_suffix('\0')?.rsplit_once('\0')?;
+    Some((before, annotation.split_once('=')?))
+}
+
+fn raw_annotations(declared: &str) -> impl Iterator<Item = (&str, &str)> {
+    std::iter::successors(split_last(declared), |(before, _)| split_last(before)).map(|(_, pair)| pair)
+}
+
+/// The names and values of a declaration's annotations, last first.
+pub(crate) fn annotations(declared: &str) -> impl Iterator<Item = (String, String)> {
+    raw_annotations(declared).map(|(name, value)| (unescaped(name), unescaped(value)))
+}
+
+/// A declaration without its annotations.
+pub(crate) fn unannotated(mut declared: &str) -> &str {
+    while let Some((before, _)) = split_last(declared) {
+        declared = before;
+    }
+    declared
+}
+
+/// Appends annotations to a declaration that has none.
+pub(crate) fn annotated(mut declared: String, mut annotations: Vec<(String, String)>) -> String {
+    // Equal definitions must have equal bytes.
+    annotations.sort_unstable();
+    for (name, value) in annotations {
+        declared += &format!("\0{}={}\0", escaped(&name), escaped(&value));
+    }
+    declared
+}
+
+fn escaped(text: &str) -> String {
+    text.replace('%', "%25").replace('=', "%3D").replace('\0', "%00")
+}
+
+fn unescaped(text: &str) -> String {
+    text.replace("%00", "\0").replace("%3D", "=").replace("%25", "%")
+}

@@ -1,0 +1,289 @@
+//! The catalog as nodes and clients hold it: typed, indexed, and cheap to copy and to compare. See `docs/internals/catalog.md`.
+//!
+//! [`Catalog`] is its stored and transmitted form.
+
+mod attributes;
+mod checks;
+mod index;
+pub(crate) mod legacy;
+mod objects;
+mod schemas;
+mod stored;
+#[cfg(test)]
+mod tests;
+mod update;
+
+use std::{
+    collections::BTreeMap,
+    fmt,
+    ops::{Deref, DerefMut},
+    sync::{Arc, OnceLock},
+};
+
+use imbl::{OrdMap, OrdSet, ordmap::DiffItem};
+
+pub use self::{
+    attributes::{ColumnAttributes, Generated, Purpose, TableAttributes, TableOptions},
+    legacy::split_declaration,
+    update::{CatalogReceiver, Update},
+};
+use self::{
+    index::NameIndex,
+    objects::{Programs, Views},
+};
+use crate::{
+    catalog_delta::TableEntry,
+    constraint::Constraints,
+    ids::TableId,
+    message::{Catalog, FailedBuild},
+    replication::Replication,
+    schema::{Index, Table},
+};
+
+/// Everything that the catalog holds about one table.
+#[derive(Debug)]
+pub struct TableDef {
+    /// Its columns, keys and indexes.
+    pub table: Table,
+    /// Its purpose, its storage and the attributes of its columns.
+    pub attributes: TableAttributes,
+    /// The ID with which it was created, if it has been truncated.
+    pub first_id: Option<TableId>,
+    /// The table of its large values.
+    pub parts: Option<TableId>,
+    /// The constraints that it declares.
+    pub constraints: Constraints,
+    /// At least its share of an encoded [`Catalog`].
+    bytes: usize,
+}
+
+impl TableDef {
+    /// A copy that can be changed and [inserted](Definitions::insert).
+    pub fn entry(&self) -> TableEntry {
+        let TableDef { table, first_id, parts, constraints, .. } = self;
+        TableEntry {
+            table: table.clone(),
+            first_id: *first_id,
+            parts: *parts,
+            constraints: constraints.clone(),
+        }
+    }
+
+    /// Whether a new version of its columns, or the build or removal of an index, is in progress.
+    fn is_changing(&self) -> bool {
+        self.newest_version() > self.version || !self.indexes.iter().all(Index::is_public)
+    }
+
+    /// The tables of its unique indexes, copies and large values.
+    fn internal_ids(&self) -> impl Iterator<Item = TableId> {
+        self.indexes.iter().filter_map(|index| index.entries).chain(self.copies).chain(self.parts)
+    }
+
+    fn parent_names(&self) -> impl Iterator<Item = &str> {
+        self.constraints.foreign_keys.iter().map(|key| &*key.parent)
+    }
+
+    fn constraint_names(&self) -> impl Iterator<Item = String> {
+        let Constraints { checks, foreign_keys, .. } = &self.constraints;
+        let names = checks.iter().map(|check| &check.name).chain(foreign_keys.iter().map(|key| &key.name));
+        names.map(|name| name.to_lowercase())
+    }
+}
+
+impl Deref for TableDef {
+    type Target = Table;
+
+    fn deref(&self) -> &Table {
+        &self.table
+    }
+}
+
+impl PartialEq for TableDef {
+    fn eq(&self, other: &TableDef) -> bool {
+        (&self.table, self.first_id, self.parts, &self.constraints)
+            == (&other.table, other.first_id, other.parts, &other.constraints)
+    }
+}
+
+impl Eq for TableDef {}
+
+/// The parts of a catalog whose size does not depend on the number of tables. [`Catalog`] describes each.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[expect(missing_docs, reason = "the fields are those of `Catalog`")]
+pub struct Header {
+    pub version: u64,
+    pub next_table: u32,
+    pub identity: u64,
+    pub failed_builds: Vec<FailedBuild>,
+    pub closed: BTreeMap<TableId, Option<TableId>>,
+    pub replication: Arc<Replication>,
+}
+
+/// One version of the catalog.
+///
+/// Versions that derive from each other share their unchanged definitions. A copy therefore takes constant time, and a comparison
+/// takes time in proportion to the changes.
+#[derive(Clone, Default)]
+pub struct Definitions {
+    header: Header,
+    tables: OrdMap<TableId, Arc<TableDef>>,
+    views: Arc<Views>,
+    programs: Arc<Programs>,
+
+    // Derived from `tables`, by `index` and `unindex`.
+    by_name: NameIndex,
+    /// By the names of the tables that their foreign keys reference.
+    by_parent: NameIndex,
+    /// By the names of their constraints, in lower case.
+    by_constraint: NameIndex,
+    /// By the IDs of their internal tables.
+    owners: OrdMap<TableId, TableId>,
+    changing: OrdSet<TableId>,
+    table_bytes: usize,
+
+    /// The result of [`Definitions::catalog`]. Every change discards it.
+    catalog: OnceLock<Arc<Catalog>>,
+}
+
+impl Definitions {
+    /// The number of tables, without the internal ones.
+    pub fn table_count(&self) -> usize {
+        self.tables.len()
+    }
+
+    /// All tables, by ascending ID.
+    pub fn tables(&self) -> impl Iterator<Item = &TableDef> {
+        self.tables.values().map(Arc::as_ref)
+    }
+
+    /// The table with this ID. Internal tables are not found.
+    pub fn table_by_id(&self, id: TableId) -> Option<&TableDef> {
+        self.tables.get(&id).map(Arc::as_ref)
+    }
+
+    /// The table with this name.
+    pub fn table(&self, name: &str) -> Option<&TableDef> {
+        self.tables_in(self.by_name.get(name)).next()
+    }
+
+    /// Whether several tables and views have this name, which can happen only in the middle of a change.
+    pub fn is_ambiguous(&self, name: &str) -> bool {
+        self.by_name.get(name).len() + self.views.count(name) > 1
+    }
+
+    /// The table with this ID, or the one to which that internal table belongs.
+    pub fn owner_of(&self, id: TableId) -> Option<&TableDef> {
+        let stamped = || self.replication.active.iter().find(|(_, active)| active.stamps == id);
+        let owner = || self.owners.get(&id).or_else(|| stamped().map(|(table, _)| table));
+        self.table_by_id(id).or_else(|| self.table_by_id(*owner()?))
+    }
+
+    /// The tables with a foreign key that references this name, by ascending ID.
+    pub fn children_of(&self, parent: &str) -> impl Iterator<Item = &TableDef> + use<'_> {
+        self.tables_in(self.by_parent.get(parent))
+    }
+
+    /// The tables with a CHECK constraint or foreign key of this name, whatever its case.
+    pub fn with_constraint(&self, name: &str) -> impl Iterator<Item = &TableDef> + use<'_> {
+        self.tables_in(self.by_constraint.get(&name.to_lowercase()))
+    }
+
+    /// The tables whose new columns or indexes are not final yet, by ascending ID.
+    pub fn changing_tables(&self) -> impl Iterator<Item = &TableDef> {
+        self.changing.iter().map(|id| &*self.tables[id])
+    }
+
+    fn tables_in<'a>(&'a self, ids: &'a [TableId]) -> impl Iterator<Item = &'a TableDef> {
+        ids.iter().map(|id| &*self.tables[id])
+    }
+
+    /// The IDs of the tables that only one of the two catalogs has, or that differ, in ascending order.
+    pub fn changed_tables(&self, other: &Definitions) -> Vec<TableId> {
+        let id = |item| match item {
+            DiffItem::Add(id, _) | DiffItem::Remove(id, _) | DiffItem::Update { new: (id, _), .. } => id,
+        };
+        other.tables.diff(&self.tables).map(id).copied().collect()
+    }
+
+    /// Adds a table, or replaces the one with the same ID.
+    pub fn insert(&mut self, entry: TableEntry) {
+        let bytes = stored::entry_bytes(&entry);
+        let TableEntry { table, first_id, parts, constraints } = entry;
+        let attributes = TableAttributes::of(&table);
+        let new = Arc::new(TableDef { table, attributes, first_id, parts, constraints, bytes });
+        if self.tables.get(&new.id) != Some(&new) {
+            self.remove(new.id);
+            self.index(&new);
+            self.tables.insert(new.id, new);
+        }
+    }
+
+    /// Changes the table with this ID, if there is one.
+    pub fn edit(&mut self, id: TableId, change: impl FnOnce(&mut TableEntry)) {
+        if let Some(mut entry) = self.table_by_id(id).map(TableDef::entry) {
+            change(&mut entry);
+            self.insert(entry);
+        }
+    }
+
+    /// Removes the table with this ID, if there is one.
+    pub fn remove(&mut self, id: TableId) {
+        self.catalog.take();
+        if let Some(old) = self.tables.remove(&id) {
+            self.unindex(&old);
+        }
+    }
+
+    fn index(&mut self, table: &TableDef) {
+        self.by_name.insert(&table.name, table.id);
+        table.parent_names().for_each(|name| self.by_parent.insert(name, table.id));
+        table.constraint_names().for_each(|name| self.by_constraint.insert(&name, table.id));
+        self.owners.extend(table.internal_ids().map(|id| (id, table.id)));
+        self.changing.extend(table.is_changing().then_some(table.id));
+        self.table_bytes += table.bytes;
+    }
+
+    fn unindex(&mut self, table: &TableDef) {
+        self.by_name.remove(&table.name, table.id);
+        table.parent_names().for_each(|name| self.by_parent.remove(name, table.id));
+        table.constraint_names().for_each(|name| self.by_constraint.remove(&name, table.id));
+        for id in table.internal_ids() {
+            if self.owners.get(&id) == Some(&table.id) {
+                self.owners.remove(&id);
+            }
+        }
+        self.changing.remove(&table.id);
+        self.table_bytes -= table.bytes;
+    }
+}
+
+impl Deref for Definitions {
+    type Target = Header;
+
+    fn deref(&self) -> &Header {
+        &self.header
+    }
+}
+
+impl DerefMut for Definitions {
+    fn deref_mut(&mut self) -> &mut Header {
+        self.catalog.take();
+        &mut self.header
+    }
+}
+
+impl PartialEq for Definitions {
+    fn eq(&self, other: &Definitions) -> bool {
+        self.header == other.header
+            && self.has_objects_of(other)
+            && self.tables.diff(&other.tables).next().is_none()
+    }
+}
+
+impl Eq for Definitions {}
+
+impl fmt::Debug for Definitions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.to_catalog().fmt(f)
+    }
+}

@@ -1,0 +1,111 @@
+//! The [`Schema`] of a table, which also depends on its neighbors and on the state of replication.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use super::{Definitions, Purpose, TableDef};
+use crate::{
+    constraint::{ForeignKey, Relation, TableConstraints},
+    copies::copies_table,
+    ids::TableId,
+    large::parts_table,
+    replication::{Role, stamps_table},
+    schema::{InvalidTable, Schema, Table},
+    unique::entries_table,
+};
+
+impl Definitions {
+    /// The tables whose schemas or triggers can differ between the two catalogs, including those that only one has.
+    pub fn affected_tables(&self, other: &Definitions) -> BTreeSet<TableId> {
+        let changed = self.changed_tables(other);
+        let mut affected: BTreeSet<TableId> = changed.iter().copied().collect();
+        if self.replication != other.replication {
+            affected.extend(self.tables.keys().copied());
+        }
+        let versions = changed.iter().flat_map(|&id| [self.table_by_id(id), other.table_by_id(id)]).flatten();
+        for table in versions {
+            let parents = table.parent_names().filter_map(|name| self.table(name));
+            affected.extend(parents.chain(self.children_of(&table.name)).map(|neighbor| neighbor.id));
+        }
+        let closed = self.closed.keys().chain(other.closed.keys());
+        affected.extend(closed.filter(|id| self.closed.get(id) != other.closed.get(id)));
+        if self.programs != other.programs {
+            let names = self.programs.triggers.keys().chain(other.programs.triggers.keys());
+            let names = names.filter(|name| self.triggers(name) != other.triggers(name));
+            affected.extend(names.filter_map(|name| self.table(name)).map(|table| table.id));
+        }
+        affected
+    }
+
+    /// The schema of one of its tables.
+    ///
+    /// # Errors
+    /// Those of [`Table::check`].
+    pub fn schema(&self, table: &TableDef) -> Result<Schema, InvalidTable> {
+        Ok(Schema::new(table.table.clone())?
+            .with_constraints(self.resolved_constraints(table))
+            .with_role(self.role(table))
+            .with_parts(table.parts)
+            .with_closed(self.closed.contains_key(&table.id)))
+    }
+
+    /// The internal tables of a table: those of its unique indexes, its copies, its large values and its stamps.
+    pub fn internal_tables(&self, table: &TableDef) -> Vec<Table> {
+        let entries = table.indexes.iter().filter_map(entries_table);
+        let parts = table.parts.map(|id| parts_table(id).with_storage(table.attributes.options.storage));
+        let stamps = self.replication.active.get(&table.id).map(|active| stamps_table(table, active.stamps));
+        entries.chain(copies_table(table)).chain(parts).chain(stamps).collect()
+    }
+
+    /// The schemas of a table and of its internal tables.
+    ///
+    /// # Errors
+    /// Those of [`Table::check`].
+    pub fn stored_schemas(&self, table: &TableDef) -> Result<Vec<Schema>, InvalidTable> {
+        let internal = self.internal_tables(table).into_iter().map(|internal| {
+            let (id, schema) = (Some(internal.id), Schema::new(internal)?);
+            Ok(match table.indexes.iter().any(|index| index.entries == id) {
+                true => schema.with_purpose(Purpose::UniqueEntries),
+                false if table.copies == id => schema.of_copies(),
+                false => schema,
+            })
+        });
+        std::iter::once(self.schema(table)).chain(internal).collect()
+    }
+
+    /// Whether the table with this ID, which may be an internal one, exists in at least this schema version.
+    pub fn has_version(&self, id: TableId, version: u32) -> bool {
+        self.owner_of(id).is_some_and(|owner| {
+            version <= if owner.id == id || owner.copies == Some(id) { owner.version } else { 1 }
+        })
+    }
+
+    /// Whether only replication may change a table.
+    pub fn is_read_only(&self, table: &TableDef) -> bool {
+        self.replication.is_read_only(table.attributes.purpose)
+    }
+
+    fn role(&self, table: &TableDef) -> Role {
+        self.replication.role(table.id, self.is_read_only(table))
+    }
+
+    /// The constraints of a table and the foreign keys that reference it; `None` if there are none.
+    pub fn resolved_constraints(&self, table: &TableDef) -> Option<Arc<TableConstraints>> {
+        let relation = |child: &TableDef, key: &ForeignKey| {
+            Relation::new(key, child, self.table(&key.parent).map(|parent| &parent.table)).map(Arc::new)
+        };
+        let mut to_parents: Vec<_> =
+            table.constraints.foreign_keys.iter().filter_map(|key| relation(table, key)).collect();
+        let mut from_children = Vec::new();
+        for child in self.children_of(&table.name) {
+            let keys = child.constraints.foreign_keys.iter().filter(|key| key.parent == table.name);
+            from_children
+                .extend(keys.filter_map(|key| relation(child, key)).filter(|it| it.parent.is_some()));
+        }
+        // InnoDB reports the first violated constraint in the order of their names.
+        to_parents.sort_by(|a, b| a.key.name.cmp(&b.key.name));
+        from_children.sort_by(|a, b| a.key.name.cmp(&b.key.name));
+        (!table.constraints.is_empty() || !from_children.is_empty()).then(|| {
+            Arc::new(TableConstraints { declared: table.constraints.clone(), to_parents, from_children })
+        })
+    }
+}
