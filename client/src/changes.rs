@@ -1,4 +1,4 @@
-//! Subscriptions to committed changes. See `docs/operating/changes.md`.
+//! Subscriptions to committed changes. See `docs/reference/changes.md`.
 //!
 //! ```no_run
 //! use twofold_client::changes::{Change, Filter, Origin};

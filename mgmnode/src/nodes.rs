@@ -1,4 +1,4 @@
-//! Online changes of the configuration's node lists, as pure functions. See `docs/operating/nodes.md`.
+//! Online changes of the configuration's node lists, as pure functions. See `docs/operating/scaling.md`.
 
 mod change;
 

@@ -1,4 +1,4 @@
-//! Large values. See `docs/reference/large-values.md`.
+//! Large values. See `docs/internals/large-values.md`.
 //!
 //! A row that would exceed [`ROW_BYTES_MAX`](crate::limits::ROW_BYTES_MAX) holds a [`Reference`] in place of its longest
 //! values. Their bytes are *parts*: immutable rows of an internal table, which the cluster client writes and reads. Data

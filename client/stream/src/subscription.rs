@@ -1,4 +1,4 @@
-//! Decodes a [`Feed`] into the changes that users subscribe to. See `docs/operating/changes.md`.
+//! Decodes a [`Feed`] into the changes that users subscribe to. See `docs/reference/changes.md`.
 
 mod batch;
 mod schema;

@@ -1,4 +1,4 @@
-//! Reopens tables whose rebuild has stalled between closing and swapping them. See `docs/internals/rebuild.md`.
+//! Reopens tables whose rebuild has stalled between closing and swapping them. See `docs/internals/schema-changes.md`.
 
 use std::collections::BTreeMap;
 

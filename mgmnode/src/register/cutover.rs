@@ -1,4 +1,4 @@
-//! The catalog changes that replace a table by its rebuilt copy. See `docs/internals/rebuild.md`.
+//! The catalog changes that replace a table by its rebuilt copy. See `docs/internals/schema-changes.md`.
 
 use twofold_proto::{
     error::{Error, ErrorCode},

@@ -1,4 +1,4 @@
-//! Finds the keys that have changed since a snapshot. See `docs/internals/rebuild.md`.
+//! Finds the keys that have changed since a snapshot. See `docs/internals/schema-changes.md`.
 
 use twofold_proto::{
     ids::{Epoch, TableId},

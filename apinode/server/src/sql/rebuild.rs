@@ -1,4 +1,4 @@
-//! Runs a table rebuild for ALTER TABLE. See `docs/internals/rebuild.md`.
+//! Runs a table rebuild for ALTER TABLE. See `docs/internals/schema-changes.md`.
 
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 

@@ -1,4 +1,4 @@
-//! Copies a table into a shadow with another definition while it serves, and swaps the two. See `docs/internals/rebuild.md`.
+//! Copies a table into a shadow with another definition while it serves, and swaps the two. See `docs/internals/schema-changes.md`.
 
 mod convert;
 mod rows;
