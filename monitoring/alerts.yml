@@ -1,5 +1,5 @@
 # Alerts and recommended actions. `critical` should page someone; `warning` can wait until morning.
-# See docs/operating/operations.md for details.
+# See docs/operating/monitoring.md for details.
 groups:
   - name: twofold
     rules:

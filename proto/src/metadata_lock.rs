@@ -1,4 +1,4 @@
-//! Metadata locks, which order SQL statements and schema changes. See `docs/reference/metadata-locks.md`. Requires cluster version 14.
+//! Metadata locks, which order SQL statements and schema changes. See `docs/internals/locking.md`. Requires cluster version 14.
 //!
 //! ```text
 //! binding: u8 0xff, u8 flags (1 holds the table, 2 waits to read, 4 READ COMMITTED, intent in the high half), u64 catalog version

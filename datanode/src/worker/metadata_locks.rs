@@ -1,5 +1,5 @@
 //! Metadata locks: schema changes wait for the transactions that hold a table, and statements that were bound before a change
-//! are refused after it. See `docs/reference/metadata-locks.md`.
+//! are refused after it. See `docs/internals/locking.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

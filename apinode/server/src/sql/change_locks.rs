@@ -1,4 +1,4 @@
-//! The lock that a schema change holds on its tables until all data nodes have the change. See `docs/reference/metadata-locks.md`.
+//! The lock that a schema change holds on its tables until all data nodes have the change. See `docs/internals/locking.md`.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The metadata locks of statements that read or write rows. See `docs/reference/metadata-locks.md`.
+//! The metadata locks of statements that read or write rows. See `docs/internals/locking.md`.
 
 use std::{
     sync::Arc,
