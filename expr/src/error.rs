@@ -28,15 +28,15 @@ macro_rules! codes {
 }
 
 codes! {
-    /// The database is there already.
+    /// The database already exists.
     DATABASE_EXISTS = 1007, "HY000";
-    /// The database to be dropped is not there.
+    /// The database to be dropped does not exist.
     NO_DATABASE_TO_DROP = 1008, "HY000";
     /// A view where a table is needed, or the reverse.
     WRONG_OBJECT = 1347, "HY000";
     /// A view's query uses a variable or a placeholder.
     VIEW_VARIABLE = 1351, "HY000";
-    /// A view's query can no longer be bound.
+    /// An object that a view uses is missing or not accessible.
     VIEW_INVALID = 1356, "HY000";
     /// A view uses itself.
     VIEW_RECURSIVE = 1462, "HY000";
@@ -94,33 +94,33 @@ codes! {
     CANNOT_CREATE_FILE = 1004, "HY000";
     /// The spill directory is full, or `spill_limit` is reached.
     DISK_FULL = 1021, "HY000";
-    /// A spill file cannot be read.
+    /// A spill file or a row of a disk table cannot be read.
     FILE_READ = 1024, "HY000";
     /// A spill file cannot be written.
     FILE_WRITE = 1026, "HY000";
     /// A SELECT ran longer than `max_execution_time`.
     QUERY_TIMEOUT = 3024, "HY000";
-    /// What other storage engines do.
+    /// The storage engine does not support the option.
     NO_SUCH_OPTION = 1031, "HY000";
     /// Too many connections.
     TOO_MANY_CONNECTIONS = 1040, "08004";
-    /// Nothing may be done there.
+    /// The user has no privilege in the database, or lacks one on the database as a whole.
     DATABASE_DENIED = 1044, "42000";
     /// Wrong user or password.
     ACCESS_DENIED = 1045, "28000";
-    /// No database is chosen.
+    /// No default database is selected.
     NO_DATABASE = 1046, "3D000";
     /// A command that the protocol does not have.
     UNKNOWN_COMMAND = 1047, "08S01";
-    /// NULL for a column that has none.
+    /// NULL for a NOT NULL column.
     NULL_VALUE = 1048, "23000";
     /// There is no such database.
     UNKNOWN_DATABASE = 1049, "42000";
-    /// The table is there already.
+    /// The table already exists.
     TABLE_EXISTS = 1050, "42S01";
-    /// The table to be dropped is not there.
+    /// The table to be dropped does not exist.
     NO_TABLE_TO_DROP = 1051, "42S02";
-    /// A column's name that may mean several.
+    /// A column name is ambiguous.
     AMBIGUOUS_COLUMN = 1052, "23000";
     /// There is no such column.
     UNKNOWN_COLUMN = 1054, "42S22";
@@ -170,7 +170,7 @@ codes! {
     NOT_UPDATABLE = 1288, "HY000";
     /// A recursive common table expression is not a UNION.
     RECURSION_WITHOUT_UNION = 3573, "HY000";
-    /// Its non-recursive queries do not come first.
+    /// The non-recursive queries of a recursive common table expression do not come first.
     RECURSION_WITHOUT_ANCHOR = 3574, "HY000";
     /// A recursive query has aggregates or window functions.
     RECURSION_AGGREGATES = 3575, "HY000";
@@ -224,13 +224,13 @@ codes! {
     DUPLICATE_COLUMN = 1060, "42S21";
     /// Two indexes of one name.
     DUPLICATE_KEY_NAME = 1061, "42000";
-    /// No such index, or it cannot go.
+    /// The column or index to be dropped does not exist, or cannot be dropped.
     CANNOT_DROP_KEY = 1091, "42000";
-    /// The key is there already.
+    /// A primary or unique key has a duplicate value.
     DUPLICATE_KEY = 1062, "23000";
-    /// Text that is no statement.
+    /// The statement has a syntax error.
     SYNTAX = 1064, "42000";
-    /// Two tables of one name in a statement.
+    /// A table name or alias is not unique.
     SAME_ALIAS = 1066, "42000";
     /// More tables than a statement may join.
     TOO_MANY_TABLES = 1116, "HY000";
@@ -238,15 +238,15 @@ codes! {
     TOO_MANY_COLUMNS = 1117, "HY000";
     /// The table that is changed is read by the same statement.
     CHANGED_TABLE = 1093, "HY000";
-    /// SELECTs of a UNION give other numbers of columns.
+    /// The queries of a UNION have different numbers of columns.
     UNION_COLUMNS = 1222, "21000";
-    /// A subquery that stands for a value gives several rows.
+    /// A scalar subquery returns several rows.
     SEVERAL_ROWS = 1242, "21000";
     /// A derived table without a name.
     NO_DERIVED_ALIAS = 1248, "42000";
-    /// ORDER BY of a UNION by a table's column.
+    /// The ORDER BY of a UNION names a table.
     ORDER_OF_PART = 1250, "42000";
-    /// More or fewer names than columns.
+    /// A column list and its query have different numbers of columns.
     NAME_COUNT = 1353, "HY000";
     /// A name that an index cannot have.
     WRONG_KEY_NAME = 1280, "42000";
@@ -254,7 +254,7 @@ codes! {
     WRONG_DATABASE_NAME = 1102, "42000";
     /// A name that a table cannot have.
     WRONG_TABLE_NAME = 1103, "42000";
-    /// Nothing was asked.
+    /// The query is empty.
     EMPTY_QUERY = 1065, "42000";
     /// A default that the column cannot have.
     INVALID_DEFAULT = 1067, "42000";
@@ -262,17 +262,17 @@ codes! {
     TWO_PRIMARY_KEYS = 1068, "42000";
     /// A key that is too long.
     KEY_TOO_LONG = 1071, "42000";
-    /// A key of a column that there is not.
+    /// A key names a column that does not exist.
     NO_KEY_COLUMN = 1072, "42000";
-    /// A number of characters that columns of the type cannot have.
+    /// A column is too long for its type.
     COLUMN_TOO_LONG = 1074, "42000";
-    /// An AUTO_INCREMENT column that is no key, or a second one.
+    /// An AUTO_INCREMENT column is not indexed, or the table has two.
     BAD_AUTO_INCREMENT = 1075, "42000";
-    /// What a connection is told that may not go on.
+    /// The client's handshake is invalid.
     BAD_HANDSHAKE = 1043, "08S01";
     /// There is no such connection.
     NO_SUCH_CONNECTION = 1094, "HY000";
-    /// Anything that has no number of its own.
+    /// An error without a more specific number.
     UNKNOWN_ERROR = 1105, "HY000";
     /// There is no such table of `information_schema`.
     UNKNOWN_TABLE = 1109, "42S02";
@@ -282,29 +282,29 @@ codes! {
     MISPLACED_AGGREGATE = 1111, "HY000";
     /// A table without columns.
     NO_COLUMNS = 1113, "42000";
-    /// No memory for more rows.
+    /// A data node lacks memory or disk space for more rows.
     TABLE_FULL = 1114, "HY000";
     /// A write to a standby. Drivers recognize this number after a failover.
     READ_ONLY_SERVER = 1290, "HY000";
-    /// A character set that there is not.
+    /// The character set is unknown.
     UNKNOWN_CHARSET = 1115, "42000";
-    /// A row over the limit.
+    /// A row exceeds the size limit.
     ROW_TOO_LARGE = 1118, "42000";
     /// The host may not connect.
     HOST_NOT_ALLOWED = 1130, "HY000";
-    /// Another number of values than of columns.
+    /// The numbers of values and columns differ.
     VALUE_COUNT = 1136, "21S01";
-    /// The rows of the table are made by the system.
+    /// The table is read-only.
     READ_ONLY_TABLE = 1036, "HY000";
     /// There is no such table.
     NO_SUCH_TABLE = 1146, "42S02";
     /// The packet is too large.
     PACKET_TOO_LARGE = 1153, "08S01";
-    /// A packet that does not come in turn.
+    /// A packet arrived out of order.
     PACKETS_OUT_OF_ORDER = 1156, "08S01";
-    /// A column's type that cannot be in a key.
+    /// A TEXT or BLOB column is in a key without a prefix length.
     BLOB_KEY = 1170, "42000";
-    /// A key prefix on a column that is no string, or longer than the column.
+    /// A key prefix is on a column that is not a string, or is longer than the column.
     WRONG_PREFIX = 1089, "HY000";
     /// A literal default for a TEXT, BLOB or JSON column.
     BLOB_DEFAULT = 1101, "42000";
@@ -314,13 +314,13 @@ codes! {
     EMPTY_PREFIX = 1391, "HY000";
     /// A display width or number of bits is too large.
     TOO_BIG_DISPLAY_WIDTH = 1439, "42000";
-    /// PARTITION BY HASH of a column that is no integer.
+    /// The column of PARTITION BY HASH is not an integer.
     PARTITION_COLUMN_TYPE = 1659, "HY000";
     /// The comment of an index is too long.
     LONG_INDEX_COMMENT = 1688, "HY000";
     /// A join changes the primary key of a table that it updates under two names.
     KEY_UPDATED_TWICE = 1706, "HY000";
-    /// BIT(0).
+    /// A BIT column has the length 0.
     INVALID_COLUMN_SIZE = 3013, "HY000";
     /// The expression of a generated column has a subquery or a variable.
     GENERATED_FUNCTION = 3102, "HY000";
@@ -346,17 +346,17 @@ codes! {
     EXPRESSION_VARIABLE = 3772, "HY000";
     /// DEFAULT() of a column whose default is an expression.
     DEFAULT_OF_EXPRESSION = 3773, "HY000";
-    /// A key column that may be NULL.
+    /// A primary key column is declared as nullable.
     NULLABLE_KEY = 1171, "42000";
     /// The table has no primary key.
     NO_PRIMARY_KEY = 1173, "42000";
-    /// The commit's outcome is not known.
+    /// The outcome of the commit or schema change is unknown.
     COMMIT_PENDING = 1180, "HY000";
     /// There is no such variable.
     UNKNOWN_VARIABLE = 1193, "HY000";
     /// The transaction is too large.
     TRANSACTION_TOO_LARGE = 1197, "HY000";
-    /// A lock was not to be had in time.
+    /// The statement timed out, usually while waiting for a lock. It can be retried.
     LOCK_WAIT_TIMEOUT = 1205, "HY000";
     /// A statement with NOWAIT would have to wait for a lock.
     LOCK_NOWAIT = 3572, "HY000";
@@ -374,23 +374,23 @@ codes! {
     UNSAFE_UPDATE = 1175, "HY000";
     /// WITH CONSISTENT SNAPSHOT has no effect at this isolation level.
     SNAPSHOT_IGNORED = 138, "HY000";
-    /// Columns of no table.
+    /// The query selects columns but has no table.
     NO_TABLES_USED = 1096, "HY000";
-    /// A table placed by columns that are not of its primary key.
+    /// A column of PARTITION BY is not in the primary key.
     PARTITION_OUTSIDE_KEY = 1503, "HY000";
     /// Wrong arguments.
     WRONG_ARGUMENTS = 1210, "HY000";
-    /// The transaction was rolled back for another one; try it again.
+    /// The transaction was rolled back, for example by a deadlock or a failover. It can be retried.
     DEADLOCK = 1213, "40001";
     /// The number of columns of two rows differs.
     OPERAND_COLUMNS = 1241, "21000";
-    /// A variable of another kind.
+    /// The variable is global, and cannot be set for a session.
     GLOBAL_VARIABLE = 1229, "HY000";
     /// A variable cannot have this value.
     WRONG_VARIABLE_VALUE = 1231, "42000";
     /// A variable needs a value of another type.
     WRONG_VARIABLE_TYPE = 1232, "42000";
-    /// This version does not do it.
+    /// The feature is not supported. The message names it.
     NOT_SUPPORTED = 1235, "42000";
     /// The variable cannot be set.
     READ_ONLY_VARIABLE = 1238, "HY000";
@@ -402,11 +402,11 @@ codes! {
     READ_TIMEOUT = 1159, "08S01";
     /// The connection was idle for `wait_timeout`.
     IDLE_TIMEOUT = 4031, "HY000";
-    /// An aggregate without arguments, or the like.
+    /// A function has the wrong number of arguments.
     WRONG_PARAMETER_COUNT = 1582, "42000";
-    /// The client does not do what it would have to.
+    /// The client does not support the required protocol or authentication method.
     AUTH_UNSUPPORTED = 1251, "08004";
-    /// Two things of one name.
+    /// A table name or alias is not unique.
     NOT_UNIQUE_TABLE = 1066, "42000";
     /// The result of GROUP_CONCAT exceeded `group_concat_max_len`.
     CUT_BY_GROUP_CONCAT = 1260, "HY000";
@@ -414,9 +414,9 @@ codes! {
     OUT_OF_RANGE = 1264, "22003";
     /// The value was cut, as a note or a warning.
     DATA_TRUNCATED = 1265, "01000";
-    /// Texts that compare by different collations.
+    /// The operands have collations that do not mix.
     ILLEGAL_MIX_OF_COLLATIONS = 1267, "HY000";
-    /// A collation that there is not.
+    /// The collation is unknown.
     UNKNOWN_COLLATION = 1273, "HY000";
     /// A collation belongs to another character set.
     COLLATION_CHARSET_MISMATCH = 1253, "42000";
@@ -426,11 +426,11 @@ codes! {
     INVALID_ON_UPDATE = 1294, "HY000";
     /// An AUTO_INCREMENT column has no values left.
     AUTO_INCREMENT_EXHAUSTED = 1467, "HY000";
-    /// A value that makes no sense as that type, as a warning or an error.
+    /// A value is invalid for its type.
     WRONG_VALUE = 1292, "22007";
-    /// Something went wrong for a moment.
+    /// The failure is temporary.
     TEMPORARY = 1297, "HY000";
-    /// Bytes that are no text.
+    /// A string is invalid in its character set.
     NOT_UTF8 = 1300, "HY000";
     /// There is no such function.
     UNKNOWN_FUNCTION = 1305, "42000";
@@ -440,21 +440,21 @@ codes! {
     NO_DEFAULT = 1364, "HY000";
     /// Division by zero.
     DIVISION_BY_ZERO = 1365, "22012";
-    /// A value that makes no sense in its column.
+    /// A value is invalid for its column.
     WRONG_VALUE_FOR_COLUMN = 1366, "HY000";
     /// More placeholders than a statement may have.
     TOO_MANY_PLACEHOLDERS = 1390, "HY000";
-    /// Text or binary that is longer than the column.
+    /// A string is longer than its column.
     DATA_TOO_LONG = 1406, "22001";
-    /// The table was changed meanwhile; try again.
+    /// The table's definition has changed. The transaction can be retried.
     TABLE_CHANGED = 1412, "HY000";
-    /// More scale than precision.
+    /// The scale exceeds the precision.
     SCALE_OVER_PRECISION = 1427, "42000";
-    /// More digits than a type has.
+    /// The scale is too large for the type.
     TOO_BIG_SCALE = 1425, "42000";
-    /// More precision than a type has.
+    /// The precision is too large for the type.
     TOO_BIG_PRECISION = 1426, "42000";
-    /// A time outside the years that there are.
+    /// A date or time is outside the supported range.
     TIME_OVERFLOW = 1441, "22008";
     /// A child row has no parent.
     NO_REFERENCED_ROW = 1452, "23000";
@@ -524,7 +524,7 @@ codes! {
     ALWAYS_ENFORCED = 3941, "HY000";
     /// A referential action would write to a generated column.
     ACTION_ON_GENERATED = 3104, "HY000";
-    /// Text that is no JSON.
+    /// The text is not valid JSON.
     INVALID_JSON = 3140, "22032";
     /// The value of `time_zone` is not a known zone or a valid offset.
     UNKNOWN_TIME_ZONE = 1298, "HY000";
@@ -574,11 +574,11 @@ codes! {
     JSON_VALUE_MISSING = 3966, "22035";
     /// The path of JSON_VALUE selects several values.
     JSON_VALUES_SEVERAL = 3967, "22034";
-    /// The same text twice among those of an ENUM.
+    /// An ENUM or SET has a duplicate member.
     DUPLICATE_MEMBER = 1291, "HY000";
     /// A column that becomes NOT NULL has a NULL.
     INVALID_NULL = 1138, "22004";
-    /// A pattern that makes no sense.
+    /// A pattern is invalid, or too expensive to match.
     BAD_PATTERN = 1139, "42000";
     /// A numeric literal that no DOUBLE can hold.
     ILLEGAL_NUMBER = 1367, "22007";
@@ -592,15 +592,15 @@ codes! {
     CANNOT_CONVERT_STRING = 3854, "HY000";
     /// A recursive query has exceeded `cte_max_recursion_depth`.
     RECURSION_TOO_DEEP = 3636, "HY000";
-    /// Nested too deeply.
+    /// The statement is nested too deeply.
     STACK_OVERRUN = 1436, "HY000";
-    /// The name of a user, or of a host, that is too long.
+    /// A user or host name is too long.
     NAME_OF_USER_TOO_LONG = 1470, "HY000";
-    /// The user has as many connections as it may.
+    /// The user has reached a quota.
     USER_LIMIT_REACHED = 1226, "42000";
-    /// The user may not do that.
+    /// The user lacks a global privilege.
     PRIVILEGE_NEEDED = 1227, "42000";
-    /// There is no such user.
+    /// The account or the grant does not exist.
     NO_SUCH_GRANT = 1141, "42000";
     /// The user lacks a privilege on a table.
     TABLE_DENIED = 1142, "42000";
@@ -616,23 +616,23 @@ codes! {
     NO_SUCH_ROUTINE_GRANT = 1403, "42000";
     /// EXPLAIN of a view needs SHOW VIEW.
     VIEW_NO_EXPLAIN = 1345, "HY000";
-    /// GRANT does not make users.
+    /// GRANT names an account that does not exist.
     GRANT_TO_NOBODY = 1410, "42000";
-    /// Users are not made, changed or removed.
+    /// The account cannot be created, changed or dropped.
     CANNOT_CHANGE_USER = 1396, "HY000";
-    /// Nobody comes without TLS.
+    /// The server requires TLS.
     TLS_REQUIRED = 3159, "HY000";
     /// The certificate or its key cannot be used.
     CANNOT_RELOAD_TLS = 3888, "HY000";
     /// The statement was killed.
     INTERRUPTED = 1317, "70100";
-    /// The connection belongs to somebody else.
+    /// The connection to be killed belongs to another account.
     NOT_OWNER = 1095, "HY000";
     /// More prepared statements than a connection may have.
     TOO_MANY_PREPARED = 1461, "42000";
     /// The isolation level cannot change within a transaction.
     TRANSACTION_IN_PROGRESS = 1568, "25001";
-    /// Nothing may be written in this transaction.
+    /// A write in a read-only transaction.
     READ_ONLY_TRANSACTION = 1792, "25006";
     /// A table's comment is too long.
     LONG_TABLE_COMMENT = 1628, "HY000";
@@ -640,13 +640,13 @@ codes! {
     LONG_COLUMN_COMMENT = 1629, "HY000";
     /// A number does not fit its type.
     NUMBER_OUT_OF_RANGE = 1690, "22003";
-    /// A broken promise of ours.
+    /// An internal error occurred.
     INTERNAL = 1815, "HY000";
-    /// A packet that makes no sense.
+    /// A packet is malformed.
     MALFORMED_PACKET = 1835, "HY000";
     /// The statement needs more memory than it may have.
     OUT_OF_SORT_MEMORY = 1038, "HY001";
-    /// Prepared statements are of one statement.
+    /// The text cannot be used as a prepared statement.
     NOT_PREPARABLE = 1295, "HY000";
     /// The name of a user lock is empty, NULL or not valid text.
     USER_LOCK_WRONG_NAME = 3057, "42000";

@@ -57,96 +57,96 @@ macro_rules! codes {
 }
 
 codes! {
-    /// Bytes that are no request.
+    /// The request is invalid.
     Malformed = 1001, Permanent, "correct the request";
-    /// A table that the catalog does not have.
+    /// The table does not exist.
     NoSuchTable = 1002, Permanent, "create the table, or correct its name";
     /// The operation was made for another version of the table.
     StaleSchema = 1003, Temporary, "fetch the catalog and try again";
-    /// More operations or bytes than one request or transaction may have.
+    /// A request or transaction has too many operations or bytes.
     TooLarge = 1004, Permanent, "split the request";
-    /// A row over the limit.
+    /// A row exceeds the size limit.
     RowTooLarge = 1005, Permanent, "reduce the size of the row";
-    /// A key over the limit.
+    /// A key exceeds the size limit.
     KeyTooLarge = 1006, Permanent, "use a shorter key";
-    /// A column that the table does not have, or has twice in the request.
+    /// A column does not exist, or the request names it twice.
     BadColumn = 1007, Permanent, "correct the column";
-    /// A value that does not fit its column.
+    /// A value does not fit its column.
     BadValue = 1008, Permanent, "correct the value";
-    /// A table of that name is there already.
+    /// The table already exists.
     TableExists = 1009, Permanent, "use another name, or drop the table first";
-    /// A table definition that cannot be.
+    /// The table definition is invalid.
     BadTable = 1010, Permanent, "correct the definition";
-    /// An insert found the key.
+    /// An insert found a row with the same primary key.
     DuplicateKey = 1011, Permanent, "use another key, or write instead of insert";
     /// An update or delete found no row.
     NoSuchRow = 1012, Permanent, "insert the row first";
-    /// A condition of the operation did not hold.
+    /// A condition of the operation was false.
     ConditionFalse = 1013, Permanent, "read the row again before retrying";
-    /// Something that this version does not do.
+    /// The feature is not supported.
     NotSupported = 1014, Permanent, "this version does not support it";
     /// The table has an index of that name.
     IndexExists = 1015, Permanent, "use another name, or drop the index first";
-    /// An index that the table does not have.
+    /// The index does not exist.
     NoSuchIndex = 1016, Permanent, "correct the index's name";
     /// Another row has the same values in a unique index.
     DuplicateEntry = 1017, Permanent, "use other values";
     /// The table has a column of that name.
     ColumnExists = 1018, Permanent, "use another name";
-    /// Nobody knows who asks.
+    /// The client is not authenticated.
     NotKnown = 1019, Permanent, "provide a user name and password, or a cluster certificate";
-    /// The user may not do that.
+    /// The user lacks a privilege.
     AccessDenied = 1020, Permanent, "have an administrator grant it, for example: GRANT SELECT, INSERT ON database.* TO user";
 
-    /// It was aborted to resolve a deadlock.
+    /// The transaction was aborted to resolve a deadlock.
     Deadlock = 2001, Temporary, "try the transaction again";
-    /// A lock was not to be had in time.
+    /// A lock wait timed out.
     LockWaitTimeout = 2002, Temporary, "try the transaction again";
-    /// A node that it used is gone or has handed over.
+    /// A node that the transaction used has failed or handed over a partition.
     PrimaryChanged = 2003, Temporary, "try the transaction again";
-    /// No such transaction is open here; it may have been idle for too long.
+    /// The transaction is not open. It may have been idle for too long.
     NoSuchTransaction = 2004, Temporary, "begin the transaction again";
-    /// A statement for a transaction that has failed and only waits for its end.
+    /// The transaction has already failed, and must be rolled back.
     TransactionFailed = 2005, Temporary, "roll back and try the transaction again";
 
-    /// The worker does not serve the partition now, or the caller's view is old.
+    /// The worker does not serve the partition, or the client's membership view is outdated.
     NotServing = 3001, Temporary, "try again in a moment";
     /// The process is stopping.
     Stopping = 3002, Temporary, "try again with another node";
-    /// Too much is waiting already.
+    /// Too many requests are waiting, or a quota is exhausted.
     Overloaded = 3003, Temporary, "try again at a lower request rate";
-    /// No answer came in time, and the outcome could not be learned in time either.
+    /// The outcome of the request is unknown, usually after a timeout.
     OutcomePending = 3004, Unknown, "query the status of the transaction";
-    /// No answer came in time, and nothing was applied.
+    /// The request timed out, and nothing was applied.
     Timeout = 3005, Temporary, "try again";
 
-    /// No memory for more rows.
+    /// A data node has no memory for more rows.
     TableFull = 4001, Temporary, "delete rows, or raise data_memory";
-    /// A limit on connections, transactions or the like.
+    /// A limit on connections, transactions or similar objects was reached.
     TooMany = 4002, Temporary, "close some, or raise the limit";
 
-    /// A config that cannot be.
+    /// The configuration is invalid.
     BadConfig = 5001, Permanent, "correct the config";
-    /// A node that may not join.
+    /// The node is not allowed to join the cluster.
     JoinRefused = 5002, Permanent, "correct the id, the cluster name or the address";
     /// No management leader is known.
     NoLeader = 5003, Temporary, "try again in a moment; check that a majority of the management nodes is running";
-    /// It would leave a node group without a serving node.
+    /// The action would leave a node group without a serving node.
     LastOfGroup = 5004, Permanent, "start its buddy first; with --force, the node group's rows are unavailable until the node is back";
-    /// A node that the config does not have.
+    /// The node is not in the configuration.
     NoSuchNode = 5005, Permanent, "correct the name of the node";
-    /// The management nodes run on directories that are not the ones they had.
+    /// The management nodes have lost the metadata store, or have an outdated copy.
     RegisterLost = 5006, Permanent,
         "restart the management nodes with their original directories; if those are lost, run `twofold mgm \
          rebuild` to rebuild the metadata store from the data nodes";
-    /// A node that is asked for something and does not run.
+    /// A required node is not running.
     NotRunning = 5007, Permanent, "run `twofold show` to see which nodes are running";
-    /// The register was not rebuilt.
+    /// The metadata store was not rebuilt.
     NotRebuilt = 5008, Permanent, "run `twofold show` to see the cluster's state";
-    /// A setting that cannot be changed so.
+    /// The setting cannot be changed as requested.
     BadSetting = 5009, Permanent, "run `twofold config explain` to list the settings";
 
-    /// A broken promise of ours.
+    /// An internal error occurred.
     Internal = 9001, Permanent, "report this as a bug and include the log";
 
     /// The row versions that a snapshot needs are no longer available.

@@ -79,7 +79,7 @@ codes! {
     BAD_SQLSTATE = 1407, "42000";
     /// Two handlers of a block for one condition.
     DUPLICATE_HANDLER = 1413, "42000";
-    /// The argument for an OUT parameter is no variable.
+    /// The argument for an OUT parameter is not a variable.
     NOT_A_VARIABLE = 1414, "42000";
     /// A function or trigger returns a result set.
     RESULT_FORBIDDEN = 1415, "0A000";
@@ -105,7 +105,7 @@ codes! {
     SIGNALLED_WARNING = 1642, "01000";
     /// SIGNAL of class 02.
     SIGNALLED_NOT_FOUND = 1643, "02000";
-    /// SIGNAL of any other class.
+    /// SIGNAL of a class other than 01 and 02.
     SIGNALLED_EXCEPTION = 1644, "45000";
     /// RESIGNAL outside a handler.
     RESIGNAL_WITHOUT_HANDLER = 1645, "0K000";
@@ -121,6 +121,6 @@ codes! {
     NO_NEIGHBOUR = 3011, "HY000";
     /// CREATE TRIGGER IF NOT EXISTS has found the trigger.
     TRIGGER_EXISTS_ON_TABLE = 4099, "HY000";
-    /// It has found a trigger of that name on another table.
+    /// CREATE TRIGGER IF NOT EXISTS has found a trigger of that name on another table.
     TRIGGER_EXISTS_ELSEWHERE = 4100, "HY000";
 }
