@@ -9,8 +9,8 @@ from pathlib import Path
 from jobs import Job, Stage
 
 LAYERS = {
-    "lint": "rustfmt, clippy, shellcheck, ruff and the purity rules",
-    "docs": "rustdoc warnings and documentation tests",
+    "lint": "rustfmt, clippy, shellcheck, ruff, the purity rules and the manual's links",
+    "docs": "rustdoc warnings, documentation tests and the generated references",
     "api": "the released interfaces are intact",
     "unit": "the crates' unit and integration tests",
     "model": "the model checker",
@@ -114,7 +114,7 @@ def cargo_build(targets: list[str]) -> set[TestBinary]:
 
 def build(layers: set[str]) -> list[TestBinary]:
     """Builds what the layers need, and returns their test binaries."""
-    programs = ["--bins", "--examples"] if layers & {"api", "processes", "clients", "sql"} else []
+    programs = ["--bins", "--examples"] if layers & {"docs", "api", "processes", "clients", "sql"} else []
     named = [f"--test={target}" for (_, target), layer in TARGET_LAYERS.items() if layer in layers]
     binaries: set[TestBinary] = set()
     # --tests omits the process tests and overrides --test, so it needs its own invocation.
@@ -196,6 +196,9 @@ def script_jobs(layers: set[str], quick: bool) -> list[Job]:
         jobs += [job for job in program_jobs("clients", "tests/clients") if is_exhaustive() or job.name not in SOAK_CLIENTS]
     if "lint" in layers:
         jobs.append(command_job("lint scripts", "scripts/lib/lint-scripts"))
+        jobs.append(command_job("lint manual", "tests/manual/run lint"))
+    if "docs" in layers:
+        jobs.append(command_job("docs references", "tests/manual/run reference", **PREBUILT))
     return jobs
 
 
