@@ -14,7 +14,10 @@ use tokio::{
     sync::{mpsc, watch},
     task::spawn_local,
 };
-use twofold_cluster_client::client::{Bounds, Client, Effect, Input, Setup};
+use twofold_cluster_client::{
+    client::{Bounds, Client, Effect, Input, Setup},
+    request::{self, ResultDemand},
+};
 use twofold_proto::{catalog::Definitions, config::ClusterConfig, ids::Endpoint};
 use twofold_runtime::{
     Directory, Driver, Local, Mailbox, Owner, clock::Clock, metrics::DriverMetrics, panics,
@@ -23,11 +26,32 @@ use twofold_runtime::{
 use crate::{
     clock::SharedClock,
     find::setup,
-    handle::{HandedOut, Handle, Reply, SharedTables, Submission},
+    handle::{HandedOut, Handle, Holder, Reply, SharedTables, Submission},
 };
 
 type ThreadClient = Local<Client, ClientOwner>;
 type Waiting = Rc<RefCell<HashMap<u64, Reply>>>;
+
+thread_local! {
+    /// The requests of this thread's client, if it has accounts. A [`Client`] must be `Send`, so it cannot refer to them.
+    static ACCOUNTED: RefCell<Waiting> = RefCell::default();
+}
+
+/// Lets the account of each request decide about its results. Requests without one use that of the thread.
+#[derive(Debug)]
+struct Accounted(HandedOut);
+
+impl request::HandedOut for Accounted {
+    fn bytes(&self) -> usize {
+        self.0.bytes()
+    }
+
+    fn admits(&self, token: Option<u64>, demand: ResultDemand) -> bool {
+        let Some(thread) = &self.0.holder else { return demand.fits() };
+        let own = ACCOUNTED.with_borrow(|waiting| waiting.borrow().get(&token?)?.handed_out.holder.clone());
+        own.as_ref().unwrap_or(thread).admits(demand)
+    }
+}
 
 /// What other threads tell a thread's client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -153,11 +177,26 @@ pub fn connect_bounded(
     bounds: Bounds,
     metrics: DriverMetrics,
 ) -> (Driver<Client, ClientOwner>, Handle) {
+    connect_accounted(connect, bounds, metrics, None)
+}
+
+/// Like [`connect_bounded`]. With a `holder`, [accounts](Handle::charged_to) decide about results; a thread can have one such client.
+#[doc(hidden)]
+pub fn connect_accounted(
+    connect: Connect,
+    bounds: Bounds,
+    metrics: DriverMetrics,
+    holder: Option<Arc<dyn Holder>>,
+) -> (Driver<Client, ClientOwner>, Handle) {
     let Connect { own, config, directory, tables, mailbox } = connect;
     let mut client = Client::new(Setup { bounds, ..setup(own, &config) });
     client.hand_off_catalogs();
-    let (waiting, handed_out) = (Waiting::default(), HandedOut::default());
-    client.count_handed_out(Box::new(handed_out.clone()));
+    let (waiting, mut handed_out) = (Waiting::default(), HandedOut::default());
+    if holder.is_some() {
+        ACCOUNTED.set(waiting.clone());
+    }
+    handed_out.holder = holder;
+    client.count_handed_out(Box::new(Accounted(handed_out.clone())));
     let (handle, submissions) = Handle::new(tables.clone(), handed_out);
     let owner = ClientOwner {
         waiting: waiting.clone(),

@@ -5,7 +5,7 @@ use std::{
     pin::Pin,
     sync::{
         Arc,
-        atomic::{AtomicU16, AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicU16, AtomicU64, Ordering},
     },
     task::{Context, Poll},
     time::{SystemTime, UNIX_EPOCH},
@@ -18,7 +18,7 @@ use tokio::{
         oneshot, watch,
     },
 };
-use twofold_cluster_client::request::{self, Answer, Failure, Operations, Options, Request, Results, Scope};
+use twofold_cluster_client::request::{Answer, Failure, Operations, Options, Request, Results, Scope};
 use twofold_proto::{
     error::{Error, ErrorCode},
     format::ClusterVersion,
@@ -27,6 +27,7 @@ use twofold_proto::{
 };
 use twofold_runtime::{clock::Clock, panics};
 
+pub use crate::held::{HandedOut, Held, Holder};
 pub use crate::tables::{SharedTables, Tables};
 use crate::{
     admission::{self, Admission, Places},
@@ -38,37 +39,6 @@ const WAITING_MAX: usize = 1024;
 
 /// The catalog entry that holds the key for signing transaction tokens. [`Tables`] hides it from all frontends.
 pub const TOKEN_KEY_TABLE: &str = "mysql.token_key";
-
-/// Counts the bytes of results that a client has handed to frontends, and that these have not written yet.
-#[derive(Clone, Default, Debug)]
-pub struct HandedOut(Arc<AtomicUsize>);
-
-impl HandedOut {
-    /// So many more, until what this returns is dropped.
-    pub fn hold(&self, bytes: usize) -> Held {
-        self.0.fetch_add(bytes, Ordering::Relaxed);
-        Held { bytes, of: self.clone() }
-    }
-}
-
-impl request::HandedOut for HandedOut {
-    fn bytes(&self) -> usize {
-        self.0.load(Ordering::Relaxed)
-    }
-}
-
-/// Results that are counted as handed out while this is there.
-#[derive(Debug)]
-pub struct Held {
-    bytes: usize,
-    of: HandedOut,
-}
-
-impl Drop for Held {
-    fn drop(&mut self) {
-        self.of.0.fetch_sub(self.bytes, Ordering::Relaxed);
-    }
-}
 
 /// What frontends hand to a thread's client.
 #[derive(Debug)]
@@ -87,7 +57,7 @@ pub enum Submission {
 #[derive(Debug)]
 pub struct Reply {
     answer: oneshot::Sender<(Answer, Held)>,
-    handed_out: HandedOut,
+    pub(crate) handed_out: HandedOut,
     /// What the request takes until it is answered.
     _places: Places,
 }
@@ -95,7 +65,7 @@ pub struct Reply {
 impl Reply {
     /// Answers. Its results count as handed out until the frontend has written them, or is found to be gone.
     pub fn send(self, answer: Answer) {
-        let held = self.handed_out.hold(answer.result_bytes());
+        let held = self.handed_out.into_held(answer.result_bytes());
         // A frontend that has gone needs no answer.
         let _ = self.answer.send((answer, held));
     }
@@ -161,6 +131,15 @@ impl Handle {
     /// Counts bytes that a frontend has made of results as handed out, until what this returns is dropped.
     pub fn hold(&self, bytes: usize) -> Held {
         self.handed_out.hold(bytes)
+    }
+
+    /// A handle whose results are charged to this account.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn charged_to(&self, holder: Arc<dyn Holder>) -> Handle {
+        let mut handle = self.clone();
+        handle.handed_out.holder = Some(holder);
+        handle
     }
 
     /// The tables.

@@ -66,6 +66,7 @@ pub mod embed;
 mod error;
 pub mod find;
 pub mod handle;
+mod held;
 mod operation;
 pub mod query;
 mod row;

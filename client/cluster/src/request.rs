@@ -364,6 +364,34 @@ const RESULT_OVERHEAD: usize = 64;
 pub trait HandedOut: fmt::Debug + Send {
     /// So many.
     fn bytes(&self) -> usize;
+
+    /// Whether a further result may be buffered for the request with this token, if it is known. The client asks only when more
+    /// than half of its limit would be in use.
+    #[doc(hidden)]
+    fn admits(&self, _token: Option<u64>, demand: ResultDemand) -> bool {
+        demand.fits()
+    }
+}
+
+/// A result that needs memory. All sizes are in bytes.
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ResultDemand {
+    /// Its size.
+    pub bytes: usize,
+    /// The results of the same request that the client has collected and not handed out yet.
+    pub collected: usize,
+    /// All results of the client, including those that it has handed out.
+    pub used: usize,
+    /// The limit on `used`.
+    pub limit: usize,
+}
+
+impl ResultDemand {
+    /// Whether it is within the limit.
+    pub fn fits(self) -> bool {
+        self.used + self.bytes <= self.limit
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]

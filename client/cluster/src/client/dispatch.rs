@@ -66,16 +66,16 @@ impl Client {
         }
         // A rollback is small, makes room, and there is one for each open transaction at most.
         let rolls_back = matches!(work, Work::Statement(statement) if statement.has(ROLLBACK));
-        if !rolls_back && !self.calls.has_room(bounds) {
+        // What holds locks must be able to end.
+        let ends =
+            matches!(work, Work::Statement(statement) if statement.has(COMMIT) && !statement.has(BEGIN));
+        if !rolls_back && !ends && !self.calls.has_room(bounds) {
             let (calls, bytes) = (self.calls.len() + self.calls.sharers, self.calls.bytes);
             let text = format!("{calls} requests ({bytes} bytes) are already in flight on this client");
             return Err(Error::new(ErrorCode::Overloaded, text));
         }
-        // What holds locks must be able to end.
-        let ends =
-            matches!(work, Work::Statement(statement) if statement.has(COMMIT) && !statement.has(BEGIN));
         if !rolls_back && !ends && work != Work::Question {
-            self.room_for_results(1)?;
+            self.room_for_results(owner, 1)?;
         }
         let slot = self.calls.take();
         let (now, timestamp) = (self.now, self.timestamp());

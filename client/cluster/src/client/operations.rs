@@ -17,7 +17,7 @@ use twofold_proto::{
     wire::{Malformed, Reader, Writer},
 };
 
-use crate::request::{Answer, Durability, Failure, Operations, Options, Request, Results};
+use crate::request::{Answer, Durability, Failure, Operations, Options, Request, ResultDemand, Results};
 
 use super::{
     Client,
@@ -229,7 +229,7 @@ impl Client {
         if let Some(&(_, slot)) = self.unsent_reads.0.find(hash, same)
             && self.calls.has_room(&self.setup.bounds)
         {
-            self.room_for_results(1)?;
+            self.room_for_results(owner, 1)?;
             self.counters.shared += 1;
             self.calls.share(slot, owner);
             return Ok(());
@@ -370,7 +370,7 @@ impl Client {
         let &Call { owner, durability, .. } = self.calls.get(slot);
         let room = match result {
             Some(result) if durability == Durability::Disk && result.len() > SMALL_RESULT => {
-                self.room_for_results(result.len())
+                self.room_for_results(owner, result.len())
             }
             Some(result) => self.room_in_batch(owner, result),
             None => Ok(()),
@@ -415,9 +415,10 @@ impl Client {
     #[inline]
     fn room_in_batch(&self, owner: Owner, result: &[u8]) -> Result<(), Error> {
         match owner {
-            Owner::Part { batch, .. } if result.len() > SMALL_RESULT => {
-                self.batches.room(batch, result.len()).and_then(|()| self.room_for_results(result.len()))
-            }
+            Owner::Part { batch, .. } if result.len() > SMALL_RESULT => self
+                .batches
+                .room(batch, result.len())
+                .and_then(|()| self.room_for_results(owner, result.len())),
             _ => Ok(()),
         }
     }
@@ -430,12 +431,31 @@ impl Client {
             + self.handed_out.as_ref().map_or(0, |handed_out| handed_out.bytes())
     }
 
-    /// Whether there may be so many more bytes of results.
-    pub(super) fn room_for_results(&self, bytes: usize) -> Result<(), Error> {
-        if self.result_bytes() + bytes <= self.setup.bounds.result_bytes {
+    /// Whether there may be so many more bytes of results for this owner.
+    #[inline]
+    pub(super) fn room_for_results(&self, owner: Owner, bytes: usize) -> Result<(), Error> {
+        let (used, limit) = (self.result_bytes(), self.setup.bounds.result_bytes);
+        if used + bytes <= limit / 2 {
             return Ok(());
         }
-        let text = format!("{} bytes of results are waiting to be read by clients", self.result_bytes());
+        self.room_under_pressure(owner, ResultDemand { bytes, collected: 0, used, limit })
+    }
+
+    #[cold]
+    fn room_under_pressure(&self, owner: Owner, mut demand: ResultDemand) -> Result<(), Error> {
+        let token = match owner {
+            Owner::Operation(token) | Owner::Request(token) => Some(token),
+            Owner::Part { batch, .. } => self.batches.slots[batch as usize].as_ref().map(|batch| {
+                demand.collected = batch.results.bytes();
+                batch.token
+            }),
+            Owner::Piece(number) => self.ranges.token(number),
+            Owner::Nobody => None,
+        };
+        if self.handed_out.as_ref().map_or(demand.fits(), |handed_out| handed_out.admits(token, demand)) {
+            return Ok(());
+        }
+        let text = format!("{} bytes of results are waiting to be read by clients", demand.used);
         Err(Error::new(ErrorCode::Overloaded, text))
     }
 
@@ -496,7 +516,8 @@ impl Client {
         if !matches!(call.work, Work::Scan { .. }) {
             return Err(Malformed("ScanConf: not for a scan"));
         }
-        if let Err(error) = self.room_for_results(body.len()) {
+        let owner = call.owner;
+        if let Err(error) = self.room_for_results(owner, body.len()) {
             self.conclude_failed(conf.request, error, None, TransactionState::Aborted);
             return Ok(());
         }

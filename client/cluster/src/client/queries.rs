@@ -60,7 +60,7 @@ impl Client {
     pub(super) fn on_query_conf(&mut self, link: LinkId, body: &[u8]) -> Result<(), Malformed> {
         let conf = QueryConf::parse(body)?;
         self.check_query_call(link, conf.request)?;
-        match self.room_for_results(body.len()) {
+        match self.room_for_results(self.calls.get(conf.request).owner, body.len()) {
             Ok(()) => self.conclude_query(conf.request, Answer::Query(conf)),
             Err(error) => self.conclude_failed(conf.request, error, None, TransactionState::Aborted),
         }

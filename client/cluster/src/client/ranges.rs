@@ -68,6 +68,11 @@ impl Ranges {
         self.bytes
     }
 
+    /// The token of a step's request.
+    pub fn token(&self, number: u32) -> Option<u64> {
+        self.open.get(&number).map(|range| range.token)
+    }
+
     /// Every answer that a step waits for has a call.
     pub fn check(&self, owners: impl Iterator<Item = Owner>) {
         let mut left: BTreeMap<u32, usize> =
@@ -181,8 +186,8 @@ impl Client {
         if !matches!(call.work, Work::Range { .. }) {
             return Err(Malformed("RangeConf: not for an index scan"));
         }
-        let partition = call.partition;
-        let room = self.room_for_results(rows.len());
+        let (partition, owner) = (call.partition, call.owner);
+        let room = self.room_for_results(owner, rows.len());
         let owner = std::mem::replace(&mut self.calls.get_mut(conf.request).owner, Owner::Nobody);
         self.release(conf.request);
         let Owner::Piece(number) = owner else { return Ok(()) };

@@ -662,8 +662,9 @@ impl Client {
         epoch: Epoch,
         received: &[Option<&[u8]>],
     ) {
-        let room = self.room_for_results(received.iter().flatten().map(|result| result.len()).sum());
         let call = self.calls.get(slot);
+        let room =
+            self.room_for_results(call.owner, received.iter().flatten().map(|result| result.len()).sum());
         let mut repeatable = Vec::new();
         if room.is_err() {
             let mut reader = Reader::new(&call.body, "operations");

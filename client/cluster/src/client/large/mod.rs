@@ -275,7 +275,8 @@ impl Client {
         let is_oldest = holders().next().is_none_or(|(oldest, _)| *oldest == id);
         let fits =
             is_oldest || holders().map(|(_, job)| job.reserved).sum::<usize>() + bytes <= WORKING_BYTES;
-        let is_granted = fits && self.room_for_results(bytes).is_ok();
+        let owner = Owner::Request(self.jobs.running[&id].token);
+        let is_granted = fits && self.room_for_results(owner, bytes).is_ok();
         if is_granted {
             self.jobs.running.get_mut(&id).expect("it runs").reserved += bytes;
         }

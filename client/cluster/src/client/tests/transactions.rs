@@ -508,6 +508,21 @@ fn a_rollback_is_sent_whatever_is_full() {
 }
 
 #[test]
+fn a_commit_needs_no_free_memory() {
+    let full: [fn(&mut Bounds); 2] = [|bounds| bounds.bytes = 1, |bounds| bounds.result_bytes = 0];
+    for (index, change) in full.into_iter().enumerate() {
+        let mut net = bounded(|_| ());
+        net.operate(9, write(0));
+        net.one_write(11);
+        change(&mut net.client.setup.bounds);
+        net.submit(2, Request::Statement(statement(2, &[write(0)], End::Stay)));
+        assert_eq!(code_and_state(&net.answer()), (ErrorCode::Overloaded, Open), "{index}");
+        net.submit(3, Request::Statement(statement(3, &[], End::Commit)));
+        assert_eq!(net.one_statement(11).flags, COMMIT, "{index}");
+    }
+}
+
+#[test]
 fn a_refused_way_back_to_a_savepoint_ends_the_transaction() {
     // Too large; too much under way; too much in the link.
     let refused: [fn(&mut Net) -> Operations; 3] = [
