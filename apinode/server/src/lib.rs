@@ -10,6 +10,8 @@ mod evictions;
 pub mod grpc;
 pub mod http;
 pub mod memcached;
+#[doc(hidden)]
+pub mod memory;
 pub mod monitor;
 pub mod redis;
 pub mod replication;

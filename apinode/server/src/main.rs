@@ -22,14 +22,14 @@ use twofold_apinode_server::{
     certificate::Certificate,
     cluster, durations, grpc,
     http::Server as HttpServer,
-    limits, memcached,
+    limits, memcached, memory as accounts,
     monitor::Monitor,
     redis, replication, sql,
     web::Web,
 };
 use twofold_client::{
     admission::Admission,
-    connect::{Connect, Message, connect_bounded},
+    connect::{Connect, Message, connect_accounted},
     handle::SharedTables,
 };
 use twofold_proto::{
@@ -279,6 +279,8 @@ fn start(
     metrics.ask(move |tell| statements.figures(tell));
     metrics.ask(durations::figures);
     metrics.ask(panics::figures);
+    metrics.ask(accounts::figures);
+    spawn_local(accounts::watch_connections());
     let monitor = servers.monitor.clone();
     metrics.ask(move |tell| monitor.figures(tell));
     metrics.ask(grpc::changes::figures);
@@ -387,7 +389,8 @@ async fn serve(
     report: &mpsc::UnboundedSender<Report>,
 ) -> Result<(), Box<dyn std::error::Error>> {
     let (node, place) = (own.own.node, own.own.worker.0.into());
-    let (driver, handle) = connect_bounded(own, bounds, metrics);
+    let account = accounts::thread_account(bounds.result_bytes);
+    let (driver, handle) = connect_accounted(own, bounds, metrics, Some(account));
     let handle = handle.with_admission(admission);
     let listen = async {
         let prepared = cluster::prepare(&handle).await;
@@ -422,7 +425,7 @@ async fn serve(
             .initial_connection_window_size(CONNECTION_WINDOW)
             .http2_keepalive_interval(Some(KEEPALIVE_EVERY))
             .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT));
-        Ok(server.add_routes(services).serve_with_incoming(grpc::incoming(calls, access)).await?)
+        Ok(server.add_routes(services).serve_with_incoming(grpc::watched(calls, access)).await?)
     };
     tokio::select! {
         () = driver.run() => Ok(()),

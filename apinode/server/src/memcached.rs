@@ -16,7 +16,7 @@ use std::{
 };
 
 use tokio::{
-    io::{AsyncRead, AsyncReadExt, AsyncWriteExt, ReadBuf},
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf},
     net::{TcpListener, TcpStream},
     task::{AbortHandle, JoinSet, spawn_local, yield_now},
     time::{self, Duration},
@@ -58,6 +58,7 @@ use crate::{
     durations::{self, Slow},
     evictions,
     limits::Seat,
+    memory::{self, Watched},
     seats::{Frontend, Seats},
 };
 
@@ -249,6 +250,7 @@ impl Frontend for Thread {
         stream.set_nodelay(true)?;
         stream.readable().await?;
         let mut connection = Box::new(Connection::new());
+        let memory = memory::connect(Self::NAME, None, stream.peer_addr()?);
         let entered = async {
             let mut stream = self.access.accept(stream, PROTOCOL).await?;
             if !read_more(&mut stream, connection.input()).await? {
@@ -256,12 +258,12 @@ impl Frontend for Thread {
             }
             let known = if connection.input().first() == Some(&REQUEST_MAGIC) {
                 connection = binary_connection(std::mem::take(connection.input()));
-                match self.access.authenticate(None, Way::of(&stream)?).await {
+                match self.access.authenticate(None, Way::of(&stream)?, &memory).await {
                     Ok(known) => Some((known, Seat::default())),
-                    Err(_) => self.log_in_by_sasl(&mut stream, connection.input()).await?,
+                    Err(_) => self.log_in_by_sasl(&mut stream, connection.input(), &memory).await?,
                 }
             } else {
-                self.log_in(&mut stream, connection.input()).await?
+                self.log_in(&mut stream, connection.input(), &memory).await?
             };
             Ok::<_, io::Error>(known.map(|known| (stream, known)))
         };
@@ -287,7 +289,9 @@ impl Frontend for Thread {
             // A login ends the previous session even if it fails.
             drop((known, seat));
             connection = binary_connection(input);
-            match time::timeout(LOGIN_TIME, self.log_in_by_sasl(&mut stream, connection.input())).await?? {
+            match time::timeout(LOGIN_TIME, self.log_in_by_sasl(&mut stream, connection.input(), &memory))
+                .await??
+            {
                 Some(next) => session = next,
                 None => return Ok(()),
             }
@@ -325,7 +329,7 @@ impl Thread {
             // Only what is run needs them.
             let mut admitted = places.take().filter(|_| matches!(step, Step::Execute(_)));
             // What waits for its answer lets nothing that is answered wait. A client that does not read stays here.
-            self.send(&mut connection, stream).await?;
+            self.send(&mut connection, stream, known).await?;
             match step {
                 Step::Read => {
                     if !std::mem::take(&mut ran) {
@@ -360,12 +364,12 @@ impl Thread {
                     let options = Options { result_bytes: Some(RESULT_BYTES_MAX), ..Options::default() };
                     let schema_of = |_, id| tables.as_ref()?.with_id(id);
                     let (results, held) =
-                        self.handle.execute_following(batch, options, admitted, schema_of).await;
+                        known.handle.execute_following(batch, options, admitted, schema_of).await;
                     connection.executed(&results);
                     durations::MEMCACHED.ended(began, || slow(&connection, stream, &results));
                     drop(results);
                     // The next step may add no more than a few lines to what they have become.
-                    self.send(&mut connection, stream).await?;
+                    self.send(&mut connection, stream, known).await?;
                     drop(held);
                     ran = true;
                 }
@@ -409,9 +413,10 @@ impl Thread {
         &self,
         stream: &mut Stream,
         input: &mut Vec<u8>,
+        memory: &Arc<memory::Connection>,
     ) -> io::Result<Option<(Arc<Principal>, Seat)>> {
         let way = Way::of(stream)?;
-        let silent = match self.access.authenticate(None, way).await {
+        let silent = match self.access.authenticate(None, way, memory).await {
             Ok(known) => Some(known),
             Err(error) if error.code == ErrorCode::NotKnown => None,
             Err(error) => {
@@ -426,7 +431,7 @@ impl Thread {
                     false => return Ok(None),
                 },
                 (Said::Login(bytes, name, password), _) => {
-                    let known = self.access.authenticate(Some((name, password)), way).await;
+                    let known = self.access.authenticate(Some((name, password)), way, memory).await;
                     match (known.and_then(|known| Ok((known.share.connect()?, known))), &silent) {
                         (Ok((seat, known)), _) => {
                             input.drain(..bytes);
@@ -461,13 +466,14 @@ impl Thread {
         &self,
         stream: &mut Stream,
         input: &mut Vec<u8>,
+        memory: &Arc<memory::Connection>,
     ) -> io::Result<Option<(Arc<Principal>, Seat)>> {
         let way = Way::of(stream)?;
         loop {
             let (mut out, mut session) = (Vec::new(), None);
             let next = sasl::negotiate(input, &mut out);
             if let sasl::Next::Check(attempt) = &next {
-                let known = self.access.authenticate(Some(attempt.login.clone()), way).await;
+                let known = self.access.authenticate(Some(attempt.login.clone()), way, memory).await;
                 let seated = known.and_then(|known| known.share.connect().map(|seat| (known, seat)));
                 attempt.answer(seated.as_ref().err(), &mut out);
                 session = seated.ok();
@@ -484,11 +490,16 @@ impl Thread {
         }
     }
 
-    async fn send(&self, connection: &mut Connection, stream: &mut Stream) -> io::Result<()> {
+    async fn send(
+        &self,
+        connection: &mut Connection,
+        stream: &mut Stream,
+        known: &Principal,
+    ) -> io::Result<()> {
         self.server.count(&connection.take_counters());
         let bytes = connection.output().len();
         if bytes > 0 {
-            say(stream, connection.output()).await?;
+            say(&mut Watched(stream, &**known.connection()), connection.output()).await?;
             connection.sent(bytes);
             self.server.bytes_written.fetch_add(bytes as u64, Ordering::Relaxed);
         }
@@ -627,7 +638,7 @@ async fn read_more(stream: &mut Stream, input: &mut Vec<u8>) -> io::Result<bool>
 }
 
 /// Sends all of it, by TLS too.
-async fn say(stream: &mut Stream, bytes: &[u8]) -> io::Result<()> {
+async fn say(stream: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
     stream.write_all(bytes).await?;
     stream.flush().await
 }

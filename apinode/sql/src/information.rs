@@ -201,7 +201,7 @@ impl View {
         let name = |database: &str, table: &str| TableName { database: database.into(), table: table.into() };
         let own = ALL.iter().map(|(table, view, _)| (name(DATABASE, table), view.columns()));
         let system = System::names()
-            .filter_map(|table| Some((name(OWN_DATABASE, table), System::from_name(table)?.columns())));
+            .filter_map(|table| Some((name(OWN_DATABASE, table), System::definition(table)?.1)));
         let wanted = own.chain(system).filter(|(name, _)| is_wanted(name));
         wanted.flat_map(|(name, columns)| computed_column_rows(&name, &columns)).collect()
     }

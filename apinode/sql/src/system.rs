@@ -1,5 +1,6 @@
 //! The system tables: how the cluster is, as rows of the database `twofold` (`docs/reference/system-tables.md`). NDB has `ndbinfo` for it.
 
+pub(crate) mod api_memory;
 mod disk_tables;
 mod fit;
 
@@ -65,7 +66,8 @@ pub enum System {
     DiskUsage,
 }
 
-const ALL: [(&str, System); 14] = [
+const ALL: [(&str, System); 15] = [
+    (api_memory::NAME, System::Connections),
     ("backups", System::Backups),
     ("connections", System::Connections),
     ("disk_tables", System::DiskTables),
@@ -89,6 +91,12 @@ impl System {
     /// By its name, in whatever case.
     pub fn from_name(name: &str) -> Option<System> {
         ALL.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, system)| *system)
+    }
+
+    /// The source and the columns of the table with this name.
+    pub(crate) fn definition(name: &str) -> Option<(System, Vec<(String, SqlType)>)> {
+        let system = System::from_name(name)?;
+        Some((system, if api_memory::is_named(name) { owned(api_memory::COLUMNS) } else { system.columns() }))
     }
 
     /// All names, ascending.
@@ -215,7 +223,7 @@ impl System {
                 ("workers", NUMBER),
             ],
         };
-        columns.iter().map(|(name, sql_type)| ((*name).to_owned(), *sql_type)).collect()
+        owned(columns)
     }
 
     /// What workers are to be asked for.
@@ -382,6 +390,10 @@ impl System {
             }
         }
     }
+}
+
+fn owned(columns: &[(&str, SqlType)]) -> Vec<(String, SqlType)> {
+    columns.iter().map(|(name, sql_type)| ((*name).to_owned(), *sql_type)).collect()
 }
 
 fn id(number: u16) -> Datum {

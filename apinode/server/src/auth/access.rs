@@ -22,6 +22,7 @@ use super::{
     Authenticator, HasAuthenticator, SYSTEM_DATABASE, certificate::accept, limits::Share,
     logins::AccountWatch, tokens::Signer, users::identify,
 };
+use crate::memory;
 
 /// How a client has come.
 #[derive(Clone, Copy, Debug)]
@@ -50,7 +51,7 @@ impl Way {
 
 /// A name and a password.
 pub type Login = (String, Vec<u8>);
-type Answer = oneshot::Sender<Result<Arc<Principal>, Error>>;
+type Answer = oneshot::Sender<Result<Principal, Error>>;
 
 /// A client that is known.
 #[derive(Clone, Debug)]
@@ -67,11 +68,17 @@ pub(crate) struct Principal {
     /// As of the login. Connections and streams keep a copy up to date with a clone of `watch`.
     pub identity: Identity,
     pub share: Share,
+    /// Charges results to the account of `share`.
+    pub handle: Handle,
     pub watch: AccountWatch,
     pub signer: Signer,
 }
 
 impl Principal {
+    pub fn connection(&self) -> &Arc<memory::Connection> {
+        &self.share.account().connection
+    }
+
     /// The identity as it is now. A client can delay a request's body for long after its headers were authenticated.
     pub fn current_identity(&self) -> Result<Cow<'_, Identity>, Error> {
         let mut identity = Cow::Borrowed(&self.identity);
@@ -86,6 +93,7 @@ impl Principal {
 #[derive(Clone, Debug)]
 pub struct Access {
     auth: Arc<Authenticator>,
+    handle: Handle,
     /// To where the cluster can be asked for its users. What that needs does not leave its thread.
     questions: mpsc::UnboundedSender<(Option<Login>, Way, Answer)>,
 }
@@ -97,18 +105,18 @@ impl Access {
         // No more wait in it than there are clients.
         let (questions, mut asked) = mpsc::unbounded_channel::<(Option<Login>, Way, Answer)>();
         spawn_local(auth.clone().poll_accounts(handle.clone()));
-        let shared = auth.clone();
+        let (shared, own) = (auth.clone(), handle.clone());
         spawn_local(async move {
             while let Some((login, way, answer)) = asked.recv().await {
                 let (auth, handle) = (shared.clone(), handle.clone());
                 // A client that is gone needs no answer.
                 spawn_local(async move {
                     let identified = contain(Box::pin(identify(&auth, &handle, login, way))).await;
-                    answer.send(identified.unwrap_or_else(|panicked| Err(panicked.into())).map(Arc::new))
+                    answer.send(identified.unwrap_or_else(|panicked| Err(panicked.into())))
                 });
             }
         });
-        Access { auth, questions }
+        Access { auth, handle: own, questions }
     }
 
     /// Hears a client of this protocol, with TLS if it wants that.
@@ -124,19 +132,32 @@ impl Access {
     /// # Errors
     /// [`ErrorCode::NotKnown`]; why the users could not be read.
     pub async fn identify(&self, login: Option<Login>, way: Way) -> Result<Arc<Known>, Error> {
-        let principal = self.authenticate(login, way).await?;
-        Ok(Arc::new(Known { identity: principal.identity.clone(), share: principal.share.clone() }))
+        let principal = self.check(login, way).await?;
+        Ok(Arc::new(Known { identity: principal.identity, share: principal.share }))
     }
 
     /// Full access that does not depend on any account.
-    fn root(&self) -> Arc<Principal> {
+    fn root(&self) -> Principal {
         let identity = Identity::root();
         let signer = self.auth.token_key.signer(&identity.account, 0).trusting();
-        Arc::new(Principal { identity, share: Share::default(), watch: AccountWatch::default(), signer })
+        let (share, watch) = (Share::default(), AccountWatch::default());
+        Principal { identity, share, handle: self.handle.clone(), watch, signer }
     }
 
-    /// Like [`Access::identify`], but the result follows later changes of the account.
-    pub(crate) async fn authenticate(&self, login: Option<Login>, way: Way) -> Result<Arc<Principal>, Error> {
+    /// Like [`Access::identify`], but the result follows later changes of the account, and charges memory to `connection`.
+    pub(crate) async fn authenticate(
+        &self,
+        login: Option<Login>,
+        way: Way,
+        connection: &Arc<memory::Connection>,
+    ) -> Result<Arc<Principal>, Error> {
+        let principal = self.check(login, way).await?;
+        let share = principal.share.on(connection);
+        let handle = principal.handle.charged_to(share.account().clone());
+        Ok(Arc::new(Principal { share, handle, ..principal }))
+    }
+
+    async fn check(&self, login: Option<Login>, way: Way) -> Result<Principal, Error> {
         let settings = &self.auth.settings;
         let (is_local, refused) = (way.peer.ip().to_canonical().is_loopback(), |text: &str| {
             Err(Error::new(ErrorCode::NotKnown, text))

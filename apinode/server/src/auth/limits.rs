@@ -5,7 +5,7 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc, Mutex, PoisonError,
-        atomic::{AtomicU32, AtomicUsize, Ordering},
+        atomic::{AtomicU32, Ordering},
     },
     time::{Duration, Instant},
 };
@@ -17,61 +17,31 @@ use twofold_apinode::sql::{
 };
 use twofold_proto::error::{Error, ErrorCode};
 
+use crate::memory::{self, Budget, Purpose};
+
 /// The second that limits count.
 const SECOND: Duration = Duration::from_secs(1);
 /// How long an operation may wait for its turn.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Bytes held by the statements of all users.
-static STATEMENT_MEMORY: Bounded = Bounded { most: AtomicUsize::new(0), taken: AtomicUsize::new(0) };
-
-/// Limits the bytes that all statements in this process hold together.
+/// Limits the working memory of this process: that of all SQL statements, Redis buffers and copies, and Lua scripts. 0 is no limit.
 pub fn limit_statement_memory(bytes: usize) {
-    STATEMENT_MEMORY.most.store(bytes, Ordering::Relaxed);
+    memory::limit_working_memory(or_unlimited(bytes));
+}
+
+fn or_unlimited(limit: usize) -> usize {
+    if limit == 0 { usize::MAX } else { limit }
 }
 
 /// What users who are limited take now, of all threads.
 #[derive(Debug, Default)]
 pub struct Usage(Mutex<BTreeMap<Account, Arc<Taken>>>);
 
-/// Something of which only so much may be taken at a time.
-#[derive(Debug, Default)]
-struct Bounded {
-    /// 0 is no bound.
-    most: AtomicUsize,
-    taken: AtomicUsize,
-}
-
-impl Bounded {
-    fn most(&self) -> usize {
-        match self.most.load(Ordering::Relaxed) {
-            0 => usize::MAX,
-            most => most,
-        }
-    }
-
-    /// Takes so much more, if it is there; else says how much there may be.
-    fn take(&self, more: usize) -> Result<(), usize> {
-        let most = self.most();
-        let room = |taken: usize| taken.checked_add(more).filter(|taken| *taken <= most);
-        self.taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, room).map(drop).map_err(|_| most)
-    }
-
-    fn free(&self) -> usize {
-        self.most().saturating_sub(self.taken.load(Ordering::Relaxed))
-    }
-
-    fn give_back(&self, part: usize) {
-        self.taken.fetch_sub(part, Ordering::Relaxed);
-    }
-}
-
 /// What a user takes, and its limits as they were known last.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Taken {
-    connections: Bounded,
-    /// Bytes.
-    memory: Bounded,
+    connections: Budget,
+    memory: Arc<memory::User>,
     most_operations: AtomicU32,
     /// When all operations that were let in would be through at the rate that is allowed.
     through: Mutex<Option<Instant>>,
@@ -79,7 +49,11 @@ struct Taken {
 
 /// A user's share of this process.
 #[derive(Clone, Debug, Default)]
-pub struct Share(Option<Arc<Taken>>);
+pub struct Share {
+    taken: Option<Arc<Taken>>,
+    /// `None` charges memory to the node itself.
+    account: Option<Arc<memory::Account>>,
+}
 
 /// A connection of a user, until it is dropped.
 #[derive(Debug, Default)]
@@ -88,7 +62,7 @@ pub struct Seat(Option<Arc<Taken>>);
 impl Drop for Seat {
     fn drop(&mut self) {
         if let Some(taken) = &self.0 {
-            taken.connections.give_back(1);
+            taken.connections.release(1);
         }
     }
 }
@@ -99,31 +73,51 @@ impl Usage {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         // Those who are gone have taken nothing for long.
         all.retain(|_, taken| Arc::strong_count(taken) > 1 || taken.is_busy());
-        let taken = all.entry(account.clone()).or_default().clone();
-        taken.connections.most.store(limits.connections as usize, Ordering::Relaxed);
-        taken.memory.most.store((limits.memory as usize) << 20, Ordering::Relaxed);
+        let taken = all.entry(account.clone()).or_insert_with(|| Arc::new(Taken::new(account))).clone();
+        taken.connections.set_limit(or_unlimited(limits.connections as usize));
+        taken.memory.quota.set_limit(or_unlimited((limits.memory as usize) << 20));
         taken.most_operations.store(limits.operations, Ordering::Relaxed);
-        Share(Some(taken))
+        Share { taken: Some(taken), account: None }.on(&memory::own_account().connection)
     }
 }
 
 impl Taken {
+    fn new(account: &Account) -> Taken {
+        Taken {
+            connections: Budget::default(),
+            memory: Arc::new(memory::User { name: account.clone(), quota: Budget::default() }),
+            most_operations: AtomicU32::new(0),
+            through: Mutex::new(None),
+        }
+    }
+
     fn is_busy(&self) -> bool {
         let through = *self.through.lock().unwrap_or_else(PoisonError::into_inner);
-        through.is_some_and(|through| through > Instant::now())
+        through.is_some_and(|through| through > Instant::now()) || Arc::strong_count(&self.memory) > 1
     }
 }
 
 impl Share {
+    /// The same user's share, whose memory is charged to this connection.
+    pub(crate) fn on(&self, connection: &Arc<memory::Connection>) -> Share {
+        let account = connection.account(self.taken.as_ref().map(|taken| &taken.memory));
+        Share { taken: self.taken.clone(), account: Some(account) }
+    }
+
+    pub(crate) fn account(&self) -> &Arc<memory::Account> {
+        self.account.as_ref().unwrap_or_else(|| memory::own_account())
+    }
+
     /// Has one more connection.
     ///
     /// # Errors
     /// [`ErrorCode::TooMany`] if that is more than the user may have here.
     pub fn connect(&self) -> Result<Seat, Error> {
-        let Some(taken) = &self.0 else { return Ok(Seat::default()) };
+        let Some(taken) = &self.taken else { return Ok(Seat::default()) };
         match taken.connections.take(1) {
-            Ok(()) => Ok(Seat(Some(taken.clone()))),
-            Err(most) => {
+            true => Ok(Seat(Some(taken.clone()))),
+            false => {
+                let most = taken.connections.limit();
                 let text = format!("the user has reached the limit of {most} connections to this API node");
                 Err(Error::new(ErrorCode::TooMany, text))
             }
@@ -132,7 +126,7 @@ impl Share {
 
     /// What is taken of the operations, and how many there may be in a second, if that is limited.
     fn limited(&self) -> Option<(&Taken, u32)> {
-        let taken = self.0.as_deref()?;
+        let taken = self.taken.as_deref()?;
         Some((taken, taken.most_operations.load(Ordering::Relaxed))).filter(|(_, most)| *most > 0)
     }
 
@@ -202,35 +196,19 @@ impl Share {
 
 impl Allowance for Share {
     fn grant(&self, bytes: usize) -> Result<(), Error> {
-        STATEMENT_MEMORY.take(bytes).map_err(|most| {
-            let text =
-                format!("this API node's memory limit allows {} MiB for all statements together", most >> 20);
-            Error::new(ErrorCode::Overloaded, text)
-        })?;
-        let Some(taken) = &self.0 else { return Ok(()) };
-        taken.memory.take(bytes).map_err(|most| {
-            STATEMENT_MEMORY.give_back(bytes);
-            let most = most >> 20;
-            let text = format!(
-                "the user's statements exceed their total memory limit of {most} MiB on this API node"
-            );
-            Error::new(ErrorCode::Overloaded, text)
-        })
+        Ok(self.account().charge(Purpose::Statements, bytes)?)
     }
 
     fn give_back(&self, bytes: usize) {
-        STATEMENT_MEMORY.give_back(bytes);
-        if let Some(taken) = &self.0 {
-            taken.memory.give_back(bytes);
-        }
+        self.account().release(Purpose::Statements, bytes);
     }
 
     fn most(&self) -> usize {
-        self.0.as_deref().map_or(usize::MAX, |taken| taken.memory.most())
+        self.taken.as_deref().map_or(usize::MAX, |taken| taken.memory.quota.limit())
     }
 
     fn free(&self) -> usize {
-        self.0.as_deref().map_or(usize::MAX, |taken| taken.memory.free()).min(STATEMENT_MEMORY.free())
+        self.account().budgets(Purpose::Statements).map(Budget::free).min().unwrap_or(usize::MAX)
     }
 }
 

@@ -221,6 +221,7 @@ pub(super) async fn identify(
     Ok(Principal {
         identity: Identity { said, account: user.account, grants: user.grants },
         share,
+        handle: handle.clone(),
         watch,
         signer,
     })

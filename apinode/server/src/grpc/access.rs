@@ -9,8 +9,14 @@ use std::{
 };
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use tokio::{net::TcpListener, sync::mpsc, task::spawn_local, time::timeout};
-use tokio_stream::wrappers::ReceiverStream;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::TcpListener,
+    sync::mpsc,
+    task::spawn_local,
+    time::timeout,
+};
+use tokio_stream::{Stream, StreamExt, wrappers::ReceiverStream};
 use tonic::{
     body::Body,
     codegen::{
@@ -21,12 +27,16 @@ use tonic::{
         },
     },
     server::NamedService,
+    transport::server::Connected,
 };
 use twofold_grpc::transport::{Accepted, GRPC, is_grpc};
 use twofold_proto::error::{Error, ErrorCode};
 
-use super::{contained, status::error_status};
-use crate::access::{Access, Login, Principal, Way};
+use super::{contained, status::error_status, unwritten::until_written};
+use crate::{
+    access::{Access, Login, Principal, Way},
+    memory::{self, Watched},
+};
 
 /// How long a login is reused while its account is unchanged. A more specific account may have been created since.
 const KNOWN_TIME: Duration = Duration::from_secs(5);
@@ -41,6 +51,7 @@ const ACCEPT_WAIT: Duration = Duration::from_millis(100);
 #[derive(Clone, Debug)]
 pub struct Caller {
     pub(crate) way: Way,
+    pub(crate) memory: Arc<memory::Connection>,
     checked: Arc<Mutex<Option<Checked>>>,
 }
 
@@ -52,8 +63,8 @@ struct Checked {
 }
 
 impl Caller {
-    pub(crate) fn new(way: Way) -> Caller {
-        Caller { way, checked: Arc::default() }
+    pub(crate) fn new(protocol: &'static str, way: Way) -> Caller {
+        Caller { way, memory: memory::connect(protocol, None, way.peer), checked: Arc::default() }
     }
 
     /// The user of the connection's last login, if that had these credentials and is still valid.
@@ -71,7 +82,8 @@ impl Caller {
         said: Option<HeaderValue>,
     ) -> Result<Arc<Principal>, Error> {
         let until = Instant::now() + KNOWN_TIME;
-        let known = access.authenticate(said.as_ref().map(login).transpose()?, self.way).await?;
+        let known =
+            access.authenticate(said.as_ref().map(login).transpose()?, self.way, &self.memory).await?;
         *self.checked.lock().unwrap_or_else(PoisonError::into_inner) =
             Some(Checked { said, until, known: known.clone() });
         Ok(known)
@@ -97,7 +109,7 @@ pub fn incoming(listener: TcpListener, access: Access) -> ReceiverStream<io::Res
                     // Without the delay of small writes, or HTTP/2 stalls for 40 ms at a time.
                     stream.set_nodelay(true)?;
                     let stream = access.accept(stream, GRPC).await?;
-                    let caller = Caller::new(Way::of(&stream)?);
+                    let caller = Caller::new("gRPC", Way::of(&stream)?);
                     Ok::<_, io::Error>(Accepted::new(stream, caller))
                 };
                 match timeout(HANDSHAKE_TIME, arrived).await {
@@ -110,6 +122,19 @@ pub fn incoming(listener: TcpListener, access: Access) -> ReceiverStream<io::Res
         }
     });
     ReceiverStream::new(receiver)
+}
+
+/// Like [`incoming`], but a connection is closed if its client stops reading and others need its memory.
+#[doc(hidden)]
+pub fn watched(
+    listener: TcpListener,
+    access: Access,
+) -> impl Stream<Item = io::Result<impl AsyncRead + AsyncWrite + Connected + Unpin + Send>> {
+    incoming(listener, access).map(|accepted| {
+        let accepted = accepted?;
+        let connection = accepted.connect_info().memory;
+        Ok(Watched(accepted, connection))
+    })
 }
 
 /// A name and a password, as HTTP says them.
@@ -165,7 +190,8 @@ where
         let said = request.headers().get(AUTHORIZATION).cloned();
         if let Some(known) = caller.recent_user(said.as_ref()) {
             request.extensions_mut().insert(known);
-            return Box::pin(contained::call(self.service.call(request)));
+            let response = self.service.call(request);
+            return Box::pin(contained::call(async { Ok(until_written(response.await?, caller.memory)) }));
         }
         let (mut service, access) = (self.service.clone(), self.access.clone());
         Box::pin(contained::call(async move {
@@ -174,7 +200,7 @@ where
                 Err(error) => return Ok(error_status(error).into_http()),
             };
             request.extensions_mut().insert(known);
-            service.call(request).await
+            Ok(until_written(service.call(request).await?, caller.memory))
         }))
     }
 }

@@ -88,10 +88,10 @@ impl Drop for Slot {
     }
 }
 
-pub(super) struct Changes(Handle);
+pub(super) struct Changes;
 
-pub(super) fn service(handle: Handle) -> changes_server::ChangesServer<Changes> {
-    changes_server::ChangesServer::new(Changes(handle)).max_encoding_message_size(usize::MAX)
+pub(super) fn service() -> changes_server::ChangesServer<Changes> {
+    changes_server::ChangesServer::new(Changes).max_encoding_message_size(usize::MAX)
 }
 
 #[tonic::async_trait]
@@ -105,7 +105,7 @@ impl changes_server::Changes for Changes {
         let reserved = (caller.share.connect().map_err(error_status)?, Slot::take().map_err(error_status)?);
         let (responses, receiver) = mpsc::channel(RESPONSES);
         let mut subscriber = Subscriber {
-            handle: self.0.clone(),
+            handle: caller.handle.clone(),
             filter: Filter { databases: request.databases, tables: request.tables },
             identity: caller.identity.clone(),
             watch: caller.watch.clone(),

@@ -69,6 +69,8 @@ pub(super) fn assemblies<'a>(
 
 /// The operations of one request.
 pub(crate) struct Batch<'r, T> {
+    /// Decides the scope of the operations, and the account of their results.
+    pub handle: &'r Handle,
     pub operations: &'r [T],
     pub mode: pb::Mode,
     pub options: Option<&'r pb::Options>,
@@ -237,7 +239,7 @@ impl Twofold {
         if batch.mode == pb::Mode::Independent {
             let (shapes, results, held) = match assembled.shapes.is_empty() {
                 true => Default::default(),
-                false => self.handle.execute_assembled(assembled, options, Ok(admitted)).await,
+                false => batch.handle.execute_assembled(assembled, options, Ok(admitted)).await,
             };
             let mut sent = 0..;
             let position =
@@ -257,7 +259,7 @@ impl Twofold {
             options,
         };
         // A client that disconnects drops this future, which abandons the transaction.
-        let pending = self.handle.begin_admitted(Request::Statement(statement), Ok(admitted)).await;
+        let pending = batch.handle.begin_admitted(Request::Statement(statement), Ok(admitted)).await;
         let delivery = pending.delivery().await;
         transaction.ended();
         match delivery {

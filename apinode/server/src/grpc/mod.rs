@@ -44,7 +44,7 @@ use crate::{
     sql,
 };
 use access::Guarded;
-pub use access::{Caller, incoming};
+pub use access::{Caller, incoming, watched};
 use execute::Batch;
 use query::{Call, Queries, Requests, Script};
 use status::{error_status, status};
@@ -93,7 +93,7 @@ pub async fn services(
     let mut routes = RoutesBuilder::default();
     routes
         .add_service(Guarded { service: crate::replication::service(handle.clone()), access: access.clone() })
-        .add_service(Guarded { service: changes::service(handle.clone()), access: access.clone() })
+        .add_service(Guarded { service: changes::service(), access: access.clone() })
         .add_service(Counted { service: Guarded { service, access }, handle, calls })
         .add_service(health_service)
         .add_service(reflection().build_v1()?)
@@ -258,6 +258,7 @@ impl twofold_server::Twofold for Twofold {
             error_status(Error::new(ErrorCode::Malformed, format!("unknown mode {}", request.mode)))
         })?;
         let batch = Batch {
+            handle: &known.handle,
             operations: &request.operations,
             mode,
             options: request.options.as_ref(),
@@ -295,7 +296,7 @@ impl twofold_server::Twofold for Twofold {
     async fn scan(&self, request: Request<pb::ScanRequest>) -> Reply<Self::ScanStream> {
         let (call, peer, known) = (call_deadline(request.metadata()), peer(&request), known(&request));
         known.share.take(1).await.map_err(error_status)?;
-        let scan = scan::Scan::new(&self.handle, &known, request.get_ref()).map_err(error_status)?;
+        let scan = scan::Scan::new(&known.handle, &known, request.get_ref()).map_err(error_status)?;
         Ok(Response::new(scan.run(call, peer)))
     }
 

@@ -136,7 +136,7 @@ impl Call {
         runner.session.identity = self.known.identity.clone();
         runner.watch = self.known.watch.clone();
         runner.session.unicode_only = true;
-        runner.share = Rc::new(self.known.share.clone());
+        runner.charge_to(self.known.share.clone());
         place.presence.is_of(&self.known.identity.account);
         let session = Session { runner, responses: &responses, signer: &self.known.signer, statement: 0 };
         let live = async {

@@ -127,7 +127,7 @@ pub(super) fn open(
 
 /// Whatever ends this, transactions that are open then are given up.
 async fn serve(
-    Twofold { handle, sql, .. }: Twofold,
+    Twofold { sql, .. }: Twofold,
     known: Arc<Principal>,
     mut requests: Streaming<pb::SessionRequest>,
     responses: &Responses,
@@ -137,7 +137,7 @@ async fn serve(
     let (answered, mut answers) = mpsc::unbounded_channel();
     let (identity, watch) = (known.identity.clone(), known.watch.clone());
     let mut session = Session {
-        handle,
+        handle: known.handle.clone(),
         sql,
         explicit_ids: Vec::new(),
         known,

@@ -52,8 +52,7 @@ async fn serve(
 ) -> Result<(), Status> {
     known.share.take(1).await.map_err(error_status)?;
     let (handle, epoch) =
-        service.handle.open_snapshot(TableSet::ALL, true).await.map_err(|failure| status(&failure))?;
-    let service = Twofold { handle, ..service };
+        known.handle.open_snapshot(TableSet::ALL, true).await.map_err(|failure| status(&failure))?;
     let last = pb::SnapshotResponse { epoch: epoch.0, done: true, ..Default::default() };
     let (mut response, mut held) = (last.clone(), None);
     while sender.send((Ok(response), held)).await.is_ok()
@@ -63,6 +62,7 @@ async fn serve(
             Some(Read::Rows(pb::snapshot_request::Rows { operations })) => {
                 known.share.take(operations.len()).await.map_err(error_status)?;
                 let batch = Batch {
+                    handle: &handle,
                     operations: &operations,
                     mode: pb::Mode::Independent,
                     options: None,
@@ -74,7 +74,7 @@ async fn serve(
             }
             Some(Read::Scan(request)) => {
                 known.share.take(1).await.map_err(error_status)?;
-                let scan = Scan::new(&service.handle, known, &request).map_err(error_status)?;
+                let scan = Scan::new(&handle, known, &request).map_err(error_status)?;
                 let wrap =
                     |scan| pb::SnapshotResponse { epoch: epoch.0, scan: Some(scan), ..Default::default() };
                 scan.send(sender, wrap, &mut 0).await?;

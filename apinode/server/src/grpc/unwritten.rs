@@ -1,5 +1,4 @@
-//! Results count as held until what was made of them is written: a client that does not read holds no more than its
-//! share for long before others are refused, and memory stays bounded.
+//! Results count as held until their responses are written. The connection meanwhile counts as waiting for its client.
 
 use std::{
     convert::Infallible,
@@ -28,6 +27,7 @@ use twofold_client::{
 use twofold_proto::error::Error;
 
 use super::status::error_status;
+use crate::memory::{Connection, UnreadResponse};
 
 /// A response of a stream, and what is held for it.
 pub(super) type Item<T> = (Result<T, Status>, Option<Held>);
@@ -59,14 +59,15 @@ impl<T> Stream for Unwritten<T> {
     }
 }
 
-/// What is held for a response that is no stream, on its way to [`Counted`].
+/// What is held for a response that is no stream, on its way to [`until_written`].
 #[derive(Clone, Debug)]
 struct OnItsWay(Arc<Held>);
 
 /// Bytes of a body, which the connection drops when they are written; the body itself is gone long before.
 struct Owned {
     bytes: Bytes,
-    _held: Arc<Held>,
+    _held: Option<Arc<Held>>,
+    _unread: UnreadResponse,
 }
 
 impl AsRef<[u8]> for Owned {
@@ -82,6 +83,18 @@ pub(super) fn response<T>(message: T, held: Option<Held>) -> Response<T> {
         response.extensions_mut().insert(OnItsWay(Arc::new(held)));
     }
     response
+}
+
+/// Ties what is held for a response, and its connection's wait, to the bytes of its body.
+pub(super) fn until_written(
+    mut response: http::Response<Body>,
+    connection: Arc<Connection>,
+) -> http::Response<Body> {
+    let held = response.extensions_mut().remove::<OnItsWay>().map(|held| held.0);
+    let own = move |bytes| {
+        Bytes::from_owner(Owned { bytes, _held: held.clone(), _unread: connection.unread_response() })
+    };
+    response.map(|body| Body::new(body.map_frame(move |frame| frame.map_data(&own))))
 }
 
 /// Operations that count of one call that waits: by itself none keeps the others out.
@@ -136,7 +149,7 @@ impl Drop for Counts {
     }
 }
 
-/// A service of which the responses' bytes keep what is held for them. While too many calls wait it refuses others, unread.
+/// A service that refuses calls, unread, while too many others wait.
 #[derive(Clone, Debug)]
 pub(super) struct Counted<S> {
     pub service: S,
@@ -170,15 +183,7 @@ where
         let response = self.service.call(request);
         Box::pin(async {
             let _open_call = open_call;
-            let mut response = response.await?;
-            let held = response.extensions_mut().remove::<OnItsWay>().map(|held| held.0);
-            Ok(match held {
-                Some(held) => response.map(|body| {
-                    let own = move |bytes| Bytes::from_owner(Owned { bytes, _held: held.clone() });
-                    Body::new(body.map_frame(move |frame| frame.map_data(&own)))
-                }),
-                None => response,
-            })
+            response.await
         })
     }
 }

@@ -16,10 +16,7 @@ use axum::{
 };
 use http_body_util::BodyExt;
 use percent_encoding::percent_decode_str;
-use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
-    time::timeout,
-};
+use tokio::time::timeout;
 use twofold_apinode::{request::Failure, sql::account::Account};
 use twofold_grpc::v1 as pb;
 use twofold_proto::error::{Error, ErrorCode};
@@ -35,6 +32,7 @@ use crate::{
     auth::lock,
     grpc::{Caller, Twofold},
     limits::Seat,
+    memory::{Purpose, Reservation},
 };
 
 const BODY_BYTES_MAX: usize = 16 << 20;
@@ -44,7 +42,6 @@ const BODY_TIME: Duration = Duration::from_secs(60);
 pub(super) struct Connection {
     pub service: Twofold,
     pub access: Access,
-    pub memory: Arc<Semaphore>,
     pub caller: Caller,
     /// The connection counts against the quota of its latest user.
     pub seat: Mutex<Option<(Account, Seat)>>,
@@ -55,8 +52,8 @@ pub(super) struct Call {
     pub user: Arc<Principal>,
     uri: Uri,
     is_json: bool,
-    /// The body's part of [`Connection::memory`].
-    reserved: Option<OwnedSemaphorePermit>,
+    /// The memory of the body.
+    reserved: Option<Reservation>,
 }
 
 impl FromRequestParts<()> for Call {
@@ -214,16 +211,7 @@ impl Call {
 
     /// Never waits: two partly received bodies could wait for each other.
     fn reserve(&mut self, bytes: usize) -> Result<(), Error> {
-        let permit = self.connection.memory.clone().try_acquire_many_owned(bytes as u32).map_err(|_| {
-            Error::new(
-                ErrorCode::Overloaded,
-                "this API node's memory for HTTP requests is full; send fewer or smaller ones",
-            )
-        })?;
-        match &mut self.reserved {
-            Some(reserved) => reserved.merge(permit),
-            None => self.reserved = Some(permit),
-        }
-        Ok(())
+        let account = self.user.share.account();
+        Ok(self.reserved.get_or_insert_with(|| Reservation::new(account, Purpose::HttpBodies)).grow(bytes)?)
     }
 }

@@ -39,7 +39,6 @@ use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::{
     net::{TcpListener, TcpStream},
-    sync::Semaphore,
     time::timeout,
 };
 use tonic::codegen::Service;
@@ -60,6 +59,7 @@ use crate::{
     access::{Access, Way},
     durations::{self, Slow},
     grpc::{Caller, Twofold},
+    memory::{self, Watched},
     seats::{Frontend, Seats},
 };
 
@@ -67,8 +67,6 @@ const OPENAPI: &str = include_str!("openapi.json");
 
 /// Bytes of the request line and the headers.
 const HEAD_BYTES_MAX: usize = 64 << 10;
-/// Bytes of all request bodies in this process.
-const BODIES_BYTES_MAX: usize = 256 << 20;
 /// How long a client may stay idle, take to send its headers, or leave a response unread. Load balancers commonly close idle
 /// connections after 60 s, and should be the first to do so.
 const IDLE_TIME: Duration = Duration::from_secs(75);
@@ -97,22 +95,16 @@ pub fn read_body(schema: &Schema, body: &[u8]) -> bool {
 pub struct Server {
     seats: Arc<Seats>,
     hosts: Vec<String>,
-    /// One permit for each byte that request bodies may take.
-    memory: Arc<Semaphore>,
     /// Responses by the first digit of their status.
     responses: [AtomicU64; 10],
 }
 
 impl Server {
     /// A server that answers to `hosts`, besides IP addresses and `localhost`. `memory` can lower the bytes that request
-    /// bodies may take together.
+    /// bodies may take together in this process.
     pub fn new(threads: usize, max_connections: usize, hosts: Vec<String>, memory: usize) -> Arc<Server> {
-        Arc::new(Server {
-            seats: Seats::new(threads, max_connections),
-            hosts,
-            memory: Arc::new(Semaphore::new(memory.min(BODIES_BYTES_MAX))),
-            responses: Default::default(),
-        })
+        memory::limit_http_bodies(memory);
+        Arc::new(Server { seats: Seats::new(threads, max_connections), hosts, responses: Default::default() })
     }
 
     /// Serves the connections of the thread at `place` until it is dropped. Needs a runtime for local tasks.
@@ -212,11 +204,10 @@ impl Frontend for Thread {
         let connection = Arc::new(Connection {
             service: self.service.clone(),
             access: self.access.clone(),
-            memory: self.server.memory.clone(),
-            caller: Caller::new(Way::of(&stream)?),
+            caller: Caller::new(Self::NAME, Way::of(&stream)?),
             seat: Default::default(),
         });
-        let thread = &*self;
+        let (thread, watched) = (&*self, Watched(&mut stream, connection.caller.memory.clone()));
         let service = service_fn(move |request| {
             let connection = connection.clone();
             async move {
@@ -234,7 +225,7 @@ impl Frontend for Thread {
             .timer(TokioTimer::new())
             .header_read_timeout(IDLE_TIME)
             .max_buf_size(HEAD_BYTES_MAX)
-            .serve_connection(TokioIo::new(&mut stream), service)
+            .serve_connection(TokioIo::new(watched), service)
             .await;
         if !served.as_ref().is_err_and(hyper::Error::is_timeout) {
             // The connection is over, however this ends.

@@ -234,7 +234,7 @@ pub(super) async fn respond(
     out.begin_object();
     source.begin(&mut out, &call);
     let has_more = out.fill(&mut source, &call).await?;
-    let first = out.take(has_more, &call.service().handle);
+    let first = out.take(has_more, &call.user.handle);
     if !has_more {
         return Ok(json(first));
     }
@@ -247,7 +247,7 @@ pub(super) async fn respond(
             out.name("error").put(problem.to_json());
             false
         });
-        Some((out.take(has_more, &call.service().handle), has_more.then_some((out, source, call))))
+        Some((out.take(has_more, &call.user.handle), has_more.then_some((out, source, call))))
     });
     Ok(json(Body::from_stream(stream::iter([first]).chain(rest).map(Ok::<_, Infallible>))))
 }

@@ -33,7 +33,13 @@ async fn execute(
     mode: pb::Mode,
     operations: &[impl Assemble],
 ) -> Result<Executed, Problem> {
-    let batch = Batch { operations, mode, options: Some(&parameters.options), deadline: parameters.timeout };
+    let batch = Batch {
+        handle: &call.user.handle,
+        operations,
+        mode,
+        options: Some(&parameters.options),
+        deadline: parameters.timeout,
+    };
     call.service().run(&batch, &call.user).await.map_err(|failure| call.problem(&failure))
 }
 

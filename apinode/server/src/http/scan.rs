@@ -92,7 +92,7 @@ async fn run(
     request: impl FnOnce(&Schema) -> Result<pb::ScanRequest, Error>,
 ) -> Result<Response, Problem> {
     call.user.share.take(1).await?;
-    let (handle, table) = (&call.service().handle, catalog_name(&call.subject()?).to_owned());
+    let (handle, table) = (&call.user.handle, catalog_name(&call.subject()?).to_owned());
     let (tables, identity) = (handle.tables().newest(), call.user.current_identity()?);
     let request = request(Permitted { tables: &tables, identity: &identity }.table(&table)?)?;
     let scan = Scan::with_tables(handle, &tables, &call.user, &pb::ScanRequest { table, ..request })?;

@@ -21,7 +21,7 @@ use twofold_redis::{fault::Fault, layout::check_key, resp::Output, spec::Command
 
 use super::{
     clients::{Client, Signal},
-    memory::Reservation,
+    memory::BufferMemory,
     session::Session,
     socket::Broken,
 };
@@ -144,7 +144,7 @@ impl Session {
         if has_tried && self.attempt(command, &[]).await? {
             return Ok(());
         }
-        let mut memory = Reservation::default();
+        let mut memory = BufferMemory::default();
         memory
             .grow(&self.user()?.share, blocking.keys.iter().map(|key| 3 * key.len() + KEY_OVERHEAD).sum())?;
         let waiter = queues.join(ticket, keys, self.client.clone());

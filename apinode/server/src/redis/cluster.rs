@@ -1,18 +1,10 @@
 //! The engine's access to the cluster through a thread's client.
 
-use std::{
-    any::Any,
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering},
-    },
-    time::Duration,
-};
+use std::{any::Any, cell::RefCell, sync::Arc, time::Duration};
 
 use twofold_apinode::{
     redis::{Cluster, Engine, Pending},
     request::{Answer, CatalogVersion, Request},
-    sql::budget::Allowance,
 };
 use twofold_client::handle::Handle;
 use twofold_proto::{
@@ -22,11 +14,16 @@ use twofold_proto::{
     time::ClusterTime,
 };
 
-use crate::{limits::Share, tokens::random};
+use crate::{
+    limits::Share,
+    memory::{Purpose, Reservation},
+    tokens::random,
+};
 
-/// Bytes of values that the transactions of all threads may hold. They also count as memory of statements.
-const RESERVED_MAX: usize = 2 << 30;
-static RESERVED: AtomicUsize = AtomicUsize::new(0);
+tokio::task_local! {
+    /// The user of the connection that a task serves. All connections of a thread share one engine, which does not know them.
+    pub(super) static CALLER: RefCell<Share>;
+}
 
 /// The engine of the thread that has this handle.
 pub(crate) fn engine(handle: Handle) -> Engine {
@@ -34,15 +31,6 @@ pub(crate) fn engine(handle: Handle) -> Engine {
 }
 
 struct Client(Handle);
-
-struct Reservation(usize);
-
-impl Drop for Reservation {
-    fn drop(&mut self) {
-        RESERVED.fetch_sub(self.0, Ordering::Relaxed);
-        Share::default().give_back(self.0);
-    }
-}
 
 impl Cluster for Client {
     fn submit(&self, request: Request) -> Pending<'_, Answer> {
@@ -68,13 +56,11 @@ impl Cluster for Client {
     }
 
     fn reserve(&self, bytes: usize) -> Result<Box<dyn Any>, Error> {
-        Share::default().grant(bytes).map_err(|error| Error::new(ErrorCode::TooLarge, error.text))?;
-        let reservation = Reservation(bytes);
-        if RESERVED.fetch_add(bytes, Ordering::Relaxed) + bytes > RESERVED_MAX {
-            let text =
-                format!("Redis transactions hold more than {} MiB on this API node", RESERVED_MAX >> 20);
-            return Err(Error::new(ErrorCode::TooLarge, text));
-        }
+        let share = CALLER.try_with(|share| share.borrow().clone()).unwrap_or_default();
+        let mut reservation = Reservation::new(share.account(), Purpose::RedisCopies);
+        reservation
+            .grow(bytes)
+            .map_err(|refusal| Error::new(ErrorCode::TooLarge, Error::from(refusal).text))?;
         Ok(Box::new(reservation))
     }
 

@@ -15,6 +15,7 @@ use super::{
     REDIS_VERSION,
     admin::client_name,
     clients::Signal,
+    cluster::CALLER,
     multi::Watches,
     session::{Replies, Session},
     user::User,
@@ -45,7 +46,7 @@ impl Session {
     /// A failure keeps the current user.
     async fn log_in(&mut self, login: Option<Login>) -> Result<(), Error> {
         let is_anonymous = login.is_none();
-        let principal = self.thread.access.authenticate(login, self.client.way).await?;
+        let principal = self.thread.access.authenticate(login, self.client.way, &self.socket.memory).await?;
         let seat = match &mut self.user {
             // A local client is `root` until it sends AUTH, and must not be refused for that user's quota.
             _ if is_anonymous => None,
@@ -56,6 +57,7 @@ impl Session {
         };
         self.user = Some(User::new(&principal, seat));
         self.socket.share = Some(principal.share.clone());
+        CALLER.with(|caller| caller.replace(principal.share.clone()));
         self.client.details().account = Some(principal.identity.account.clone());
         self.close_after(async move { drop(principal.watch.ended().await) });
         Ok(())

@@ -1,75 +1,51 @@
-//! Accounts for the memory that clients make this process hold.
+//! The memory of a connection's buffers.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
-
-use twofold_apinode::sql::budget::Allowance;
+use twofold_proto::error::Error;
 use twofold_redis::fault::{Fault, Result};
 
-use crate::limits::Share;
+use crate::{
+    limits::Share,
+    memory::{Purpose, Reservation},
+};
 
-/// The bytes in one reservation.
-const RESERVATION_MAX: usize = 1 << 30;
-/// The bytes in all reservations. A memory limit on the process or on the user can allow fewer.
-const TOTAL_MAX: usize = 4 << 30;
+/// The bytes in one buffer.
+const BUFFER_MAX: usize = 1 << 30;
 /// The bytes of a connection's buffer that are not counted, so that small requests work when memory is short.
 pub(super) const SMALL_BUFFER: usize = 32 << 10;
 
-static TOTAL: AtomicUsize = AtomicUsize::new(0);
-
-pub(super) fn reserved() -> usize {
-    TOTAL.load(Ordering::Relaxed)
-}
-
-/// Bytes that count against the limits until this is dropped.
+/// The reservation of one buffer. It stays with the user who began it until it is empty again.
 #[derive(Default)]
-pub(super) struct Reservation {
-    share: Share,
-    bytes: usize,
-}
+pub(super) struct BufferMemory(Option<Reservation>);
 
-impl Reservation {
+impl BufferMemory {
+    fn bytes(&self) -> usize {
+        self.0.as_ref().map_or(0, Reservation::bytes)
+    }
+
     /// Sets the size, and charges it to `share`. A failure changes nothing.
     #[inline]
     pub fn resize(&mut self, share: &Share, bytes: usize) -> Result<()> {
-        if bytes <= self.bytes {
-            self.shrink(self.bytes - bytes);
+        if bytes <= self.bytes() {
+            self.shrink(self.bytes() - bytes);
             return Ok(());
         }
-        self.grow(share, bytes - self.bytes)
+        self.grow(share, bytes - self.bytes())
     }
 
-    /// A reservation stays with the user who began it until it is empty again.
     pub fn grow(&mut self, share: &Share, bytes: usize) -> Result<()> {
-        if self.bytes + bytes > RESERVATION_MAX {
+        if self.bytes() + bytes > BUFFER_MAX {
             return Err(Fault::reply("OOM a buffer of this connection exceeds the limit of 1 GiB"));
         }
-        if self.bytes == 0 {
-            self.share = share.clone();
-        }
-        self.share.grant(bytes).map_err(|error| Fault::reply(format!("OOM {error}")))?;
-        self.bytes += bytes;
-        if TOTAL.fetch_add(bytes, Ordering::Relaxed) + bytes > TOTAL_MAX {
-            self.shrink(bytes);
-            return Err(Fault::reply(
-                "OOM the Redis connections of this API node exceed their limit of 4 GiB",
-            ));
-        }
-        Ok(())
+        self.0.take_if(|reservation| reservation.bytes() == 0);
+        let reservation =
+            self.0.get_or_insert_with(|| Reservation::new(share.account(), Purpose::RedisBuffers));
+        reservation.grow(bytes).map_err(|refusal| Fault::reply(format!("OOM {}", Error::from(refusal))))
     }
 
     #[inline]
     pub fn shrink(&mut self, bytes: usize) {
-        let bytes = bytes.min(self.bytes);
-        if bytes > 0 {
-            self.bytes -= bytes;
-            self.share.give_back(bytes);
-            TOTAL.fetch_sub(bytes, Ordering::Relaxed);
+        if let Some(reservation) = &mut self.0 {
+            reservation.shrink(bytes);
         }
-    }
-}
-
-impl Drop for Reservation {
-    fn drop(&mut self) {
-        self.shrink(self.bytes);
     }
 }

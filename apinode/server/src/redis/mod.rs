@@ -19,6 +19,7 @@ mod words;
 use std::{
     future::poll_fn,
     io,
+    pin::pin,
     rc::Rc,
     sync::Arc,
     task::Poll,
@@ -38,6 +39,7 @@ use self::{
 };
 use crate::{
     access::{Access, Way},
+    memory::Purpose,
     seats::{Frontend, Seats},
 };
 
@@ -106,7 +108,7 @@ impl Server {
         report(gauge(
             "buffer_bytes",
             "Memory of large buffers, queued commands and subscriptions",
-            memory::reserved(),
+            crate::memory::used(Purpose::RedisBuffers),
         ));
     }
 }
@@ -131,8 +133,10 @@ impl Frontend for Thread {
         let way = Way::of(&stream)?;
         let task = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
         let client = self.server.clients.add(way, stream.socket().local_addr()?, task);
-        let socket = Socket::new(stream, self.stats.clone());
-        Session::new(self, client, socket).serve().await;
+        let memory = crate::memory::connect(Self::NAME, Some(client.id), way.peer);
+        let socket = Socket::new(stream, memory, self.stats.clone());
+        let mut session = Session::new(self, client, socket);
+        cluster::CALLER.scope(Default::default(), pin!(session.serve())).await;
         Ok(())
     }
 

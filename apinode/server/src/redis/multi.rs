@@ -15,7 +15,7 @@ use twofold_redis::{
 
 use super::{
     Thread, admin,
-    memory::{Reservation, SMALL_BUFFER},
+    memory::{BufferMemory, SMALL_BUFFER},
     pubsub::{self, Store},
     script::{self, Caller},
     session::Session,
@@ -34,7 +34,7 @@ pub(super) struct Multi {
     queue: Output,
     commands: usize,
     bytes: usize,
-    memory: Reservation,
+    memory: BufferMemory,
     db: u8,
     is_aborted: bool,
 }
@@ -103,7 +103,7 @@ fn is_for_engine(command: &Command<'_>) -> bool {
 pub(super) struct Watches {
     keys: BTreeSet<(u8, Vec<u8>)>,
     versions: Vec<Watch>,
-    memory: Reservation,
+    memory: BufferMemory,
     /// A `WATCH` failed. The client may have ignored the error, so `EXEC` must not run unguarded.
     is_incomplete: bool,
 }
@@ -236,7 +236,7 @@ struct Outcome<'c, 'a> {
     replies: Vec<u8>,
     /// Server commands, with the offsets of their replies. They run after the commit, because a retry cannot undo them.
     deferred: Vec<(usize, &'c Command<'a>)>,
-    _memory: Reservation,
+    _memory: BufferMemory,
 }
 
 /// Runs commands inside a transaction.
@@ -256,7 +256,7 @@ impl Runner<'_> {
         commands: &'c [Command<'a>],
         mut out: Output,
     ) -> Result<Outcome<'c, 'a>, Stop> {
-        let (mut deferred, mut memory) = (Vec::new(), Reservation::default());
+        let (mut deferred, mut memory) = (Vec::new(), BufferMemory::default());
         for run in commands.chunk_by(|a, b| is_for_engine(a) && is_for_engine(b)) {
             let command = &run[0];
             match (command.spec.class, command.spec.name) {
@@ -288,6 +288,10 @@ impl Caller for Runner<'_> {
 
     fn user(&self) -> &str {
         &self.user.identity.account.user
+    }
+
+    fn share(&self) -> &Share {
+        &self.user.share
     }
 
     fn is_admin(&self) -> bool {

@@ -17,10 +17,13 @@ use twofold_redis::fault::Fault;
 use twofold_runtime::tls::Stream;
 
 use super::{
-    memory::{Reservation, SMALL_BUFFER},
+    memory::{BufferMemory, SMALL_BUFFER},
     stats::{Counter, Stats},
 };
-use crate::limits::Share;
+use crate::{
+    limits::Share,
+    memory::{Connection, Watched},
+};
 
 const FIRST_BUFFER: usize = 1 << 10;
 const LINGER_TIME: Duration = Duration::from_secs(1);
@@ -42,7 +45,7 @@ impl From<io::Error> for Broken {
 #[derive(Default)]
 pub(super) struct Input {
     bytes: Vec<u8>,
-    memory: Reservation,
+    memory: BufferMemory,
 }
 
 impl Input {
@@ -56,7 +59,7 @@ impl Input {
         self.bytes.drain(..length);
         if capacity > SMALL_BUFFER && self.bytes.len() < SMALL_BUFFER {
             self.bytes.shrink_to(SMALL_BUFFER);
-            self.memory = Reservation::default();
+            self.memory = BufferMemory::default();
         } else if was_full && capacity < SMALL_BUFFER {
             // The client's next pipeline should fit in one read.
             self.bytes.reserve_exact((capacity * 4).min(SMALL_BUFFER) - self.bytes.len());
@@ -78,6 +81,7 @@ impl Input {
 
 pub(super) struct Socket {
     stream: Stream,
+    pub memory: Arc<Connection>,
     stats: Arc<Stats>,
     /// The quota of the authenticated user, if there is one.
     pub share: Option<Share>,
@@ -86,19 +90,20 @@ pub(super) struct Socket {
     has_ended: bool,
     /// The bytes of the output that an unfinished `send` has written.
     written: usize,
-    unsent: Reservation,
+    unsent: BufferMemory,
 }
 
 impl Socket {
-    pub fn new(stream: Stream, stats: Arc<Stats>) -> Socket {
+    pub fn new(stream: Stream, memory: Arc<Connection>, stats: Arc<Stats>) -> Socket {
         Socket {
             stream,
+            memory,
             stats,
             share: None,
             ahead: Input::default(),
             has_ended: false,
             written: 0,
-            unsent: Reservation::default(),
+            unsent: BufferMemory::default(),
         }
     }
 
@@ -159,13 +164,14 @@ impl Socket {
     }
 
     fn poll_write(&mut self, context: &mut Context<'_>, output: &[u8]) -> Poll<io::Result<()>> {
+        let mut stream = Watched(&mut self.stream, &*self.memory);
         while self.written < output.len() {
-            match ready!(Pin::new(&mut self.stream).poll_write(context, &output[self.written..]))? {
+            match ready!(Pin::new(&mut stream).poll_write(context, &output[self.written..]))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 length => self.written += length,
             }
         }
-        Pin::new(&mut self.stream).poll_flush(context)
+        Pin::new(&mut stream).poll_flush(context)
     }
 
     /// Tries briefly to deliver the last replies. Closing with unread input would reset the connection and discard them.

@@ -354,7 +354,9 @@ impl Backend for Runner {
     ) -> Pending<'a, Result<KeptRows, SqlError>> {
         Box::pin(async move {
             let view = match source {
-                SystemSource::Cluster(system) => return self.system(system, filter, context).await,
+                SystemSource::Cluster(system) => {
+                    return self.system(system, is_read.len(), filter, context).await;
+                }
                 SystemSource::Information(view) => view,
             };
             let mut rows = KeptRows::new(context.keep());

@@ -1,6 +1,6 @@
 //! A connection: who it is, and one command after the other.
 
-use std::{io, net::SocketAddr, pin::pin, rc::Rc};
+use std::{io, net::SocketAddr, pin::pin, rc::Rc, sync::Arc};
 
 use tokio::{
     io::AsyncWriteExt,
@@ -30,7 +30,10 @@ use twofold_apinode::sql::{
 use twofold_proto::error::Error;
 use twofold_runtime::panics::{Panicked, contain};
 
-use crate::auth::{host, limits::Seat, users::User};
+use crate::{
+    auth::{host, limits::Seat, users::User},
+    memory,
+};
 
 use super::{
     Stop, Thread,
@@ -72,6 +75,7 @@ struct Connection {
     encoding: Encoding,
     /// The budget that all its cursors share.
     cursor_memory: Kept,
+    memory: Arc<memory::Connection>,
 }
 
 /// Serves a connection until it ends.
@@ -94,6 +98,7 @@ pub(super) async fn converse(thread: Rc<Thread>, stream: TcpStream) -> io::Resul
         nonce: random_nonce(),
         encoding: Encoding::default(),
         cursor_memory: Kept::default(),
+        memory: memory::connect("SQL", Some(presence.number.into()), peer),
     };
     // Dropped before the socket, so a client that sees it close no longer finds the connection in the process list.
     let listed = place;
@@ -137,7 +142,14 @@ impl Connection {
     }
 
     async fn flush(&mut self) -> io::Result<()> {
-        flush(&self.stream, &mut self.tls, &mut self.packets, self.runner.session.timeouts().write).await
+        flush(
+            &self.stream,
+            &self.memory,
+            &mut self.tls,
+            &mut self.packets,
+            self.runner.session.timeouts().write,
+        )
+        .await
     }
 
     /// The next payload; `None` where the client has gone, in order or not.
@@ -148,6 +160,7 @@ impl Connection {
             }
             let (timeouts, is_idle) = (self.runner.session.timeouts(), self.packets.is_drained());
             let read = tls::read(&self.stream, &mut self.tls, self.packets.input());
+            let read = self.runner.share.account().await_command(read);
             match time::timeout(if is_idle { timeouts.idle } else { timeouts.read }, read).await {
                 Ok(Ok(0)) => return Ok(None),
                 Ok(Ok(_)) => {}
@@ -249,6 +262,7 @@ impl Connection {
         };
         let most = user.limits.connections;
         self.runner.is_of(user, &login.user, peer, has_tls);
+        self.runner.charge_to(self.runner.share.on(&self.memory));
         // It gives up the one that it had as another user.
         self.seat = Seat::default();
         self.seat = self.runner.share.connect().map_err(|_| {
@@ -317,7 +331,7 @@ impl Connection {
         packets.discard_unfinished();
         let text = format!("Internal error: {}", Error::from(panicked));
         result::put_error(&mut packets, &SqlError::new(codes::INTERNAL, text));
-        flush(&stream, &mut tls, &mut packets, DRAIN_TIME).await?;
+        flush(&stream, &self.memory, &mut tls, &mut packets, DRAIN_TIME).await?;
         close(&mut stream, &mut tls).await
     }
 
@@ -528,9 +542,19 @@ impl Connection {
             }
         };
         let (stream, mark) = (&self.stream, self.packets.mark());
-        let (tls, packets) = (&mut self.tls, &mut self.packets);
-        let mut writer =
-            PacketWriter { stream, tls, packets, mark, answers, binary, timeout, read_timeout, cursor };
+        let (memory, tls, packets) = (&*self.memory, &mut self.tls, &mut self.packets);
+        let mut writer = PacketWriter {
+            stream,
+            memory,
+            tls,
+            packets,
+            mark,
+            answers,
+            binary,
+            timeout,
+            read_timeout,
+            cursor,
+        };
         let mut output = Output::new(&mut writer);
         let outcome = tokio::select! {
             biased;

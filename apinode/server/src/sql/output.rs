@@ -1,6 +1,11 @@
 //! What a client is sent, no faster than it reads.
 
-use std::{io, pin::Pin, time::Duration};
+use std::{
+    future::poll_fn,
+    io,
+    pin::{Pin, pin},
+    time::Duration,
+};
 
 use tokio::{net::TcpStream, time};
 use twofold_apinode::sql::{
@@ -18,6 +23,7 @@ use super::{
     cursor::Cursor,
     tls::{self, Tls},
 };
+use crate::memory;
 
 /// Bytes that wait to be sent together.
 pub(super) const WRITE_BYTES: usize = 16 << 10;
@@ -28,12 +34,18 @@ const LOCAL_FILE_REQUEST: u8 = 0xfb;
 /// Sends all output. Fails if the client stops reading for `timeout`.
 pub(super) async fn flush(
     stream: &TcpStream,
+    memory: &memory::Connection,
     tls: &mut Tls,
     packets: &mut Packets,
     timeout: Duration,
 ) -> io::Result<()> {
     for part in packets.output().chunks(4 * WRITE_BYTES) {
-        time::timeout(timeout, tls::write(stream, tls, part)).await??;
+        let mut write = pin!(tls::write(stream, tls, part));
+        let watched = poll_fn(|context| {
+            let written = write.as_mut().poll(context).map_ok(|()| part.len());
+            memory.watch(context, written)
+        });
+        time::timeout(timeout, watched).await??;
     }
     packets.sent();
     Ok(())
@@ -121,6 +133,7 @@ impl<'c> Output<'c> {
 /// A client of the MySQL protocol.
 pub(super) struct PacketWriter<'c> {
     pub stream: &'c TcpStream,
+    pub memory: &'c memory::Connection,
     pub tls: &'c mut Tls,
     pub packets: &'c mut Packets,
     /// Where the statement begins.
@@ -172,7 +185,7 @@ impl Writer for PacketWriter<'_> {
     }
 
     fn send(&mut self) -> Pin<Box<dyn Future<Output = io::Result<()>> + '_>> {
-        Box::pin(flush(self.stream, self.tls, self.packets, self.timeout))
+        Box::pin(flush(self.stream, self.memory, self.tls, self.packets, self.timeout))
     }
 
     fn begin_results(&mut self) -> bool {

@@ -68,6 +68,8 @@ pub(crate) struct Runner {
     is_revoked: bool,
     /// What its user may take.
     pub share: Rc<Share>,
+    /// The thread's handle, with results charged to `share`.
+    handle: Handle,
     pub open: Option<Open>,
     pub(super) table_locks: Option<TableLocks>,
     pub(super) change_lock: Option<ChangeLock>,
@@ -100,6 +102,7 @@ impl Runner {
         session.cluster_version = thread.handle.cluster_version();
         let share = Rc::default();
         Runner {
+            handle: thread.handle.clone(),
             thread,
             presence,
             session,
@@ -174,7 +177,13 @@ impl Runner {
     }
 
     pub fn handle(&self) -> &Handle {
-        &self.thread.handle
+        &self.handle
+    }
+
+    /// Sets the account of its statements and their results.
+    pub fn charge_to(&mut self, share: Share) {
+        self.handle = self.thread.handle.charged_to(share.account().clone());
+        self.share = Rc::new(share);
     }
 
     /// The session's state as answers have it.

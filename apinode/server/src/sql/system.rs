@@ -17,7 +17,7 @@ use twofold_proto::{
 };
 
 use super::run::Runner;
-use crate::monitor;
+use crate::{memory, monitor};
 
 impl Runner {
     /// Asks all workers about a subject.
@@ -36,6 +36,7 @@ impl Runner {
     pub(super) async fn system(
         &mut self,
         system: System,
+        width: usize,
         own: Option<&Expr>,
         context: &Context<'_>,
     ) -> Result<KeptRows, SqlError> {
@@ -59,7 +60,9 @@ impl Runner {
                 false => Ok(()),
             }
         };
-        if system == System::Connections {
+        if system.is_api_memory(width) {
+            memory::rows(inspected.own, &self.session.identity).into_iter().try_for_each(&mut take)?;
+        } else if system == System::Connections {
             for mut row in self.thread.server.connections.told(&self.session.identity, true) {
                 row.insert(0, Datum::UInt(inspected.own.0.into()));
                 // A state, which none of them has.

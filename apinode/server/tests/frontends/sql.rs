@@ -101,7 +101,7 @@ fn system_tables_are_queried_as_any_other() {
     let connections = "SELECT node_id, user, database_name, command FROM twofold.connections";
     assert_eq!(rows(&mut client, connections), "21,root,d,Query");
     let known = "SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = 'twofold' AND table_type = 'SYSTEM VIEW'";
-    assert_eq!(rows(&mut client, known), "14");
+    assert_eq!(rows(&mut client, known), "15");
     assert_eq!(rows(&mut client, "SHOW TABLES FROM twofold"), "memcached", "dumps take what is there");
     assert_eq!(client.query("INSERT INTO twofold.nodes VALUES (1)").number(), 1036);
     assert_eq!(rows(&mut client, "SHOW COLUMNS FROM twofold.tables LIKE 'skew'"), "skew,double,YES,,NULL,");

@@ -11,7 +11,7 @@ use crate::{
     information::{self, performance::Performance},
     privilege::{Privilege, Privileges},
     session::OWN_DATABASE,
-    system::System,
+    system::{System, api_memory},
 };
 
 impl Binder<'_> {
@@ -35,10 +35,11 @@ impl Binder<'_> {
     pub(super) fn is_public(&self, name: &TableName) -> bool {
         Performance::named(name).is_some()
             || name.database == OWN_DATABASE
-                && matches!(
-                    System::from_name(&name.table),
-                    Some(System::Tables | System::Fragments | System::DiskUsage)
-                )
+                && (api_memory::is_named(&name.table)
+                    || matches!(
+                        System::from_name(&name.table),
+                        Some(System::Tables | System::Fragments | System::DiskUsage)
+                    ))
                 && !self.is_taken(name)
     }
 

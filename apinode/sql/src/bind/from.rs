@@ -572,8 +572,8 @@ impl Binder<'_> {
             return Ok(Some(made));
         }
         if name.database == OWN_DATABASE && self.schema_of(name).is_none() {
-            let system = System::from_name(&name.table);
-            return Ok(system.map(|system| Made { columns: system.columns(), what: What::System(system) }));
+            let system = System::definition(&name.table);
+            return Ok(system.map(|(system, columns)| Made { columns, what: What::System(system) }));
         }
         if name.database == "mysql" {
             let view = View::grant_table(&name.table);

@@ -16,7 +16,7 @@ use super::{config::eviction_policy, inspect};
 use crate::{
     evictions,
     redis::{
-        REDIS_VERSION, Server, Thread, memory,
+        REDIS_VERSION, Server, Thread,
         stats::{Counter, total},
         user::User,
     },
@@ -137,7 +137,7 @@ impl Section {
         }
         self.field("maxmemory", 0);
         self.field("maxmemory_policy", eviction_policy(thread));
-        self.field("mem_clients_normal", memory::reserved());
+        self.field("mem_clients_normal", crate::memory::used(crate::memory::Purpose::RedisBuffers));
     }
 
     fn stats(&mut self, server: &Server, usage: Option<Usage>) {

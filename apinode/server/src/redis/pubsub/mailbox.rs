@@ -10,7 +10,8 @@ use twofold_redis::resp::Output;
 use crate::{
     auth::lock,
     limits::Share,
-    redis::memory::{Reservation, SMALL_BUFFER},
+    memory::{Purpose, Reservation, own_account},
+    redis::memory::SMALL_BUFFER,
 };
 
 /// Redis's default hard limit on a subscriber's output buffer.
@@ -28,10 +29,11 @@ pub(super) struct Message {
 
 impl Message {
     pub fn new(words: &[&[u8]], receivers: usize) -> Arc<Message> {
-        let (mut output, mut memory) = (Output::default(), Reservation::default());
+        let (mut output, mut memory) =
+            (Output::default(), Reservation::new(own_account(), Purpose::RedisBuffers));
         output.bulks(words);
         let size = output.bytes.len() + OVERHEAD + receivers * size_of::<Arc<Message>>();
-        let memory = memory.grow(&Share::default(), size).is_ok().then_some(memory);
+        let memory = memory.grow(size).is_ok().then_some(memory);
         Arc::new(Message { bytes: output.bytes.into(), memory })
     }
 }
@@ -40,12 +42,28 @@ impl Message {
 struct Queue {
     messages: VecDeque<Arc<Message>>,
     bytes: usize,
+    /// Records `bytes` in the subscriber's account, so that a stalled subscriber can be evicted for them.
+    backlog: Option<Reservation>,
+}
+
+impl Queue {
+    fn set_bytes(&mut self, bytes: usize) {
+        self.bytes = bytes;
+        if let Some(backlog) = &mut self.backlog {
+            // A backlog has no budget that could refuse it.
+            let _ = backlog.resize(bytes);
+        }
+    }
 }
 
 #[derive(Default)]
 pub(in crate::redis) struct Mailbox(Mutex<Queue>);
 
 impl Mailbox {
+    pub(super) fn charge_to(&self, share: &Share) {
+        lock(&self.0).backlog = Some(Reservation::new(share.account(), Purpose::RedisBacklog));
+    }
+
     /// Returns false if the subscriber is too far behind.
     pub(super) fn push(&self, message: &Arc<Message>) -> bool {
         let mut queue = lock(&self.0);
@@ -53,7 +71,7 @@ impl Mailbox {
         let fits = bytes <= if message.memory.is_some() { MAILBOX_BYTES_MAX } else { SMALL_BUFFER };
         if fits {
             queue.messages.push_back(message.clone());
-            queue.bytes = bytes;
+            queue.set_bytes(bytes);
         }
         fits
     }
@@ -64,7 +82,8 @@ impl Mailbox {
         while out.bytes.len() < SMALL_BUFFER
             && let Some(message) = queue.messages.pop_front()
         {
-            queue.bytes -= message.bytes.len() + OVERHEAD;
+            let left = queue.bytes - message.bytes.len() - OVERHEAD;
+            queue.set_bytes(left);
             out.bytes.push(if out.is_resp3() { b'>' } else { b'*' });
             out.bytes.extend_from_slice(&message.bytes[1..]);
             moved += 1;

@@ -6,13 +6,13 @@ use twofold_apinode::redis::Stop;
 use twofold_redis::{fault::Fault, spec::Command};
 
 use super::{Kind, Store, broker::Change, changes_subscriptions, check_names, run};
-use crate::redis::{clients::Signal, memory::Reservation, session::Session, user::User};
+use crate::redis::{clients::Signal, memory::BufferMemory, session::Session, user::User};
 
 #[derive(Default)]
 pub(in crate::redis) struct Subscriptions {
     /// Indexed by [`Kind`].
     names: [BTreeSet<Vec<u8>>; 3],
-    memory: Reservation,
+    memory: BufferMemory,
 }
 
 impl Subscriptions {
@@ -51,6 +51,7 @@ impl Session {
         let (kind, share) = (Kind::of(verb), self.user()?.share.clone());
         let bytes = names.iter().map(|name| cost(name)).sum();
         self.subscriptions.memory.grow(&share, bytes)?;
+        self.client.mailbox.charge_to(&share);
         let change = self.change(kind, names.clone(), true);
         let result = self.thread.server.barrier.during(self.client.way.peer.ip(), change).await;
         result.inspect_err(|_| self.subscriptions.memory.shrink(bytes))?;

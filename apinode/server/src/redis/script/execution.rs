@@ -10,9 +10,9 @@ use twofold_proto::error::{Error, ErrorCode};
 use twofold_redis::fault::Fault;
 
 use super::limits::{Abort, INTERPRETERS, LUA_TIME, Signal, TOTAL_TIME};
-use super::lock;
 use super::pool::{self, Event, Input, Job, Link};
 use super::source::Script;
+use super::{Caller, lock};
 
 const INTERPRETER_WAIT: Duration = Duration::from_secs(1);
 /// SCRIPT KILL spares younger scripts: unlike in Redis, healthy ones run beside the one that is stuck.
@@ -37,7 +37,11 @@ pub(super) struct Execution {
 
 impl Execution {
     /// Waits for an interpreter and starts the script. Without `input`, it is only compiled.
-    pub async fn start(script: Arc<Script>, input: Option<Input>, user: &str) -> Result<Execution, Stop> {
+    pub async fn start(
+        script: Arc<Script>,
+        input: Option<Input>,
+        caller: &impl Caller,
+    ) -> Result<Execution, Stop> {
         let Ok(Ok(permit)) = timeout(INTERPRETER_WAIT, pool::PERMITS.acquire()).await else {
             // All running scripts may be waiting for our locks, a cycle that the data nodes cannot see.
             return Err(Error::new(
@@ -49,11 +53,16 @@ impl Execution {
         let (event_sender, events) = unbounded_channel();
         let (replies, reply_receiver) = mpsc::channel();
         let signal = Arc::new(Signal::new());
-        let link = Link { events: event_sender, replies: reply_receiver, signal: signal.clone() };
+        let link = Link {
+            events: event_sender,
+            replies: reply_receiver,
+            signal: signal.clone(),
+            account: caller.share().account().clone(),
+        };
         pool::start(Job { script, input, link }, permit)
             .map_err(|error| Fault::reply(format!("ERR cannot start a Lua thread: {error}")))?;
         let started = Instant::now();
-        lock(&RUNNING).push(Running { user: user.into(), started, signal: signal.clone() });
+        lock(&RUNNING).push(Running { user: caller.user().into(), started, signal: signal.clone() });
         Ok(Execution { events, replies, signal, started, lua_time: Duration::ZERO })
     }
 

@@ -3,7 +3,10 @@
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use twofold_proto::error::Error;
 use twofold_redis::fault::Fault;
+
+use crate::memory::Refusal;
 
 /// Scripts that run at once on an API node.
 pub(super) const INTERPRETERS: usize = 16;
@@ -11,6 +14,8 @@ pub(super) const INTERPRETERS: usize = 16;
 pub(super) const SOURCE_BYTES: usize = 512 << 10;
 /// One interpreter's Lua heap, including garbage.
 pub(super) const HEAP_BYTES: usize = 64 << 20;
+/// A heap is charged in whole steps of this size, rounded down, so that small scripts run when memory is short.
+pub(super) const HEAP_STEP: usize = 256 << 10;
 /// Data outside the Lua heap: arguments, a reply, an encoded document or all published messages.
 pub(super) const BUFFER_BYTES: usize = 32 << 20;
 /// Levels of recursion in replies, documents and patterns.
@@ -27,6 +32,8 @@ pub(super) enum Abort {
     TotalTime,
     Heap,
     Buffer,
+    /// The user's quota or the node's working memory is exhausted.
+    Memory(Refusal),
     Killed,
     /// The transaction or the interpreter went away.
     Abandoned,
@@ -45,6 +52,12 @@ impl Abort {
             Abort::Heap => format!("exceeded the memory limit of {} MiB", HEAP_BYTES >> 20),
             Abort::Buffer => {
                 format!("exceeded the memory limit of {} MiB for arguments or a result", BUFFER_BYTES >> 20)
+            }
+            Abort::Memory(refusal) => {
+                let cause = Error::from(refusal).text;
+                return Fault::reply(format!(
+                    "OOM Script ran out of memory: {cause}; the transaction was rolled back"
+                ));
             }
             Abort::Killed => "killed by user with SCRIPT KILL".into(),
             Abort::Abandoned => "lost its interpreter".into(),

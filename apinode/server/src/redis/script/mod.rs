@@ -39,6 +39,9 @@ pub(crate) trait Caller {
 
     fn user(&self) -> &str;
 
+    /// The quota to which the script's heap is charged.
+    fn share(&self) -> &crate::limits::Share;
+
     /// Whether the user may flush scripts and kill those of other users.
     fn is_admin(&self) -> bool;
 
@@ -128,7 +131,7 @@ impl<'a> Invocation<'a> {
 
         let copy = |args: &[&[u8]]| args.iter().map(|arg| arg.to_vec()).collect();
         let input = Input { keys: copy(self.keys), arguments: copy(self.arguments), protocol: out.protocol };
-        let mut execution = Execution::start(self.script.clone(), Some(input), calls.caller.user()).await?;
+        let mut execution = Execution::start(self.script.clone(), Some(input), &*calls.caller).await?;
         let result = loop {
             match execution.next().await? {
                 Event::Call(args, protocol) => execution.reply(calls.call(tx, &args, protocol).await?),
@@ -154,7 +157,7 @@ async fn manage(engine: &Engine, args: &[&[u8]], caller: &impl Caller) -> Result
     match (given.to_ascii_lowercase().as_str(), &args[2..]) {
         ("load", [text]) => {
             let script = Arc::new(Script::parse(text)?);
-            let compiled = Execution::start(script.clone(), None, caller.user()).await?.next().await?;
+            let compiled = Execution::start(script.clone(), None, caller).await?.next().await?;
             if let Event::Finished(Err(error)) = compiled {
                 return refuse(error);
             }

@@ -13,6 +13,7 @@ use super::limits::{Abort, INTERPRETERS, Signal};
 use super::lock;
 use super::lua::Interpreter;
 use super::source::Script;
+use crate::memory::Account;
 
 /// Enough for Lua's 200 nested C calls and `NESTING` levels of ours, even without optimization.
 const STACK_BYTES: usize = 32 << 20;
@@ -43,6 +44,8 @@ pub(super) struct Link {
     /// One RESP reply for each `Call` or `MayCall`.
     pub replies: mpsc::Receiver<Vec<u8>>,
     pub signal: Arc<Signal>,
+    /// Pays for the growth of the heap.
+    pub account: Arc<Account>,
 }
 
 pub(super) enum Event {
@@ -67,7 +70,7 @@ fn spawn() -> io::Result<mpsc::Sender<(Job, Permit)>> {
         for (job, permit) in jobs {
             let (events, signal) = (job.link.events.clone(), job.link.signal.clone());
             let result = match reusable.take().map_or_else(Interpreter::new, Ok) {
-                Ok(interpreter) => {
+                Ok(mut interpreter) => {
                     let run = || {
                         panics::provoke("panic-in-script", &job.input.as_ref().map(|input| &input.arguments));
                         interpreter.run(job)
@@ -76,7 +79,7 @@ fn spawn() -> io::Result<mpsc::Sender<(Job, Permit)>> {
                         let _ = signal.set(Abort::Panicked);
                         Err(Abort::Panicked.fault().text().to_owned())
                     });
-                    reusable = (signal.get().is_none() && interpreter.is_small()).then_some(interpreter);
+                    reusable = (signal.get().is_none() && interpreter.retain()).then_some(interpreter);
                     result
                 }
                 Err(error) => Err(format!("ERR cannot create a Lua interpreter: {error}")),

@@ -21,9 +21,10 @@ use mlua::{Error, Function, Lua, LuaOptions, Result, StdLib, Table, Value, VmSta
 use twofold_redis::resp::Output;
 
 use self::native::{Call, Library, Run};
-use super::limits::{Abort, HEAP_BYTES};
+use super::limits::{Abort, HEAP_BYTES, HEAP_STEP};
 use super::pool::{Input, Job};
 use super::source::{self, Script};
+use crate::memory::{Purpose, Reservation, own_account};
 
 /// Instructions between checks of the signal. They are few because one can copy or compare megabytes.
 const HOOK_INSTRUCTIONS: u32 = 200;
@@ -38,6 +39,8 @@ pub(super) struct Interpreter {
     compiled: Table,
     json: json::SharedSettings,
     lua: Lua,
+    /// The heap as it was after the last run.
+    retained: Reservation,
 }
 
 impl Interpreter {
@@ -64,18 +67,21 @@ impl Interpreter {
         lua.set_memory_limit(HEAP_BYTES)?;
         // Coroutines inherit only the global hook.
         lua.set_global_hook(HookTriggers::new().every_nth_instruction(HOOK_INSTRUCTIONS), |lua, _| {
-            Run::current(lua)?.check().map(|()| VmState::Continue)
+            Run::current(lua)?.check_heap(lua).map(|()| VmState::Continue)
         })?;
-        Ok(Interpreter { environment, enter, compiled: lua.create_table()?, json, lua })
+        let retained = Reservation::new(own_account(), Purpose::Interpreters);
+        Ok(Interpreter { environment, enter, compiled: lua.create_table()?, json, lua, retained })
     }
 
-    pub fn is_small(&self) -> bool {
-        self.lua.used_memory() <= REUSABLE_BYTES
+    /// Charges the heap to the node until the next call. Returns false if the interpreter must be discarded instead.
+    pub fn retain(&mut self) -> bool {
+        let heap = self.lua.used_memory();
+        heap <= REUSABLE_BYTES && self.retained.resize(heap / HEAP_STEP * HEAP_STEP).is_ok()
     }
 
     /// Returns the content of `Event::Finished`.
     pub fn run(&self, job: Job) -> std::result::Result<Vec<u8>, String> {
-        let run = Rc::new(Run::new(job.link, job.script.clone()));
+        let run = Rc::new(Run::new(job.link, job.script.clone(), self.lua.used_memory()));
         self.lua.set_app_data(run.clone());
         self.json.take();
         let result = self.function(&job.script).and_then(|function| match job.input {
@@ -116,7 +122,7 @@ impl Interpreter {
             // Lua skips the error handler when it is out of memory or stack.
             _ if !ok && errors::is_out_of_memory(&result) => return Err(run.abort(Abort::Heap)),
             _ if !ok && !result.is_table() => out.error("ERR stack overflow in script"),
-            _ => replies::write(run, &result, 0, &mut out)?,
+            _ => run.check_heap(&self.lua).and_then(|()| replies::write(run, &result, 0, &mut out))?,
         }
         Ok(out.bytes)
     }

@@ -1,6 +1,6 @@
 //! Support for library functions written in Rust: the state of a run, arguments and limits.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::fmt::Display;
 use std::hash::{BuildHasher, RandomState};
 use std::rc::Rc;
@@ -10,10 +10,11 @@ use mlua::{BorrowedBytes, Error, IntoLuaMulti, Lua, MultiValue, Result, Table, V
 use twofold_redis::resp::Protocol;
 use twofold_runtime::panics::catch;
 
-use super::super::limits::{Abort, BUFFER_BYTES};
+use super::super::limits::{Abort, BUFFER_BYTES, HEAP_STEP};
 use super::super::pool::Link;
 use super::super::source::Script;
 use super::errors;
+use crate::memory::{Purpose, Reservation};
 
 /// Lua's limit on the results of a C function.
 const MAX_RESULTS: usize = 8000;
@@ -27,12 +28,16 @@ pub(super) struct Run {
     /// The state of `math.random`.
     pub random: Cell<u64>,
     pub log_lines: Cell<u64>,
+    /// The size of the heap before the run, in bytes.
+    initial_heap: usize,
+    growth: RefCell<Reservation>,
 }
 
 impl Run {
-    pub fn new(link: Link, script: Arc<Script>) -> Run {
+    pub fn new(link: Link, script: Arc<Script>, initial_heap: usize) -> Run {
         let random = Cell::new(RandomState::new().hash_one(0));
-        Run { link, script, protocol: Cell::default(), random, log_lines: Cell::new(0) }
+        let growth = RefCell::new(Reservation::new(&link.account, Purpose::Scripts));
+        Run { link, script, protocol: Cell::default(), random, log_lines: Cell::new(0), initial_heap, growth }
     }
 
     pub fn current(lua: &Lua) -> Result<Rc<Run>> {
@@ -43,6 +48,20 @@ impl Run {
     /// Fails if the script has to stop. Every loop that is not linear in one argument must call this.
     pub fn check(&self) -> Result<()> {
         self.link.signal.get().map_or(Ok(()), |abort| Err(self.abort(*abort)))
+    }
+
+    /// Like `check`, and also charges the heap's growth. If that is refused, garbage is collected before the script is stopped.
+    pub fn check_heap(&self, lua: &Lua) -> Result<()> {
+        self.check()?;
+        let charge = || {
+            let growth = lua.used_memory().saturating_sub(self.initial_heap);
+            self.growth.borrow_mut().resize(growth / HEAP_STEP * HEAP_STEP)
+        };
+        if charge().is_ok() {
+            return Ok(());
+        }
+        lua.gc_collect()?;
+        charge().map_err(|refusal| self.abort(Abort::Memory(refusal)))
     }
 
     /// Like `check`, and also stops the script if a buffer of this size is too large.
@@ -97,7 +116,7 @@ impl<'a> Library<'a> {
     fn add_boxed(&self, name: &'static str, body: Body) -> Result<()> {
         let function = self.lua.create_function(move |lua, args| {
             let run = Run::current(lua)?;
-            run.check()?;
+            run.check_heap(lua)?;
             // Otherwise `pcall` could catch a panic, and the script would go on to commit.
             catch(|| body(&Call { lua, run: &run, name, args }))
                 .map_err(|_| run.abort(Abort::Panicked))?

@@ -1,0 +1,143 @@
+//! The memory that clients make this process hold. See "Memory" in `docs/internals/frontends.md`.
+//!
+//! `accounts` decides. This file has the process's tree, its limits and its clock.
+
+mod accounts;
+mod report;
+mod socket;
+
+use std::{
+    net::SocketAddr,
+    sync::{
+        Arc, LazyLock,
+        atomic::{AtomicU64, Ordering},
+    },
+    thread,
+    time::Duration,
+};
+
+use twofold_apinode::request::ResultDemand;
+use twofold_client::handle::Holder;
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    figure::{Figure, FigureKind},
+};
+
+pub(crate) use self::{
+    accounts::{Account, Budget, Connection, Pool, Purpose, Refusal, Reservation, UnreadResponse, User},
+    report::rows,
+    socket::Watched,
+};
+use accounts::{Label, Node};
+
+const REDIS_BUFFERS_MAX: usize = 4 << 30;
+const REDIS_COPIES_MAX: usize = 2 << 30;
+const HTTP_BODIES_MAX: usize = 256 << 20;
+/// The fraction of working memory that idle Lua interpreters may keep.
+const INTERPRETERS_DIVISOR: usize = 8;
+/// The interval of [`Node::tick`]. A client is stalled 1 to 1.5 s after it has stopped reading.
+const TICK: Duration = Duration::from_millis(500);
+
+static NODE: LazyLock<Arc<Node>> = LazyLock::new(|| {
+    let node = Node::default();
+    node.budget(Pool::Only(Purpose::RedisBuffers)).set_limit(REDIS_BUFFERS_MAX);
+    node.budget(Pool::Only(Purpose::RedisCopies)).set_limit(REDIS_COPIES_MAX);
+    Arc::new(node)
+});
+static OWN: LazyLock<Arc<Account>> = LazyLock::new(|| NODE.connect(Label::default()).account(None));
+
+pub(crate) fn limit_working_memory(bytes: usize) {
+    NODE.budget(Pool::Working).set_limit(bytes);
+    NODE.budget(Pool::Only(Purpose::Interpreters)).set_limit(bytes / INTERPRETERS_DIVISOR);
+}
+
+pub(crate) fn limit_http_bodies(bytes: usize) {
+    NODE.budget(Pool::Only(Purpose::HttpBodies)).set_limit(bytes.min(HTTP_BODIES_MAX));
+}
+
+pub(crate) fn used(purpose: Purpose) -> usize {
+    NODE.budget(Pool::Only(purpose)).used()
+}
+
+/// The account of memory that belongs to no client.
+pub(crate) fn own_account() -> &'static Arc<Account> {
+    &OWN
+}
+
+/// The account of the calling thread's results that belong to no connection. `limit` is that of the thread's cluster client.
+pub fn thread_account(limit: usize) -> Arc<dyn Holder> {
+    NODE.budget(Pool::Only(Purpose::Results)).set_limit(limit);
+    NODE.connect(Label { thread: Some(thread::current().id()), ..Label::default() }).account(None)
+}
+
+/// Adds a connection of the calling thread. It gets an `id` if its protocol has none.
+pub(crate) fn connect(protocol: &'static str, id: Option<u64>, peer: SocketAddr) -> Arc<Connection> {
+    static NEXT_ID: AtomicU64 = AtomicU64::new(1);
+    let id = id.unwrap_or_else(|| NEXT_ID.fetch_add(1, Ordering::Relaxed));
+    NODE.connect(Label {
+        protocol: Some(protocol),
+        id,
+        peer: Some(peer),
+        thread: Some(thread::current().id()),
+    })
+}
+
+/// Finds stalled connections for as long as it runs.
+pub async fn watch_connections() {
+    loop {
+        tokio::time::sleep(TICK).await;
+        NODE.tick();
+    }
+}
+
+/// Reports the metrics.
+pub fn figures(report: &mut dyn FnMut(Figure)) {
+    let help = "Memory of SQL statements, Redis buffers and copies, and Lua";
+    report(Figure::gauge("api", "working_memory_bytes", help, NODE.budget(Pool::Working).used() as u64));
+    let help =
+        "Connections that were closed because their clients did not read and others needed their memory";
+    let closed = Figure::gauge("api", "stalled_connections_closed", help, NODE.evictions());
+    report(Figure { kind: FigureKind::Counter, ..closed });
+}
+
+impl Holder for Account {
+    fn hold(&self, bytes: usize) {
+        // Results have no budget that could refuse them.
+        let _ = self.charge(Purpose::Results, bytes);
+    }
+
+    fn release(&self, bytes: usize) {
+        Account::release(self, Purpose::Results, bytes);
+    }
+
+    fn admits(&self, demand: ResultDemand) -> bool {
+        Account::admits(self, demand)
+    }
+}
+
+impl From<Refusal> for Error {
+    fn from(refusal: Refusal) -> Error {
+        let text = match refusal {
+            Refusal::Quota(limit) => format!(
+                "the user's statements exceed their total memory limit of {} MiB on this API node",
+                limit >> 20
+            ),
+            Refusal::Node(Pool::Only(Purpose::RedisBuffers), limit) => {
+                format!("the Redis connections of this API node exceed their limit of {} GiB", limit >> 30)
+            }
+            Refusal::Node(Pool::Only(Purpose::RedisCopies), limit) => {
+                format!("Redis transactions hold more than {} MiB on this API node", limit >> 20)
+            }
+            Refusal::Node(Pool::Only(Purpose::HttpBodies), _) => {
+                "this API node's memory for HTTP requests is full; send fewer or smaller ones".into()
+            }
+            Refusal::Node(_, limit) => {
+                format!("this API node's memory limit allows {} MiB for all statements together", limit >> 20)
+            }
+            Refusal::Evicted => {
+                "the connection is closing because its client did not read its results".into()
+            }
+        };
+        Error::new(ErrorCode::Overloaded, text)
+    }
+}
