@@ -23,6 +23,8 @@ HISTORIC_FILES = ("CHANGELOG.md", "tests/api/released/")
 MANUAL_PATH = re.compile(r"(?<![\w.-])(?<!://)(docs/[\w/.-]+\.md)(#[\w-]+)?")
 PLAIN_PATH = re.compile(r"[\w.-]+(/[\w.-]+)*/?")
 NOT_SOURCE = re.compile(r"/(\.git|target|node_modules|__pycache__)$|^\./(run|venv|dist)$")
+# Crates that the diagram of dependencies leaves out.
+SUPPORT = ("bench/", "examples/", "packaging/", "tests/")
 SOURCE_SUFFIXES = (".rs", ".py", ".proto")
 
 
@@ -109,7 +111,33 @@ def version_history(repository: Repository) -> Iterator[str]:
                     yield f"{path}:{passage.line}: '{match[0]}' is version history, which belongs in {HISTORY_PAGES[0]}"
 
 
-CHECKS = (links, manual_paths_in_source, source_paths_in_pages, contents, version_history)
+def crate_imports(repository: Repository) -> set[tuple[str, str]]:
+    """The direct dependencies between the product's crates, by their directories."""
+    directories = dict(re.findall(r'^(twofold[\w-]*) = { path = "(.*)" }', repository.files["Cargo.toml"], re.MULTILINE))
+    edges = set()
+    for path, text in repository.files.items():
+        if path.endswith("/Cargo.toml") and not path.startswith(SUPPORT):
+            section = text.partition("[dependencies]")[2].partition("\n[")[0]
+            used = (directories[name] for name in re.findall(r"^twofold[\w-]*", section, re.MULTILINE))
+            edges |= {(posixpath.dirname(path), other) for other in used if not other.startswith(SUPPORT)}
+    return edges
+
+
+def diagram(repository: Repository) -> Iterator[str]:
+    """The diagram has exactly the dependencies that do not follow from others."""
+    imports = crate_imports(repository)
+
+    def is_implied(user: str, used: str) -> bool:
+        return any((via, used) in imports or is_implied(via, used) for start, via in imports if start == user)
+
+    wanted = {edge for edge in imports if not is_implied(*edge)}
+    arrows = re.findall(r"^ *([\w/]+) --> (.*)$", repository.files["ARCHITECTURE.md"], re.MULTILINE)
+    drawn = {(user, used) for user, targets in arrows for used in targets.split(" & ")}
+    for user, used in sorted(wanted ^ drawn):
+        yield f"ARCHITECTURE.md: {'add' if (user, used) in wanted else 'remove'} the arrow {user} --> {used}"
+
+
+CHECKS = (links, manual_paths_in_source, source_paths_in_pages, contents, version_history, diagram)
 
 
 def read_checkout() -> Repository:
