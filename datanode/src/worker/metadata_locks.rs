@@ -5,9 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use twofold_proto::{
     error::{Error, ErrorCode},
-    hidden::is_hidden,
     ids::TableId,
-    message::{Catalog, WhenLocked},
+    message::WhenLocked,
     metadata_lock::{Barred, Binding, Intent, MetadataRequest},
     operation::{OperationKind, OperationRef, ResultCode},
     range_lock::LockedRange,
@@ -49,11 +48,11 @@ impl Newcomer {
 
 /// The last change of a table that has invalidated bindings.
 #[derive(Clone, Copy, Debug)]
-struct LastChange {
+pub(super) struct LastChange {
     /// The oldest catalog version under which a statement may have been bound.
-    catalog: u64,
+    pub catalog: u64,
     /// The table's version in that catalog. A request can raise the worker's own schema before the next catalog arrives.
-    schema_version: u32,
+    pub schema_version: u32,
 }
 
 #[derive(Debug, Default)]
@@ -62,12 +61,12 @@ pub(super) struct MetadataLocks {
     gates: BTreeMap<TableId, Vec<Gate>>,
     /// By slot, the tickets of the statements that wait for the end of its transaction.
     observers: BTreeMap<u32, BTreeSet<u64>>,
-    changed: BTreeMap<TableId, LastChange>,
+    pub changed: BTreeMap<TableId, LastChange>,
     /// The latest catalog version among those.
-    latest_change: u64,
-    triggers: BTreeMap<TableId, Vec<StoredProgram>>,
+    pub latest_change: u64,
+    pub triggers: BTreeMap<TableId, Vec<StoredProgram>>,
     /// The entry tables of unique indexes that are being dropped. Other workers may have stopped adding to them.
-    withdrawn: BTreeSet<TableId>,
+    pub withdrawn: BTreeSet<TableId>,
 }
 
 impl MetadataLocks {
@@ -339,69 +338,5 @@ impl Worker {
                 && local.held_tables.iter().any(|held| held.table == table && held.writes)
         });
         writers.map(|(other, _)| other).collect()
-    }
-
-    /// Compares a new catalog with the schemas that the worker still has. From now on it refuses older bindings of the tables that
-    /// have changed.
-    pub(super) fn note_table_changes(&mut self, catalog: &Catalog) {
-        let mut by_name: BTreeMap<&str, Vec<StoredProgram>> = BTreeMap::new();
-        for program in &catalog.programs {
-            if let Some(activation) = &program.activation {
-                by_name.entry(&activation.table).or_default().push(program.clone());
-            }
-        }
-        let metadata = &mut self.metadata;
-        let (changed, triggers) =
-            (std::mem::take(&mut metadata.changed), std::mem::take(&mut metadata.triggers));
-        let mut redefined = BTreeSet::new();
-        metadata.withdrawn.clear();
-        for new in &catalog.tables {
-            let (old, new_triggers) = (self.schemas.get(&new.id), by_name.remove(&*new.name));
-            // The holders of a table that comes out of hiding have heard of that first, and are bound to its new definition.
-            let old =
-                old.map(|schema| schema.table()).filter(|old| !is_hidden(&old.name) || is_hidden(&new.name));
-            if old.is_some_and(|old| {
-                old.name != new.name
-                    || !new.columns.starts_with(&old.columns)
-                    || triggers.get(&new.id) != new_triggers.as_ref()
-            }) {
-                redefined.insert(new.id);
-            }
-            let is_current =
-                |last: &&LastChange| last.schema_version == new.version && !redefined.contains(&new.id);
-            let since = changed.get(&new.id).filter(is_current).map_or(catalog.version, |last| last.catalog);
-            metadata.changed.insert(new.id, LastChange { catalog: since, schema_version: new.version });
-            metadata.latest_change = metadata.latest_change.max(since);
-            metadata.triggers.extend(new_triggers.map(|triggers| (new.id, triggers)));
-            let going = new.indexes.iter().filter(|index| index.state.is_going());
-            metadata.withdrawn.extend(going.filter_map(|index| index.entries));
-        }
-        #[cfg(feature = "mutations")]
-        if self.mutated(crate::mutation::Mutation::AcceptStaleBindings) {
-            self.metadata.changed.clear();
-        } else if self.mutated(crate::mutation::Mutation::KeepHolders) {
-            return;
-        }
-        if !redefined.is_empty() {
-            self.fail_holders_of(&redefined);
-        }
-    }
-
-    /// Normally these tables have no holders. But a failover can release the lock of a schema change, and native clients take none.
-    fn fail_holders_of(&mut self, tables: &BTreeSet<TableId>) {
-        let mut holders = Vec::new();
-        for (slot, local) in self.locals.iter() {
-            let held = local.held_tables.iter().find(|held| held.is_bound && tables.contains(&held.table));
-            holders.extend(held.into_iter().flat_map(|HeldTable { table, .. }| {
-                local.partitions.iter().map(move |here| (slot, here.partition, *table))
-            }));
-        }
-        for (slot, partition, table) in holders {
-            if self.locals.get(slot).is_some_and(|local| local.is_open(partition)) {
-                let text =
-                    format!("table `{}`, which the transaction uses, was changed", self.schemas[&table].name);
-                self.take_locks(slot, partition, Error::new(ErrorCode::StaleSchema, text));
-            }
-        }
     }
 }

@@ -100,6 +100,7 @@ mod takeover;
 #[cfg(test)]
 mod tests;
 mod unwind;
+mod upkeep;
 mod usage;
 mod waits;
 
@@ -145,7 +146,7 @@ pub use observe::{Observed, WaitEdge};
 use outcome::{Disowned, Outcomes};
 pub use pacing::Pace;
 use partition::Partition;
-use peers::{DataPeer, Peer, Said};
+use peers::{Peer, Said};
 use replication::WriteSet;
 use slab::Slab;
 use waits::Waits;

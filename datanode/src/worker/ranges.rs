@@ -6,7 +6,7 @@ use std::{cell::Cell, collections::BTreeSet};
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::{PartitionId, TableId, TransactionId},
-    message::{Catalog, Image, TABLE_LOCK_TIMESTAMP, WhenLocked},
+    message::{Image, TABLE_LOCK_TIMESTAMP, WhenLocked},
     metadata_lock::Binding,
     operation::{LockMode, OperationRef, ResultCode},
     range_lock::{LockedRange, Release},
@@ -392,20 +392,6 @@ impl Worker {
         }
         let text = format!("the session's table locks on node {} were lost", self.own.node);
         Err(Error::new(ErrorCode::TransactionFailed, text))
-    }
-
-    /// Lets the holders of table locks outlive a table that `catalog` no longer has. If it was truncated, their locks pass to
-    /// its replacement before any request can use that.
-    pub(super) fn keep_table_locks(&mut self, dropped: TableId, catalog: &Catalog) {
-        let is_replacement =
-            |id: &TableId| catalog.first_ids.contains_key(id) && !self.schemas.contains_key(id);
-        let successor =
-            catalog.table(&self.schemas[&dropped].name).map(|table| table.id).filter(is_replacement);
-        let is_holder =
-            |slot| self.locals.get(slot).is_some_and(|local| local.timestamp == TABLE_LOCK_TIMESTAMP);
-        self.ranges.pass_on(dropped, successor, is_holder, &mut self.woken);
-        self.metadata.pass_on(dropped, successor);
-        self.wake();
     }
 
     /// A partition is served here no more: who has locked rows everywhere has not got them all any more, unless it is prepared.

@@ -7,22 +7,22 @@ use std::{
 
 use twofold_proto::{
     error::{Error, ErrorCode},
-    ids::{Endpoint, NodeId, PartitionId, TableId, TransactionId, ViewNumber},
+    ids::{Endpoint, NodeId, PartitionId, TransactionId, ViewNumber},
     links::{LinkEffect, LinkId},
-    message::{Catalog, DecideOrd, Kind, Life, Outcome, ReplicaState, ReplicaStateOrd, WriteSetHeader},
+    message::{DecideOrd, Kind, Life, Outcome, ReplicaState, ReplicaStateOrd, WriteSetHeader},
     partition_set::PartitionSet,
     placement::PartitionMap,
-    schema::Schema,
     view::{MemberState, View},
 };
 use twofold_storage::lock::LockKey;
 
 use super::{
-    DataPeer, Peer, Task, Worker,
-    local::{LOCKED_KEY_BYTES, Local, LocalPartition, Origin},
+    Task, Worker,
+    local::{LOCKED_KEY_BYTES, Local, Origin},
     outcome::OUTCOMES_IN_MESSAGE,
     pacing::{LOCK_WORK, PARTITION_WORK},
     partition::{Parked, Part},
+    peers::{DataPeer, Peer},
     replication::outstanding,
     waits::Action,
     worker_of,
@@ -628,114 +628,6 @@ impl Worker {
         };
         self.locals.get_mut(slot).expect("indexed locals exist").prepared = true;
         slot
-    }
-
-    pub(super) fn adopt_catalog(&mut self, catalog: &Catalog) {
-        if catalog.version <= self.catalog_version {
-            return;
-        }
-        self.catalog_version = catalog.version;
-        self.counters.catalogs += 1;
-        self.mark_catalog();
-        self.promote_all();
-        self.next_table = catalog.next_table;
-        let known: BTreeSet<TableId> = catalog.stored().map(|table| table.id).collect();
-        let dropped: Vec<_> = self.schemas.keys().copied().filter(|id| !known.contains(id)).collect();
-        for &table in &dropped {
-            self.keep_table_locks(table, catalog);
-            self.fail_users_of(table, &known);
-        }
-        self.note_table_changes(catalog);
-        let copies: BTreeSet<TableId> = catalog.tables.iter().filter_map(|table| table.copies).collect();
-        let mut resolved = twofold_proto::constraint::resolve(catalog);
-        self.generated = catalog.with_generated_columns();
-        self.has_foreign_keys = resolved.values().any(|constraints| constraints.has_relations());
-        for table in catalog.stored() {
-            let constraints = resolved.remove(&table.id);
-            let (known, parts) = (self.schemas.get(&table.id), catalog.parts.get(&table.id).copied());
-            let (is_closed, role) = (catalog.closed.contains_key(&table.id), catalog.role(table.id));
-            #[cfg(feature = "mutations")]
-            let is_closed = is_closed && !self.mutated(crate::mutation::Mutation::WriteClosedTable);
-            if known.is_none_or(|schema| {
-                *schema.table() != *table
-                    || schema.parts() != parts
-                    || schema.is_closed() != is_closed
-                    || schema.role() != role
-                    || schema.resolved_constraints() != constraints.as_ref()
-            }) {
-                let version = known.map_or(0, |schema| schema.version);
-                let schema = Schema::new(table.into_owned()).expect("the register checks tables");
-                let schema = schema.with_closed(is_closed).with_role(role).with_constraints(constraints);
-                let schema =
-                    if copies.contains(&schema.id) { schema.of_copies() } else { schema.with_parts(parts) };
-                let next = schema.next().filter(|_| version > schema.version).cloned();
-                self.define(next.unwrap_or_else(|| Arc::new(schema)));
-            }
-        }
-        for table in dropped {
-            self.schemas.remove(&table);
-            self.checks.forget(table);
-            self.store.drop_table(table);
-        }
-        // Some may have been made and dropped before this worker heard of them.
-        let heard = self.unheard.extract_if(.., |table| table.0 < self.next_table).collect::<Vec<_>>();
-        for table in heard.into_iter().filter(|table| !self.schemas.contains_key(table)) {
-            self.store.drop_table(table);
-        }
-        self.find_unentered();
-        self.find_redis_databases();
-        self.find_caches();
-        self.snapshots.parts.clone_from(&catalog.parts);
-        self.note_readable();
-        self.tell_node(Word::Catalog(catalog.version));
-        // What there is to build is built at the ticks.
-        self.build_indexes(0);
-    }
-
-    /// The table is dropped. Who has locked rows of it and is not prepared loses all that it has: else the rest would be committed without
-    /// them. Entries that go with their index alone are missed by nobody.
-    fn fail_users_of(&mut self, table: TableId, known: &BTreeSet<TableId>) {
-        let is_of = |schema: &&Arc<Schema>| {
-            schema.parts() == Some(table) || schema.indexes.iter().any(|index| index.entries == Some(table))
-        };
-        let owner = self.schemas.values().find(is_of).unwrap_or(&self.schemas[&table]);
-        if known.contains(&owner.id) {
-            return;
-        }
-        let text = format!(
-            "table `{}`, in which the transaction has locked rows, was dropped, truncated or rebuilt",
-            owner.name
-        );
-        let mut users: Vec<(u32, PartitionId)> = self.ranges.of_table(table).collect();
-        for (slot, local) in self.locals.iter() {
-            let has_table =
-                |here: &&LocalPartition| here.locks.iter().any(|&lock| self.locks.key(lock).table == table);
-            // One partition is enough to fail a transaction that is not prepared.
-            let partitions =
-                local.partitions.iter().filter(has_table).take(if local.prepared { usize::MAX } else { 1 });
-            users.extend(partitions.map(|here| (slot, here.partition)));
-        }
-        for (slot, partition) in users {
-            if self.locals.get(slot).is_some_and(|local| local.is_open(partition)) {
-                self.take_locks(slot, partition, Error::new(ErrorCode::StaleSchema, text.clone()));
-            }
-        }
-    }
-
-    fn define(&mut self, schema: Arc<Schema>) {
-        self.store.define(&schema);
-        if schema.is_on_disk() {
-            self.define_disk_table(&schema);
-        }
-        self.checks.define(&schema);
-        self.schemas.insert(schema.id, schema);
-    }
-
-    /// Somebody uses the next version of a table, so all data nodes know what it is, and the catalog that brings it is on its way. From
-    /// here on rows are written by it alone: under the former version what the new columns of a row hold would be lost.
-    pub(super) fn raise_version(&mut self, table: TableId) {
-        let next = self.schemas.get(&table).and_then(|schema| schema.next().cloned());
-        next.into_iter().for_each(|next| self.define(next));
     }
 }
 

@@ -1,0 +1,212 @@
+//! Adopts a catalog: installs its schemas, and ends what depends on the tables that it changes or drops.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    hidden::is_hidden,
+    ids::{PartitionId, TableId},
+    message::{Catalog, TABLE_LOCK_TIMESTAMP},
+    schema::Schema,
+    stored_program::StoredProgram,
+};
+
+use crate::{
+    local::Word,
+    worker::{
+        Worker,
+        local::{HeldTable, LocalPartition},
+        metadata_locks::LastChange,
+    },
+};
+
+impl Worker {
+    pub(in crate::worker) fn adopt_catalog(&mut self, catalog: &Catalog) {
+        if catalog.version <= self.catalog_version {
+            return;
+        }
+        self.catalog_version = catalog.version;
+        self.counters.catalogs += 1;
+        self.mark_catalog();
+        self.promote_all();
+        self.next_table = catalog.next_table;
+        let known: BTreeSet<TableId> = catalog.stored().map(|table| table.id).collect();
+        let dropped: Vec<_> = self.schemas.keys().copied().filter(|id| !known.contains(id)).collect();
+        for &table in &dropped {
+            self.keep_table_locks(table, catalog);
+            self.fail_users_of(table, &known);
+        }
+        self.note_table_changes(catalog);
+        let copies: BTreeSet<TableId> = catalog.tables.iter().filter_map(|table| table.copies).collect();
+        let mut resolved = twofold_proto::constraint::resolve(catalog);
+        self.generated = catalog.with_generated_columns();
+        self.has_foreign_keys = resolved.values().any(|constraints| constraints.has_relations());
+        for table in catalog.stored() {
+            let constraints = resolved.remove(&table.id);
+            let (known, parts) = (self.schemas.get(&table.id), catalog.parts.get(&table.id).copied());
+            let (is_closed, role) = (catalog.closed.contains_key(&table.id), catalog.role(table.id));
+            #[cfg(feature = "mutations")]
+            let is_closed = is_closed && !self.mutated(crate::mutation::Mutation::WriteClosedTable);
+            if known.is_none_or(|schema| {
+                *schema.table() != *table
+                    || schema.parts() != parts
+                    || schema.is_closed() != is_closed
+                    || schema.role() != role
+                    || schema.resolved_constraints() != constraints.as_ref()
+            }) {
+                let version = known.map_or(0, |schema| schema.version);
+                let schema = Schema::new(table.into_owned()).expect("the register checks tables");
+                let schema = schema.with_closed(is_closed).with_role(role).with_constraints(constraints);
+                let schema =
+                    if copies.contains(&schema.id) { schema.of_copies() } else { schema.with_parts(parts) };
+                let next = schema.next().filter(|_| version > schema.version).cloned();
+                self.define(next.unwrap_or_else(|| Arc::new(schema)));
+            }
+        }
+        for table in dropped {
+            self.schemas.remove(&table);
+            self.checks.forget(table);
+            self.store.drop_table(table);
+        }
+        // Some may have been made and dropped before this worker heard of them.
+        let heard = self.unheard.extract_if(.., |table| table.0 < self.next_table).collect::<Vec<_>>();
+        for table in heard.into_iter().filter(|table| !self.schemas.contains_key(table)) {
+            self.store.drop_table(table);
+        }
+        self.find_unentered();
+        self.find_redis_databases();
+        self.find_caches();
+        self.snapshots.parts.clone_from(&catalog.parts);
+        self.note_readable();
+        self.tell_node(Word::Catalog(catalog.version));
+        // What there is to build is built at the ticks.
+        self.build_indexes(0);
+    }
+
+    /// The table is dropped. Who has locked rows of it and is not prepared loses all that it has: else the rest would be committed without
+    /// them. Entries that go with their index alone are missed by nobody.
+    fn fail_users_of(&mut self, table: TableId, known: &BTreeSet<TableId>) {
+        let is_of = |schema: &&Arc<Schema>| {
+            schema.parts() == Some(table) || schema.indexes.iter().any(|index| index.entries == Some(table))
+        };
+        let owner = self.schemas.values().find(is_of).unwrap_or(&self.schemas[&table]);
+        if known.contains(&owner.id) {
+            return;
+        }
+        let text = format!(
+            "table `{}`, in which the transaction has locked rows, was dropped, truncated or rebuilt",
+            owner.name
+        );
+        let mut users: Vec<(u32, PartitionId)> = self.ranges.of_table(table).collect();
+        for (slot, local) in self.locals.iter() {
+            let has_table =
+                |here: &&LocalPartition| here.locks.iter().any(|&lock| self.locks.key(lock).table == table);
+            // One partition is enough to fail a transaction that is not prepared.
+            let partitions =
+                local.partitions.iter().filter(has_table).take(if local.prepared { usize::MAX } else { 1 });
+            users.extend(partitions.map(|here| (slot, here.partition)));
+        }
+        for (slot, partition) in users {
+            if self.locals.get(slot).is_some_and(|local| local.is_open(partition)) {
+                self.take_locks(slot, partition, Error::new(ErrorCode::StaleSchema, text.clone()));
+            }
+        }
+    }
+
+    fn define(&mut self, schema: Arc<Schema>) {
+        self.store.define(&schema);
+        if schema.is_on_disk() {
+            self.define_disk_table(&schema);
+        }
+        self.checks.define(&schema);
+        self.schemas.insert(schema.id, schema);
+    }
+
+    /// Somebody uses the next version of a table, so all data nodes know what it is, and the catalog that brings it is on its way. From
+    /// here on rows are written by it alone: under the former version what the new columns of a row hold would be lost.
+    pub(in crate::worker) fn raise_version(&mut self, table: TableId) {
+        let next = self.schemas.get(&table).and_then(|schema| schema.next().cloned());
+        next.into_iter().for_each(|next| self.define(next));
+    }
+
+    /// Compares a new catalog with the schemas that the worker still has. From now on it refuses older bindings of the tables that
+    /// have changed.
+    fn note_table_changes(&mut self, catalog: &Catalog) {
+        let mut by_name: BTreeMap<&str, Vec<StoredProgram>> = BTreeMap::new();
+        for program in &catalog.programs {
+            if let Some(activation) = &program.activation {
+                by_name.entry(&activation.table).or_default().push(program.clone());
+            }
+        }
+        let metadata = &mut self.metadata;
+        let (changed, triggers) =
+            (std::mem::take(&mut metadata.changed), std::mem::take(&mut metadata.triggers));
+        let mut redefined = BTreeSet::new();
+        metadata.withdrawn.clear();
+        for new in &catalog.tables {
+            let (old, new_triggers) = (self.schemas.get(&new.id), by_name.remove(&*new.name));
+            // The holders of a table that comes out of hiding have heard of that first, and are bound to its new definition.
+            let old =
+                old.map(|schema| schema.table()).filter(|old| !is_hidden(&old.name) || is_hidden(&new.name));
+            if old.is_some_and(|old| {
+                old.name != new.name
+                    || !new.columns.starts_with(&old.columns)
+                    || triggers.get(&new.id) != new_triggers.as_ref()
+            }) {
+                redefined.insert(new.id);
+            }
+            let is_current =
+                |last: &&LastChange| last.schema_version == new.version && !redefined.contains(&new.id);
+            let since = changed.get(&new.id).filter(is_current).map_or(catalog.version, |last| last.catalog);
+            metadata.changed.insert(new.id, LastChange { catalog: since, schema_version: new.version });
+            metadata.latest_change = metadata.latest_change.max(since);
+            metadata.triggers.extend(new_triggers.map(|triggers| (new.id, triggers)));
+            let going = new.indexes.iter().filter(|index| index.state.is_going());
+            metadata.withdrawn.extend(going.filter_map(|index| index.entries));
+        }
+        #[cfg(feature = "mutations")]
+        if self.mutated(crate::mutation::Mutation::AcceptStaleBindings) {
+            self.metadata.changed.clear();
+        } else if self.mutated(crate::mutation::Mutation::KeepHolders) {
+            return;
+        }
+        if !redefined.is_empty() {
+            self.fail_holders_of(&redefined);
+        }
+    }
+
+    /// Normally these tables have no holders. But a failover can release the lock of a schema change, and native clients take none.
+    fn fail_holders_of(&mut self, tables: &BTreeSet<TableId>) {
+        let mut holders = Vec::new();
+        for (slot, local) in self.locals.iter() {
+            let held = local.held_tables.iter().find(|held| held.is_bound && tables.contains(&held.table));
+            holders.extend(held.into_iter().flat_map(|HeldTable { table, .. }| {
+                local.partitions.iter().map(move |here| (slot, here.partition, *table))
+            }));
+        }
+        for (slot, partition, table) in holders {
+            if self.locals.get(slot).is_some_and(|local| local.is_open(partition)) {
+                let text =
+                    format!("table `{}`, which the transaction uses, was changed", self.schemas[&table].name);
+                self.take_locks(slot, partition, Error::new(ErrorCode::StaleSchema, text));
+            }
+        }
+    }
+
+    /// Lets the holders of table locks outlive a table that `catalog` no longer has. If it was truncated, their locks pass to
+    /// its replacement before any request can use that.
+    fn keep_table_locks(&mut self, dropped: TableId, catalog: &Catalog) {
+        let is_replacement =
+            |id: &TableId| catalog.first_ids.contains_key(id) && !self.schemas.contains_key(id);
+        let successor =
+            catalog.table(&self.schemas[&dropped].name).map(|table| table.id).filter(is_replacement);
+        let is_holder =
+            |slot| self.locals.get(slot).is_some_and(|local| local.timestamp == TABLE_LOCK_TIMESTAMP);
+        self.ranges.pass_on(dropped, successor, is_holder, &mut self.woken);
+        self.metadata.pass_on(dropped, successor);
+        self.wake();
+    }
+}

@@ -1,0 +1,3 @@
+//! What a worker does besides serving requests.
+
+mod catalog;
