@@ -15,7 +15,13 @@ use twofold_proto::{
 };
 use twofold_storage::{fragment::row_tag, store::Place};
 
-use super::{Task, Worker, local::Local, query::parse_operation, replication::WriteSet, waits::Action};
+use super::{
+    Worker,
+    context::Action,
+    participant::{Local, parse_operation},
+    replica::WriteSet,
+    tasks::Task,
+};
 
 /// Messages that are parsed before any of them is handled.
 pub(super) const RUN: usize = 64;

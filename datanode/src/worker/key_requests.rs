@@ -18,9 +18,10 @@ use twofold_proto::{
     schema::Schema,
     wire::{Malformed, Reader},
 };
+use twofold_redis::operation::is_command;
 use twofold_storage::{fragment::row_tag, lock::LockKey, store::Place};
 
-use super::{Worker, ahead::RUN, client::parse_locking, redis::is_command};
+use super::{Worker, ahead::RUN, dispatch::parse_locking};
 
 /// A well-formed request on a known table.
 struct KeyRequest<'a> {

@@ -49,60 +49,27 @@
 //! | `observe` | what the simulator's checks need to see |
 //! | `tables` | what it tells of each table in the metrics |
 
+mod admission;
 mod ahead;
-mod apply;
-mod batch;
-mod children;
-mod client;
+mod backlog;
 mod cold;
-mod constraints;
+mod context;
 mod coordinator;
-mod copy;
-mod deadlock;
-mod enter;
-mod entries;
-mod epoch;
-mod eviction;
-mod foreign_keys;
-mod inspect;
-mod intents;
+mod dispatch;
 mod key_requests;
-mod large;
-mod local;
-mod lock_wait;
-mod locking_scan;
-mod memory;
-mod metadata_locks;
-mod moves;
+mod metrics;
 #[cfg(feature = "mutations")]
 mod observe;
-mod outcome;
-mod pacing;
 mod participant;
-mod partition;
-mod peers;
-mod query;
-mod query_scan;
-mod ranges;
-mod reclaim;
+mod read;
 mod redis;
-mod redo;
-mod release;
-mod replication;
-mod scan;
+mod replica;
 mod slab;
-mod snapshot;
-mod stamps;
-mod steps;
-mod stream;
-mod tables;
-mod takeover;
+mod tasks;
 #[cfg(test)]
 mod tests;
-mod unwind;
 mod upkeep;
-mod usage;
-mod waits;
+mod write;
 
 use std::{
     cell::RefCell,
@@ -112,44 +79,46 @@ use std::{
 
 use twofold_proto::{
     config::ClusterConfig,
-    counters,
-    error::{Error, ErrorCode},
+    error::Error,
     figure::Figure,
     format::ClusterVersion,
-    ids::{
-        Endpoint, Epoch, GroupId, Incarnation, NodeId, PartitionId, TableId, TransactionId, ViewNumber,
-        WorkerId,
-    },
+    ids::{Endpoint, Epoch, GroupId, Incarnation, NodeId, PartitionId, TableId, TransactionId, ViewNumber},
     links::{LinkEffect, LinkId, LinkInput, Linked, Links},
     machine::Machine,
-    message::{self, Coordinator, Kind, Life, put_control},
+    message::{Coordinator, Life},
     placement::{Groups, PartitionMap},
     schema::Schema,
     time::{ClusterTime, Time},
     view::{MemberState, View},
 };
 use twofold_storage::{
-    lock::{LockId, LockTable, Woken},
+    lock::{LockTable, Woken},
     range_lock::RangeLocks,
     store::Store,
 };
 
+#[cfg(feature = "mutations")]
+pub use self::observe::{Observed, WaitEdge};
+#[cfg(feature = "mutations")]
+use self::replica::Part;
+use self::{
+    cold::Cold,
+    context::{Action, Pacing, Peer, Waits},
+    coordinator::{Coordinated, Entering},
+    participant::{Local, LocalPartition, LockWaits, MetadataLocks, Statement, Wait},
+    read::{CatalogMarks, Observer, QueryScans, Snapshots},
+    redis::Redis,
+    replica::{CopyIn, CopyOut, Disowned, Outcomes, Partition, Redo, Unapplied, WriteSet},
+    slab::{Slab, SpareBuffers},
+    tasks::Task,
+    upkeep::{Eviction, Marker, Measurement, Moves, Purge, Reclaim, Steps, TICKS_MISSED, TableSums},
+    write::{Batches, Checks},
+};
+pub use self::{cold::SpillLimits, context::Pace, metrics::Counters};
 use crate::{
     disk::{RowRead, ToDisk},
     local::{FromWorker, ToWorker, Word},
 };
-pub use cold::SpillLimits;
-use coordinator::Coordinated;
-use local::Local;
-#[cfg(feature = "mutations")]
-pub use observe::{Observed, WaitEdge};
-use outcome::{Disowned, Outcomes};
-pub use pacing::Pace;
-use partition::Partition;
-use peers::{Peer, Said};
-use replication::WriteSet;
-use slab::Slab;
-use waits::Waits;
 
 /// What happens to a worker.
 #[derive(Clone, PartialEq, Debug)]
@@ -177,148 +146,6 @@ pub enum Effect {
     Warn(String),
 }
 
-counters! {
-    /// What a worker has done since its start.
-    "worker":
-    /// Committed reads answered.
-    reads;
-    /// Single-row autocommit writes attempted.
-    writes;
-    /// Single-row autocommit writes that were replicated in a batch, without a lock.
-    batched_writes;
-    /// Batched writes that were given a lock and a write set because something else needed them.
-    promoted_writes;
-    /// Statements of transactions coordinated by this worker.
-    statements;
-    /// Rows of fully replicated tables that statements read from this node group's copies.
-    copies_read;
-    /// Committed transactions coordinated by this worker, including single-row autocommit writes.
-    commits;
-    /// Aborted transactions coordinated by this worker.
-    aborts;
-    /// Transactions that lost their locks to an older one.
-    wounds;
-    /// Transactions aborted to resolve a deadlock.
-    deadlocks;
-    /// Times that a statement gave up its later locks to wait for an earlier one.
-    ordered_waits;
-    /// Times that the rest of a large request was left to a later event-loop iteration.
-    postponed;
-    /// Committed write sets that were applied in later event-loop iterations.
-    applied_later;
-    /// Snapshots pinned.
-    pins;
-    /// Reads and scan steps in a snapshot that waited for a commit decision.
-    snapshot_waits;
-    /// Reads and scan steps in a snapshot that a backup answered.
-    backup_reads;
-    /// Operations that had to wait for a lock.
-    lock_waits;
-    /// Lock waits that timed out.
-    lock_timeouts;
-    /// Statements and writes cancelled by their clients before completion.
-    cancelled;
-    /// Scan steps served.
-    scans;
-    /// Rows returned by scans.
-    scanned_rows;
-    /// Steps of query scans that had to wait for other steps.
-    scans_queued;
-    /// Index builds on existing rows; indexes added to a table together count as one build.
-    index_builds;
-    /// Existing rows backfilled into a unique index.
-    rows_entered;
-    /// Write sets sent to replicas.
-    write_sets;
-    /// Write sets received as a replica.
-    replicated;
-    /// Rows copied to joining nodes.
-    rows_copied;
-    /// Rows sent to the nodes of another group, counted for each node.
-    rows_moved;
-    /// Rows that joining nodes already had.
-    rows_kept;
-    /// Rows removed from a joining node because they were deleted while it was down.
-    strays;
-    /// Partitions copied in full because a joining node lacked rows that it was expected to have.
-    holes;
-    /// Membership views adopted.
-    views;
-    /// Catalogs adopted.
-    catalogs;
-    /// Partitions taken over.
-    takeovers;
-    /// Transactions found in doubt.
-    in_doubt;
-    /// Refusals recorded to prevent an in-doubt transaction from being prepared later.
-    planted;
-    /// Requests refused because the partition was not served here.
-    not_serving;
-    /// Writes refused because a data node's disk could not keep up.
-    disk_busy;
-    /// Writes refused because commits from 2 s earlier were not yet on all disks.
-    not_durable;
-    /// Rows freed because they had expired.
-    purged;
-    /// Pages of deleted Redis values that were freed.
-    pages_swept;
-    /// Unexpired rows of cache tables deleted to free memory.
-    evicted;
-    /// Clients disconnected for not reading their responses.
-    clients_dropped;
-    /// Late acknowledgements for a decided write set whose slot and number another partition had reused.
-    strayed;
-}
-
-/// What remains to be done in this step, so that handlers need not call each other in circles.
-#[derive(Debug)]
-enum Task {
-    /// A lock was granted, or something else changed: go on with the local transaction's statement.
-    Resume { slot: u32, transaction: TransactionId, lock: LockId },
-    /// For the TC here: a part of a statement is done.
-    Executed {
-        transaction: TransactionId,
-        statement: u32,
-        results: query::Results,
-        entries: Vec<u8>,
-        blocked: Option<u16>,
-    },
-    /// For the TC here: a part of a statement failed.
-    ExecuteFailed(message::ExecuteRef),
-    /// For the TC here.
-    Wounded(message::WoundOrd),
-    /// For the TC here.
-    Prepared(message::PrepareConf),
-    /// For the TC here.
-    PrepareRefused(message::PrepareRef),
-    /// For the TC here.
-    DecideConfirmed(message::DecideConf),
-    /// For the local handler: the TC here has operations of a statement.
-    Execute { request: message::ExecuteReq, operations: Vec<u8>, options: message::LockOptions },
-    /// For the local handler.
-    Yield(Coordinator, message::YieldOrd),
-    /// A step of a search for a deadlock.
-    Probe(message::ProbeOrd),
-    /// A step of its confirmation.
-    Cycle(message::CycleOrd),
-    /// For the local handler.
-    Undo(Coordinator, message::UndoOrd),
-    /// For the local handler.
-    End(Coordinator, TransactionId),
-    /// For the participants here, with the reply that the first of them keeps.
-    Prepare(message::PrepareReq, Box<[u8]>),
-    /// For the participants here.
-    Decide(message::DecideReq),
-    /// Write sets that have nobody to wait for any more.
-    Done(waits::Action),
-    /// A question that was put aside until the partition is served.
-    Outcome { link: Option<LinkId>, request: message::OutcomeReq },
-    /// An answer from another partition here.
-    OutcomeKnown(message::OutcomeConf),
-    /// An observer of a lock or of write sets can go on.
-    Observer(u64),
-}
-
 /// The machine of one thread of a data node.
 #[derive(Debug)]
 pub struct Worker {
@@ -342,7 +169,7 @@ pub struct Worker {
     all_served: Option<bool>,
     store: Store,
     schemas: BTreeMap<TableId, Arc<Schema>>,
-    checks: constraints::Checks,
+    checks: Checks,
     /// Whether any table has one.
     has_foreign_keys: bool,
     /// The tables with generated columns.
@@ -357,7 +184,7 @@ pub struct Worker {
     unheard: BTreeSet<TableId>,
     locks: LockTable,
     ranges: RangeLocks,
-    metadata: metadata_locks::MetadataLocks,
+    metadata: MetadataLocks,
     woken: Woken,
     locals: Slab<Local>,
     local_ids: BTreeMap<TransactionId, u32>,
@@ -367,20 +194,20 @@ pub struct Worker {
     reserved_bytes: usize,
     /// This worker's share of the setting.
     transaction_memory: usize,
-    spare_images: slab::SpareBuffers,
-    pacing: pacing::Pacing,
-    unapplied: apply::Unapplied,
+    spare_images: SpareBuffers,
+    pacing: Pacing,
+    unapplied: Unapplied,
     /// Locks that are released in slices, with the slots of their transactions.
-    releasing: VecDeque<(u32, local::LocalPartition)>,
-    snapshots: snapshot::Snapshots,
+    releasing: VecDeque<(u32, LocalPartition)>,
+    snapshots: Snapshots,
     /// Held for statements under way: for those that wait here, what they have yet to run and have found; the results of
     /// those of which it is the TC.
     statement_bytes: usize,
     /// Transactions that have lost what they had here, until their TCs have ended them; and why.
     refused: BTreeMap<TransactionId, (Coordinator, Error)>,
-    lock_waits: lock_wait::LockWaits,
+    lock_waits: LockWaits,
     write_sets: Slab<WriteSet>,
-    batches: batch::Batches,
+    batches: Batches,
     coordinated: BTreeMap<TransactionId, Coordinated>,
     /// Transactions that ended without their client's wish; it hears why with its next request.
     failed: BTreeMap<TransactionId, (Time, Error)>,
@@ -392,27 +219,27 @@ pub struct Worker {
     remembered: ViewNumber,
     bereaved: ViewNumber,
     /// Write sets that all replicas have which this view counts, and that wait for the disk to know it.
-    unremembered: Vec<waits::Action>,
+    unremembered: Vec<Action>,
     outcomes: Outcomes,
-    observers: BTreeMap<u64, client::Observer>,
+    observers: BTreeMap<u64, Observer>,
     next_ticket: u64,
-    query_scans: query_scan::QueryScans,
-    copies: Vec<copy::CopyOut>,
-    copy_in: copy::CopyIn,
-    moves: moves::Moves,
-    steps: steps::Steps,
-    reclaim: reclaim::Reclaim,
-    measurement: Option<usage::Measurement>,
-    redis: redis::Redis,
-    redo: redo::Redo,
-    marks: stream::CatalogMarks,
+    query_scans: QueryScans,
+    copies: Vec<CopyOut>,
+    copy_in: CopyIn,
+    moves: Moves,
+    steps: Steps,
+    reclaim: Reclaim,
+    measurement: Option<Measurement>,
+    redis: Redis,
+    redo: Redo,
+    marks: CatalogMarks,
     tasks: VecDeque<Task>,
     epoch: Epoch,
     complete: Epoch,
     time: ClusterTime,
     /// Open transactions, as TC or as primary, by the epoch in which Prepare was sent.
     open_epochs: BTreeMap<Epoch, u32>,
-    marker: epoch::Marker,
+    marker: Marker,
     /// When the last tick was.
     ticked: Time,
     lease_until: Time,
@@ -424,14 +251,14 @@ pub struct Worker {
     known_lives: BTreeMap<NodeId, Incarnation>,
     seal_all: bool,
     scratch: Vec<u8>,
-    purge: epoch::Purge,
-    eviction: eviction::Eviction,
-    cold: cold::Cold,
+    purge: Purge,
+    eviction: Eviction,
+    cold: Cold,
     /// How many it has begun that no client has asked for.
     own_transactions: u64,
-    entering: enter::Entering,
+    entering: Entering,
     /// What was told of each table last.
-    table_sums: RefCell<tables::TableSums>,
+    table_sums: RefCell<TableSums>,
     /// For the simulator: how many write sets it has confirmed; by partition, the last one's number, and under which view.
     #[cfg(feature = "mutations")]
     confirmed: (u64, BTreeMap<PartitionId, (u64, ViewNumber)>),
@@ -464,7 +291,7 @@ impl Worker {
             groups: Groups::new(&config),
             group: None,
             spread: Vec::new(),
-            checks: constraints::Checks::default(),
+            checks: Checks::default(),
             has_foreign_keys: false,
             generated: BTreeSet::new(),
             state: None,
@@ -479,7 +306,7 @@ impl Worker {
             unheard: BTreeSet::new(),
             locks: LockTable::new(),
             ranges: RangeLocks::default(),
-            metadata: metadata_locks::MetadataLocks::default(),
+            metadata: MetadataLocks::default(),
             woken: Woken::default(),
             locals: Slab::default(),
             local_ids: BTreeMap::new(),
@@ -507,22 +334,22 @@ impl Worker {
             outcomes: Outcomes::default(),
             observers: BTreeMap::new(),
             next_ticket: 1,
-            query_scans: query_scan::QueryScans::default(),
+            query_scans: QueryScans::default(),
             copies: Vec::new(),
-            copy_in: copy::CopyIn::default(),
+            copy_in: CopyIn::default(),
             moves: Default::default(),
             steps: Default::default(),
             reclaim: Default::default(),
             measurement: None,
-            redis: redis::Redis::new(incarnation, own.worker),
-            redo: redo::Redo::default(),
+            redis: Redis::new(incarnation, own.worker),
+            redo: Redo::default(),
             marks: Default::default(),
             tasks: VecDeque::new(),
             epoch: Epoch::default(),
             complete: Epoch::default(),
             time: ClusterTime::default(),
             open_epochs: BTreeMap::new(),
-            marker: epoch::Marker::default(),
+            marker: Marker::default(),
             ticked: Time::default(),
             lease_until: Time::default(),
             now: Time::default(),
@@ -531,11 +358,11 @@ impl Worker {
             known_lives: BTreeMap::new(),
             seal_all: false,
             scratch: Vec::new(),
-            purge: epoch::Purge::default(),
+            purge: Purge::default(),
             eviction: Default::default(),
             cold: Default::default(),
             own_transactions: 0,
-            entering: enter::Entering::default(),
+            entering: Entering::default(),
             table_sums: RefCell::default(),
             #[cfg(feature = "mutations")]
             confirmed: Default::default(),
@@ -624,7 +451,7 @@ impl Worker {
     ) -> Option<(u64, impl Iterator<Item = (Endpoint, Incarnation)>)> {
         let state = &self.partitions[usize::from(partition.0)];
         let &(number, view) = self.confirmed.1.get(&partition)?;
-        let links = state.replicas(partition::Part::Counts).filter_map(|link| self.links.get(link));
+        let links = state.replicas(Part::Counts).filter_map(|link| self.links.get(link));
         let replicas = links.map(|link| (link.peer(), link.incarnation()));
         (view == self.view.number && state.serving).then_some((number, replicas))
     }
@@ -642,64 +469,6 @@ impl Worker {
         self.store.versions_mut().skips_entries =
             self.mutated(crate::mutation::Mutation::ForgetVersionEntries);
         self.store.versions_mut().skips_deleted = self.mutated(crate::mutation::Mutation::ForgetVersions);
-    }
-
-    /// Whether a deliberate fault is at work.
-    #[cfg(feature = "mutations")]
-    fn mutated(&self, mutation: crate::mutation::Mutation) -> bool {
-        self.mutation == Some(mutation)
-    }
-
-    fn partition(&mut self, partition: PartitionId) -> &mut Partition {
-        &mut self.partitions[usize::from(partition.0)]
-    }
-
-    fn tell_node(&mut self, word: Word) {
-        self.effects.push(Effect::Node(FromWorker { worker: self.own.worker, word }));
-    }
-
-    fn link_effect(&mut self, effect: LinkEffect) {
-        self.effects.push(Effect::Link(effect));
-    }
-
-    /// Sends a control message to an endpoint of the view; to itself it is a task.
-    fn send_control<T: serde::Serialize>(&mut self, link: LinkId, kind: Kind, value: &T) {
-        if let Some(link) = self.links.get_mut(link) {
-            link.send(kind as u8, 0, |out| put_control(out, value));
-        }
-    }
-
-    fn has_lease(&self) -> bool {
-        self.has_lease_at(self.now)
-    }
-
-    fn has_lease_at(&self, now: Time) -> bool {
-        #[cfg(feature = "mutations")]
-        if self.mutated(crate::mutation::Mutation::IgnoreLease) {
-            return true;
-        }
-        now < self.lease_until
-    }
-
-    /// Whether operations on the partition may be served now, or why not.
-    fn check_serving(&mut self, partition: PartitionId) -> Result<(), Error> {
-        let serving = self.partitions.get(usize::from(partition.0)).is_some_and(|state| state.serving);
-        if serving && self.has_lease() {
-            return Ok(());
-        }
-        self.counters.not_serving += 1;
-        let text = match self.map.primary(partition) {
-            Some(primary) if primary != self.own => {
-                format!(
-                    "partition {partition} is served by node {}, not by node {}",
-                    primary.node, self.own.node
-                )
-            }
-            Some(_) if serving => format!("node {} has no lease", self.own.node),
-            Some(_) => format!("node {} is taking over partition {partition}", self.own.node),
-            None => format!("no node is serving partition {partition}"),
-        };
-        Err(Error::new(ErrorCode::NotServing, text))
     }
 
     fn step_node(&mut self, input: ToWorker) {
@@ -747,71 +516,6 @@ impl Worker {
                 }
             }
         }
-    }
-
-    /// Does what handlers left to do, until nothing is left.
-    fn run_tasks(&mut self) {
-        let mut done = 0;
-        while !self.tasks.is_empty() {
-            if done % ahead::GROUP == 0 {
-                self.look_ahead_in_tasks(done == 0);
-            }
-            done += 1;
-            let Some(task) = self.tasks.pop_front() else { break };
-            match task {
-                Task::Resume { slot, transaction, lock } => {
-                    self.resume(slot, transaction, local::Wait::Lock(lock))
-                }
-                Task::Executed { transaction, statement, results, entries, blocked } => {
-                    self.on_executed(self.own, transaction, statement, results, &entries, blocked)
-                        .expect("written here");
-                }
-                Task::ExecuteFailed(failure) => self.on_execute_ref(self.own, failure),
-                Task::Wounded(wound) => self.on_wounded(wound),
-                Task::Prepared(conf) => self.on_prepare_conf(None, conf),
-                Task::PrepareRefused(refusal) => self.on_prepare_ref(None, refusal),
-                Task::DecideConfirmed(conf) => self.on_decide_conf(None, conf),
-                Task::Execute { request, operations, options } => {
-                    self.execute(self.coordinator_here(), &request, &operations, options);
-                }
-                Task::Yield(coordinator, order) => self.on_yield(coordinator, order),
-                Task::Probe(probe) => self.on_probe(probe),
-                Task::Cycle(order) => self.on_cycle(order),
-                Task::Undo(coordinator, undo) => self.on_undo(coordinator, undo),
-                Task::End(coordinator, transaction) => self.on_end(coordinator, transaction),
-                Task::Prepare(request, reply) => self.on_prepare(self.coordinator_here(), request, &reply),
-                Task::Decide(request) => self.on_decide(self.coordinator_here(), request),
-                Task::Done(action) => self.on_done(action),
-                Task::Outcome { link, request } => self.on_outcome_req(link, request),
-                Task::OutcomeKnown(conf) => self.on_outcome_conf(conf),
-                Task::Observer(ticket) => self.on_observed(ticket),
-            }
-        }
-    }
-
-    fn coordinator_here(&self) -> Coordinator {
-        Coordinator { endpoint: self.own, incarnation: self.life.incarnation }
-    }
-
-    /// Whether the life that coordinates a transaction is in the view.
-    fn is_coordinator_alive(&self, coordinator: &Coordinator) -> bool {
-        self.view.contains(coordinator.endpoint.node, coordinator.incarnation)
-    }
-}
-
-/// After so many epochs without the president's word a worker ticks by itself.
-const TICKS_MISSED: u32 = 5;
-
-impl Worker {
-    /// Like a step with [`ToWorker::Catalog`].
-    #[doc(hidden)]
-    pub fn adopt_definitions(
-        &mut self,
-        now: Time,
-        catalog: twofold_proto::catalog::Definitions,
-        effects: &mut Vec<Effect>,
-    ) {
-        self.step(now, Input::Node(ToWorker::Catalog(catalog.catalog().clone())), effects);
     }
 }
 
@@ -939,13 +643,13 @@ impl Machine for Worker {
             assert!(is_listed, "a write set is not in its partition's list: {write_set:?}");
         }
         let waiting = self.locals.iter().filter_map(|(_, local)| local.statement.as_ref());
-        let held = waiting.map(local::Statement::held).sum::<usize>() + self.coordinated_bytes();
+        let held = waiting.map(Statement::held).sum::<usize>() + self.coordinated_bytes();
         assert_eq!(held, self.statement_bytes, "bytes held for statements");
         for (&ticket, observer) in &self.observers {
-            if let client::Observer::Statement { slot, transaction, .. } = observer {
+            if let Observer::Statement { slot, transaction, .. } = observer {
                 let local = self.locals.get(*slot).filter(|local| local.id == *transaction);
                 let wait = local.and_then(|local| local.statement.as_ref()?.wait());
-                assert_eq!(wait, Some(local::Wait::Decision(ticket)), "{observer:?} waits for nothing");
+                assert_eq!(wait, Some(Wait::Decision(ticket)), "{observer:?} waits for nothing");
             }
         }
         let nothing_open = self.open_requests() == 0;
@@ -986,9 +690,4 @@ impl Linked for Worker {
         self.links.seal(self.epoch, all);
         std::mem::swap(&mut self.effects, effects);
     }
-}
-
-/// The endpoint of worker `worker` of this life's node.
-fn worker_of(life: Life, worker: u16) -> Endpoint {
-    Endpoint::new(life.node, WorkerId(worker))
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use twofold_proto::time::Duration;
 use twofold_storage::store::{Hand, RowHandle};
 
-use super::{Waiter, files::Stream, spill::SLICE_ROWS};
+use super::{fetch::Waiter, files::Stream, spill::SLICE_ROWS};
 use crate::{disk::Space, worker::Worker};
 
 /// Dead space, as a percentage of the live rows, at which compaction starts: normally, and when the disk is nearly full.

@@ -14,8 +14,8 @@ use crate::{
     disk::{RowRead, RowReadResult},
     worker::{
         Effect, Worker,
-        local::Wait,
-        pacing::{BYTES_PER_UNIT, ROW_WORK},
+        context::{BYTES_PER_UNIT, ROW_WORK, check_statement_bytes},
+        participant::Wait,
     },
 };
 
@@ -164,7 +164,7 @@ impl Worker {
         };
         let waiter = waiter();
         if let Waiter::Request { client, body, .. } = &waiter {
-            crate::worker::client::check_statement_bytes(self.own, fetches.request_bytes + body.len())?;
+            check_statement_bytes(self.own, fetches.request_bytes + body.len())?;
             fetches.request_bytes += body.len();
             self.opened(*client);
         }

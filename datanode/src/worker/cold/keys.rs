@@ -6,14 +6,18 @@ use twofold_proto::{
     schema::Schema,
     wire::Reader,
 };
+use twofold_redis::operation::is_command;
 use twofold_storage::{
     arena::StoredRow,
     fragment::row_tag,
     store::{Lookup, Place},
 };
 
-use super::Waiter;
-use crate::worker::{Worker, local::Wait, query::parse_operation, redis::is_command};
+use super::fetch::Waiter;
+use crate::worker::{
+    Worker,
+    participant::{Wait, parse_operation},
+};
 
 /// Later operations of a statement whose rows are fetched together with the one that it waits for.
 const OPERATIONS_AHEAD: usize = 128;

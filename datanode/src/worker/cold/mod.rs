@@ -22,7 +22,6 @@ mod spill;
 
 use std::sync::Arc;
 
-pub(super) use fetch::Waiter;
 use twofold_proto::{
     disk_table::DiskTableReport,
     figure::{Figure, FigureKind},
@@ -31,6 +30,8 @@ use twofold_proto::{
 };
 use twofold_redis::value::head::Head;
 
+pub(super) use self::fetch::Waiter;
+use self::{compact::Compaction, fetch::Fetches, files::Files, scrub::Scrub, space::Shortage, spill::Spill};
 use super::{Effect, Worker};
 use crate::disk::{FromRowFiles, ToDisk, ToRowFiles};
 
@@ -76,12 +77,12 @@ impl Default for SpillLimits {
 #[derive(Debug, Default)]
 pub(super) struct Cold {
     pub limits: SpillLimits,
-    pub fetches: fetch::Fetches,
-    spill: spill::Spill,
-    scrub: scrub::Scrub,
-    files: files::Files,
-    compaction: Option<compact::Compaction>,
-    pub space: space::Shortage,
+    pub fetches: Fetches,
+    spill: Spill,
+    scrub: Scrub,
+    files: Files,
+    compaction: Option<Compaction>,
+    pub space: Shortage,
     /// Only its counters are kept up to date.
     counts: DiskTableReport,
     reviewed: Time,

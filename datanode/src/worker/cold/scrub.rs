@@ -6,7 +6,7 @@ use twofold_proto::{
 };
 use twofold_storage::store::Hand;
 
-use super::{Waiter, spill::SLICE_ROWS};
+use super::{fetch::Waiter, spill::SLICE_ROWS};
 use crate::worker::Worker;
 
 #[derive(Debug, Default)]

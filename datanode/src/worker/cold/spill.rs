@@ -8,7 +8,7 @@ use twofold_storage::store::Hand;
 use super::files::Stream;
 use crate::worker::{
     Worker,
-    eviction::{COMPACTION_PERCENT, TARGET_PERCENT},
+    context::{COMPACTION_PERCENT, TARGET_PERCENT},
 };
 
 /// Rows that one slice visits.

@@ -9,10 +9,8 @@ use twofold_proto::{
     wire::Writer,
 };
 
-use super::{
-    super::{Peer, Worker},
-    Committing, Stage, Statement,
-};
+use super::{Committing, Stage, Statement};
+use crate::worker::{Worker, context::Peer};
 
 /// The reply to a commit, for a client that does not receive the TC's answer.
 #[derive(Debug, Default)]
@@ -49,7 +47,7 @@ impl Committing {
 
 impl Worker {
     /// The reply of a transaction that this TC has committed and not yet finished; empty for any other.
-    pub(in super::super) fn committed_reply(&self, id: TransactionId) -> &[u8] {
+    pub(in crate::worker) fn committed_reply(&self, id: TransactionId) -> &[u8] {
         match self.coordinated.get(&id) {
             Some(known) if matches!(known.stage, Stage::Decided(Outcome::Committed(_))) => &known.reply.bytes,
             _ => &[],
@@ -72,7 +70,7 @@ impl Worker {
     }
 
     /// Tells the client that a statement has failed.
-    pub(in super::super) fn refuse_statement_of(
+    pub(super) fn refuse_statement_of(
         &mut self,
         client: LinkId,
         statement: &Statement,

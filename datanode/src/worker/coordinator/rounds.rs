@@ -11,10 +11,8 @@ use twofold_proto::{
     wire::Reader,
 };
 
-use super::{
-    super::{Task, Worker},
-    Statement,
-};
+use super::Statement;
+use crate::worker::{Worker, tasks::Task};
 
 /// The operations that a round sends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -103,7 +101,7 @@ impl Worker {
     }
 
     /// The workers that a transaction's statement waits for.
-    pub(in super::super) fn workers_of_statement(&self, id: TransactionId) -> Vec<Endpoint> {
+    pub(in crate::worker) fn workers_of_statement(&self, id: TransactionId) -> Vec<Endpoint> {
         let statement = self.coordinated.get(&id).and_then(|coordinated| coordinated.statement.as_ref());
         statement.map(|statement| statement.waits.iter().copied().collect()).unwrap_or_default()
     }

@@ -20,10 +20,8 @@ use twofold_proto::{
     wire::Reader,
 };
 
-use super::{
-    super::{Worker, pacing::ROW_WORK},
-    Statement,
-};
+use super::Statement;
+use crate::worker::{Worker, context::ROW_WORK};
 
 /// How often the client of a long cascade is told to keep waiting.
 const BUSY_EVERY: Duration = Duration::from_secs(1);
@@ -167,7 +165,7 @@ impl Worker {
     }
 
     /// Fails a statement that waits for no worker.
-    pub(in super::super) fn fail_statement(
+    pub(super) fn fail_statement(
         &mut self,
         id: TransactionId,
         mut statement: Statement,

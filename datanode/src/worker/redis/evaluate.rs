@@ -30,7 +30,7 @@ use twofold_storage::{
 };
 
 use super::no_database;
-use crate::worker::{Worker, local::LocalPartition, pacing::BYTES_PER_UNIT, slab::spare};
+use crate::worker::{Worker, context::BYTES_PER_UNIT, participant::LocalPartition, slab::spare};
 
 /// Parsing or formatting a byte costs about as much as reading this many.
 const TEXT_WEIGHT: usize = 4;

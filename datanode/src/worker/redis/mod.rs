@@ -2,7 +2,7 @@
 //!
 //! Every change of a value writes its head row, so the head's lock and version cover the pages as well.
 
-pub(super) mod cache;
+mod cache;
 mod evaluate;
 mod sweep;
 mod watch;
@@ -19,7 +19,6 @@ use twofold_proto::{
     random::Random,
     schema::Schema,
 };
-pub(super) use twofold_redis::operation::is_command;
 use twofold_redis::{
     layout,
     operation::{Program, Task, intended_database},
@@ -27,6 +26,8 @@ use twofold_redis::{
 };
 use twofold_storage::{lock::LockKey, store::Place};
 
+pub(super) use self::cache::ValuePages;
+use self::{sweep::Sweeper, watch::Watches};
 use super::{Worker, slab::spare};
 
 /// The tables of a database that commands can use.
@@ -45,8 +46,8 @@ pub(super) struct Redis {
     random: Random,
     replies: Output,
     result: Vec<u8>,
-    watches: watch::Watches,
-    sweeper: sweep::Sweeper,
+    watches: Watches,
+    sweeper: Sweeper,
 }
 
 impl Redis {

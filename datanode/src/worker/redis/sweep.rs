@@ -20,7 +20,7 @@ use twofold_storage::{
 };
 
 use super::Database;
-use crate::worker::{Worker, local::Origin};
+use crate::worker::{Worker, participant::Origin};
 
 /// Pages that one slice examines, in a requested sweep and on patrol.
 const SLICE_PAGES: usize = 512;

@@ -16,7 +16,7 @@ use twofold_redis::{
 use twofold_storage::{arena::StoredRow, lock::LockKey, store::Place};
 
 use super::no_database;
-use crate::worker::{Worker, local::Origin};
+use crate::worker::{Worker, participant::Origin};
 
 /// At least this many of the most recently watched absent keys are remembered. EXEC fails for a forgotten one.
 const ABSENT_KEYS: usize = 65_536;

@@ -22,10 +22,9 @@ use twofold_storage::{
 use super::{evaluate::Changes, no_database};
 use crate::worker::{
     Worker,
-    local::Wait,
-    memory::may_grow,
-    pacing::{BYTES_PER_UNIT, ROW_WORK},
-    query::Progress,
+    context::{BYTES_PER_UNIT, ROW_WORK},
+    participant::{Progress, Wait},
+    write::may_grow,
 };
 
 impl Worker {

@@ -11,7 +11,7 @@ use twofold_proto::{
 use twofold_storage::{fragment::row_tag, store::TAG_ROWS_MAX};
 
 use super::{
-    super::{outcome::OUTCOMES_IN_MESSAGE, takeover::split_words},
+    super::replica::{OUTCOMES_IN_MESSAGE, split_words},
     *,
 };
 

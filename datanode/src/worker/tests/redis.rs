@@ -43,7 +43,7 @@ fn a_write_of_a_small_value_is_batched() {
 fn a_command_for_a_swapped_database_is_refused() {
     let mut cluster = node();
     cluster.send(0, Kind::WriteReq, &command(1, 1, "set", &[b"value"]));
-    assert_eq!(message::operation_ref(&cluster.hear(0)[0].1).unwrap().1.code, ErrorCode::TableChanged);
+    assert_eq!(operation_ref(&cluster.hear(0)[0].1).unwrap().1.code, ErrorCode::TableChanged);
 }
 
 #[test]

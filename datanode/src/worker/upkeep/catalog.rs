@@ -1,5 +1,7 @@
 //! Adopts a catalog: installs its schemas, and ends what depends on the tables that it changes or drops.
 
+mod tables;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -18,8 +20,7 @@ use crate::{
     local::Word,
     worker::{
         Worker,
-        local::{HeldTable, LocalPartition},
-        metadata_locks::LastChange,
+        participant::{HeldTable, LastChange, LocalPartition},
     },
 };
 
@@ -114,22 +115,6 @@ impl Worker {
                 self.take_locks(slot, partition, Error::new(ErrorCode::StaleSchema, text.clone()));
             }
         }
-    }
-
-    fn define(&mut self, schema: Arc<Schema>) {
-        self.store.define(&schema);
-        if schema.is_on_disk() {
-            self.define_disk_table(&schema);
-        }
-        self.checks.define(&schema);
-        self.schemas.insert(schema.id, schema);
-    }
-
-    /// Somebody uses the next version of a table, so all data nodes know what it is, and the catalog that brings it is on its way. From
-    /// here on rows are written by it alone: under the former version what the new columns of a row hold would be lost.
-    pub(in crate::worker) fn raise_version(&mut self, table: TableId) {
-        let next = self.schemas.get(&table).and_then(|schema| schema.next().cloned());
-        next.into_iter().for_each(|next| self.define(next));
     }
 
     /// Compares a new catalog with the schemas that the worker still has. From now on it refuses older bindings of the tables that

@@ -1,3 +1,18 @@
 //! What a worker does besides serving requests.
 
 mod catalog;
+mod eviction;
+mod inspect;
+mod marker;
+mod moves;
+mod purge;
+mod reclaim;
+mod steps;
+mod table_metrics;
+mod tick;
+mod usage;
+
+pub(super) use self::{
+    eviction::Eviction, marker::Marker, moves::Moves, purge::Purge, reclaim::Reclaim, steps::Steps,
+    table_metrics::TableSums, tick::TICKS_MISSED, usage::Measurement,
+};

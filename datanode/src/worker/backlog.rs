@@ -1,0 +1,93 @@
+//! Continues postponed work, with one slice of each kind in an event-loop iteration.
+
+use super::{
+    Worker,
+    context::{Job, ROW_WORK},
+    participant::Wait,
+};
+
+impl Worker {
+    /// Whether [`Worker::run_backlog`] has something to do.
+    pub(super) fn has_backlog(&self) -> bool {
+        self.pacing.has_jobs()
+            || self.pacing.has_takeovers
+            || self.pacing.maintenance_slices > 0
+            || self.reclaims_eagerly()
+            || self.eviction.has_work.get()
+            || self.can_load()
+            || self.has_disk_table_work()
+            || !self.unapplied.is_empty()
+            || !self.releasing.is_empty()
+            || self.store.versions().has_garbage()
+    }
+
+    /// Gives one slice to each kind of postponed work.
+    pub(super) fn run_backlog(&mut self) {
+        if !self.has_backlog() {
+            return;
+        }
+        self.pacing.end_turn();
+        while let Some(job) = self.pacing.next_job() {
+            self.run_job(job);
+            self.pacing.charge(1);
+            self.run_tasks();
+        }
+        self.apply_slice();
+        self.release_slice();
+        self.maintain();
+        if self.eviction.has_work.get() {
+            self.evict();
+        }
+        self.run_disk_table_work();
+        self.load_blocks();
+        if self.reclaims_eagerly() {
+            self.reclaim_memory();
+        }
+        if self.pacing.resume_takeovers() {
+            self.try_serve_all();
+        }
+        for _ in 0..self.pacing.pace.slice.div_ceil(2 * ROW_WORK) {
+            if !self.store.versions_mut().collect() {
+                break;
+            }
+        }
+    }
+
+    fn run_job(&mut self, job: Job) {
+        match job {
+            Job::Statement { slot, transaction } => self.resume(slot, transaction, Wait::Turn),
+            Job::Write { slot, transaction } => self.resume(slot, transaction, Wait::Memory),
+            Job::Undo { slot, transaction } => {
+                if self.locals.get(slot).is_some_and(|local| local.id == transaction)
+                    && !self.continue_undo(slot)
+                {
+                    self.postpone(Job::Undo { slot, transaction });
+                }
+            }
+            Job::Prepare(coordinator, ..) | Job::Decide(coordinator, _)
+                if !self.is_coordinator_alive(&coordinator) => {}
+            #[cfg(feature = "mutations")]
+            job @ Job::Decide(..)
+                if self.redo.congested && self.mutated(crate::mutation::Mutation::WaitForCongestion) =>
+            {
+                self.pacing.throttle(job)
+            }
+            Job::Prepare(coordinator, request, reply) => self.on_prepare(coordinator, request, &reply),
+            Job::Decide(coordinator, request) => self.on_decide(coordinator, request),
+            Job::Outcome(link, request) => self.on_outcome_req(link, request),
+            Job::Resolve(partition, transaction) => {
+                if let Some(slot) = self.find_write_set(partition, transaction) {
+                    self.try_resolve(slot);
+                }
+            }
+        }
+    }
+
+    pub(super) fn on_slice_replicated(&mut self, number: u64) {
+        match self.pacing.take_paused(number) {
+            Some(job @ Job::Decide(..)) if !self.disk_keeps_up() => self.pacing.throttle(job),
+            Some(job) => self.pacing.resume(job),
+            None => {}
+        }
+    }
+}

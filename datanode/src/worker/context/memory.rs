@@ -1,0 +1,59 @@
+//! Accounts for the memory of in-flight writes and statements.
+
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    ids::Endpoint,
+    limits::TRANSACTION_BYTES_MAX,
+};
+
+use crate::worker::Worker;
+
+/// A worker's share of `transaction_memory` is at least this, or all of it, so that many workers do not make it tiny.
+const SHARE_MIN: u64 = 32 << 20;
+/// Bytes that a worker holds for statements under way: those that wait here, and the results of those of which it is the TC.
+/// Some of the largest there are.
+const STATEMENT_BYTES_MAX: usize = 8 * TRANSACTION_BYTES_MAX;
+/// Rows are evicted while they and their indexes need more than this share of `data_memory`, give or take the bias.
+pub(in crate::worker) const TARGET_PERCENT: u64 = 85;
+/// Above this share, free cells are compacted into pages that rows of other sizes can use.
+pub(in crate::worker) const COMPACTION_PERCENT: u64 = 91;
+/// A transaction waits this far below the limit of writes, because its rows can be larger than its operations.
+const MARGIN_PERCENT: u64 = 2;
+
+impl Worker {
+    /// Derives this worker's shares from the settings of the node.
+    pub(in crate::worker) fn divide_memory(&mut self) {
+        let workers = u64::from(self.view.member(self.own.node).map_or(1, |member| member.workers.max(1)));
+        let whole = self.config.transaction_memory;
+        self.transaction_memory = (whole / workers).max(whole.min(SHARE_MIN)) as usize;
+        self.store.versions_mut().set_limit((self.config.snapshot_memory / workers) as usize);
+    }
+
+    pub(in crate::worker) fn memory_share(&self, percent: u64) -> u64 {
+        self.store.data_memory() / 100 * percent
+    }
+
+    /// The memory that the pending writes and another of this size may need, including those of the buddies.
+    pub(in crate::worker) fn demand(&self, bytes: usize) -> u64 {
+        (self.reserved_bytes + bytes) as u64 * u64::from(self.config.replicas)
+    }
+
+    pub(in crate::worker) fn has_margin(&self, bytes: usize) -> bool {
+        self.store.has_room((self.demand(bytes) + self.memory_share(MARGIN_PERCENT)) as usize)
+    }
+
+    /// Whether memory should be compacted for a write of this size.
+    pub(in crate::worker) fn is_fragmented(&self, bytes: usize) -> bool {
+        self.store.used_bytes() + self.demand(bytes) > self.memory_share(COMPACTION_PERCENT)
+            && self.store.reclaimable_bytes() > self.memory_share(MARGIN_PERCENT)
+    }
+}
+
+/// Whether a worker may hold so many bytes for statements under way.
+pub(in crate::worker) fn check_statement_bytes(own: Endpoint, bytes: usize) -> Result<(), Error> {
+    if bytes <= STATEMENT_BYTES_MAX {
+        return Ok(());
+    }
+    let text = format!("in-flight statements hold {bytes} bytes on node {}", own.node);
+    Err(Error::new(ErrorCode::Overloaded, text))
+}

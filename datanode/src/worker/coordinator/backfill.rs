@@ -1,0 +1,291 @@
+//! Unique indexes that come to tables with rows: each primary goes through its rows, and sees to it that they have their entries. See
+//! `docs/internals/indexes.md`. The same pass deletes and backfills the copies of fully replicated tables when their layout changes.
+
+use std::collections::BTreeMap;
+
+use twofold_proto::{
+    error::{Error, ErrorClass, ErrorCode},
+    ids::{Epoch, IndexId, PartitionId, TableId, TransactionId, ViewNumber},
+    links::LinkId,
+    message::{IndependentWrite, Outcome},
+    operation::{LockMode, Operation, OperationKind},
+    schema::{Index, IndexState},
+    topology::CopyState,
+    unique::entry_changes,
+};
+use twofold_storage::evaluate::CurrentRow;
+
+use crate::{local::Word, worker::Worker};
+
+/// Rows whose entries are being made at once.
+const UNDER_WAY_MAX: usize = 512;
+/// The same for copies, while the worker gives way to requests.
+const UNDER_WAY_BUSY_MAX: usize = 32;
+/// Rows and partitions looked at at each tick.
+const VISITED_MAX: usize = 4096;
+
+/// A row that is to have its entries.
+#[derive(Debug)]
+struct Row {
+    table: TableId,
+    partition: PartitionId,
+    key: Vec<u8>,
+}
+
+/// What unique indexes that are being built lack of this worker's rows.
+#[derive(Debug, Default)]
+pub(in crate::worker) struct Entering {
+    /// The indexes, by table. The tables of `copies` are listed even without any.
+    indexes: BTreeMap<TableId, Vec<IndexId>>,
+    /// The tables of copies that are being cleared, or the fully replicated tables whose copies are being filled.
+    copies: BTreeMap<TableId, CopyState>,
+    /// Where there are rows yet to be looked at, from which tag on.
+    left: BTreeMap<(TableId, PartitionId), u64>,
+    /// Transactions that may have written rows of these tables when nobody here told of entries that come, or under another primary. They
+    /// are waited for: then their rows are there to be seen. `None`: yet to be listed.
+    earlier: Option<Vec<(u32, TransactionId)>>,
+    under_way: BTreeMap<TransactionId, Row>,
+    again: Vec<Row>,
+    /// The epoch in which all was found to be done.
+    done: Option<Epoch>,
+    unbuildable: BTreeMap<IndexId, Error>,
+    /// What the node was told.
+    told: (ViewNumber, u64),
+    told_unbuildable: Option<IndexId>,
+}
+
+impl Entering {
+    /// Whether the transaction is one that sees to a row's entries.
+    pub fn is_under_way(&self, id: TransactionId) -> bool {
+        self.under_way.contains_key(&id)
+    }
+
+    /// The row needs no more. Returns whether the transaction was about one.
+    pub fn end(&mut self, id: TransactionId) -> bool {
+        self.under_way.remove(&id).is_some()
+    }
+
+    /// [`Entering::end`] for a transaction that changed no entry. The deletion of a copy changes none, and must commit.
+    pub fn end_unless_deleting(&mut self, id: TransactionId) -> bool {
+        self.under_way.get(&id).is_some_and(|row| !self.clears(row.table)) && self.end(id)
+    }
+
+    fn clears(&self, table: TableId) -> bool {
+        self.copies.get(&table) == Some(&CopyState::Clearing)
+    }
+
+    pub fn fills_copies_of(&self, table: TableId) -> bool {
+        self.copies.get(&table) == Some(&CopyState::Filling)
+    }
+
+    pub fn has_copies_left(&self) -> bool {
+        !self.copies.is_empty() && self.done.is_none()
+    }
+
+    /// A transaction has ended. If it was about a row, this is tried again where it has failed. Returns whether a row has got its entries.
+    pub fn decided(&mut self, id: TransactionId, outcome: Outcome) -> bool {
+        let Some(row) = self.under_way.remove(&id) else { return false };
+        let is_entered = outcome != Outcome::Aborted;
+        self.again.extend(Some(row).filter(|_| !is_entered));
+        is_entered
+    }
+
+    /// This worker begins to serve a partition: what its rows lack is seen to anew.
+    pub fn serves(&mut self, partition: PartitionId) {
+        let tables = self.indexes.keys().copied().collect::<Vec<_>>();
+        tables.into_iter().for_each(|table| self.begin(table, [partition]));
+    }
+
+    fn begin(&mut self, table: TableId, partitions: impl IntoIterator<Item = PartitionId>) {
+        self.left.extend(partitions.into_iter().map(|partition| ((table, partition), 0)));
+        (self.earlier, self.done) = (None, None);
+    }
+}
+
+impl Worker {
+    /// The tables have changed, or the state of the copies.
+    pub(in crate::worker) fn find_unentered(&mut self) {
+        let mut indexes = BTreeMap::new();
+        for schema in self.schemas.values().filter(|schema| schema.has_unique()) {
+            let is_building = |index: &&Index| matches!(index.state, IndexState::Building { .. });
+            let unique = schema.indexes.iter().filter(|index| index.is_unique());
+            let building: Vec<IndexId> = unique.filter(is_building).map(|index| index.id).collect();
+            if !building.is_empty() {
+                indexes.insert(schema.id, building);
+            }
+        }
+        let state = self.steps.copies;
+        let copies = self.schemas.values().filter_map(|schema| match (state, schema.copies?) {
+            (CopyState::Clearing, copies) => Some((copies, state)),
+            (CopyState::Filling, _) if self.groups.are_several() => Some((schema.id, state)),
+            _ => None,
+        });
+        let entering = &mut self.entering;
+        let earlier_copies = std::mem::replace(&mut entering.copies, copies.collect());
+        entering.copies.keys().for_each(|&table| _ = indexes.entry(table).or_default());
+        entering.left.retain(|(table, _), _| indexes.contains_key(table));
+        entering.again.retain(|row| indexes.contains_key(&row.table));
+        entering.unbuildable.retain(|index, _| indexes.values().flatten().any(|building| building == index));
+        for (&table, building) in &indexes {
+            let known = entering.indexes.get(&table);
+            if building.iter().any(|index| known.is_none_or(|known| !known.contains(index)))
+                || entering.copies.contains_key(&table) && !earlier_copies.contains_key(&table)
+            {
+                let served = (0..self.config.partitions).map(PartitionId);
+                let served = served.filter(|partition| self.partitions[usize::from(partition.0)].serving);
+                entering.begin(table, served);
+            }
+        }
+        entering.indexes = indexes;
+        self.tell_unbuildable();
+    }
+
+    /// Goes on with the rows that unique indexes lack.
+    pub(in crate::worker) fn enter_rows(&mut self) {
+        let entering = &self.entering;
+        if entering.indexes.is_empty() || !entering.unbuildable.is_empty() || !self.has_lease() {
+            return;
+        }
+        if !self.are_earlier_open() && self.check_writes().is_ok() {
+            for row in std::mem::take(&mut self.entering.again) {
+                // Who serves it now, or again, begins anew.
+                let is_served = self.partitions[usize::from(row.partition.0)].serving;
+                if is_served && self.entering.indexes.contains_key(&row.table) {
+                    self.enter_row(row);
+                }
+            }
+            self.look_for_rows();
+            self.run_tasks();
+        }
+        self.tell_entered();
+    }
+
+    fn are_earlier_open(&mut self) -> bool {
+        let (locks, indexes) = (&self.locks, &self.entering.indexes);
+        let earlier = self.entering.earlier.get_or_insert_with(|| {
+            let locals = self.locals.iter().filter(|(_, local)| {
+                local.locks().any(|lock| {
+                    locks.exclusive(lock).is_some() && indexes.contains_key(&locks.key(lock).table)
+                })
+            });
+            locals.map(|(slot, local)| (slot, local.id)).collect()
+        });
+        earlier.retain(|&(slot, id)| self.locals.get(slot).is_some_and(|local| local.id == id));
+        !earlier.is_empty()
+    }
+
+    fn look_for_rows(&mut self) {
+        let mut visited = 0;
+        while let Some((&(table, partition), &tag)) = self.entering.left.first_key_value() {
+            let concerns_copies = self.entering.copies.contains_key(&table);
+            let most =
+                if concerns_copies && self.yields_to_requests() { UNDER_WAY_BUSY_MAX } else { UNDER_WAY_MAX };
+            let room = most.saturating_sub(self.entering.under_way.len());
+            if room == 0 || visited >= VISITED_MAX {
+                return;
+            }
+            visited += 1;
+            let schema = self.schemas[&table].clone();
+            let (mut rows, mut fault, mut next) = (Vec::new(), None, None);
+            if self.partitions[usize::from(partition.0)].serving {
+                let (stored, behind) = self.store.rows_from(table, partition, tag, room);
+                next = behind;
+                visited += stored.len();
+                let mut skeleton = Vec::new();
+                for row in stored {
+                    let row = CurrentRow::stored(&schema, row.indexed(&mut skeleton));
+                    let mut changes = Vec::new();
+                    let lacks = entry_changes(&schema, 0, None, Some(&row.row), &mut changes);
+                    if row.expiry.0 != 0 {
+                        let text = format!(
+                            "table `{}` has rows that expire, and cannot have a unique index",
+                            schema.name
+                        );
+                        fault = Some(Error::new(ErrorCode::NotSupported, text));
+                    } else if let Err(refusal) = lacks {
+                        fault = Some(refusal.error(&schema, Some(row.row.key())));
+                    } else if concerns_copies || !changes.is_empty() {
+                        rows.push(Row { table, partition, key: row.row.key().to_vec() });
+                    }
+                }
+            }
+            if let Some(error) = fault {
+                // Others may be built that the table has been given: once this one is dropped it goes on here.
+                return self.note_unbuildable(table, None, error);
+            }
+            match next {
+                Some(tag) => _ = self.entering.left.insert((table, partition), tag),
+                None => _ = self.entering.left.remove(&(table, partition)),
+            }
+            rows.into_iter().for_each(|row| self.enter_row(row));
+        }
+    }
+
+    /// Has the entries made that a row lacks: a transaction reads it with a lock, and its TC, this worker, makes them.
+    fn enter_row(&mut self, row: Row) {
+        #[cfg(feature = "mutations")]
+        if self.mutated(crate::mutation::Mutation::SkipOldRows) {
+            return;
+        }
+        let id = self.own_transaction();
+        let deletes = self.entering.clears(row.table);
+        let kind = if deletes { OperationKind::Delete } else { OperationKind::Read };
+        let operation = Operation::new(kind, &self.schemas[&row.table], row.key.clone());
+        let mut operation = operation.expect("stored rows have keys of their tables");
+        match deletes {
+            true => operation.hash = operation.hash.moved(row.partition),
+            false => operation.lock = LockMode::Shared,
+        }
+        self.entering.under_way.insert(id, row);
+        // As the youngest it makes way for everybody.
+        let write = IndependentWrite { request: 0, number: id.number, timestamp: u64::MAX, commit_number: 0 };
+        self.coordinate_write(LinkId::NONE, id, &write, &operation.to_bytes(), Default::default())
+            .expect("its number is new");
+    }
+
+    /// A transaction has failed. If it was about a row's entries, these may be of an index that cannot be. The row is tried again nevertheless:
+    /// other indexes may want it.
+    pub(super) fn cannot_enter(&mut self, id: TransactionId, index: Option<IndexId>, error: &Error) {
+        let is_final = error.code.class() == ErrorClass::Permanent || error.code.is_out_of_space();
+        if is_final && let Some(row) = self.entering.under_way.get(&id) {
+            self.note_unbuildable(row.table, index, error.clone());
+        }
+    }
+
+    /// An index of the table cannot be built: this one, if it is known which.
+    fn note_unbuildable(&mut self, table: TableId, index: Option<IndexId>, error: Error) {
+        let Some(building) = self.entering.indexes.get(&table).filter(|building| !building.is_empty()) else {
+            return;
+        };
+        let index = index.filter(|index| building.contains(index)).unwrap_or(building[0]);
+        self.entering.unbuildable.entry(index).or_insert(error);
+        self.tell_unbuildable();
+    }
+
+    fn tell_unbuildable(&mut self) {
+        let first = self.entering.unbuildable.first_key_value().map(|(&index, error)| (index, error.clone()));
+        let index = first.as_ref().map(|(index, _)| *index);
+        if std::mem::replace(&mut self.entering.told_unbuildable, index) != index {
+            self.tell_node(Word::Unbuildable(first));
+        }
+    }
+
+    /// Tells the node once no row of this worker lacks an entry, and none will after a restart of the cluster.
+    fn tell_entered(&mut self) {
+        let is_taking_over = !self.serves_all();
+        let entering = &mut self.entering;
+        let is_open = !entering.left.is_empty()
+            || !entering.under_way.is_empty()
+            || !entering.again.is_empty()
+            || entering.earlier.as_ref().is_none_or(|earlier| !earlier.is_empty());
+        if is_open || is_taking_over {
+            entering.done = None;
+            return;
+        }
+        let done = *entering.done.get_or_insert(self.epoch);
+        let told = (self.view.number, self.catalog_version);
+        if self.redo.durable >= done && std::mem::replace(&mut entering.told, told) != told {
+            self.tell_node(Word::Entered(told.0, told.1));
+        }
+    }
+}

@@ -1,0 +1,248 @@
+//! The two phases of a commit: Prepare, then the decision.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use twofold_proto::{
+    ids::{Endpoint, PartitionId, TransactionId},
+    links::LinkId,
+    message::{
+        DecideConf, DecideReq, Kind, Outcome, Participant, PrepareConf, PrepareRef, PrepareReq,
+        TransactionConf, TransactionState, WriteSetHeader, put_control,
+    },
+    wire::Writer,
+};
+
+use super::{Committing, Coordinated, Part, Stage, answers::Reply};
+use crate::worker::{Worker, participant::Origin, tasks::Task};
+
+impl Worker {
+    /// The partition of an independent write that is prepared is handed over: from here on this worker is its TC as
+    /// that of any other transaction, and asks the new primary.
+    pub(in crate::worker) fn coordinate_independent(&mut self, local: u32, header: &WriteSetHeader) {
+        let local = self.locals.get_mut(local).expect("it is prepared");
+        let (client, committing) = match local.origin {
+            Origin::Independent { client, request, .. } => {
+                let result = std::mem::take(&mut local.result);
+                (client, Some(Committing::Operation { request, result }))
+            }
+            _ => (LinkId::NONE, None),
+        };
+        // The write set already carries the reply to the new primary.
+        let reply =
+            Reply { partition: None, bytes: committing.as_ref().map(Committing::reply).unwrap_or_default() };
+        self.statement_bytes += reply.bytes.len();
+        let part = Part { operations: 1, endpoint: self.own, stamp: None, knows: false };
+        let coordinated = Coordinated {
+            client,
+            timestamp: local.age().0,
+            serializable: false,
+            stage: Stage::Preparing,
+            parts: BTreeMap::from([(header.partition, part)]),
+            unconfirmed: 1,
+            workers: BTreeSet::new(),
+            statement: None,
+            wrote: true,
+            is_unchecked: false,
+            everywhere: false,
+            uses_copies: false,
+            committing,
+            reply,
+            commit_number: header.commit_number,
+            prepared: header.prepared,
+            began: self.now,
+            last_used: self.now,
+        };
+        *self.open_epochs.entry(header.prepared).or_default() += 1;
+        self.opened(client);
+        self.coordinated.insert(header.transaction, coordinated);
+    }
+
+    /// Asks all participants to prepare.
+    pub(super) fn prepare_all(&mut self, id: TransactionId) {
+        let coordinated = self.coordinated.get_mut(&id).expect("it commits");
+        (coordinated.stage, coordinated.unconfirmed) = (Stage::Preparing, coordinated.parts.len());
+        coordinated.prepared = self.epoch;
+        if let Some(committing) = coordinated.committing.as_ref().filter(|_| coordinated.wrote) {
+            coordinated.reply.bytes = committing.reply();
+            self.statement_bytes += coordinated.reply.bytes.len();
+        }
+        *self.open_epochs.entry(self.epoch).or_default() += 1;
+        if coordinated.parts.is_empty() {
+            return self.conclude(id, Outcome::Committed(self.epoch));
+        }
+        let partitions = coordinated.parts.keys().copied().collect();
+        self.send_prepare(id, partitions);
+    }
+
+    pub(super) fn send_prepare(&mut self, id: TransactionId, partitions: BTreeSet<PartitionId>) {
+        let coordinated = &self.coordinated[&id];
+        let participants: Vec<Participant> = coordinated
+            .parts
+            .iter()
+            .map(|(&partition, part)| Participant { partition, operations: part.operations })
+            .collect();
+        let (commit_number, read_only, epoch) =
+            (coordinated.commit_number, !coordinated.wrote, coordinated.prepared);
+        for (worker, mut partitions) in self.by_worker(id, partitions) {
+            let reply = coordinated.reply.address(&mut partitions);
+            let request = PrepareReq {
+                transaction: id,
+                commit_number,
+                read_only,
+                epoch,
+                participants: participants.clone(),
+                partitions,
+            };
+            if worker == self.own {
+                self.tasks.push_back(Task::Prepare(request, reply.into()));
+            } else if let Some(link) = self.data_links.get(&worker).and_then(|&link| self.links.get_mut(link))
+            {
+                link.send(Kind::PrepareReq as u8, 0, |out| {
+                    put_control(out, &request);
+                    out.put(reply);
+                });
+            }
+        }
+    }
+
+    fn by_worker(
+        &self,
+        id: TransactionId,
+        partitions: BTreeSet<PartitionId>,
+    ) -> BTreeMap<Endpoint, Vec<PartitionId>> {
+        let parts = &self.coordinated[&id].parts;
+        let mut workers: BTreeMap<Endpoint, Vec<PartitionId>> = BTreeMap::new();
+        for partition in partitions {
+            workers.entry(parts[&partition].endpoint).or_default().push(partition);
+        }
+        workers
+    }
+
+    /// A participant is prepared (`PrepareConf`). `sender`: `None` is this worker.
+    pub(in crate::worker) fn on_prepare_conf(&mut self, sender: Option<Endpoint>, conf: PrepareConf) {
+        let sender = sender.unwrap_or(self.own);
+        let Some(coordinated) = self.coordinated.get_mut(&conf.transaction) else { return };
+        let Some(part) = coordinated.parts.get_mut(&conf.partition) else { return };
+        // A primary that the newest view deposed does not count.
+        if coordinated.stage != Stage::Preparing || part.endpoint != sender {
+            return;
+        }
+        coordinated.unconfirmed -= usize::from(part.stamp.replace(conf.stamp).is_none());
+        #[cfg(feature = "mutations")]
+        if self.mutation == Some(crate::mutation::Mutation::CommitOnFirstConfirmation) {
+            return self.conclude(conf.transaction, Outcome::Committed(conf.stamp));
+        }
+        if coordinated.unconfirmed == 0
+            && let Some(epoch) = coordinated.parts.values().filter_map(|part| part.stamp).max()
+        {
+            self.conclude(conf.transaction, Outcome::Committed(epoch));
+        }
+    }
+
+    /// A participant refuses (`PrepareRef`).
+    pub(in crate::worker) fn on_prepare_ref(&mut self, sender: Option<Endpoint>, refusal: PrepareRef) {
+        let sender = sender.unwrap_or(self.own);
+        let id = refusal.transaction;
+        let Some(coordinated) = self.coordinated.get_mut(&id) else { return };
+        let part = coordinated.parts.get(&refusal.partition);
+        if coordinated.stage != Stage::Preparing || part.is_none_or(|part| part.endpoint != sender) {
+            return;
+        }
+        let client = coordinated.client;
+        match coordinated.committing.take() {
+            Some(Committing::Transaction { request, held, .. }) => {
+                self.statement_bytes -= held;
+                self.refuse_transaction(client, request, TransactionState::Aborted, None, refusal.error);
+            }
+            Some(Committing::Operation { request, .. }) => {
+                self.refuse_operation(client, request, &refusal.error)
+            }
+            None => {}
+        }
+        self.conclude(id, Outcome::Aborted);
+    }
+
+    /// The outcome is known: tells the client, then the participants.
+    fn conclude(&mut self, id: TransactionId, outcome: Outcome) {
+        let coordinated = self.coordinated.get_mut(&id).expect("it was prepared");
+        (coordinated.stage, coordinated.unconfirmed) = (Stage::Decided(outcome), coordinated.parts.len());
+        let (client, committing) = (coordinated.client, coordinated.committing.take());
+        let commit_number = coordinated.commit_number;
+        self.counters.rows_entered += u64::from(self.entering.decided(id, outcome));
+        let (read_only, parts) =
+            (!coordinated.wrote, coordinated.parts.keys().copied().collect::<BTreeSet<_>>());
+        match outcome {
+            Outcome::Committed(epoch) => {
+                self.counters.commits += 1;
+                match committing {
+                    Some(Committing::Transaction { request, results, held }) => {
+                        self.statement_bytes -= held;
+                        let state = TransactionState::Committed;
+                        let conf = TransactionConf { request, state, epoch, results: results.len() as u16 };
+                        self.answer_transaction(client, &conf, &results);
+                    }
+                    Some(Committing::Operation { request, result }) => {
+                        self.answer_write(client, request, epoch, &result)
+                    }
+                    None => {}
+                }
+                if read_only {
+                    // Participants let go when they confirmed, and keep nothing that could be asked for.
+                    self.outcomes.keep_read(id, commit_number, epoch);
+                    return self.finish(id);
+                }
+            }
+            Outcome::Aborted => self.counters.aborts += 1,
+        }
+        self.send_decision(id, outcome, parts);
+    }
+
+    pub(super) fn send_decision(
+        &mut self,
+        id: TransactionId,
+        outcome: Outcome,
+        partitions: BTreeSet<PartitionId>,
+    ) {
+        for (worker, partitions) in self.by_worker(id, partitions) {
+            let request = DecideReq { transaction: id, outcome, partitions };
+            if worker == self.own {
+                self.tasks.push_back(Task::Decide(request));
+            } else if let Some(&link) = self.data_links.get(&worker) {
+                self.send_control(link, Kind::DecideReq, &request);
+            }
+        }
+    }
+
+    /// A participant and its replicas know the decision (`DecideConf`). `sender`: `None` is this worker.
+    pub(in crate::worker) fn on_decide_conf(&mut self, sender: Option<Endpoint>, conf: DecideConf) {
+        let sender = sender.unwrap_or(self.own);
+        let Some(coordinated) = self.coordinated.get_mut(&conf.transaction) else { return };
+        if !matches!(coordinated.stage, Stage::Decided(_)) {
+            return;
+        }
+        // The replicas of a primary that the newest view deposed may have discarded what they acknowledged to it.
+        let part = coordinated.parts.get_mut(&conf.partition).filter(|part| part.endpoint == sender);
+        if let Some(part) = part {
+            coordinated.unconfirmed -= usize::from(!std::mem::replace(&mut part.knows, true));
+        }
+        if coordinated.unconfirmed == 0 {
+            self.finish(conf.transaction);
+        }
+    }
+
+    /// Everybody knows: forgets the transaction.
+    fn finish(&mut self, id: TransactionId) {
+        let coordinated = self.coordinated.remove(&id).expect("it was decided");
+        self.statement_bytes -= coordinated.reply.bytes.len();
+        self.ended(coordinated.client);
+        self.less_open(coordinated.prepared);
+    }
+
+    /// What was decided, of a transaction that is not forgotten yet.
+    pub(in crate::worker) fn coordinated_outcome(&self, id: TransactionId) -> Option<Outcome> {
+        match self.coordinated.get(&id)?.stage {
+            Stage::Decided(outcome) => Some(outcome),
+            _ => None,
+        }
+    }
+}

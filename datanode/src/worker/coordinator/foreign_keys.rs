@@ -1,0 +1,506 @@
+//! The coordinator's queue of the work that foreign keys add to a statement. See `docs/reference/constraints.md`.
+//!
+//! Primaries report [changed keys](super::constraints). A new child value needs a shared lock on its parent. A removed parent key needs
+//! a [search](super::children) at every worker, and then one operation on each row that it finds, which may report further changes.
+//! The queue works depth first in rounds of bounded size, so its memory does not depend on the size of a cascade.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    ops::Bound,
+    sync::Arc,
+};
+
+use twofold_proto::{
+    constraint::{CASCADE_DEPTH_MAX, CascadedRow, ReferentialAction, Relation},
+    error::{Error, ErrorCode},
+    filter::Comparison,
+    ids::{PartitionId, TableId},
+    index::EntryRange,
+    key::encode_key,
+    limits::{ROW_BYTES_MAX, TRANSACTION_BYTES_MAX},
+    metadata_lock::{Binding, Intent},
+    operation::{Change, Columns, LockMode, Operation, OperationKind, Refusal, ResultCode, ResultRef},
+    row::encode_row,
+    schema::Schema,
+    time::ClusterTime,
+    unique::{EntryChange, encode_entry_key},
+    value::{Value, ValueRef},
+    wire::{Malformed, Reader},
+};
+
+use crate::worker::{
+    participant::{Found, Results, search},
+    write::cannot_expire,
+};
+
+/// The most operations of a round, and roughly the most bytes of them and of the rows that they return.
+const ROUND_OPERATIONS: usize = 2048;
+const ROUND_BYTES: usize = TRANSACTION_BYTES_MAX / 4;
+/// The rows that a search visits. One that only has to find any child starts small, because each candidate is locked.
+const SEARCH_ROWS_MIN: u16 = 8;
+const SEARCH_ROWS_MAX: u16 = 2048;
+/// The bytes of the [`CascadedRow`]s of one statement. With its results, they fit a message.
+const CASCADED_BYTES_MAX: usize = 6 << 20;
+
+type Schemas = BTreeMap<TableId, Arc<Schema>>;
+/// An error, and the position of the statement's operation that has caused it.
+type Failed = (u16, Error);
+
+/// A change that a primary has reported.
+#[derive(Debug)]
+struct Reported {
+    origin: u16,
+    /// The number of referential actions between the statement's operation and the changed row.
+    depth: usize,
+    child: TableId,
+    name: Vec<u8>,
+    needs_parent: bool,
+    values: Vec<u8>,
+}
+
+/// A parent key that has been removed.
+#[derive(Debug)]
+struct Removal {
+    origin: u16,
+    /// That of its children; see [`Reported::depth`].
+    depth: usize,
+    relation: Arc<Relation>,
+    old: Vec<Value>,
+    /// Empty if the parent was deleted.
+    new: Vec<Value>,
+}
+
+impl Removal {
+    fn action(&self) -> ReferentialAction {
+        self.relation.action(self.new.is_empty())
+    }
+
+    /// Deeper work comes first. At each depth cascades come first, because they may remove rows that would restrict.
+    fn priority(&self) -> (usize, bool) {
+        (self.depth, self.action().writes())
+    }
+
+    /// Whether it writes its children. Otherwise, finding one is an error.
+    fn writes(&self) -> bool {
+        self.action().writes() && self.depth < CASCADE_DEPTH_MAX
+    }
+
+    /// Whether it changes the primary key of its children.
+    fn moves(&self, child: &Schema) -> bool {
+        let changes = self.relation.columns.iter().zip(self.old.iter().zip(&self.new));
+        self.writes() && self.action() == ReferentialAction::Cascade && { changes }
+            .any(|(column, (old, new))| old != new && child.primary_key.contains(column))
+    }
+
+    fn violation(&self) -> Error {
+        self.relation.violation(ErrorCode::RowIsReferenced)
+    }
+}
+
+#[derive(Debug)]
+struct Search {
+    removal: Arc<Removal>,
+    /// A partition of the worker to ask; `None` until it is split into one search for each.
+    partition: Option<PartitionId>,
+    range: EntryRange,
+    limit: u16,
+}
+
+/// The work of one [priority](Removal::priority).
+#[derive(Debug, Default)]
+struct Level {
+    searches: VecDeque<Search>,
+    /// The keys that searches have found.
+    rows: VecDeque<(Arc<Removal>, Vec<u8>)>,
+}
+
+/// An operation of the current round.
+#[derive(Debug)]
+enum Step {
+    LockParent { origin: u16, relation: Arc<Relation> },
+    Search(Search),
+    Act(Arc<Removal>, Vec<u8>),
+    Reinsert(Arc<Removal>, Vec<u8>),
+}
+
+impl Step {
+    /// Its [`Reported::origin`] and [`Reported::depth`].
+    fn cause(&self) -> (u16, usize) {
+        match self {
+            Step::LockParent { origin, .. } => (*origin, 0),
+            Step::Search(Search { removal, .. }) | Step::Act(removal, _) | Step::Reinsert(removal, _) => {
+                (removal.origin, removal.depth)
+            }
+        }
+    }
+}
+
+/// The work of one statement.
+#[derive(Debug, Default)]
+pub(in crate::worker) struct ForeignKeys {
+    reported: Vec<Reported>,
+    /// The reads that lock parents, by table and key, so that all statements lock them in the same order.
+    parents: BTreeMap<(TableId, Vec<u8>), (Step, Operation)>,
+    levels: BTreeMap<(usize, bool), Level>,
+    /// The second halves of changes of primary keys.
+    reinserts: VecDeque<(Arc<Removal>, Operation)>,
+    /// The current round. An operation that yields to a lock wait runs again, so results count only when the round is over.
+    steps: Vec<(Step, Vec<u8>)>,
+    /// By origin, the encoded [`CascadedRow`]s.
+    cascaded: BTreeMap<u16, Vec<u8>>,
+    cascaded_bytes: usize,
+    unlisted: BTreeSet<TableId>,
+    /// Whether it has searched. The results are complete only under one membership view.
+    pub has_searched: bool,
+    #[cfg(feature = "mutations")]
+    pub skips_parent_locks: bool,
+}
+
+impl ForeignKeys {
+    pub fn is_under_way(&self) -> bool {
+        !self.steps.is_empty()
+    }
+
+    /// Whether the current round locks parents.
+    pub fn locks_parents(&self) -> bool {
+        matches!(self.steps.first(), Some((Step::LockParent { .. }, _)))
+    }
+
+    /// The statement's operation behind the one at this position of the current request.
+    pub fn origin(&self, position: u16) -> u16 {
+        self.cause(position).0
+    }
+
+    /// The error if the read at this position has found a child.
+    pub fn violation(&self, position: u16) -> Option<Error> {
+        match self.steps.get(usize::from(position))? {
+            (Step::Act(removal, _), _) => Some(removal.violation()),
+            _ => None,
+        }
+    }
+
+    fn cause(&self, position: u16) -> (u16, usize) {
+        self.steps.get(usize::from(position)).map_or((position, 0), |(step, _)| step.cause())
+    }
+
+    pub fn note(&mut self, change: &EntryChange<'_>) {
+        let ((origin, depth), child, needs_parent) =
+            (self.cause(change.operation), change.table, change.comes);
+        let (name, values) = (change.entry.to_vec(), change.row.to_vec());
+        self.reported.push(Reported { origin, depth, child, name, needs_parent, values });
+    }
+
+    pub fn record(&mut self, results: Results) {
+        for (position, result) in results {
+            if let Some((_, recorded)) = self.steps.get_mut(usize::from(position)) {
+                *recorded = result;
+            }
+        }
+    }
+
+    /// Acts on the results of the current round, if there is one. Of several errors, that of the earliest origin counts.
+    pub fn end_round(&mut self, schemas: &Schemas) -> Result<(), Failed> {
+        let mut first: Option<Failed> = None;
+        let searched = match self.steps.first() {
+            Some((Step::Search(search), _)) => Some(search.removal.priority()),
+            _ => None,
+        };
+        for (step, result) in std::mem::take(&mut self.steps) {
+            let origin = step.cause().0;
+            if first.as_ref().is_none_or(|(earlier, _)| origin < *earlier)
+                && let Err(error) = self.end_step(step, &result, schemas)
+            {
+                first = Some((origin, error));
+            }
+        }
+        // The order of the locks should not depend on which worker has a row.
+        if let Some(level) = searched.and_then(|priority| self.levels.get_mut(&priority)) {
+            level.rows.make_contiguous().sort_by(|a, b| (a.0.origin, &a.1).cmp(&(b.0.origin, &b.1)));
+        }
+        first.map_or(Ok(()), Err)
+    }
+
+    /// Starts the next round, and returns its operations. `workers` has a partition of each.
+    pub fn next_round(
+        &mut self,
+        schemas: &Schemas,
+        workers: &[PartitionId],
+        binding: Option<Binding>,
+    ) -> Result<Option<(u16, Vec<u8>)>, Failed> {
+        self.reported.sort_by_key(|change| change.origin);
+        for change in std::mem::take(&mut self.reported) {
+            self.enqueue(&change, schemas).map_err(|error| (change.origin, error))?;
+        }
+        let (mut bytes, mut returned) = (Vec::new(), 0);
+        while self.steps.len() < ROUND_OPERATIONS
+            && bytes.len() + returned < ROUND_BYTES
+            && let Some((step, operation)) = self.next_step(schemas, workers)?
+        {
+            // Moved rows and their copies pass through the coordinator.
+            if let (Step::Act(..), Some(schema)) = (&step, schemas.get(&operation.table))
+                && (operation.before != Columns::None || schema.copies.is_some())
+            {
+                let widths = schema.columns.iter().map(|column| column.column_type.index_bytes_max());
+                returned += widths.sum::<usize>().min(ROW_BYTES_MAX);
+            }
+            let intent = match &step {
+                Step::LockParent { .. } => Intent::Row,
+                Step::Act(..) if operation.kind.writes() => Intent::Cascade,
+                Step::Act(removal, _) if !removal.action().writes() => Intent::Reference,
+                _ => Intent::Any,
+            };
+            match binding.filter(|_| operation.kind == OperationKind::Read || intent == Intent::Cascade) {
+                Some(binding) => Binding { intent, ..binding }.encode(&operation, &mut bytes),
+                None => operation.encode(&mut bytes),
+            }
+            self.steps.push((step, Vec::new()));
+        }
+        Ok(self.is_under_way().then_some((self.steps.len() as u16, bytes)))
+    }
+
+    /// Appends the rows that each operation has cascaded to, to its result.
+    pub fn list_cascaded(self, results: &mut [Option<Vec<u8>>]) {
+        for (origin, list) in self.cascaded {
+            if let Some(Some(result)) = results.get_mut(usize::from(origin)) {
+                result.extend(list);
+            }
+        }
+    }
+
+    fn enqueue(&mut self, change: &Reported, schemas: &Schemas) -> Result<(), Error> {
+        let child = schema(schemas, change.child)?;
+        let mut relations = child.constraints().to_parents.iter();
+        let relation = relations.find(|relation| relation.key.name.as_bytes() == change.name);
+        let relation = relation.ok_or_else(|| stale(change.child))?.clone();
+        let (mut reader, mut values) = (Reader::new(&change.values, "foreign key"), Vec::new());
+        while !reader.is_empty() {
+            values.push(ValueRef::parse(&mut reader)?.into_owned());
+        }
+        if ![1, 2].map(|times| times * relation.columns.len()).contains(&values.len()) {
+            return Err(stale(change.child));
+        }
+        if change.needs_parent {
+            let mut read = parent_read(&relation, &values, schemas)?;
+            read.lock = LockMode::Shared;
+            #[cfg(feature = "mutations")]
+            if self.skips_parent_locks {
+                read.lock = LockMode::None;
+            }
+            let step = Step::LockParent { origin: change.origin, relation };
+            self.parents.entry((read.table, read.key.clone())).or_insert((step, read));
+            return Ok(());
+        }
+        let new = values.split_off(relation.columns.len());
+        let index = relation.index.and_then(|index| child.index(index)).ok_or_else(|| stale(change.child))?;
+        // No child has a value that does not fit its column.
+        let Ok(range) = EntryRange::new(child, index, &values, Bound::Unbounded, Bound::Unbounded) else {
+            return Ok(());
+        };
+        let removal =
+            Arc::new(Removal { origin: change.origin, depth: change.depth + 1, relation, old: values, new });
+        let limit = if removal.writes() { SEARCH_ROWS_MAX } else { SEARCH_ROWS_MIN };
+        self.level(&removal).searches.push_back(Search { removal, partition: None, range, limit });
+        Ok(())
+    }
+
+    fn level(&mut self, removal: &Removal) -> &mut Level {
+        self.levels.entry(removal.priority()).or_default()
+    }
+
+    /// The next operation for the current round. All of a round's steps are of one kind and priority.
+    fn next_step(
+        &mut self,
+        schemas: &Schemas,
+        workers: &[PartitionId],
+    ) -> Result<Option<(Step, Operation)>, Failed> {
+        self.levels.retain(|_, level| !level.searches.is_empty() || !level.rows.is_empty());
+        let (current, is_idle) = (self.steps.first().map(|(step, _)| step), self.levels.is_empty());
+        let reinserts = !self.reinserts.is_empty();
+        // Parents are locked last, when the children have their final values, unless too many have accumulated.
+        let locks_parents = is_idle || self.parents.len() >= ROUND_OPERATIONS;
+        let priority = match current {
+            None if !reinserts && !locks_parents => self.levels.keys().next_back().copied(),
+            Some(Step::Search(Search { removal, .. }) | Step::Act(removal, _)) => Some(removal.priority()),
+            None | Some(Step::Reinsert(..)) if reinserts => {
+                let next = self.reinserts.pop_front();
+                return Ok(
+                    next.map(|(removal, insert)| (Step::Reinsert(removal, insert.key.clone()), insert))
+                );
+            }
+            None | Some(Step::LockParent { .. }) => {
+                return Ok(self.parents.pop_first().map(|(_, read)| read));
+            }
+            Some(Step::Reinsert(..)) => None,
+        };
+        let Some(level) = priority.and_then(|priority| self.levels.get_mut(&priority)) else {
+            return Ok(None);
+        };
+        if let Some((removal, key)) = level.rows.pop_front() {
+            let operation =
+                action(&removal, key.clone(), schemas).map_err(|error| (removal.origin, error))?;
+            return Ok(Some((Step::Act(removal, key), operation)));
+        }
+        let Some(mut next) = level.searches.pop_front_if(|_| !matches!(current, Some(Step::Act(..)))) else {
+            return Ok(None);
+        };
+        let Removal { origin, relation, .. } = &*next.removal;
+        let is_stale = || (*origin, stale(relation.child));
+        let partition = next.partition.or(workers.first().copied()).ok_or_else(is_stale)?;
+        if next.partition.replace(partition).is_none() {
+            for &other in &workers[1..] {
+                let (removal, range) = (next.removal.clone(), next.range.clone());
+                level.searches.push_front(Search {
+                    removal,
+                    partition: Some(other),
+                    range,
+                    limit: next.limit,
+                });
+            }
+        }
+        let (child, index) = schemas.get(&relation.child).zip(relation.index).ok_or_else(is_stale)?;
+        self.has_searched = true;
+        let operation = search(child, index, next.range.clone(), partition, next.limit);
+        Ok(Some((Step::Search(next), operation)))
+    }
+
+    fn end_step(&mut self, step: Step, bytes: &[u8], schemas: &Schemas) -> Result<(), Error> {
+        use ResultCode::{AlreadyExists, ConditionFalse, NotFound, NullValue, ValueTooLong};
+        let result = ResultRef::parse(&mut Reader::new(bytes, "foreign key"))?;
+        match (step, result.head.code) {
+            (Step::LockParent { relation, .. }, ResultCode::Ok) if result.head.expiry != ClusterTime(0) => {
+                return Err(cannot_expire(&relation.key.parent));
+            }
+            (Step::LockParent { .. }, ResultCode::Ok) => {}
+            (Step::LockParent { relation, .. }, _) => return Err(relation.violation(ErrorCode::NoParentRow)),
+            (Step::Search(search), _) => {
+                let (Found { keys, next }, level) = (Found::parse(bytes)?, self.level(&search.removal));
+                level.rows.extend(keys.into_iter().map(|key| (search.removal.clone(), key)));
+                if let Some(next) = next {
+                    let (range, limit) =
+                        (search.range.rest(next, false), SEARCH_ROWS_MAX.min(4 * search.limit));
+                    level.searches.push_front(Search { range, limit, ..search });
+                }
+            }
+            // The candidate is no longer a child.
+            (Step::Act(..), NotFound | ConditionFalse) => {}
+            (Step::Act(removal, _), ResultCode::Ok) if !removal.action().writes() => {
+                return Err(removal.violation());
+            }
+            (Step::Act(removal, _), ResultCode::Ok) if !removal.writes() => {
+                let text =
+                    format!("foreign key cascade delete/update exceeds max depth of {CASCADE_DEPTH_MAX}");
+                return Err(Error::new(ErrorCode::CascadeTooDeep, text));
+            }
+            (Step::Act(removal, key) | Step::Reinsert(removal, key), ResultCode::Ok) => {
+                self.list(&removal, &key);
+                if result.before.is_some() {
+                    let insert = reinsertion(&removal, &result, schemas)?;
+                    self.reinserts.push_back((removal, insert));
+                }
+            }
+            (Step::Act(removal, _), NullValue | ValueTooLong) => return Err(removal.violation()),
+            (Step::Reinsert(removal, _), AlreadyExists) => {
+                let Relation { key, child_name, .. } = &*removal.relation;
+                let text = format!(
+                    "foreign key `{}` would duplicate a primary key of table `{child_name}`",
+                    key.name
+                );
+                return Err(Error::new(ErrorCode::DuplicateEntry, text));
+            }
+            (Step::Act(removal, key) | Step::Reinsert(removal, key), code) => {
+                let refusal = Refusal { code, column: result.head.column };
+                return Err(refusal.error(schema(schemas, removal.relation.child)?, Some(&key)));
+            }
+        }
+        Ok(())
+    }
+
+    fn list(&mut self, removal: &Removal, key: &[u8]) {
+        let (table, key) =
+            (removal.relation.child, Some(key).filter(|_| self.cascaded_bytes < CASCADED_BYTES_MAX));
+        if key.is_some() || self.unlisted.insert(table) {
+            let list = self.cascaded.entry(removal.origin).or_default();
+            let before = list.len();
+            CascadedRow { table, key }.encode(list);
+            self.cascaded_bytes += list.len() - before;
+        }
+    }
+}
+
+fn stale(table: TableId) -> Error {
+    Error::new(ErrorCode::StaleSchema, format!("the foreign keys of table number {table} are being changed"))
+}
+
+fn schema(schemas: &Schemas, table: TableId) -> Result<&Schema, Error> {
+    schemas.get(&table).map(|schema| &**schema).ok_or_else(|| stale(table))
+}
+
+/// The read of the parent row with these values, or of its entry in a unique index.
+fn parent_read(relation: &Relation, values: &[Value], schemas: &Schemas) -> Result<Operation, Error> {
+    let orphan = || relation.violation(ErrorCode::NoParentRow);
+    let parent = relation.parent.as_ref().ok_or_else(orphan)?;
+    let (mut table, mut key) = (schema(schemas, parent.table)?, Vec::new());
+    match parent.index.as_ref().and_then(|index| Some((index, index.entries?))) {
+        None => encode_key(table, values, &mut key).map_err(|_| orphan())?,
+        Some((index, entries)) => {
+            let mut entry = Vec::new();
+            encode_entry_key(table, index, values.iter().map(Value::borrowed), &mut entry)
+                .map_err(|_| orphan())?;
+            table = schema(schemas, entries)?;
+            encode_key(table, &[entry.into()], &mut key).map_err(|_| orphan())?;
+        }
+    }
+    let mut read = Operation::new(OperationKind::Read, table, key)?;
+    read.version = true;
+    Ok(read)
+}
+
+/// The operation on a row that a search has found. It has no effect unless the row still refers to the removed key.
+fn action(removal: &Removal, key: Vec<u8>, schemas: &Schemas) -> Result<Operation, Error> {
+    let (child, columns) = (schema(schemas, removal.relation.child)?, &removal.relation.columns);
+    let moves = removal.moves(child);
+    let kind = match removal.action() {
+        _ if !removal.writes() => OperationKind::Read,
+        ReferentialAction::Cascade if removal.new.is_empty() || moves => OperationKind::Delete,
+        _ => OperationKind::Update,
+    };
+    let mut operation = Operation::new(kind, child, key)?;
+    operation.lock = operation.lock.max(LockMode::Shared);
+    for (at, (&column, old)) in columns.iter().zip(&removal.old).enumerate() {
+        operation.conditions.compare(column, Comparison::Equal, old);
+        let new = match removal.action() {
+            _ if kind == OperationKind::Read => None,
+            ReferentialAction::SetNull => Some(&Value::Null),
+            _ => removal.new.get(at).filter(|new| *new != old),
+        };
+        if let Some(new) = new {
+            operation.assign(column, Change::Set(new.borrowed()));
+        }
+    }
+    if moves {
+        // The row may have values in columns that this node cannot write yet.
+        if child.next().is_some() {
+            return Err(stale(child.id));
+        }
+        (operation.before, operation.version) =
+            (Columns::List((0..child.columns.len() as u16).collect()), true);
+    }
+    Ok(operation)
+}
+
+/// The insert of a deleted child row under its new primary key.
+fn reinsertion(removal: &Removal, deleted: &ResultRef<'_>, schemas: &Schemas) -> Result<Operation, Error> {
+    let child = schema(schemas, removal.relation.child)?;
+    let row = deleted.before.ok_or(Malformed("foreign key: no row"))?;
+    let mut values = row.values().collect::<Result<Vec<_>, _>>()?;
+    if values.len() != child.columns.len() {
+        return Err(stale(child.id));
+    }
+    for (&column, new) in removal.relation.columns.iter().zip(&removal.new) {
+        values[usize::from(column)] = new.borrowed();
+    }
+    let (key, body) = encode_row(child, &values).map_err(|_| removal.violation())?;
+    let mut insert = Operation::new(OperationKind::Insert, child, key)?;
+    (insert.row, insert.expiry) = (Some(body), Some(deleted.head.expiry));
+    Ok(insert)
+}

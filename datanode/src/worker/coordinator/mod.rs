@@ -1,0 +1,194 @@
+//! The TC: drives transactions that clients began here. Statements go to the primaries, then Prepare, then the decision.
+
+mod abort;
+mod answers;
+mod backfill;
+mod commit;
+mod entries;
+mod foreign_keys;
+mod requests;
+mod rounds;
+mod segments;
+mod statement;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use twofold_proto::{
+    ids::{Endpoint, Epoch, PartitionId, TransactionId},
+    links::LinkId,
+    message::{
+        ExecuteRef, Kind, LockOptions, Outcome, TABLE_LOCK_TIMESTAMP, TransactionReport, TransactionStage,
+    },
+    partition_set::PartitionSet,
+    time::Time,
+};
+
+pub(super) use self::backfill::Entering;
+use self::{answers::Reply, entries::Entries, rounds::Round, segments::Segments};
+use super::{Worker, tasks::Task};
+
+/// A participant, as its TC sees it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Part {
+    operations: u32,
+    /// The primary that the TC deals with.
+    endpoint: Endpoint,
+    /// Prepared there, with this stamp.
+    stamp: Option<Epoch>,
+    /// It knows the decision, and its replicas too.
+    knows: bool,
+}
+
+/// How far a transaction is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Stage {
+    /// Between statements, or in one.
+    Executing,
+    /// Prepare was sent: only a participant's refusal aborts now.
+    Preparing,
+    /// All is decided; participants are being told.
+    Decided(Outcome),
+}
+
+/// A statement under way.
+#[derive(Debug)]
+pub(super) struct Statement {
+    /// The client's request.
+    request: u32,
+    pub number: u32,
+    commit: bool,
+    begins: bool,
+    /// Workers that have not answered.
+    waits: BTreeSet<Endpoint>,
+    /// By operation; none once it has failed.
+    results: Vec<Option<Vec<u8>>>,
+    result_bytes: usize,
+    pub failure: Option<ExecuteRef>,
+    /// It is an independent write, and answered as such.
+    alone: bool,
+    pub entries: Entries,
+    options: LockOptions,
+    round: Option<Box<Round>>,
+    /// The position of the first of the operations that are being sent.
+    pub first: u16,
+    segments: Option<Box<Segments>>,
+}
+
+impl Statement {
+    /// Bytes that are held for it.
+    fn held(&self) -> usize {
+        self.result_bytes
+            + self.results.len() * size_of::<Option<Vec<u8>>>()
+            + self.round.as_ref().map_or(0, |round| round.operations.len())
+            + self.segments.as_ref().map_or(0, |segments| segments.operations.len())
+    }
+
+    /// Whether foreign keys make it take any number of rounds.
+    fn is_stepwise(&self) -> bool {
+        self.segments.is_some() || self.entries.foreign_keys.is_some()
+    }
+
+    /// Fails: its results are needed no more. Returns the bytes that were held for them.
+    pub fn fail(&mut self, failure: ExecuteRef) -> usize {
+        let held = self.held();
+        (self.results, self.result_bytes, self.round, self.failure) = (Vec::new(), 0, None, Some(failure));
+        self.segments = None;
+        held
+    }
+}
+
+/// A client that waits for a commit.
+#[derive(Debug)]
+enum Committing {
+    Transaction {
+        request: u32,
+        results: Vec<Option<Vec<u8>>>,
+        /// Bytes of them.
+        held: usize,
+    },
+    /// An independent write whose partition was handed over meanwhile.
+    Operation { request: u32, result: Vec<u8> },
+}
+
+/// A transaction that is coordinated here.
+#[derive(Debug)]
+pub(super) struct Coordinated {
+    pub client: LinkId,
+    timestamp: u64,
+    serializable: bool,
+    stage: Stage,
+    /// By partition: those in which it holds locks, as far as the TC knows.
+    parts: BTreeMap<PartitionId, Part>,
+    /// How many of them have yet to confirm Prepare, or the decision.
+    unconfirmed: usize,
+    /// Workers that ran something for it, locks or not.
+    workers: BTreeSet<Endpoint>,
+    pub statement: Option<Statement>,
+    wrote: bool,
+    /// It has only asked for locks on tables, so nothing has checked yet whether the cluster accepts writes.
+    is_unchecked: bool,
+    /// It has locked rows of all partitions, under the view of then.
+    everywhere: bool,
+    /// It has read or written copies of a fully replicated table.
+    pub uses_copies: bool,
+    /// The request that asked for the commit, not answered yet.
+    committing: Option<Committing>,
+    reply: Reply,
+    commit_number: u64,
+    /// The epoch in which Prepare was sent.
+    prepared: Epoch,
+    pub began: Time,
+    last_used: Time,
+}
+
+impl Coordinated {
+    /// Whether a switch of the `moving` partitions would abort it, and it began by `since` or holds table locks.
+    pub fn deserves_grace(&self, moving: &PartitionSet, since: Time) -> bool {
+        self.stage == Stage::Executing
+            && (self.began <= since || self.timestamp == TABLE_LOCK_TIMESTAMP)
+            && (self.everywhere || self.parts.keys().any(|&partition| moving.contains(partition)))
+    }
+
+    /// What there is to tell of it.
+    pub fn report(&self, transaction: TransactionId, client: Endpoint, now: Time) -> TransactionReport {
+        let stage = match (self.stage, &self.statement) {
+            (Stage::Executing, None) => TransactionStage::Idle,
+            (Stage::Executing, Some(_)) => TransactionStage::Executing,
+            (Stage::Preparing, _) => TransactionStage::Preparing,
+            (Stage::Decided(_), _) => TransactionStage::Decided,
+        };
+        TransactionReport {
+            transaction,
+            client,
+            stage,
+            age_us: now.since(self.began).as_micros() as u64,
+            idle_us: now.since(self.last_used).as_micros() as u64,
+            operations: self.parts.values().map(|part| u64::from(part.operations)).sum(),
+            partitions: self.parts.len() as u16,
+        }
+    }
+}
+
+impl Worker {
+    fn tell_worker<T: serde::Serialize>(&mut self, worker: Endpoint, kind: Kind, value: &T, task: Task) {
+        if worker == self.own {
+            self.tasks.push_back(task);
+        } else if let Some(&link) = self.data_links.get(&worker) {
+            self.send_control(link, kind, value);
+        }
+    }
+
+    /// Bytes held for statements and their results until they are answered. For checks.
+    pub(super) fn coordinated_bytes(&self) -> usize {
+        let of = |coordinated: &Coordinated| {
+            let committing = match &coordinated.committing {
+                Some(Committing::Transaction { held, .. }) => *held,
+                _ => 0,
+            };
+            coordinated.statement.as_ref().map_or(0, Statement::held)
+                + committing
+                + coordinated.reply.bytes.len()
+        };
+        self.coordinated.values().map(of).sum()
+    }
+}

@@ -1,0 +1,197 @@
+//! Admits clients' requests, and begins transactions and statements for them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    ids::{Epoch, PartitionId, TransactionId},
+    limits::{REQUEST_OPERATIONS_MAX, TRANSACTION_BYTES_MAX},
+    links::LinkId,
+    message::{
+        BEGIN, COMMIT, IndependentWrite, Kind, LockOptions, ROLLBACK, SERIALIZABLE, TABLE_LOCK_TIMESTAMP,
+        TransactionConf, TransactionReq, TransactionState, UNDO, UndoOrd,
+    },
+    metadata_lock::MetadataRequest,
+    operation::{OperationKind, OperationRef},
+    wire::{Malformed, Reader},
+};
+
+use super::{Coordinated, Stage, Statement, answers::Reply, entries::Entries, segments::Segments};
+use crate::worker::{Worker, tasks::Task};
+
+/// Whether a request asks only for metadata locks or table locks.
+fn locks_only_tables(request: &TransactionReq, operations: &[u8]) -> bool {
+    let mut reader = Reader::new(operations, "operations");
+    let is_for_table = |operation: OperationRef<'_>| {
+        operation.kind == OperationKind::LockRange
+            && (request.timestamp == TABLE_LOCK_TIMESTAMP || MetadataRequest::of(&operation).is_some())
+    };
+    request.operations > 0
+        && (0..request.operations).all(|_| OperationRef::parse(&mut reader).is_ok_and(is_for_table))
+}
+
+impl Worker {
+    /// A statement, a commit or a rollback (`TransactionReq`).
+    pub(in crate::worker) fn on_transaction(
+        &mut self,
+        client: LinkId,
+        body: &[u8],
+        options: LockOptions,
+    ) -> Result<(), Malformed> {
+        let mut reader = Reader::new(body, "TransactionReq");
+        let request = TransactionReq::parse(&mut reader)?;
+        let operations = reader.rest();
+        let id = TransactionId { session: self.session(client), number: request.number };
+        self.counters.statements += 1;
+        let now = self.now;
+        if request.has(BEGIN) && !self.coordinated.contains_key(&id) && !self.disowned.contains(id) {
+            // Reads and DROP TABLE must stay possible while writes are refused.
+            let is_unchecked = locks_only_tables(&request, operations);
+            let checked = self.check_statement(client);
+            if let Err(error) = checked.and_then(|()| if is_unchecked { Ok(()) } else { self.check_writes() })
+            {
+                self.refuse_transaction(client, request.request, TransactionState::Aborted, None, error);
+                return Ok(());
+            }
+            self.coordinate(client, id, &request).is_unchecked = is_unchecked;
+        }
+        let Some(coordinated) = self.coordinated.get_mut(&id) else {
+            let unknown =
+                || Error::new(ErrorCode::NoSuchTransaction, format!("transaction {} is not open", id.number));
+            let error = self.failed.remove(&id).map_or_else(unknown, |(_, error)| error);
+            self.refuse_transaction(client, request.request, TransactionState::Aborted, None, error);
+            return Ok(());
+        };
+        if coordinated.stage != Stage::Executing || coordinated.statement.is_some() {
+            return Err(Malformed("TransactionReq: the transaction is busy with another request"));
+        }
+        coordinated.last_used = now;
+        if coordinated.is_unchecked && request.operations > 0 && !locks_only_tables(&request, operations) {
+            coordinated.is_unchecked = false;
+            if let Err(error) = self.check_writes() {
+                self.abandon(id);
+                self.refuse_transaction(client, request.request, TransactionState::Aborted, None, error);
+                return Ok(());
+            }
+        }
+        if request.has(ROLLBACK) {
+            self.abandon(id);
+            let conf = TransactionConf {
+                request: request.request,
+                state: TransactionState::Aborted,
+                epoch: self.epoch,
+                results: 0,
+            };
+            self.answer_transaction(client, &conf, &[]);
+            return Ok(());
+        }
+        if request.has(UNDO) {
+            let workers = self.coordinated[&id].workers.clone();
+            let undo = UndoOrd { transaction: id, statement: request.statement };
+            for worker in workers {
+                self.tell_worker(worker, Kind::UndoOrd, &undo, Task::Undo(self.coordinator_here(), undo));
+            }
+        }
+        if request.operations > 0
+            && !request.has(BEGIN)
+            && let Err(error) = self.check_statement(client)
+        {
+            self.refuse_transaction(client, request.request, TransactionState::Open, None, error);
+            return Ok(());
+        }
+        if request.has(COMMIT) {
+            let coordinated = self.coordinated.get_mut(&id).expect("checked above");
+            coordinated.commit_number = request.commit_number;
+        }
+        self.begin_statement(id, &request, operations, false, options)
+    }
+
+    fn coordinate(
+        &mut self,
+        client: LinkId,
+        id: TransactionId,
+        request: &TransactionReq,
+    ) -> &mut Coordinated {
+        let coordinated = Coordinated {
+            client,
+            timestamp: request.timestamp,
+            serializable: request.has(SERIALIZABLE),
+            stage: Stage::Executing,
+            parts: BTreeMap::new(),
+            unconfirmed: 0,
+            workers: BTreeSet::new(),
+            statement: None,
+            wrote: false,
+            is_unchecked: false,
+            everywhere: false,
+            uses_copies: false,
+            committing: None,
+            reply: Reply::default(),
+            commit_number: 0,
+            prepared: Epoch::default(),
+            began: self.now,
+            last_used: self.now,
+        };
+        self.opened(client);
+        self.coordinated.entry(id).insert_entry(coordinated).into_mut()
+    }
+
+    /// An independent write that has to change entries of unique indexes, or copies: a transaction of several participants, answered
+    /// as such a write is.
+    pub(in crate::worker) fn coordinate_write(
+        &mut self,
+        client: LinkId,
+        id: TransactionId,
+        write: &IndependentWrite,
+        operation: &[u8],
+        options: LockOptions,
+    ) -> Result<(), Malformed> {
+        if self.coordinated.contains_key(&id) {
+            return Err(Malformed("WriteReq: the transaction is already in progress"));
+        }
+        let &IndependentWrite { request, number, timestamp, commit_number } = write;
+        let flags = BEGIN | COMMIT;
+        let request =
+            TransactionReq { request, flags, number, timestamp, commit_number, statement: 1, operations: 1 };
+        self.coordinate(client, id, &request).commit_number = commit_number;
+        self.begin_statement(id, &request, operation, true, options)
+    }
+
+    fn begin_statement(
+        &mut self,
+        id: TransactionId,
+        request: &TransactionReq,
+        operations: &[u8],
+        alone: bool,
+        options: LockOptions,
+    ) -> Result<(), Malformed> {
+        if usize::from(request.operations) > REQUEST_OPERATIONS_MAX
+            || operations.len() > TRANSACTION_BYTES_MAX + size_of::<PartitionId>()
+        {
+            return Err(Malformed("TransactionReq: too large"));
+        }
+        let may_split = self.has_foreign_keys && request.operations > 1 && !options.skips_foreign_keys;
+        let split = || Segments::split(operations, request.operations, request.has(COMMIT), &self.schemas);
+        let statement = Statement {
+            request: request.request,
+            number: request.statement,
+            commit: request.has(COMMIT),
+            begins: request.has(BEGIN),
+            waits: BTreeSet::new(),
+            results: vec![None; usize::from(request.operations)],
+            result_bytes: 0,
+            failure: None,
+            alone,
+            entries: Entries::default(),
+            options,
+            round: None,
+            first: 0,
+            segments: may_split.then(split).flatten(),
+        };
+        if statement.segments.is_some() {
+            self.continue_statement(id, statement);
+            return Ok(());
+        }
+        self.send_operations(id, statement, request.operations, operations)
+    }
+}

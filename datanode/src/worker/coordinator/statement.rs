@@ -1,0 +1,354 @@
+//! Sends a statement's operations to the primaries, and collects their results.
+
+use std::collections::BTreeMap;
+
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    format::ClusterVersion,
+    ids::{Endpoint, PartitionId, TransactionId},
+    limits::TRANSACTION_BYTES_MAX,
+    message::{
+        ALONE, ENTER, ExecuteConf, ExecuteRef, ExecuteReq, Kind, SERIALIZABLE, TENTATIVE, TransactionConf,
+        TransactionState, UndoOrd, WhenLocked,
+    },
+    metadata_lock::{Binding, Intent},
+    operation::{OperationKind, OperationRef},
+    placement::KeyHash,
+    range_lock::LockedRange,
+    result::ResultCode,
+    topology::CopyState,
+    wire::{Malformed, Reader, Writer},
+};
+
+use super::{
+    Committing, Part, Statement,
+    entries::nearest,
+    rounds::{Round, Selection},
+};
+use crate::worker::{
+    Worker,
+    context::check_statement_bytes,
+    participant::{PACED, Results, lock_mode, parse_result, results_too_large},
+    tasks::Task,
+};
+
+impl Worker {
+    /// Sends operations of a statement to the primaries.
+    pub(super) fn send_operations(
+        &mut self,
+        id: TransactionId,
+        statement: Statement,
+        count: u16,
+        operations: &[u8],
+    ) -> Result<(), Malformed> {
+        self.send_round(id, statement, count, operations, Selection::From(0))
+    }
+
+    pub(super) fn send_round(
+        &mut self,
+        id: TransactionId,
+        mut statement: Statement,
+        count: u16,
+        operations: &[u8],
+        selection: Selection,
+    ) -> Result<(), Malformed> {
+        // The first worker that is to take a lock, and whether another one is too.
+        let (mut locking, mut locks_at_several, mut next) = (None, false, None);
+        let mut parts: BTreeMap<Endpoint, (u16, Vec<u8>)> = BTreeMap::new();
+        let mut reader = Reader::new(operations, "operations");
+        let reads_copies = self.steps.copies == CopyState::Readable;
+        #[cfg(feature = "mutations")]
+        let reads_copies = reads_copies || self.mutated(crate::mutation::Mutation::ReadUnfilledCopies);
+        let coordinated = self.coordinated.get_mut(&id).expect("it has a statement");
+        let (mut lost, mut at_rows) = (None, Vec::new());
+        for index in statement.first..count {
+            let before = reader.rest();
+            let operation = OperationRef::parse(&mut reader)?;
+            let bytes = &before[..before.len() - reader.rest().len()];
+            let is_locked = lock_mode(&operation, coordinated.serializable).is_some();
+            let copy = self.group.filter(|_| reads_copies).and_then(|group| {
+                nearest(&operation, is_locked, &self.schemas, &self.groups, group, &mut at_rows)
+            });
+            if !selection.has_operation(index) {
+                continue;
+            }
+            self.counters.copies_read += u64::from(copy.is_some());
+            coordinated.uses_copies |= copy.is_some();
+            let operation = copy.unwrap_or(operation);
+            let own = operation.hash.partition(self.config.partitions);
+            if statement.alone {
+                coordinated.reply.partition.get_or_insert(own);
+            }
+            let everywhere =
+                operation.kind == OperationKind::LockRange && LockedRange::of(&operation)?.everywhere;
+            coordinated.everywhere |= everywhere;
+            if self.has_foreign_keys && statement.entries.binding.is_none() {
+                statement.entries.binding = Binding::split(operation.body).0;
+            }
+            next = matches!(selection, Selection::Only(..))
+                .then_some(Selection::From(index + u16::from(!everywhere)));
+            // What all workers are to lock counts as an operation of one partition of each.
+            let partitions = if everywhere { &self.spread[..] } else { std::slice::from_ref(&own) };
+            for &partition in partitions {
+                let Some(primary) = self.map.primary(partition) else {
+                    lost = Some(partition);
+                    continue;
+                };
+                if !selection.has_worker(primary) {
+                    continue;
+                }
+                let (count, buffer) = parts.entry(primary).or_default();
+                *count += 1;
+                buffer.put_u16(index);
+                match everywhere {
+                    true => {
+                        OperationRef { hash: KeyHash::in_partition(partition), ..operation }.encode(buffer);
+                    }
+                    false if copy.is_some() => operation.encode(buffer),
+                    false => buffer.put(bytes),
+                }
+                coordinated.wrote |= operation.writes();
+                if is_locked {
+                    let fresh = Part { operations: 0, endpoint: primary, stamp: None, knows: false };
+                    let part = coordinated.parts.entry(partition).or_insert(fresh);
+                    part.operations += 1;
+                    locks_at_several |= *locking.get_or_insert(primary) != primary;
+                }
+            }
+        }
+        if statement.commit && !reader.is_empty() {
+            coordinated.reply.partition = Some(PartitionId(reader.u16()?));
+        }
+        reader.finish()?;
+        if let Some(partition) = lost {
+            let client = coordinated.client;
+            self.abandon(id);
+            let error =
+                Error::new(ErrorCode::NotServing, format!("no node is serving partition {partition}"));
+            self.refuse_statement_of(client, &statement, TransactionState::Aborted, None, error);
+            return Ok(());
+        }
+        coordinated.workers.extend(parts.keys());
+        statement.waits = parts.keys().copied().collect();
+        let flag = |set: bool, flag: u8| if set { flag } else { 0 };
+        let of_entries = statement.entries.under_way() || statement.entries.foreign_key_round().is_some();
+        let mut options = statement.options;
+        // SQL refuses foreign keys whose actions would change a generated column or its inputs.
+        options.maintains_generated |= statement.entries.foreign_key_round().is_some();
+        if options.when_locked == WhenLocked::Wait
+            && statement.entries.binding.is_some_and(|binding| binding.intent == Intent::Child)
+            && statement.entries.foreign_key_round().is_some_and(|work| work.locks_parents())
+        {
+            options.when_locked = WhenLocked::Skip;
+        }
+        let is_tentative = locks_at_several
+            && match options.when_locked {
+                WhenLocked::Wait => self.locks.is_in_arrival_order(),
+                WhenLocked::Fail => self.version >= ClusterVersion::V14,
+                WhenLocked::Skip => false,
+            };
+        if is_tentative || next.is_some() {
+            let (operations, workers) = (operations.to_vec(), parts.keys().copied().collect());
+            statement.round = Some(Box::new(Round { operations, count, workers, next, ..Round::default() }));
+        }
+        let flags = flag(coordinated.serializable, SERIALIZABLE)
+            | flag(is_tentative, TENTATIVE)
+            | flag(statement.alone || of_entries, ALONE)
+            | flag(!of_entries && self.entering.is_under_way(id), ENTER);
+        let (timestamp, number) = (coordinated.timestamp, statement.number);
+        let paced = flag(statement.is_stepwise(), PACED);
+        self.statement_bytes += statement.held();
+        coordinated.statement = Some(statement);
+        for (worker, (count, operations)) in parts {
+            let request =
+                ExecuteReq { transaction: id, timestamp, statement: number, flags, operations: count };
+            if worker == self.own {
+                let request = ExecuteReq { flags: flags | paced, ..request };
+                self.tasks.push_back(Task::Execute { request, operations, options });
+            } else if let Some(link) = self.data_links.get(&worker).and_then(|&link| self.links.get_mut(link))
+            {
+                link.send_locking(Kind::ExecuteReq, options, |out| {
+                    request.encode(out);
+                    out.put(&operations);
+                });
+            }
+        }
+        self.statement_answered(id);
+        Ok(())
+    }
+
+    /// A worker has run its part (`ExecuteConf`), or the start of it (`BlockedConf`).
+    pub(in crate::worker) fn on_execute_conf(
+        &mut self,
+        sender: Endpoint,
+        kind: Kind,
+        body: &[u8],
+    ) -> Result<(), Malformed> {
+        let mut reader = Reader::new(body, "ExecuteConf");
+        let blocked = (kind == Kind::BlockedConf).then(|| reader.u16()).transpose()?;
+        let conf = ExecuteConf::parse(&mut reader)?;
+        let results = (0..conf.results).map(|_| parse_result(&mut reader)).collect::<Result<_, _>>()?;
+        self.on_executed(sender, conf.transaction, conf.statement, results, reader.rest(), blocked)
+    }
+
+    pub(in crate::worker) fn on_executed(
+        &mut self,
+        sender: Endpoint,
+        id: TransactionId,
+        number: u32,
+        results: Results,
+        entries: &[u8],
+        blocked: Option<u16>,
+    ) -> Result<(), Malformed> {
+        let Some(coordinated) = self.coordinated.get_mut(&id) else { return Ok(()) };
+        let Some(statement) = coordinated.statement.as_mut().filter(|statement| statement.number == number)
+        else {
+            return Ok(());
+        };
+        if let Some(round) = &mut statement.round {
+            round.blocked =
+                round.blocked.into_iter().chain(blocked.map(|operation| (operation, sender))).min();
+        }
+        if statement.entries.under_way() {
+            let entries = &mut statement.entries;
+            let changed = |(place, result): (u16, Vec<u8>)| {
+                entries.changed(place, &result, &self.schemas, self.steps.copies)
+            };
+            if let Err((operation, error)) = results.into_iter().try_for_each(changed)
+                && statement.failure.is_none()
+            {
+                let (operation, open) = (Some(operation), true);
+                let failure = ExecuteRef { transaction: id, statement: number, operation, open, error };
+                self.statement_bytes -= statement.fail(failure);
+            }
+            statement.waits.remove(&sender);
+            self.statement_answered(id);
+            return Ok(());
+        }
+        if statement.failure.is_none() {
+            match &mut statement.round {
+                Some(round) => round.entries.put(entries),
+                None => statement.entries.note(entries)?,
+            }
+            if let Some(work) = statement.entries.foreign_key_round() {
+                work.record(results);
+                statement.waits.remove(&sender);
+                self.statement_answered(id);
+                return Ok(());
+            }
+            let bytes = entries.len() + results.iter().map(|(_, result)| result.len()).sum::<usize>();
+            statement.result_bytes += bytes;
+            self.statement_bytes += bytes;
+            for (index, result) in results {
+                if let Some(place) = statement.results.get_mut(usize::from(index)) {
+                    let replaced = place.replace(result).map_or(0, |earlier| earlier.len());
+                    statement.result_bytes -= replaced;
+                    self.statement_bytes -= replaced;
+                }
+            }
+            let error = if statement.result_bytes > TRANSACTION_BYTES_MAX {
+                Some(results_too_large())
+            } else {
+                check_statement_bytes(self.own, self.statement_bytes).err()
+            };
+            if let Some(error) = error {
+                let (operation, open) = (None, true);
+                let failure = ExecuteRef { transaction: id, statement: number, operation, open, error };
+                self.statement_bytes -= statement.fail(failure);
+            }
+        }
+        statement.waits.remove(&sender);
+        self.statement_answered(id);
+        Ok(())
+    }
+
+    /// A worker could not run its part (`ExecuteRef`).
+    pub(in crate::worker) fn on_execute_ref(&mut self, sender: Endpoint, mut failure: ExecuteRef) {
+        let id = failure.transaction;
+        let Some(coordinated) = self.coordinated.get_mut(&id) else { return };
+        let statement =
+            coordinated.statement.as_mut().filter(|statement| statement.number == failure.statement);
+        let Some(statement) = statement else { return };
+        statement.entries.explain(&mut failure, &self.schemas);
+        // The failure that ends the transaction counts most, then the first.
+        if statement.failure.as_ref().is_none_or(|other| other.open && !failure.open) {
+            self.statement_bytes -= statement.fail(failure);
+        }
+        statement.waits.remove(&sender);
+        self.statement_answered(id);
+    }
+
+    /// Goes on if all workers have answered.
+    pub(super) fn statement_answered(&mut self, id: TransactionId) {
+        let coordinated = self.coordinated.get_mut(&id).expect("it has a statement");
+        let Some(mut statement) = coordinated.statement.take_if(|statement| statement.waits.is_empty())
+        else {
+            return;
+        };
+        self.statement_bytes -= statement.held();
+        let client = coordinated.client;
+        if let Some(failure) = statement.failure.take() {
+            let whole = !failure.open || (statement.begins && statement.commit);
+            if whole {
+                self.cannot_enter(id, statement.entries.fault, &failure.error);
+                self.abandon(id);
+            } else {
+                let undo = UndoOrd { transaction: id, statement: statement.number };
+                for worker in coordinated.workers.clone() {
+                    self.tell_worker(worker, Kind::UndoOrd, &undo, Task::Undo(self.coordinator_here(), undo));
+                }
+            }
+            let state = if whole { TransactionState::Aborted } else { TransactionState::Open };
+            return self.refuse_statement_of(client, &statement, state, failure.operation, failure.error);
+        }
+        let Some(statement) = self.after_round(id, statement) else { return };
+        let Some(statement) = self.end_foreign_key_round(id, statement) else { return };
+        if statement.alone
+            && let Some(Some(result)) = statement.results.first()
+            && result.first() != Some(&(ResultCode::Ok as u8))
+        {
+            if result.first() == Some(&(ResultCode::NotFound as u8)) {
+                // A row that has gone needs no entries.
+                self.entering.end(id);
+            }
+            self.abandon(id);
+            return self.answer_operation(client, statement.request, result);
+        }
+        if statement.entries.are_to_be_changed() {
+            return self.change_entries(id, statement);
+        }
+        let Some(statement) = self.continue_statement(id, statement) else { return };
+        let (held, coordinated) =
+            (statement.held(), self.coordinated.get_mut(&id).expect("it has a statement"));
+        if !statement.entries.have_changed && self.entering.end_unless_deleting(id) {
+            self.abandon(id);
+            return;
+        }
+        if statement.commit {
+            let Statement { request, mut results, alone, .. } = statement;
+            coordinated.committing = Some(match alone {
+                false => {
+                    self.statement_bytes += held;
+                    Committing::Transaction { request, results, held }
+                }
+                true => {
+                    let result = results.pop().flatten().unwrap_or_default();
+                    Committing::Operation { request, result }
+                }
+            });
+            return self.prepare_all(id);
+        }
+        let conf = TransactionConf {
+            request: statement.request,
+            state: TransactionState::Open,
+            epoch: self.epoch,
+            results: statement.results.len() as u16,
+        };
+        self.answer_transaction(client, &conf, &statement.results);
+    }
+
+    /// Whether a statement of a transaction that is coordinated here is under way.
+    pub(in crate::worker) fn is_in_statement(&self, id: TransactionId) -> bool {
+        self.coordinated.get(&id).is_some_and(|coordinated| coordinated.statement.is_some())
+    }
+}

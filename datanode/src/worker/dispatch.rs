@@ -1,0 +1,366 @@
+//! Receives hellos and frames, and passes each message to the part that handles it.
+
+use std::sync::Arc;
+
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    ids::{Epoch, TransactionId},
+    link::{FrameHeader, Hello, HelloReply, Messages, Received},
+    links::{LinkEffect, LinkId, LinkInput},
+    message::{self, Coordinator, Kind, LockOptions},
+    time::Duration,
+    view::View,
+    wire::{Malformed, Reader},
+};
+
+use super::{
+    Worker,
+    context::{ClientPeer, Peer, Said},
+    tasks::Task,
+};
+
+/// How far a client's epoch may be ahead: some hours of epochs. A worker that slept that long has lost its role.
+pub(super) const MAX_EPOCH_LEAD: u64 = 1 << 20;
+/// How many views a client may be ahead.
+const VIEWS_AHEAD_MAX: u64 = 1000;
+/// How long a client may be without a connection before its session ends here.
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Worker {
+    pub(super) fn step_link(&mut self, input: LinkInput<'_>) {
+        match input {
+            LinkInput::Hello { connection, hello } => self.on_hello(connection, &hello),
+            LinkInput::Connected { link, incarnation, received } => {
+                if self.links.connected(link, incarnation, received).is_err() {
+                    self.link_effect(LinkEffect::Disconnect { link });
+                }
+            }
+            // The driver tries again; the next view tells whether it is worth it.
+            LinkInput::Refused { .. } => {}
+            LinkInput::Disconnected { link } => {
+                if let Some(link) = self.links.get_mut(link) {
+                    link.disconnected();
+                }
+                let now = self.now;
+                if let Some(Peer::Client(client)) = self.peers.get_mut(&link) {
+                    client.lost = Some(now);
+                }
+            }
+            LinkInput::Frame { link, header, payload } => self.on_frame(link, &header, payload),
+        }
+    }
+
+    fn on_hello(&mut self, connection: u64, hello: &Hello) {
+        let refused =
+            |temporary, reason: &str| (None, HelloReply::Refused { temporary, reason: reason.into() });
+        let is_data = self.config.data_node(hello.from.node).is_some();
+        let (link, reply) = if let Some(reply) = self.links.objection(hello) {
+            (None, reply)
+        } else if hello.from.node.0 != 0 && !self.config.has_node(hello.from.node) {
+            // It may be a new data node, which must not be taken for a client.
+            refused(true, &format!("node {} is not in this node's configuration", hello.from.node))
+        } else if let Some(link) = self.abandoned_link(hello) {
+            // The client gets a new link with its next attempt. This one could be a delayed duplicate.
+            self.drop_client(link);
+            refused(true, "the session's earlier link is being closed")
+        } else if let Some(link) = self.links.to(hello.from, hello.incarnation) {
+            if let Some(Peer::Client(client)) = self.peers.get_mut(&link) {
+                client.lost = None;
+            }
+            let reply = self.links.accept(link, hello);
+            (matches!(reply, HelloReply::Accepted { .. }).then_some(link), reply)
+        } else if is_data {
+            refused(true, "the connecting incarnation is not in this node's membership view")
+        } else if hello.received > 0 {
+            // Its link was given up here while it was away: what was sent on it is lost, so it must begin again.
+            refused(false, "the session has expired: it was disconnected for too long")
+        } else {
+            let link = self.links.add(hello.from, hello.incarnation);
+            let session = hello.incarnation;
+            let client =
+                ClientPeer { session, wanted: Epoch::default(), open: 0, lost: None, time_due: self.now };
+            self.peers.insert(link, Peer::Client(client));
+            self.outcomes.session_known(session);
+            self.announce_view(link);
+            let reply = self.links.accept(link, hello);
+            self.announce_time();
+            (Some(link), reply)
+        };
+        self.link_effect(LinkEffect::Answer { connection, link, reply });
+    }
+
+    /// Disconnects API nodes that were removed from the cluster.
+    pub(super) fn drop_removed_clients(&mut self) {
+        let is_removed = |id: &LinkId| {
+            matches!(self.peers.get(id), Some(Peer::Client(_)))
+                && self.links.get(*id).is_some_and(|link| self.config.was_removed(link.peer().node))
+        };
+        for link in self.links.ids().filter(is_removed).collect::<Vec<_>>() {
+            self.drop_client(link);
+        }
+    }
+
+    /// Ends a client's link and whatever it has open.
+    pub(super) fn drop_client(&mut self, link: LinkId) {
+        let Some(Peer::Client(client)) = self.peers.remove(&link) else { return };
+        self.links.remove(link);
+        self.link_effect(LinkEffect::Close { link });
+        self.outcomes.session_gone(client.session, self.now);
+        self.abort_session(client.session);
+        self.disowned.forget(client.session);
+        self.unpin_all(link);
+    }
+
+    fn on_frame(&mut self, id: LinkId, header: &FrameHeader, payload: &[u8]) {
+        let received = match self.links.receive(id, header) {
+            Ok(received) => received,
+            Err(malformed) => return self.on_malformed(id, malformed),
+        };
+        let is_client = matches!(self.peers.get(&id), Some(Peer::Client(_)));
+        if is_client && header.epoch.0 > self.epoch.0 + MAX_EPOCH_LEAD {
+            return self.on_malformed(id, Malformed("epoch from a client"));
+        }
+        self.epoch = self.epoch.max(header.epoch);
+        if received == Received::New {
+            let (mut messages, mut prefetched) = (Messages::new(payload), 0);
+            while let Some(next) = messages.clone().next() {
+                let handled = next.and_then(|next| {
+                    self.on_messages(
+                        id,
+                        is_client,
+                        Kind::from_number(next.kind)?,
+                        &mut messages,
+                        &mut prefetched,
+                    )
+                });
+                if let Err(malformed) = handled {
+                    return self.on_malformed(id, malformed);
+                }
+                self.run_tasks();
+                if self.links.get(id).is_none() {
+                    // The message brought a view without the sender.
+                    return;
+                }
+            }
+        }
+        let Some(link) = self.links.writing(id) else { return };
+        let before = link.acknowledged();
+        link.processed(header);
+        if link.wants_seal() {
+            self.links.get_mut(id);
+        }
+        let acknowledged = self.links.get(id).map_or(before, |link| link.acknowledged());
+        if acknowledged > before && !is_client {
+            self.waits.acknowledged(id, acknowledged, &mut self.tasks);
+            self.run_tasks();
+            self.continue_copies(id, 0);
+        }
+    }
+
+    /// Handles the next message, which is of this kind, or a run of them. `prefetched` counts the decisions ahead whose write sets
+    /// are already prefetched.
+    fn on_messages(
+        &mut self,
+        id: LinkId,
+        is_client: bool,
+        kind: Kind,
+        messages: &mut Messages<'_>,
+        prefetched: &mut usize,
+    ) -> Result<(), Malformed> {
+        match kind {
+            Kind::ReadReq | Kind::WriteReq | Kind::LockingReq if is_client => {
+                let before = messages.bytes_left();
+                self.on_key_requests(id, messages)?;
+                // Otherwise the general handler runs the first request, or reports why it is invalid.
+                if messages.bytes_left() < before {
+                    return Ok(());
+                }
+            }
+            Kind::CommitOrd if let Some(Peer::Data(peer)) = self.peers.get(&id) => {
+                return self.on_commit_ords(Said { sender: peer.endpoint, under: peer.view }, messages);
+            }
+            Kind::DecideOrd if !is_client => {
+                *prefetched = prefetched
+                    .checked_sub(1)
+                    .unwrap_or_else(|| self.prefetch_decisions(messages.clone()).saturating_sub(1));
+            }
+            _ => {}
+        }
+        let body = messages.next().expect("it was just seen")?.body;
+        if is_client { self.on_client_message(id, kind, body) } else { self.on_data_message(id, kind, body) }
+    }
+
+    fn on_malformed(&mut self, id: LinkId, malformed: Malformed) {
+        match self.peers.get(&id) {
+            Some(Peer::Client(_)) => self.drop_client(id),
+            Some(Peer::Data(peer)) => panic!("{malformed} from {:?} of {:?}", peer.endpoint, peer.life),
+            None => {}
+        }
+    }
+
+    fn on_data_message(&mut self, id: LinkId, kind: Kind, body: &[u8]) -> Result<(), Malformed> {
+        let Some(Peer::Data(peer)) = self.peers.get(&id) else { return Ok(()) };
+        let (sender, life, said_under) = (peer.endpoint, peer.life, peer.view);
+        let coordinator = Coordinator { endpoint: sender, incarnation: life.incarnation };
+        match kind {
+            Kind::ViewOrd => {
+                let view = View::parse(body)?;
+                if let Some(Peer::Data(peer)) = self.peers.get_mut(&id) {
+                    peer.view = peer.view.max(view.number);
+                }
+                self.adopt_view(Arc::new(view));
+            }
+            Kind::ExecuteReq => self.on_execute(coordinator, body, Default::default())?,
+            Kind::LockingReq => match parse_locking(body)? {
+                (options, Kind::ExecuteReq, body) => self.on_execute(coordinator, body, options)?,
+                _ => return Err(Malformed("LockingReq")),
+            },
+            Kind::ExecuteConf | Kind::BlockedConf => self.on_execute_conf(sender, kind, body)?,
+            Kind::YieldOrd => self.on_yield(coordinator, message::control(body)?),
+            Kind::ProbeOrd => self.on_probe(message::control(body)?),
+            Kind::CycleOrd => self.on_cycle(message::control(body)?),
+            Kind::ExecuteRef => self.on_execute_ref(sender, message::control(body)?),
+            Kind::UndoOrd => self.tasks.push_back(Task::Undo(coordinator, message::control(body)?)),
+            Kind::WoundOrd => self.tasks.push_back(Task::Wounded(message::control(body)?)),
+            Kind::EndOrd => self.tasks.push_back(Task::End(coordinator, message::control(body)?)),
+            Kind::PrepareReq => {
+                let (request, reply) = message::control_with_tail(body)?;
+                self.on_prepare(coordinator, request, reply);
+            }
+            Kind::PrepareConf => self.on_prepare_conf(Some(sender), message::control(body)?),
+            Kind::PrepareRef => self.on_prepare_ref(Some(sender), message::control(body)?),
+            Kind::DecideReq => self.on_decide(coordinator, message::control(body)?),
+            Kind::DecideConf => self.on_decide_conf(Some(sender), message::control(body)?),
+            Kind::WriteSetReq => self.on_write_set(Said { sender, under: said_under }, body)?,
+            Kind::DecideOrd => self.on_decide_ord(Said { sender, under: said_under }, body)?,
+            Kind::OutcomeReq => self.on_outcome_req(Some(id), message::control(body)?),
+            Kind::OutcomeConf => self.on_outcome_conf(message::control(body)?),
+            Kind::ReplicaStateOrd => self.on_replica_state(sender.node, message::control(body)?),
+            Kind::CatalogMarkOrd => self.on_catalog_mark(message::control(body)?),
+            Kind::RepairReq => self.on_repair_req(id, body)?,
+            Kind::RepairConf => self.on_repair_conf(id, body)?,
+            Kind::SpaceOrd => self.cold.space.note(sender, message::control(body)?, self.now),
+            Kind::CopyReq => self.on_copy_req(id, body)?,
+            Kind::CopyBeginOrd => self.on_copy_begin(Said { sender, under: said_under }, body)?,
+            Kind::CopyRowsOrd => self.on_copy_rows(Said { sender, under: said_under }, body)?,
+            Kind::CopyEndOrd => self.on_copy_end(Said { sender, under: said_under }, body)?,
+            Kind::IncludeOrd => self.on_include(Said { sender, under: said_under }),
+            _ => return Err(Malformed("message between workers")),
+        }
+        Ok(())
+    }
+
+    pub(super) fn on_client_message(
+        &mut self,
+        client: LinkId,
+        kind: Kind,
+        body: &[u8],
+    ) -> Result<(), Malformed> {
+        match kind {
+            Kind::ViewOrd => {
+                let view = View::parse(body)?;
+                // The register may have been rebuilt.
+                let next_generation = self.view.number.next_generation();
+                let is_near = [Some(self.view.number), next_generation]
+                    .into_iter()
+                    .flatten()
+                    .any(|known| (known.0..=known.0 + VIEWS_AHEAD_MAX).contains(&view.number.0));
+                // Who has none yet cannot tell; it has nothing to lose either.
+                let is_first = self.view.number.0 == 0;
+                if !view.fits(&self.config) || !(is_near || is_first || view.number < self.view.number) {
+                    return Err(Malformed("ViewOrd: does not match the configuration"));
+                }
+                self.adopt_view(Arc::new(view));
+                Ok(())
+            }
+            Kind::ReadReq => self.on_read(client, body),
+            Kind::WriteReq => self.on_write(client, body, LockOptions::default()),
+            Kind::TransactionReq => self.on_transaction(client, body, LockOptions::default()),
+            Kind::LockingReq => match parse_locking(body)? {
+                (options, Kind::WriteReq, body) => self.on_write(client, body, options),
+                (options, Kind::TransactionReq, body) => self.on_transaction(client, body, options),
+                _ => Err(Malformed("LockingReq")),
+            },
+            Kind::PinReq => message::control(body).map(|request| self.on_pin(client, request)),
+            Kind::SealReq => self.on_seal(client, message::control(body)?),
+            Kind::UnpinOrd => Reader::new(body, "UnpinOrd").u64().map(|pin| self.unpin(client, pin)),
+            Kind::SnapshotReq => self.on_snapshot_req(client, body),
+            Kind::ClientCatalogOrd => Reader::new(body, "ClientCatalogOrd")
+                .u64()
+                .map(|version| self.on_client_catalog(client, version)),
+            Kind::StreamReq => self.on_stream_req(client, body),
+            Kind::ScanReq => self.on_scan(client, body),
+            Kind::RangeReq => self.on_range(client, body),
+            Kind::QueryReq => self.on_query(client, body, None),
+            Kind::InspectReq => {
+                self.on_inspect(client, message::control(body)?);
+                Ok(())
+            }
+            Kind::StatusReq => self.on_status(client, &message::control(body)?),
+            Kind::MarkOrd => {
+                let mark = Reader::new(body, "MarkOrd").u64()?;
+                self.outcomes.mark(self.session(client), mark);
+                Ok(())
+            }
+            Kind::SessionEndOrd => {
+                self.drop_client(client);
+                Ok(())
+            }
+            Kind::DurableReq => self.on_durable_req(client, Epoch(Reader::new(body, "DurableReq").u64()?)),
+            Kind::CancelOrd => {
+                let number = Reader::new(body, "CancelOrd").u64()?;
+                self.on_cancel(TransactionId { session: self.session(client), number });
+                Ok(())
+            }
+            _ => Err(Malformed("client message")),
+        }
+    }
+
+    /// Nobody waits for a transaction any more: refuses what it waits for, if that is still to be had. One that is
+    /// prepared goes on, and one whose answer is on its way is ended by the client.
+    fn on_cancel(&mut self, id: TransactionId) {
+        let text = format!("the client cancelled the request before node {} completed it", self.own.node);
+        let error = Error::new(ErrorCode::Timeout, text);
+        if self.is_in_statement(id) {
+            self.counters.cancelled += 1;
+            return self.fail_coordinated(id, error);
+        }
+        if let Some(&slot) = self.lock_waits.independent.get(&id) {
+            self.counters.cancelled += 1;
+            self.statement_failed(slot, None, true, error);
+        }
+    }
+
+    /// Runs a request that has waited. A step of a scan has seen the decisions that it must, and waits for no later ones.
+    pub(super) fn repeat_request(&mut self, client: LinkId, kind: Kind, pin: Option<u64>, body: &[u8]) {
+        let handled = match kind {
+            _ if self.links.get(client).is_none() => Ok(()),
+            Kind::ScanReq => self.scan_now(client, body),
+            Kind::RangeReq => self.range_now(client, body),
+            Kind::QueryReq => {
+                message::QueryReq::parse(body).map(|step| self.start_query(client, pin, step, body, true))
+            }
+            _ => self.on_client_message(client, kind, body),
+        };
+        handled.expect("it was read once");
+    }
+
+    pub(super) fn drop_lost_clients(&mut self) {
+        let now = self.now;
+        let lost = |peer: &Peer| match peer {
+            Peer::Client(client) => client.lost.is_some_and(|since| now.since(since) > CLIENT_TIMEOUT),
+            Peer::Data(_) => false,
+        };
+        let lost: Vec<LinkId> =
+            self.peers.iter().filter(|(_, peer)| lost(peer)).map(|(link, _)| *link).collect();
+        for link in lost {
+            self.drop_client(link);
+        }
+    }
+}
+
+/// The options of a `LockingReq`, and the request within it.
+pub(super) fn parse_locking(body: &[u8]) -> Result<(LockOptions, Kind, &[u8]), Malformed> {
+    let mut reader = Reader::new(body, "LockingReq");
+    Ok((LockOptions::parse(&mut reader)?, Kind::from_number(reader.u8()?)?, reader.rest()))
+}

@@ -1,0 +1,285 @@
+//! Finds the rows that may refer to a parent key which a transaction has removed. See `docs/reference/constraints.md`.
+//!
+//! A search covers a range of a child index in all partitions that the worker serves. It returns the keys of the committed rows and
+//! of the transaction's own pending ones. They are only candidates: the coordinator locks each row and tests it again.
+//!
+//! A search first waits for other transactions that have put a row into the range. The lock on the parent should keep them out, but
+//! shared locks do not survive the failure of the parent's primary. An open transaction that wrote in the current view has lost no
+//! lock, and may be waiting for the parent, so the search passes it. No range stays locked: any later writer waits for the parent.
+
+use std::{collections::BTreeMap, ops::Bound};
+
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    ids::{IndexId, PartitionId},
+    index::{EntryRange, encode_entry},
+    message::Image,
+    operation::{LockMode, Operation, OperationKind, OperationRef, ResultCode, ResultHead, ResultRef},
+    placement::KeyHash,
+    range_lock::LockedRange,
+    row::RowRef,
+    schema::{Index, Schema},
+    wire::{Malformed, Reader, Writer, put_block_with},
+};
+use twofold_storage::lock::LockId;
+
+use super::{
+    local::{Local, Wait},
+    lock_wait::Blocker,
+    statement::Progress,
+};
+use crate::worker::{
+    Worker,
+    context::{LOCK_WORK, ROW_WORK},
+};
+
+/// The bytes of keys that the searches of one request return together, roughly.
+const REQUEST_BYTES: usize = 64 << 10;
+/// Prepared write sets are waited for, instead of examined, once a search has examined so many images.
+const IMAGES_EXAMINED_MAX: u32 = 8192;
+
+/// A search at the primary of `partition` that visits at most `limit` rows. It is a LockRange whose key is that limit.
+pub(in crate::worker) fn search(
+    child: &Schema,
+    index: IndexId,
+    range: EntryRange,
+    partition: PartitionId,
+    limit: u16,
+) -> Operation {
+    let range = LockedRange { everywhere: false, of_index: Some((index, range)) };
+    let mut operation = Operation::lock_range(child, KeyHash::in_partition(partition), &range);
+    operation.key.put_u16(limit);
+    operation
+}
+
+#[inline]
+pub(in crate::worker) fn is_search(operation: &OperationRef<'_>) -> bool {
+    operation.kind == OperationKind::LockRange
+        && operation.lock == LockMode::Shared
+        && !operation.key.is_empty()
+}
+
+/// The result of a search.
+#[derive(Debug, Default)]
+pub(in crate::worker) struct Found {
+    pub keys: Vec<Vec<u8>>,
+    /// The index entry at which to continue.
+    pub next: Option<Vec<u8>>,
+}
+
+impl Found {
+    fn encode(&self, out: &mut Vec<u8>) {
+        ResultHead::new(ResultCode::Ok).encode(out);
+        out.put_u8(self.next.is_some().into());
+        self.next.iter().chain(&self.keys).for_each(|bytes| out.put_block(bytes));
+    }
+
+    pub fn parse(result: &[u8]) -> Result<Found, Malformed> {
+        let mut reader = Reader::new(result, "children");
+        ResultRef::parse(&mut reader)?;
+        let next = (reader.u8()? != 0).then(|| reader.block()).transpose()?.map(<[u8]>::to_vec);
+        let mut keys = Vec::new();
+        while !reader.is_empty() {
+            keys.push(reader.block()?.to_vec());
+        }
+        Ok(Found { keys, next })
+    }
+}
+
+/// The entries that a transaction's pending versions have in one index. The first search builds it, and later ones extend it.
+#[derive(Debug, Default)]
+pub(in crate::worker) struct PendingIndex {
+    /// The partition of each entry and position among that partition's pending versions. Those that were undone stay.
+    entries: BTreeMap<(Vec<u8>, u32), PartitionId>,
+    /// How many pending versions of each partition have been entered.
+    entered: BTreeMap<PartitionId, usize>,
+    /// [`Local::writes`] when it was last complete.
+    complete_at: Option<u32>,
+}
+
+impl PendingIndex {
+    /// Notes that an undo has left so many pending versions in a partition.
+    pub fn rewind(&mut self, partition: PartitionId, writes: usize) {
+        self.entered.entry(partition).and_modify(|entered| *entered = writes.min(*entered));
+        self.complete_at = None;
+    }
+}
+
+/// The entry of the row that an image puts into the table.
+pub(super) fn entry_of(schema: &Schema, index: &Index, image: &Image<'_>) -> Option<Vec<u8>> {
+    let (_, body) = image.row.filter(|_| image.table == schema.id)?;
+    let row = RowRef::new(schema, image.schema_version.into(), image.key, body).ok()?;
+    let mut entry = Vec::new();
+    encode_entry(schema, index, &row, &mut entry).ok().map(|()| entry)
+}
+
+/// A pending version in a [`PendingIndex`].
+pub(super) struct PendingEntry<'a> {
+    pub entry: &'a [u8],
+    pub partition: PartitionId,
+    pub image: Image<'a>,
+    lock: LockId,
+}
+
+impl Local {
+    /// The pending versions in a range.
+    pub(super) fn pending_in<'a>(
+        &'a self,
+        index: IndexId,
+        range: &'a EntryRange,
+    ) -> impl DoubleEndedIterator<Item = PendingEntry<'a>> {
+        let pending = self.extra.as_ref().and_then(|extra| extra.pending_indexes.get(&index));
+        let entries = pending.filter(|_| !range.is_empty()).into_iter().flat_map(|pending| {
+            let end = range.to.clone().map_or(Bound::Unbounded, |to| Bound::Excluded((to, 0)));
+            pending.entries.range((Bound::Included((range.from.clone(), 0)), end))
+        });
+        entries.filter_map(|((entry, position), &partition)| {
+            let here = self.partitions.get(partition)?;
+            let write = here.writes.get(*position as usize)?;
+            let image = here.image(write);
+            entry.ends_with(image.key).then_some(PendingEntry { entry, partition, image, lock: write.lock })
+        })
+    }
+}
+
+impl Worker {
+    /// Runs a search, which has this position in its request. The error says whether the transaction can go on.
+    pub(in crate::worker) fn search_children(
+        &mut self,
+        slot: u32,
+        position: u16,
+        schema: &Schema,
+        operation: &OperationRef<'_>,
+    ) -> Result<Progress, (bool, Error)> {
+        let parse = || {
+            let range = LockedRange::of(operation)?.of_index.ok_or(Malformed("search: no index"))?;
+            Ok::<_, Malformed>((range, Reader::new(operation.key, "search").u16()?))
+        };
+        let ((id, range), limit) = parse().map_err(|malformed| (true, malformed.into()))?;
+        if !self.serves_all() {
+            let text = format!("node {} is taking over partitions", self.own.node);
+            return Err((false, Error::new(ErrorCode::NotServing, text)));
+        }
+        let Some(index) = schema.index(id).filter(|_| self.store.index_reader(schema.id, id).is_some())
+        else {
+            let text = format!("index number {id} of table `{}` is not available on this node", schema.name);
+            return Err((true, Error::new(ErrorCode::StaleSchema, text)));
+        };
+        let is_writer = |(writer, local): &(u32, &Local)| {
+            (*writer == slot || local.extra.as_ref().is_some_and(|extra| extra.spans_views))
+                && !local.has_ended
+                && local.writes > 0
+                && local.tables.contains(&schema.id)
+        };
+        let writers: Vec<u32> = self.locals.iter().filter(is_writer).map(|(slot, _)| slot).collect();
+        let start = self.pacing.start();
+        if !writers.iter().all(|&writer| self.index_pending(writer, schema, index, start)) {
+            return Ok(Progress::Waits(Wait::Turn));
+        }
+        self.pacing.charge((self.locals.len() + self.write_sets.len()) as u64);
+        let blockers =
+            self.putting_into(writers.into_iter().filter(|writer| *writer != slot), schema, index, &range);
+        #[cfg(feature = "mutations")]
+        let blockers =
+            if self.mutated(crate::mutation::Mutation::SearchPastWriters) { Vec::new() } else { blockers };
+        if !blockers.is_empty() {
+            return Ok(Progress::Waits(self.await_end(slot, blockers)));
+        }
+        let found = self.candidates(slot, schema, id, range, limit.into());
+        let results =
+            &mut self.locals.get_mut(slot).expect("it runs").statement.as_mut().expect("it runs").results;
+        results.put_u16(position);
+        put_block_with(results, |out| found.encode(out));
+        Ok(Progress::Done)
+    }
+
+    /// Brings a transaction's [`PendingIndex`] up to date. Returns false if the slice that began at `start` ends first.
+    pub(super) fn index_pending(&mut self, slot: u32, schema: &Schema, index: &Index, start: u64) -> bool {
+        let local = self.locals.get_mut(slot).expect("it has written");
+        let pending = local.extra.get_or_insert_default().pending_indexes.entry(index.id).or_default();
+        if pending.complete_at == Some(local.writes) {
+            return true;
+        }
+        for here in local.partitions.iter().filter(|here| !here.writes.is_empty()) {
+            let entered = pending.entered.entry(here.partition).or_default();
+            while let Some(write) = here.writes.get(*entered) {
+                if self.pacing.is_over(start) {
+                    return false;
+                }
+                let entry = entry_of(schema, index, &here.image(write));
+                self.pacing.charge(if entry.is_some() { ROW_WORK } else { 1 });
+                pending.entries.extend(entry.map(|entry| ((entry, *entered as u32), here.partition)));
+                *entered += 1;
+            }
+        }
+        self.pacing.charge(local.partitions.iter().len() as u64);
+        pending.complete_at = Some(local.writes);
+        true
+    }
+
+    /// The undecided writes that put a row into the range: those of these open transactions, and of any prepared one.
+    fn putting_into(
+        &mut self,
+        open: impl Iterator<Item = u32>,
+        schema: &Schema,
+        index: &Index,
+        range: &EntryRange,
+    ) -> Vec<Blocker> {
+        let blocker =
+            |slot| Some(Blocker::Lock(self.locals.get(slot)?.pending_in(index.id, range).next()?.lock, slot));
+        let mut blockers: Vec<Blocker> = open.filter_map(blocker).collect();
+        let mut examined = 0;
+        let prepared = self.write_sets.iter().find(|(_, write_set)| {
+            let is_in_range =
+                |image| entry_of(schema, index, &image).is_some_and(|entry| range.contains(&entry));
+            if !self.serves(write_set.header.partition) || !write_set.may_write(schema.id) {
+                return false;
+            }
+            examined += write_set.header.images;
+            examined > IMAGES_EXAMINED_MAX
+                || write_set.applying().is_some()
+                || write_set.images().any(is_in_range)
+        });
+        blockers.extend(prepared.map(|(number, _)| Blocker::WriteSet(number)));
+        self.pacing.charge(u64::from(examined.min(IMAGES_EXAMINED_MAX)) * LOCK_WORK);
+        blockers
+    }
+
+    fn candidates(
+        &mut self,
+        slot: u32,
+        schema: &Schema,
+        index: IndexId,
+        range: EntryRange,
+        limit: usize,
+    ) -> Found {
+        let local = self.locals.get(slot).expect("it runs");
+        let free = REQUEST_BYTES.saturating_sub(local.statement.as_ref().expect("it runs").results.len());
+        let (mut found, mut work) = (Found::default(), 0);
+        // The committed and the pending rows each get the whole allowance, so that both advance.
+        let mut visit = |(rows, bytes): &mut (usize, usize), entry: &[u8], key: Option<&[u8]>| {
+            if found.next.as_ref().is_some_and(|next| **next <= *entry) {
+                return false;
+            }
+            if *rows >= limit || *bytes >= free {
+                found.next = Some(entry.to_vec());
+                return false;
+            }
+            (*rows, *bytes, work) =
+                (*rows + 1, *bytes + size_of::<u32>() + key.map_or(0, <[u8]>::len), work + LOCK_WORK);
+            found.keys.extend(key.map(<[u8]>::to_vec));
+            true
+        };
+        let (mut committed, mut pending) = ((0, 0), (0, 0));
+        let mut reader = self.store.index_reader(schema.id, index).expect("the caller has checked");
+        reader.visit(&range.from, range.to.as_deref(), |entry, partition, row| {
+            visit(&mut committed, entry, self.serves(partition).then(|| row.key()))
+        });
+        let own = local.pending_in(index, &range);
+        #[cfg(feature = "mutations")]
+        let own = own.filter(|_| self.mutation != Some(crate::mutation::Mutation::ForgetOwnChildren));
+        { own }.all(|row| visit(&mut pending, row.entry, Some(row.image.key)));
+        self.pacing.charge(work);
+        found
+    }
+}

@@ -1,0 +1,134 @@
+//! Takes key locks, and takes them away.
+
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    ids::PartitionId,
+    message::{Kind, WhenLocked, WoundOrd},
+    operation::{LockMode, OperationRef},
+};
+use twofold_storage::lock::{Acquired, LockId, LockKey, Mode};
+
+use super::{
+    children::is_search,
+    local::{LOCKED_KEY_BYTES, Origin, Taken, Wait},
+    statement::Progress,
+};
+use crate::worker::{Worker, tasks::Task};
+
+impl Worker {
+    /// Locks a key for an operation, or returns how the operation goes on without the lock.
+    pub(in crate::worker) fn lock(
+        &mut self,
+        slot: u32,
+        index: u16,
+        key: &LockKey<'_>,
+        mode: Mode,
+    ) -> Result<Result<LockId, Progress>, Error> {
+        self.promote_key(key);
+        let local = self.locals.get(slot).expect("it runs");
+        if let Err(error) = self.check_transaction_memory(local, LOCKED_KEY_BYTES)
+            && self.locks.find(key).is_none()
+        {
+            return Err(error);
+        }
+        let (age, is_tentative) =
+            (local.age(), local.statement.as_ref().is_some_and(|statement| statement.tentative));
+        let mut held = None;
+        if is_tentative || local.options().when_locked != WhenLocked::Wait {
+            let is_free;
+            (is_free, held) = self.locks.peek(key, slot, mode);
+            // The client of a prepared holder may know that it has committed, so its lock must not count as taken.
+            if !is_free && (is_tentative || !self.locks.is_ending(key, slot)) {
+                return Ok(Err(Progress::Conflict));
+            }
+        }
+        loop {
+            match self.locks.acquire(key, slot, mode, age) {
+                Acquired::Granted(lock) => {
+                    let local = self.locals.get_mut(slot).expect("it runs");
+                    local.hold(slot, lock, &mut self.locks);
+                    if is_tentative {
+                        local.record_step(index, key.partition, Taken::Key(lock, held));
+                    }
+                    return Ok(Ok(lock));
+                }
+                Acquired::Waits(lock) => {
+                    // The key's holder may be waiting behind this write for a range.
+                    self.unbar(slot);
+                    self.wake();
+                    return Ok(Err(Progress::Waits(Wait::Lock(lock))));
+                }
+                Acquired::Wound(_) if self.finish_releases(key.partition) => {}
+                Acquired::Wound(younger) => {
+                    let what = format!("the lock on {}", self.row_text(key));
+                    self.wound(younger, key.partition, &what);
+                }
+            }
+        }
+    }
+
+    /// Takes all its locks from a younger transaction, for good: an older one needs `what`, which goes with this partition.
+    pub(super) fn wound(&mut self, slot: u32, partition: PartitionId, what: &str) {
+        self.counters.wounds += 1;
+        let text = format!("an older transaction needs {what}");
+        self.take_locks(slot, partition, Error::new(ErrorCode::Deadlock, text));
+    }
+
+    /// Takes all its locks from a transaction that is not prepared in this partition, for good.
+    pub(in crate::worker) fn take_locks(&mut self, slot: u32, partition: PartitionId, error: Error) {
+        let local = self.locals.get(slot).expect("holders exist");
+        if !local.prepared {
+            return self.fail_local(slot, error);
+        }
+        // In another partition of this worker only: here it will refuse.
+        if let Origin::Coordinated(coordinator) = local.origin {
+            self.refused.insert(local.id, (coordinator, error));
+        }
+        self.release_partition(slot, partition);
+    }
+
+    /// Ends a local transaction that is not prepared, and tells its TC; whatever else comes of it is refused.
+    pub(in crate::worker) fn fail_local(&mut self, slot: u32, error: Error) {
+        let local = self.locals.get(slot).expect("it is to fail");
+        assert!(!local.prepared, "a prepared transaction fails only by decision: {local:?}");
+        let (id, origin) = (local.id, local.origin);
+        match origin {
+            Origin::Coordinated(coordinator) => {
+                self.refused.insert(id, (coordinator, error.clone()));
+                let wound = WoundOrd { transaction: id, error };
+                if coordinator.endpoint == self.own {
+                    self.tasks.push_back(Task::Wounded(wound));
+                } else if let Some(&link) = self.data_links.get(&coordinator.endpoint) {
+                    self.send_control(link, Kind::WoundOrd, &wound);
+                }
+            }
+            Origin::Independent { client, request, .. } => self.refuse_operation(client, request, &error),
+            Origin::Housekeeping => {}
+        }
+        self.end_local(slot);
+    }
+
+    /// The lock and the slot of a key's writer that may be committed already: a read without a lock waits for the decision.
+    pub(in crate::worker) fn undecided(&mut self, key: &LockKey<'_>) -> Option<(LockId, u32)> {
+        #[cfg(feature = "mutations")]
+        if self.mutated(crate::mutation::Mutation::ReadThroughPrepared) {
+            return None;
+        }
+        let lock = self.locks.find(key)?;
+        let (owner, prepared) = self.locks.exclusive(lock)?;
+        let local = self.locals.get(owner).filter(|_| prepared)?;
+        let here = local.partitions.get(key.partition)?;
+        here.write_set.filter(|&slot| self.may_be_committed(slot)).map(|_| (lock, owner))
+    }
+}
+
+/// How an operation locks its key.
+pub(in crate::worker) fn lock_mode(operation: &OperationRef<'_>, serializable: bool) -> Option<Mode> {
+    match operation.lock {
+        _ if operation.writes() => Some(Mode::Exclusive),
+        LockMode::Shared if is_search(operation) => None,
+        LockMode::Exclusive => Some(Mode::Exclusive),
+        LockMode::Shared => Some(Mode::Shared),
+        LockMode::None => serializable.then_some(Mode::Shared),
+    }
+}

@@ -1,0 +1,338 @@
+//! Metadata locks: schema changes wait for the transactions that hold a table, and statements that were bound before a change
+//! are refused after it. See `docs/internals/locking.md`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    ids::TableId,
+    message::WhenLocked,
+    metadata_lock::{Barred, Binding, Intent, MetadataRequest},
+    operation::{OperationKind, OperationRef, ResultCode},
+    range_lock::LockedRange,
+    schema::Schema,
+    stored_program::StoredProgram,
+};
+use twofold_storage::lock::{Mode, Woken};
+
+use super::{local::HeldTable, lock_wait::Blocker, locking::lock_mode, statement::Progress};
+use crate::worker::Worker;
+
+#[derive(Clone, Copy, Debug)]
+struct Gate {
+    /// The slot of its transaction.
+    owner: u32,
+    barred: Barred,
+    admits_before: u64,
+}
+
+/// Whoever wants to use a table that it does not hold.
+#[derive(Clone, Copy)]
+struct Newcomer {
+    /// Its own slot and that of its table locks.
+    own: [Option<u32>; 2],
+    timestamp: u64,
+    writes: bool,
+}
+
+impl Newcomer {
+    /// A request without a transaction. No gate admits it for its age.
+    fn independent(writes: bool) -> Newcomer {
+        Newcomer { own: [None; 2], timestamp: u64::MAX, writes }
+    }
+}
+
+/// The last change of a table that has invalidated bindings.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::worker) struct LastChange {
+    /// The oldest catalog version under which a statement may have been bound.
+    pub catalog: u64,
+    /// The table's version in that catalog. A request can raise the worker's own schema before the next catalog arrives.
+    pub schema_version: u32,
+}
+
+#[derive(Debug, Default)]
+pub(in crate::worker) struct MetadataLocks {
+    /// In order of arrival.
+    gates: BTreeMap<TableId, Vec<Gate>>,
+    /// By slot, the tickets of the statements that wait for the end of its transaction.
+    observers: BTreeMap<u32, BTreeSet<u64>>,
+    pub changed: BTreeMap<TableId, LastChange>,
+    /// The latest catalog version among those.
+    pub latest_change: u64,
+    pub triggers: BTreeMap<TableId, Vec<StoredProgram>>,
+    /// The entry tables of unique indexes that are being dropped. Other workers may have stopped adding to them.
+    pub withdrawn: BTreeSet<TableId>,
+}
+
+impl MetadataLocks {
+    /// Whether an operation without a transaction certainly passes all checks.
+    #[inline]
+    pub fn is_clear(&self, binding: Option<Binding>) -> bool {
+        self.withdrawn.is_empty()
+            && binding.is_none_or(|binding| self.gates.is_empty() && binding.catalog >= self.latest_change)
+    }
+
+    /// Checks an operation that has no transaction.
+    pub fn check_independent(
+        &self,
+        schema: &Schema,
+        operation: &OperationRef<'_>,
+        binding: Option<Binding>,
+    ) -> Result<(), Error> {
+        self.check_entries(operation)?;
+        let Some(binding) = binding.filter(|binding| !binding.holds_table) else { return Ok(()) };
+        self.check_binding(schema, binding)?;
+        match operation.writes() || binding.waits_to_read {
+            true => self.check_gates(schema, Newcomer::independent(operation.writes())),
+            false => Ok(()),
+        }
+    }
+
+    fn check_entries(&self, operation: &OperationRef<'_>) -> Result<(), Error> {
+        match operation.kind == OperationKind::Read && self.withdrawn.contains(&operation.table) {
+            true => Err(Error::new(ErrorCode::StaleSchema, "the unique index is being dropped")),
+            false => Ok(()),
+        }
+    }
+
+    fn check_binding(&self, schema: &Schema, binding: Binding) -> Result<(), Error> {
+        if binding.catalog >= self.latest_change
+            || self.changed.get(&schema.id).is_none_or(|changed| binding.catalog >= changed.catalog)
+        {
+            return Ok(());
+        }
+        let text = format!("table `{}` has changed since the statement began", schema.name);
+        Err(Error::new(ErrorCode::TableChanged, text))
+    }
+
+    fn check_gates(&self, schema: &Schema, newcomer: Newcomer) -> Result<(), Error> {
+        if self.stopping(schema.id, newcomer).next().is_none() {
+            return Ok(());
+        }
+        Err(locked(schema))
+    }
+
+    fn gates_of(&self, table: TableId) -> &[Gate] {
+        self.gates.get(&table).map_or(&[], Vec::as_slice)
+    }
+
+    /// The owners of the gates that stop a newcomer.
+    fn stopping(&self, table: TableId, newcomer: Newcomer) -> impl Iterator<Item = u32> {
+        let stops = move |gate: &&Gate| {
+            !newcomer.own.contains(&Some(gate.owner))
+                && (newcomer.writes || gate.barred.has_readers())
+                && newcomer.timestamp >= gate.admits_before
+        };
+        self.gates_of(table).iter().filter(stops).map(|gate| gate.owner)
+    }
+
+    fn set_gate(&mut self, table: TableId, gate: Gate, woken: &mut Woken) {
+        let gates = self.gates.entry(table).or_default();
+        match gates.iter_mut().find(|earlier| earlier.owner == gate.owner) {
+            Some(earlier) => {
+                *earlier = gate;
+                // It may stop fewer statements now.
+                woken.observers.extend(self.observers.remove(&gate.owner).unwrap_or_default());
+            }
+            None => gates.push(gate),
+        }
+    }
+
+    /// Moves the gates of a table that is gone to its replacement, if it has one.
+    pub fn pass_on(&mut self, table: TableId, successor: Option<TableId>) {
+        if let Some((gates, successor)) = self.gates.remove(&table).zip(successor) {
+            self.gates.insert(successor, gates);
+        }
+    }
+
+    pub fn observe(&mut self, slot: u32, ticket: u64) {
+        self.observers.entry(slot).or_default().insert(ticket);
+    }
+
+    pub fn forget(&mut self, slot: u32, ticket: u64) {
+        self.observers.get_mut(&slot).map(|tickets| tickets.remove(&ticket));
+    }
+
+    /// A transaction has ended.
+    #[inline]
+    pub fn release(&mut self, slot: u32, woken: &mut Woken) {
+        if self.gates.is_empty() && self.observers.is_empty() {
+            return;
+        }
+        self.gates.retain(|_, gates| {
+            gates.retain(|gate| gate.owner != slot);
+            !gates.is_empty()
+        });
+        woken.observers.extend(self.observers.remove(&slot).unwrap_or_default());
+    }
+
+    /// The slots of all transactions that have gates or are waited for.
+    pub fn slots(&self) -> impl Iterator<Item = u32> {
+        self.gates.values().flatten().map(|gate| gate.owner).chain(self.observers.keys().copied())
+    }
+}
+
+/// The sender of the refused operation waits with a `Hold` request, and then finds out whether its statement is still valid.
+fn locked(schema: &Schema) -> Error {
+    Error::new(ErrorCode::TableChanged, format!("table `{}` is locked by another session", schema.name))
+}
+
+impl Worker {
+    /// Checks an operation of a transaction against metadata locks, and records that the transaction holds its table. Returns the
+    /// progress of a [`MetadataRequest`], and `None` for any other operation, which can now run.
+    #[inline]
+    pub(in crate::worker) fn use_table(
+        &mut self,
+        (slot, index): (u32, u16),
+        schema: &Schema,
+        operation: &OperationRef<'_>,
+        binding: Option<Binding>,
+    ) -> Result<Option<Progress>, (bool, Error)> {
+        let local = self.locals.get(slot).expect("it runs");
+        if operation.kind == OperationKind::LockRange {
+            if let Some(request) = MetadataRequest::of(operation) {
+                return self.run_metadata_request((slot, index), schema, request, binding).map(Some);
+            }
+            if matches!(LockedRange::with_gate(operation), Ok((_, Some(_)))) {
+                return Ok(None);
+            }
+        }
+        let statement = local.statement.as_ref().expect("it runs");
+        let mode = lock_mode(operation, statement.serializable);
+        // The check or action of a foreign key has a binding only for its intent. Its statement has not named this table.
+        let binding = binding
+            .filter(|binding| !statement.alone || operation.writes() && binding.intent != Intent::Cascade);
+        if !self.metadata.is_clear(binding) {
+            self.check_operation(slot, schema, operation, (binding, mode))?;
+        }
+        // These gates do not stop operations without a binding. An unending series of them would starve a drain, and one that waits
+        // at the gate of the table lock would deadlock with it. The table lock waits for their writes.
+        let local = self.locals.get_mut(slot).expect("it runs");
+        if mode.is_some()
+            && (binding.is_some() || !local.is_independent() && self.metadata.gates_of(schema.id).is_empty())
+        {
+            let writes = mode == Some(Mode::Exclusive);
+            local.hold_table(HeldTable { table: schema.id, is_bound: binding.is_some(), writes });
+        }
+        Ok(None)
+    }
+
+    fn newcomer(&self, slot: u32, writes: bool) -> Newcomer {
+        let local = self.locals.get(slot).expect("it runs");
+        let timestamp = if local.is_independent() { u64::MAX } else { local.timestamp };
+        Newcomer { own: [Some(slot), self.table_lock_holder(local)], timestamp, writes }
+    }
+
+    fn holds_table(&self, slot: u32, table: TableId, binding: Option<Binding>) -> bool {
+        binding.is_some_and(|binding| binding.holds_table)
+            || self.locals.get(slot).expect("it runs").holds_table(table)
+    }
+
+    #[cold]
+    fn check_operation(
+        &self,
+        slot: u32,
+        schema: &Schema,
+        operation: &OperationRef<'_>,
+        (binding, mode): (Option<Binding>, Option<Mode>),
+    ) -> Result<(), (bool, Error)> {
+        self.metadata.check_entries(operation).map_err(|error| (true, error))?;
+        let Some(binding) = binding else { return Ok(()) };
+        let writes = mode == Some(Mode::Exclusive);
+        if self.holds_table(slot, schema.id, Some(binding)) {
+            if writes && self.metadata.gates_of(schema.id).iter().any(|gate| gate.barred.fails_writers()) {
+                let text =
+                    format!("a rebuild of table `{}` blocks writes and waits for readers", schema.name);
+                return Err((false, Error::new(ErrorCode::Deadlock, text)));
+            }
+            if writes && binding.waits_to_read && !self.table_lockers(slot, schema.id).is_empty() {
+                return Err((true, locked(schema)));
+            }
+            return Ok(());
+        }
+        self.metadata.check_binding(schema, binding).map_err(|error| (true, error))?;
+        if mode.is_some() || binding.waits_to_read {
+            self.metadata.check_gates(schema, self.newcomer(slot, writes)).map_err(|error| (true, error))?;
+        }
+        Ok(())
+    }
+
+    fn run_metadata_request(
+        &mut self,
+        (slot, index): (u32, u16),
+        schema: &Schema,
+        request: MetadataRequest,
+        binding: Option<Binding>,
+    ) -> Result<Progress, (bool, Error)> {
+        let (table, holds) = (schema.id, self.holds_table(slot, schema.id, binding));
+        if let Some(binding) = binding.filter(|_| !holds) {
+            self.metadata.check_binding(schema, binding).map_err(|error| (true, error))?;
+        }
+        let blockers: Vec<u32> = match request {
+            MetadataRequest::Hold { writes: true } if holds => self.table_lockers(slot, table),
+            MetadataRequest::Hold { .. } if holds => Vec::new(),
+            MetadataRequest::Hold { writes } => {
+                self.metadata.stopping(table, self.newcomer(slot, writes)).collect()
+            }
+            MetadataRequest::Gate { barred, admits_before } => {
+                self.metadata.set_gate(table, Gate { owner: slot, barred, admits_before }, &mut self.woken);
+                self.wake();
+                Vec::new()
+            }
+            MetadataRequest::Drain => self.holders_of(slot, table),
+            MetadataRequest::AwaitWriters { before } => self.writers_of(slot, table, before),
+        };
+        if blockers.is_empty() {
+            if let MetadataRequest::Hold { writes } = request {
+                self.locals.get_mut(slot).expect("it runs").hold_table(HeldTable {
+                    table,
+                    is_bound: true,
+                    writes,
+                });
+            }
+            return Ok(self.plain_result(slot, index, ResultCode::Ok));
+        }
+        let local = self.locals.get(slot).expect("it runs");
+        if local.statement.as_ref().is_some_and(|statement| statement.tentative)
+            || local.options().when_locked != WhenLocked::Wait
+        {
+            return Ok(Progress::Conflict);
+        }
+        Ok(Progress::Waits(self.await_end(slot, blockers.into_iter().map(Blocker::Transaction).collect())))
+    }
+
+    /// The other sessions whose LOCK TABLES has been granted here. They stop the writes even of a transaction that holds the table.
+    fn table_lockers(&self, slot: u32, table: TableId) -> Vec<u32> {
+        let owners = self.metadata.stopping(table, self.newcomer(slot, true));
+        owners.filter(|owner| self.ranges.holds_all(*owner, table)).collect()
+    }
+
+    /// The transactions that must end before the one in `slot` can change a table.
+    fn holders_of(&mut self, slot: u32, table: TableId) -> Vec<u32> {
+        self.pacing.charge(self.locals.len() as u64);
+        let own = self.newcomer(slot, true).own;
+        let holders = self.locals.iter().filter(|(other, local)| {
+            !own.contains(&Some(*other)) && !local.has_ended && local.holds_table(table)
+        });
+        // Gates that came after the session's own table lock are waiting for that lock.
+        let earlier = self.metadata.gates_of(table).iter().map(|gate| gate.owner);
+        holders
+            .map(|(other, _)| other)
+            .chain(earlier.take_while(|owner| !own.contains(&Some(*owner))))
+            .collect()
+    }
+
+    /// The other transactions that began before this time and hold a table in order to write.
+    fn writers_of(&mut self, slot: u32, table: TableId, before: u64) -> Vec<u32> {
+        self.pacing.charge(self.locals.len() as u64);
+        let own = self.newcomer(slot, true).own;
+        let writers = self.locals.iter().filter(|(other, local)| {
+            !own.contains(&Some(*other))
+                && !local.has_ended
+                && local.timestamp < before
+                && local.held_tables.iter().any(|held| held.table == table && held.writes)
+        });
+        writers.map(|(other, _)| other).collect()
+    }
+}

@@ -1,0 +1,395 @@
+//! Range locks: of the rows that a scan of a SERIALIZABLE transaction reads, so that nobody changes them or puts others among them until it has
+//! ended (`docs/internals/transactions.md`). The scan itself reads committed rows as any other does.
+
+use std::{cell::Cell, collections::BTreeSet};
+
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    ids::{PartitionId, TableId, TransactionId},
+    message::{Image, TABLE_LOCK_TIMESTAMP, WhenLocked},
+    metadata_lock::Binding,
+    operation::{LockMode, OperationRef, ResultCode},
+    range_lock::{LockedRange, Release},
+    row::RowRef,
+    schema::Schema,
+    time::ClusterTime,
+};
+use twofold_storage::{
+    evaluate::CurrentRow,
+    lock::{LockId, LockKey},
+    range_lock::{RangeId, Rows},
+    store::Place,
+};
+
+use super::{
+    local::{LOCKED_KEY_BYTES, Local, Taken},
+    lock_wait::Blocker,
+    statement::Progress,
+};
+use crate::worker::{Worker, context::LOCK_WORK};
+
+/// A transaction with more pending versions at a worker is taken to have written every row of its tables.
+const WRITES_EXAMINED_MAX: u32 = 8192;
+
+/// Two ranges are taken to have a row of this worker in common if they have more than this many of its backup copies.
+const COPIES_EXAMINED_MAX: u32 = 64;
+
+/// A write that waits for range locks. Ranges that are requested later wait for it in turn, so that it cannot starve.
+#[derive(Debug)]
+pub(in crate::worker) struct Barred {
+    /// The number of the first such range.
+    since: u64,
+    place: Place,
+    key: Vec<u8>,
+    /// The schema version and the body of the new row, unless it is deleted.
+    row: Option<(u16, Vec<u8>)>,
+    /// Tickets of the range requests that wait for it.
+    pub observers: BTreeSet<u64>,
+}
+
+impl Worker {
+    /// Locks rows for a transaction, once no other one has an undecided write among them. The error says whether the transaction
+    /// can go on.
+    pub(in crate::worker) fn lock_range(
+        &mut self,
+        slot: u32,
+        index: u16,
+        schema: &Schema,
+        operation: &OperationRef<'_>,
+        binding: Option<Binding>,
+    ) -> Result<Progress, (bool, Error)> {
+        if let Some(release) =
+            operation.parse_body().ok().and_then(|body| Release::of(operation.kind, body.row))
+        {
+            return Ok(self.release_key((slot, index), schema, operation, release));
+        }
+        let partition = operation.hash.partition(self.config.partitions);
+        let (wanted, gate) =
+            LockedRange::with_gate(operation).map_err(|malformed| (true, malformed.into()))?;
+        if wanted.everywhere && !self.serves_all() {
+            let text = format!("node {} is taking over partitions", self.own.node);
+            return Err((false, Error::new(ErrorCode::NotServing, text)));
+        }
+        let local = self.locals.get(slot).expect("it runs");
+        let (age, options) = (local.age(), local.options());
+        let is_tentative = local.statement.as_ref().is_some_and(|statement| statement.tentative);
+        if let Some(timestamp) = gate {
+            if let Some(id) =
+                self.ranges.add_gate(schema.id, (slot, age), partition, timestamp).filter(|_| is_tentative)
+            {
+                self.locals.get_mut(slot).expect("it runs").record_step(index, partition, Taken::Range(id));
+            }
+            return Ok(self.plain_result(slot, index, ResultCode::Ok));
+        }
+        let rows = Rows { partition: (!wanted.everywhere).then_some(partition), of_index: wanted.of_index };
+        let for_update = operation.lock == LockMode::Exclusive
+            && self.locks.is_in_arrival_order()
+            && options.table_locks == 0;
+        #[cfg(feature = "mutations")]
+        let for_update = for_update && !self.mutated(crate::mutation::Mutation::ShareRanges);
+        let (id, had) = self.ranges.request_with(schema.id, (slot, age), partition, rows, for_update);
+        if had {
+            return Ok(self.plain_result(slot, index, ResultCode::Ok));
+        }
+        let is_sql = local.held_tables.iter().any(|held| held.table == schema.id && held.is_bound);
+        // A range that is only requested must not hold up a transaction whose rows it may be waiting for.
+        let may_wait_for_it = |rival| {
+            local.tables.contains(&schema.id) && self.ranges.get(rival).is_some_and(|lock| !lock.is_granted())
+        };
+        let mut blockers: Vec<Blocker> = self
+            .ranges
+            .rivals(id)
+            .filter(|rival| !is_sql || !may_wait_for_it(*rival) && self.share_a_row(id, *rival))
+            .map(Blocker::Range)
+            .collect();
+        // InnoDB's gap locks do not queue behind an insert that waits.
+        let passes_inserts = binding.is_some_and(|binding| binding.waits_to_read);
+        blockers.extend(self.writers_among(slot, schema, id, passes_inserts));
+        if !self.locks.is_in_arrival_order() {
+            self.wound_writers(slot, schema, &mut blockers);
+        }
+        if blockers.is_empty() {
+            self.ranges.grant(id);
+            if is_tentative {
+                self.locals.get_mut(slot).expect("it runs").record_step(index, partition, Taken::Range(id));
+            }
+            return Ok(self.plain_result(slot, index, ResultCode::Ok));
+        }
+        let are_prepared = matches!(blockers[0], Blocker::WriteSet(_));
+        if is_tentative || (options.when_locked != WhenLocked::Wait && !are_prepared) {
+            self.ranges.release_one(id, &mut self.woken);
+            self.wake();
+            return Ok(Progress::Conflict);
+        }
+        Ok(Progress::Waits(self.await_end(slot, blockers)))
+    }
+
+    /// Whether two overlapping ranges may have a committed row of this worker in common. Like InnoDB's gap locks, the ranges of SQL
+    /// statements do not exclude each other where they are empty.
+    fn share_a_row(&self, own: RangeId, rival: RangeId) -> bool {
+        // LOCK TABLES excludes every range.
+        let of_index = |id| {
+            let lock = self.ranges.get(id).filter(|lock| lock.age.0 != TABLE_LOCK_TIMESTAMP)?;
+            Some(lock.rows.of_index.as_ref())
+        };
+        let (Some(a), Some(b)) = (of_index(own), of_index(rival)) else { return true };
+        let (Some((index, a)), Some((_, b))) = (a.or(b), b.or(a)) else { return true };
+        let Some(mut reader) = self.store.index_reader(own.0, *index) else { return true };
+        let (to, mut has_row, mut copies) = (a.to.iter().chain(&b.to).min(), false, 0);
+        reader.visit((&a.from).max(&b.from), to.map(Vec::as_slice), |_, partition, _| {
+            copies += 1;
+            has_row = self.serves(partition) || copies > COPIES_EXAMINED_MAX;
+            !has_row
+        });
+        has_row
+    }
+
+    /// Under wound-wait, removes the younger writers from these blockers.
+    fn wound_writers(&mut self, slot: u32, schema: &Schema, blockers: &mut Vec<Blocker>) {
+        let age = self.locals.get(slot).expect("it runs").age();
+        blockers.retain(|blocker| {
+            let Blocker::Lock(lock, other) = *blocker else { return true };
+            let partition = self.locks.key(lock).partition;
+            // With one of its writes a transaction loses the others, too.
+            let Some(local) = self.locals.get(other).filter(|local| local.is_open(partition)) else {
+                return false;
+            };
+            let is_older = local.age() < age;
+            if !is_older {
+                self.wound(
+                    other,
+                    partition,
+                    &format!("rows of table `{}` that this transaction has written", schema.name),
+                );
+            }
+            is_older
+        });
+    }
+
+    /// The undecided writes of others among the rows of a range: what was there before, or comes. Undone statements do not count, but
+    /// those do that a later one has overwritten, as it may be undone. So do rows that are locked exclusively, unless there are too many
+    /// locks to examine. Prepared ones come last.
+    fn writers_among(
+        &mut self,
+        slot: u32,
+        schema: &Schema,
+        id: RangeId,
+        passes_inserts: bool,
+    ) -> Vec<Blocker> {
+        self.promote_tables([schema.id].into_iter().collect(), self.epoch);
+        let range = self.ranges.get(id).expect("just asked for");
+        let (rows, is_table_lock) = (&range.rows, range.is_table_lock());
+        let is_in_range = |partition| rows.partition.is_none_or(|own| own == partition);
+        let examined = Cell::new(0);
+        let is_among = |partition: PartitionId, image: &Image<'_>| {
+            examined.set(examined.get() + 1);
+            if image.table != schema.id || !is_in_range(partition) {
+                return false;
+            }
+            let version = image.schema_version.into();
+            let comes = image.row.map(|(_, body)| RowRef::new(schema, version, image.key, body));
+            let goes = self.store.row(image.table, partition, image.tag, image.key);
+            let mut skeleton = Vec::new();
+            let goes = goes.map(|row| CurrentRow::stored(schema, row.indexed(&mut skeleton)).row);
+            // What cannot be read may be anywhere.
+            comes.is_some_and(|row| row.map_or(true, |row| rows.have(schema, partition, &row)))
+                || goes.is_some_and(|row| rows.have(schema, partition, &row))
+        };
+        let (mut writers, counts_locks) = (Vec::new(), self.locks.is_in_arrival_order());
+        let may_have_written = |local: &Local| local.is_independent() || local.tables.contains(&schema.id);
+        for (other, local) in
+            self.locals.iter().filter(|(other, local)| *other != slot && may_have_written(local))
+        {
+            for here in local.partitions.iter().filter(|here| is_in_range(here.partition)) {
+                let is_large = local.writes > WRITES_EXAMINED_MAX;
+                let write =
+                    here.writes.iter().find(|write| is_large || is_among(here.partition, &here.image(write)));
+                let is_about_to_write = |lock: &LockId| {
+                    examined.set(examined.get() + 1);
+                    let LockKey { table, partition, tag, key } = self.locks.key(*lock);
+                    let locked = Image { table, schema_version: 0, tag, key, row: None };
+                    self.locks.exclusive(*lock).is_some_and(|(holder, _)| holder == other)
+                        && match is_table_lock {
+                            true => examined.get() > WRITES_EXAMINED_MAX || table == schema.id,
+                            false => is_among(partition, &locked),
+                        }
+                };
+                let lock = match write {
+                    None if !local.prepared
+                        && (is_table_lock
+                            || counts_locks
+                                && examined.get() + here.locks.len() as u32 <= WRITES_EXAMINED_MAX) =>
+                    {
+                        here.locks.iter().copied().find(is_about_to_write)
+                    }
+                    write => write.map(|write| write.lock),
+                };
+                writers.extend(lock.map(|lock| Blocker::Lock(lock, other)));
+                // A wound reaches only one partition of a transaction that is prepared in others.
+                if lock.is_some() && !local.prepared {
+                    break;
+                }
+            }
+        }
+        // A write that waits for one of this transaction's ranges must not be waited for.
+        if !self.ranges.holds_any(slot, schema.id)
+            && self.locals.get(slot).expect("it runs").options().table_locks == 0
+        {
+            for (&other, barred) in self.lock_waits.barred.iter().filter(|(_, barred)| barred.since <= id.1) {
+                let (Place { table, partition, tag }, key) = (barred.place, &barred.key[..]);
+                let schema_version = barred.row.as_ref().map_or(0, |(version, _)| *version);
+                let row = barred
+                    .row
+                    .as_ref()
+                    .filter(|_| !passes_inserts)
+                    .map(|(_, body)| (ClusterTime(0), &body[..]));
+                if is_among(partition, &Image { table, schema_version, tag, key, row }) {
+                    writers.push(Blocker::Writer(other));
+                }
+            }
+        }
+        let prepared = self.write_sets.iter().filter(|(_, write_set)| {
+            let partition = write_set.header.partition;
+            let is_large = examined.get() + write_set.header.images > WRITES_EXAMINED_MAX
+                || write_set.applying().is_some();
+            self.serves(partition)
+                && is_in_range(partition)
+                && write_set.may_write(schema.id)
+                && (is_large || write_set.images().any(|image| is_among(partition, &image)))
+        });
+        // The last one usually ends last, which saves looking again after each.
+        writers.extend(prepared.last().map(|(number, _)| Blocker::WriteSet(number)));
+        self.pacing.charge(
+            u64::from(examined.get()) * LOCK_WORK + (self.locals.len() + self.write_sets.len()) as u64,
+        );
+        writers
+    }
+
+    /// Whether a range of this table is locked or requested, or a write still waits for one.
+    #[inline]
+    pub(in crate::worker) fn has_range_locks(&self, table: TableId) -> bool {
+        !self.ranges.is_empty() && self.ranges.of_table(table).next().is_some()
+            || !self.lock_waits.barred.is_empty()
+                && self.lock_waits.barred.values().any(|barred| barred.place.table == table)
+    }
+
+    /// The ranges of others that keep a transaction from changing a row. `versions` are the row as it was and as it becomes.
+    pub(in crate::worker) fn barring(
+        &self,
+        slot: u32,
+        schema: &Schema,
+        partition: PartitionId,
+        versions: &[RowRef<'_>],
+    ) -> Vec<RangeId> {
+        let local = self.locals.get(slot).expect("it runs");
+        if !self.locks.is_in_arrival_order() {
+            return self.ranges.barring(schema, (slot, local.age()), partition, versions);
+        }
+        let holder = self.table_lock_holder(local);
+        // A requested range that may be waiting for this transaction must not hold it up.
+        let may_pass =
+            holder.is_some() || local.tables.contains(&schema.id) || self.ranges.holds_any(slot, schema.id);
+        let since = self.lock_waits.barred.get(&slot).map_or(u64::MAX, |barred| barred.since);
+        self.ranges.containing(schema, partition, versions, |id, lock| {
+            lock.owner != slot
+                && Some(lock.owner) != holder
+                && match lock.gate {
+                    // A single write cannot deadlock with the table lock that follows.
+                    Some(from) => !may_pass && !local.is_independent() && local.timestamp >= from,
+                    None => lock.is_granted() || (!may_pass && id.1 < since),
+                }
+        })
+    }
+
+    /// Returns how a write goes on if it cannot pass these ranges. `write` is its lock and the body of its new row.
+    pub(in crate::worker) fn make_way(
+        &mut self,
+        slot: u32,
+        schema: &Schema,
+        barring: &[RangeId],
+        (lock, body): (LockId, Option<&[u8]>),
+    ) -> Option<Progress> {
+        let since = self.unbar(slot).unwrap_or(self.ranges.next_number());
+        self.wake();
+        let local = self.locals.get(slot).expect("it runs");
+        let is_tentative = local.statement.as_ref().is_some_and(|statement| statement.tentative);
+        if !barring.is_empty() && (is_tentative || local.options().when_locked != WhenLocked::Wait) {
+            // A tentative statement gives up the key when it yields.
+            if !is_tentative {
+                self.release_if_new(slot, lock, self.locks.key(lock).partition);
+            }
+            return Some(Progress::Conflict);
+        }
+        let (age, mut blockers) = (local.age(), Vec::new());
+        for &id in barring {
+            // With one range that its owner loses the others may have gone.
+            let Some((owner, partition)) = self.ranges.get(id).map(|lock| (lock.owner, lock.partition))
+            else {
+                continue;
+            };
+            let local = self.locals.get(owner).expect("who holds locks is here");
+            if !self.locks.is_in_arrival_order() && age < local.age() && local.is_open(partition) {
+                let text = format!("rows of table `{}` that this transaction has read", schema.name);
+                self.wound(owner, partition, &text);
+            } else {
+                blockers.push(Blocker::Range(id));
+            }
+        }
+        if blockers.is_empty() {
+            return None;
+        }
+        if self.locks.is_in_arrival_order() {
+            let LockKey { table, partition, tag, key } = self.locks.key(lock);
+            let (place, key) = (Place { table, partition, tag }, key.to_vec());
+            let row = body.map(|body| (schema.version as u16, body.to_vec()));
+            self.lock_waits
+                .barred
+                .insert(slot, Barred { since, place, key, row, observers: BTreeSet::new() });
+            self.release_if_new(slot, lock, partition);
+        }
+        Some(Progress::Waits(self.await_end(slot, blockers)))
+    }
+
+    /// Gives up the key that a barred write has just locked. The range's owner probably wants to change the same row, and would
+    /// deadlock with the write.
+    pub(super) fn release_if_new(&mut self, slot: u32, lock: LockId, partition: PartitionId) {
+        #[cfg(feature = "mutations")]
+        if self.mutated(crate::mutation::Mutation::KeepBarredKey) {
+            return;
+        }
+        let local = self.locals.get_mut(slot).expect("it runs");
+        if std::mem::take(&mut local.statement.as_mut().expect("it runs").has_new_lock) {
+            let here = local.partitions.get_mut(partition).expect("it has the lock");
+            // After a wait for the row's stamp, that lock is the newest, and both are kept.
+            if here.locks.last() != Some(&lock) {
+                return;
+            }
+            here.locks.pop();
+            local.bytes -= LOCKED_KEY_BYTES;
+            self.locks.release(lock, slot, &mut self.woken);
+            self.wake();
+        }
+    }
+
+    /// Ends a write's wait for ranges, and returns its [`Barred::since`]. Others may have to be [woken](Self::wake).
+    pub(in crate::worker) fn unbar(&mut self, slot: u32) -> Option<u64> {
+        let barred = self.lock_waits.barred.remove(&slot)?;
+        self.woken.observers.extend(barred.observers);
+        Some(barred.since)
+    }
+
+    /// The slot of the transaction that holds table locks for this one.
+    pub(super) fn table_lock_holder(&self, local: &Local) -> Option<u32> {
+        let number = Some(local.options().table_locks).filter(|number| *number != 0)?;
+        self.local_ids.get(&TransactionId { session: local.id.session, number }).copied()
+    }
+
+    pub(super) fn check_table_locks(&self, slot: u32) -> Result<(), Error> {
+        let local = self.locals.get(slot).expect("it runs");
+        if local.options().table_locks == 0 || self.table_lock_holder(local).is_some() {
+            return Ok(());
+        }
+        let text = format!("the session's table locks on node {} were lost", self.own.node);
+        Err(Error::new(ErrorCode::TransactionFailed, text))
+    }
+}

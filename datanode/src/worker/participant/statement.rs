@@ -1,0 +1,385 @@
+//! Runs the operations of a statement in order, and reports their results to the coordinator.
+
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    ids::TransactionId,
+    limits::TRANSACTION_BYTES_MAX,
+    message::{
+        self, ALONE, Coordinator, ENTER, ExecuteConf, ExecuteRef, ExecuteReq, IndependentWrite, Kind,
+        LockOptions, SERIALIZABLE, TENTATIVE, WhenLocked,
+    },
+    metadata_lock::Binding,
+    operation::{OperationKind, OperationRef},
+    result::{ResultCode, ResultHead},
+    wire::{Malformed, Reader, Writer, put_block_with},
+};
+
+use super::{
+    local::{Local, Origin, Statement, Wait},
+    locking::lock_mode,
+};
+use crate::worker::{
+    Worker,
+    ahead::WIDE_GROUP,
+    context::{BYTES_PER_UNIT, ROW_WORK},
+    tasks::Task,
+};
+
+/// Bytes before each result of a statement: u16 index, u32 length.
+const RESULT_FRAME: usize = 6;
+/// A flag of an `ExecuteReq` that a TC gives to its own worker: the request is one of a long series, and must not start in an
+/// event-loop iteration that has used up its time. The bit has no other meaning in that message.
+pub(in crate::worker) const PACED: u8 = message::COMMIT;
+
+/// How one operation went.
+pub(in crate::worker) enum Progress {
+    Done,
+    Waits(Wait),
+    /// It would have to wait for a lock, and its statement must not.
+    Conflict,
+}
+
+/// How a statement went.
+enum Ran<'a> {
+    Complete,
+    /// It is tentative, and this operation would have to wait.
+    Blocked(u16),
+    Waits {
+        wait: Wait,
+        /// What is left.
+        operations: &'a [u8],
+    },
+    Failed {
+        operation: u16,
+        open: bool,
+        error: Error,
+    },
+}
+
+impl Worker {
+    /// A TC wants operations run (`ExecuteReq`).
+    pub(in crate::worker) fn on_execute(
+        &mut self,
+        coordinator: Coordinator,
+        body: &[u8],
+        options: LockOptions,
+    ) -> Result<(), Malformed> {
+        let mut reader = Reader::new(body, "ExecuteReq");
+        let request = ExecuteReq::parse(&mut reader)?;
+        self.execute(coordinator, &request, reader.rest(), options);
+        Ok(())
+    }
+
+    pub(in crate::worker) fn execute(
+        &mut self,
+        coordinator: Coordinator,
+        request: &ExecuteReq,
+        operations: &[u8],
+        options: LockOptions,
+    ) {
+        let id = request.transaction;
+        if self.refused.contains_key(&id) {
+            let error =
+                Error::new(ErrorCode::TransactionFailed, format!("transaction {id:?} has lost its locks"));
+            return self.refuse_statement(coordinator, id, request.statement, None, false, error);
+        }
+        let slot = match self.local_ids.get(&id) {
+            Some(&slot) => slot,
+            None => self.begin_local(id, request.timestamp, Origin::Coordinated(coordinator)),
+        };
+        let local = self.locals.get_mut(slot).expect("indexed locals exist");
+        if local.origin != Origin::Coordinated(coordinator) {
+            let text = format!(
+                "transaction {id:?} already has another coordinator: a client reused a transaction number"
+            );
+            let error = Error::new(ErrorCode::Malformed, text);
+            return self.refuse_statement(coordinator, id, request.statement, None, false, error);
+        }
+        assert!(
+            local.statement.is_none() && !local.prepared,
+            "a statement in the middle of another: {local:?}"
+        );
+        let has = |flag: u8| request.flags & flag != 0;
+        let serializable = has(SERIALIZABLE);
+        let mut reader = Reader::new(operations, "operations");
+        // All are counted before any runs: what the TC counted when it sent them.
+        while let Ok((_, operation)) = parse_operation(&mut reader) {
+            if lock_mode(&operation, serializable).is_some() {
+                local.count_operation(operation.hash.partition(self.config.partitions));
+            }
+        }
+        local.set_options(options);
+        local.statement = Some(Statement {
+            number: request.statement,
+            serializable,
+            alone: has(ALONE),
+            enters: has(ENTER),
+            tentative: has(TENTATIVE),
+            left: request.operations,
+            ..Statement::default()
+        });
+        if has(PACED) && self.pacing.is_spent() {
+            return self.suspend(slot, Wait::Turn, operations);
+        }
+        self.run_statement(slot, operations);
+    }
+
+    /// Goes on with the statement that waited for this, unless it has ended meanwhile.
+    pub(in crate::worker) fn resume(&mut self, slot: u32, transaction: TransactionId, wait: Wait) {
+        let waits = |local: &&Local| {
+            local.id == transaction && local.waiting().is_some_and(|waiting| waiting.wait == wait)
+        };
+        let Some(local) = self.locals.get(slot).filter(waits) else { return };
+        let (origin, timestamp, options) = (local.origin, local.timestamp, local.options());
+        let Some(waiting) = self.take_wait(slot) else { return };
+        let operation = OperationRef::parse(&mut Reader::new(&waiting.operations, "operations"));
+        if let Origin::Independent { client, request, commit_number } = origin
+            && operation.is_ok_and(|operation| self.is_followed(operation.table))
+        {
+            // The table has been given a unique index meanwhile, whose entries are elsewhere.
+            let number = transaction.number;
+            self.end_local(slot);
+            let write = IndependentWrite { request, number, timestamp, commit_number };
+            let begun = self.coordinate_write(client, transaction, &write, &waiting.operations, options);
+            return begun
+                .unwrap_or_else(|malformed| self.refuse_operation(client, request, &malformed.into()));
+        }
+        self.run_statement(slot, &waiting.operations);
+    }
+
+    pub(super) fn run_statement(&mut self, slot: u32, operations: &[u8]) {
+        let mut reader = Reader::new(operations, "operations");
+        match self.run_operations(slot, &mut reader) {
+            Ran::Waits { wait, operations } => self.suspend(slot, wait, operations),
+            Ran::Complete => self.statement_done(slot, None),
+            Ran::Blocked(operation) => self.statement_done(slot, Some(operation)),
+            Ran::Failed { operation, open, error } => {
+                self.statement_failed(slot, Some(operation), open, error)
+            }
+        }
+    }
+
+    fn run_operations<'a>(&mut self, slot: u32, reader: &mut Reader<'a>) -> Ran<'a> {
+        if self.locals.get(slot).is_some_and(|local| local.extra.is_some()) {
+            if let Err(error) = self.check_table_locks(slot) {
+                return Ran::Failed { operation: 0, open: false, error };
+            }
+            if !self.continue_undo(slot) {
+                return Ran::Waits { wait: Wait::Turn, operations: reader.rest() };
+            }
+        }
+        let start = self.pacing.start();
+        loop {
+            let local = self.locals.get_mut(slot).expect("the statement's transaction is here");
+            let independent = local.is_independent();
+            let statement = local.statement.as_mut().expect("a statement runs");
+            if statement.left == 0 {
+                return Ran::Complete;
+            }
+            let (before, begins_group) =
+                (reader.rest(), statement.left > 1 && usize::from(statement.done).is_multiple_of(WIDE_GROUP));
+            if self.pacing.is_over(start) {
+                return Ran::Waits { wait: Wait::Turn, operations: before };
+            }
+            if begins_group {
+                self.prefetch_operations(before);
+            }
+            let parsed = if independent {
+                OperationRef::parse(reader).map(|operation| (0, operation))
+            } else {
+                parse_operation(reader)
+            };
+            let (index, mut operation) = match parsed {
+                Ok(parsed) => parsed,
+                Err(malformed) => {
+                    return Ran::Failed { operation: 0, open: true, error: malformed.into() };
+                }
+            };
+            let binding = Binding::take(&mut operation);
+            if !independent && self.awaits_eviction(&operation) {
+                return Ran::Waits { wait: Wait::Memory, operations: before };
+            }
+            if self.store.has_disk_tables() {
+                match self.await_operation(slot, &operation, reader.rest()) {
+                    Ok(None) => {}
+                    Ok(Some(wait)) => return Ran::Waits { wait, operations: before },
+                    Err(error) => return Ran::Failed { operation: index, open: true, error },
+                }
+            }
+            self.pacing.charge(ROW_WORK + (operation.body.len() / BYTES_PER_UNIT) as u64);
+            let progress = match self.run_operation(slot, index, &operation, binding) {
+                Ok(Progress::Conflict) => self.on_conflict(slot, index, &operation),
+                progress => progress,
+            };
+            match progress {
+                Ok(Progress::Conflict) => return Ran::Blocked(index),
+                Ok(Progress::Done) => {
+                    let local = self.locals.get_mut(slot).expect("it goes on");
+                    let statement = local.statement.as_mut().expect("it goes on");
+                    statement.left -= 1;
+                    statement.done += 1;
+                    statement.has_new_lock = false;
+                    if statement.bytes() > TRANSACTION_BYTES_MAX {
+                        return Ran::Failed { operation: index, open: true, error: results_too_large() };
+                    }
+                }
+                Ok(Progress::Waits(wait)) => return Ran::Waits { wait, operations: before },
+                Err((open, error)) => return Ran::Failed { operation: index, open, error },
+            }
+        }
+    }
+
+    /// Skips or fails an operation that must not wait, unless its statement is merely tentative.
+    fn on_conflict(
+        &mut self,
+        slot: u32,
+        index: u16,
+        operation: &OperationRef<'_>,
+    ) -> Result<Progress, (bool, Error)> {
+        let local = self.locals.get(slot).expect("it runs");
+        match local.options().when_locked {
+            WhenLocked::Wait => Ok(Progress::Conflict),
+            _ if local.statement.as_ref().is_some_and(|statement| statement.tentative) => {
+                Ok(Progress::Conflict)
+            }
+            WhenLocked::Skip if operation.kind == OperationKind::Read => {
+                Ok(self.plain_result(slot, index, ResultCode::NotFound))
+            }
+            WhenLocked::Skip | WhenLocked::Fail => {
+                let name = self.schemas.get(&operation.table).map_or("", |schema| &schema.name);
+                let text = format!("another transaction has locked rows of table `{name}`");
+                Err((true, Error::new(ErrorCode::LockWaitTimeout, text)))
+            }
+        }
+    }
+
+    /// Finishes an operation with a result that has no row.
+    pub(super) fn plain_result(&mut self, slot: u32, index: u16, code: ResultCode) -> Progress {
+        let results =
+            &mut self.locals.get_mut(slot).expect("it runs").statement.as_mut().expect("it runs").results;
+        results.put_u16(index);
+        put_block_with(results, |out| ResultHead::new(code).encode(out));
+        Progress::Done
+    }
+
+    fn statement_done(&mut self, slot: u32, blocked: Option<u16>) {
+        let local = self.locals.get_mut(slot).expect("its statement is done");
+        let statement = local.statement.take().expect("it is done");
+        let (id, origin) = (local.id, local.origin);
+        match origin {
+            Origin::Coordinated(coordinator) if coordinator.endpoint == self.own => {
+                let results = split_results(&statement.results);
+                let entries = statement.entries.unwrap_or_default().0;
+                self.forget_if_unlocked(slot);
+                self.tasks.push_back(Task::Executed {
+                    transaction: id,
+                    statement: statement.number,
+                    results,
+                    entries,
+                    blocked,
+                });
+            }
+            Origin::Coordinated(coordinator) => {
+                self.forget_if_unlocked(slot);
+                let Some(&link) = self.data_links.get(&coordinator.endpoint) else { return };
+                let Some(link) = self.links.get_mut(link) else { return };
+                let conf =
+                    ExecuteConf { transaction: id, statement: statement.number, results: statement.done };
+                let kind = if blocked.is_some() { Kind::BlockedConf } else { Kind::ExecuteConf };
+                link.send(kind as u8, 0, |out| {
+                    blocked.into_iter().for_each(|operation| out.put_u16(operation));
+                    conf.encode(out);
+                    out.put(&statement.results);
+                    out.put(statement.entries.as_ref().map_or(&[], |entries| &entries.0));
+                });
+            }
+            Origin::Independent { .. } | Origin::Housekeeping => {
+                assert!(statement.entries.is_none(), "entries of unique indexes need a TC: {local:?}");
+                local.result = statement.results;
+                local.result.drain(..RESULT_FRAME);
+                self.independent_done(slot);
+            }
+        }
+    }
+
+    /// A transaction that only read without locks leaves no trace.
+    pub(super) fn forget_if_unlocked(&mut self, slot: u32) {
+        if self.locals.get(slot).is_some_and(|local| local.partitions.is_empty()) {
+            self.end_local(slot);
+        }
+    }
+
+    /// A statement's part here failed: undoes it, and tells the TC or the client.
+    pub(in crate::worker) fn statement_failed(
+        &mut self,
+        slot: u32,
+        operation: Option<u16>,
+        open: bool,
+        error: Error,
+    ) {
+        let statement = self.end_statement(slot).expect("it failed");
+        let &Local { id, origin, .. } = self.locals.get(slot).expect("its statement failed");
+        self.wake();
+        match origin {
+            Origin::Coordinated(coordinator) => {
+                self.undo_from(slot, statement.number);
+                self.forget_if_unlocked(slot);
+                self.refuse_statement(coordinator, id, statement.number, operation, open, error);
+            }
+            Origin::Independent { client, request, .. } => {
+                self.end_local(slot);
+                self.refuse_operation(client, request, &error);
+            }
+            Origin::Housekeeping => self.end_local(slot),
+        }
+    }
+
+    fn refuse_statement(
+        &mut self,
+        coordinator: Coordinator,
+        transaction: TransactionId,
+        statement: u32,
+        operation: Option<u16>,
+        open: bool,
+        error: Error,
+    ) {
+        let refusal = ExecuteRef { transaction, statement, operation, open, error };
+        if coordinator.endpoint == self.own {
+            self.tasks.push_back(Task::ExecuteFailed(refusal));
+        } else if let Some(&link) = self.data_links.get(&coordinator.endpoint) {
+            self.send_control(link, Kind::ExecuteRef, &refusal);
+        }
+    }
+}
+
+/// An operation of a statement, after its index there.
+pub(in crate::worker) fn parse_operation<'a>(
+    reader: &mut Reader<'a>,
+) -> Result<(u16, OperationRef<'a>), Malformed> {
+    Ok((reader.u16()?, OperationRef::parse(reader)?))
+}
+
+pub(in crate::worker) fn results_too_large() -> Error {
+    let text = format!(
+        "the statement's results and its changes to unique indexes and row copies exceed \
+         {TRANSACTION_BYTES_MAX} bytes"
+    );
+    Error::new(ErrorCode::TooLarge, text)
+}
+
+/// Results by index.
+pub(in crate::worker) type Results = Vec<(u16, Vec<u8>)>;
+
+/// From u16 index, u32 length, result.
+fn split_results(bytes: &[u8]) -> Results {
+    let mut reader = Reader::new(bytes, "results");
+    let mut results = Vec::new();
+    while !reader.is_empty() {
+        results.push(parse_result(&mut reader).expect("written here"));
+    }
+    results
+}
+
+pub(in crate::worker) fn parse_result(reader: &mut Reader<'_>) -> Result<(u16, Vec<u8>), Malformed> {
+    Ok((reader.u16()?, reader.block()?.to_vec()))
+}

@@ -1,0 +1,119 @@
+//! Reads of one committed row.
+
+use twofold_proto::{
+    error::Error,
+    links::LinkId,
+    message::Kind,
+    metadata_lock::Binding,
+    operation::{LockMode, OperationKind, OperationRef},
+    schema::Schema,
+    wire::{Malformed, Reader, Writer},
+};
+use twofold_redis::operation::is_command;
+use twofold_storage::{
+    evaluate::{CurrentRow, append_whole_row, evaluate},
+    fragment::row_tag,
+    lock::LockKey,
+    store::Place,
+};
+
+use super::observers::Observer;
+use crate::worker::Worker;
+
+impl Worker {
+    pub(in crate::worker) fn on_read(&mut self, client: LinkId, body: &[u8]) -> Result<(), Malformed> {
+        let mut reader = Reader::new(body, "ReadReq");
+        let request = reader.u32()?;
+        let mut operation = OperationRef::parse(&mut reader)?;
+        let binding = Binding::take(&mut operation);
+        reader.finish()?;
+        if operation.kind != OperationKind::Read || operation.lock != LockMode::None {
+            return Err(Malformed("ReadReq"));
+        }
+        if let Err(error) = self.read(client, request, (&operation, binding), body) {
+            self.refuse_operation(client, request, &error);
+        }
+        Ok(())
+    }
+
+    pub(in crate::worker) fn read(
+        &mut self,
+        client: LinkId,
+        request: u32,
+        (operation, binding): (&OperationRef<'_>, Option<Binding>),
+        body: &[u8],
+    ) -> Result<(), Error> {
+        let partition = operation.hash.partition(self.config.partitions);
+        self.check_serving(partition)?;
+        self.check_load(client)?;
+        let schema = self.schema(operation.table, operation.schema_version)?;
+        self.metadata.check_independent(&schema, operation, binding)?;
+        let tag = row_tag(&schema, &operation.hash, operation.key);
+        let key = LockKey { table: operation.table, partition, tag, key: operation.key };
+        if let Some((lock, _)) = self.undecided(&key) {
+            let ticket = self.observe(Observer::Request {
+                client,
+                kind: Kind::ReadReq,
+                pin: None,
+                body: body.to_vec(),
+                left: 1,
+            });
+            self.locks.observe(lock, ticket);
+            return Ok(());
+        }
+        self.answer_read(
+            client,
+            (request, body),
+            operation,
+            Place { table: operation.table, partition, tag },
+            &schema,
+        );
+        Ok(())
+    }
+
+    /// Answers a read that need not wait for a transaction, or has it wait for its cold rows.
+    #[inline]
+    pub(in crate::worker) fn answer_read(
+        &mut self,
+        client: LinkId,
+        (request, body): (u32, &[u8]),
+        operation: &OperationRef<'_>,
+        place: Place,
+        schema: &Schema,
+    ) {
+        if self.is_cold(place, operation.key) {
+            self.store.require(place, operation.key);
+        } else {
+            self.answer_from_memory(client, request, operation, place, schema);
+        }
+        if let Err(error) = self.finish_read(client, (Kind::ReadReq, None, body), |_| true) {
+            self.refuse_operation(client, request, &error);
+        }
+    }
+
+    #[inline]
+    fn answer_from_memory(
+        &mut self,
+        client: LinkId,
+        request: u32,
+        operation: &OperationRef<'_>,
+        Place { table, partition, tag }: Place,
+        schema: &Schema,
+    ) {
+        self.counters.reads += 1;
+        if is_command(operation) {
+            return self.answer_command(client, request, operation, Place { table, partition, tag });
+        }
+        let row = self.store.read(table, partition, tag, operation.key);
+        let current = row.map(|row| CurrentRow::stored(schema, self.store.or_fetched(row)));
+        let Some(link) = self.links.get_mut(client) else { return };
+        let (time, scratch) = (self.time, &mut self.scratch);
+        link.send(Kind::OperationConf as u8, 0, |out| {
+            out.put_u32(request);
+            if !current.as_ref().is_some_and(|current| append_whole_row(operation, current, out)) {
+                // A refusal is in the result.
+                let _ = evaluate(schema, operation, current.as_ref(), time, scratch, out);
+            }
+        });
+    }
+}

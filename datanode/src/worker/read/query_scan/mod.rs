@@ -1,0 +1,300 @@
+//! Steps of query scans. See `docs/internals/query-scans.md`.
+//!
+//! One event-loop iteration runs only about a millisecond of steps. Further steps wait in a queue, so that other requests
+//! and the node's liveness checks are served in between, however many scans are running.
+
+mod cache;
+mod partners;
+mod step;
+
+use std::{collections::VecDeque, sync::Arc};
+
+use twofold_expr::program::{Inner, Prepared, Program};
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    ids::PartitionId,
+    limits::{QUERY_CACHED_PROGRAM_BYTES_MIN, QUERY_EFFORT_MAX},
+    links::LinkId,
+    message::{Kind, QueryConf, QueryRef, QueryReq, QueryTarget, StepSource},
+    partition_set::PartitionSet,
+    schema::Schema,
+    time::Time,
+    wire::Malformed,
+};
+
+use self::cache::{Cache, Compiled};
+use super::{observers::Observer, snapshot::Moment};
+use crate::worker::Worker;
+
+/// Bytes of steps that wait for their turn or for a commit decision. Further steps are refused.
+const WAITING_BYTES_MAX: usize = 32 << 20;
+/// A waiting step counts as at least so many bytes, which limits the queue to a few seconds of work.
+const WAITING_STEP_BYTES_MIN: usize = 8 << 10;
+/// The work of a step that reads no rows, in units of about 10 ns.
+const STEP_WORK: u64 = 300;
+/// Bytes of a request that are parsed per unit of work. Decoding a program takes one unit per byte.
+const BYTES_PER_UNIT: usize = 8;
+
+/// A worker's state for query scans. None of it is needed to continue a scan.
+#[derive(Debug, Default)]
+pub(in crate::worker) struct QueryScans {
+    /// The partitions whose `serving` flag is set.
+    pub served: PartitionSet,
+    queue: VecDeque<Waiting>,
+    waiting_bytes: usize,
+    /// Work done in this event-loop iteration.
+    work: u64,
+    cache: Cache,
+}
+
+#[derive(Debug)]
+struct Waiting {
+    client: LinkId,
+    /// Its snapshot, if it has one.
+    pin: Option<u64>,
+    body: Vec<u8>,
+    /// Whether the step has already waited for the write sets that it must see.
+    has_waited: bool,
+}
+
+/// Why a step is not run, and the table that the reason concerns.
+struct Refusal(QueryTarget, Error);
+
+fn waiting_bytes(body: &[u8]) -> usize {
+    body.len().max(WAITING_STEP_BYTES_MIN)
+}
+
+impl QueryScans {
+    pub fn has_queued(&self) -> bool {
+        !self.queue.is_empty()
+    }
+
+    fn has_time(&self) -> bool {
+        self.work < QUERY_EFFORT_MAX.into()
+    }
+
+    pub fn end_turn(&mut self) {
+        self.work = 0;
+    }
+
+    pub fn tick(&mut self, now: Time) {
+        self.cache.expire(now);
+    }
+
+    /// Queues a step again once the write sets that it waited for are decided.
+    pub fn resume(&mut self, client: LinkId, pin: Option<u64>, body: Vec<u8>) {
+        self.queue.push_front(Waiting { client, pin, body, has_waited: true });
+    }
+}
+
+impl Worker {
+    pub(in crate::worker) fn on_query(
+        &mut self,
+        client: LinkId,
+        body: &[u8],
+        pin: Option<u64>,
+    ) -> Result<(), Malformed> {
+        let step = QueryReq::parse(body)?;
+        let scans = &mut self.query_scans;
+        if scans.waiting_bytes > WAITING_BYTES_MAX {
+            let text = format!("too many query scans are waiting on node {}", self.own.node);
+            self.refuse_query(client, &step, Refusal(step.target, Error::new(ErrorCode::Overloaded, text)));
+        } else if scans.has_time() && !scans.has_queued() {
+            self.start_query(client, pin, step, body, false);
+        } else {
+            self.counters.scans_queued += 1;
+            scans.waiting_bytes += waiting_bytes(body);
+            scans.queue.push_back(Waiting { client, pin, body: body.to_vec(), has_waited: false });
+        }
+        Ok(())
+    }
+
+    pub(in crate::worker) fn run_queued_queries(&mut self) {
+        while self.query_scans.has_time()
+            && let Some(Waiting { client, pin, body, has_waited }) = self.query_scans.queue.pop_front()
+        {
+            self.query_scans.waiting_bytes -= waiting_bytes(&body);
+            if self.links.get(client).is_some() {
+                let step = QueryReq::parse(&body).expect("it was parsed on arrival");
+                self.start_query(client, pin, step, &body, has_waited);
+            }
+        }
+    }
+
+    fn refuse_query(&mut self, client: LinkId, step: &QueryReq<'_>, Refusal(target, error): Refusal) {
+        let refusal = QueryRef { request: step.request, target, error };
+        if let Some(link) = self.client_link(client) {
+            link.send(Kind::QueryRef as u8, 0, |out| refusal.encode(out));
+        }
+    }
+
+    pub(in crate::worker) fn start_query(
+        &mut self,
+        client: LinkId,
+        pin: Option<u64>,
+        step: QueryReq<'_>,
+        body: &[u8],
+        has_waited: bool,
+    ) {
+        #[cfg(feature = "mutations")]
+        let step = match self.mutated(crate::mutation::Mutation::QueryAllPartitions) {
+            true if step.partitions.first_outside(&self.query_scans.served).is_none() => {
+                QueryReq { partitions: self.query_scans.served.clone(), ..step }
+            }
+            _ => step,
+        };
+        self.query_scans.work += STEP_WORK + (body.len() / BYTES_PER_UNIT) as u64;
+        let moment =
+            pin.map(|pin| self.moment(client, pin)).transpose().map_err(|error| Refusal(step.target, error));
+        let admitted = moment.and_then(|moment| {
+            let Some(compiled) = self.admit_query(client, &step, moment)? else { return Ok(None) };
+            for &target in compiled.joined.iter().flatten().map(|(target, _)| target).chain([&step.target]) {
+                let checked =
+                    pin.map_or(Ok(()), |pin| self.check_target(client, pin, target.table, target.index));
+                checked.map_err(|error| Refusal(target, error))?;
+            }
+            Ok(Some((compiled, moment)))
+        });
+        let conf = match admitted {
+            Ok(Some((compiled, moment))) => {
+                if let Some(moment) = moment {
+                    self.promote_for_snapshot(compiled.schemas().map(|schema| schema.id).collect(), moment);
+                }
+                // A takeover may have brought a snapshot more write sets to wait for.
+                let undecided = if has_waited && moment.is_none() {
+                    Vec::new()
+                } else {
+                    self.undecided_for(&step, &compiled, moment)
+                };
+                if !undecided.is_empty() {
+                    self.query_scans.waiting_bytes += waiting_bytes(body);
+                    return self.observe_all(client, Kind::QueryReq, pin, body, undecided);
+                }
+                let conf = self.run_query(&step, &compiled, moment);
+                let is_void = self.store.has_missed();
+                let promotes = |worker: &Worker| {
+                    !matches!(step.source, StepSource::Fragments(_)) && worker.store.is_step_short()
+                };
+                match self.finish_read(client, (Kind::QueryReq, pin, body), promotes) {
+                    Ok(()) if is_void => return,
+                    Ok(()) => conf,
+                    Err(error) => Err(Refusal(step.target, error)),
+                }
+            }
+            Ok(None) => Ok(QueryConf { request: step.request, ..QueryConf::default() }),
+            Err(refusal) => Err(refusal),
+        };
+        match (conf, self.client_link(client)) {
+            (Ok(conf), Some(link)) => link.send(Kind::QueryConf as u8, 0, |out| conf.encode(out)),
+            (Ok(_), None) => {}
+            (Err(refusal), _) => self.refuse_query(client, &step, refusal),
+        }
+    }
+
+    /// Checks that a step may run here. Returns its program, or `None` if that was omitted and is not cached.
+    fn admit_query(
+        &mut self,
+        client: LinkId,
+        step: &QueryReq<'_>,
+        moment: Option<Moment>,
+    ) -> Result<Option<Arc<Compiled>>, Refusal> {
+        let refuse = |error| Refusal(step.target, error);
+        // One partition that is not served, or else any, gives the verdict on all of them and on the lease.
+        let unserved = step.partitions.first_outside(&self.query_scans.served);
+        let partition = unserved.or_else(|| step.partitions.iter().next()).unwrap_or(PartitionId(u16::MAX));
+        let readable = match moment {
+            Some(moment) => self.check_all_complete(&step.partitions, moment),
+            None => self.check_serving(partition),
+        };
+        readable.and_then(|()| self.check_load(client)).map_err(refuse)?;
+        let schema = self.target_schema(step.target)?;
+
+        let is_current =
+            |known: &Arc<Schema>| self.schemas.get(&known.id).is_some_and(|now| Arc::ptr_eq(known, now));
+        if let Some(compiled) = self.query_scans.cache.get(client, step.program_id, self.now)
+            && compiled.schema.id == schema.id
+            && compiled.schemas().all(is_current)
+        {
+            return Ok(Some(compiled));
+        }
+        if step.program.is_empty() {
+            return Ok(None);
+        }
+        self.query_scans.work += step.program.len() as u64;
+        let compiled = Arc::new(self.compile(step, schema)?);
+        if step.program.len() >= QUERY_CACHED_PROGRAM_BYTES_MIN {
+            self.query_scans.cache.insert(client, step, compiled.clone(), self.now);
+        }
+        Ok(Some(compiled))
+    }
+
+    fn target_schema(&mut self, target: QueryTarget) -> Result<Arc<Schema>, Refusal> {
+        self.schema(target.table, target.schema_version).map_err(|error| Refusal(target, error))
+    }
+
+    fn compile(&mut self, step: &QueryReq<'_>, schema: Arc<Schema>) -> Result<Compiled, Refusal> {
+        let malformed = |malformed: Malformed| Refusal(step.target, malformed.into());
+        let (program, client_time) = Program::decode_with_time(step.program).map_err(malformed)?;
+        let mut joined = Vec::with_capacity(program.joins.len());
+        for join in &program.joins {
+            let Inner::Table { table, schema_version, index, .. } = join.inner else {
+                joined.push(None);
+                continue;
+            };
+            let target = QueryTarget { table, schema_version, index };
+            let schema = self.target_schema(target)?;
+            if index.is_some_and(|index| schema.index(index).is_none()) {
+                return Err(unusable_index(&schema, target));
+            }
+            joined.push(Some((target, schema)));
+        }
+        let partner =
+            |table, _| joined.iter().flatten().map(|(_, schema)| &**schema).find(|of| of.id == table);
+        let prepared = Prepared::new(program, &schema, partner).map_err(malformed)?;
+        Ok(Compiled { prepared, schema, joined, client_time: client_time.unwrap_or_default() })
+    }
+
+    /// The open write sets that may be committed already and have rows that a step could read.
+    fn undecided_for(&self, step: &QueryReq<'_>, compiled: &Compiled, moment: Option<Moment>) -> Vec<u32> {
+        #[cfg(feature = "mutations")]
+        if self.mutated(crate::mutation::Mutation::QueryThroughPrepared) {
+            return Vec::new();
+        }
+        let open = self.write_sets.iter().filter(|(slot, write_set)| {
+            step.partitions.contains(write_set.header.partition)
+                && moment.map_or_else(|| self.may_be_committed(*slot), |moment| moment.awaits(write_set))
+                && compiled.schemas().any(|schema| write_set.may_write(schema.id))
+        });
+        open.map(|(slot, _)| slot).collect()
+    }
+
+    pub(in crate::worker) fn check_query_scans(&self) {
+        let scans = &self.query_scans;
+        assert_eq!(scans.served, self.served_partitions(), "the set of served partitions");
+        let observing = self.observers.values().filter_map(|observer| match observer {
+            Observer::Request { kind: Kind::QueryReq, body, .. } => Some(body),
+            _ => None,
+        });
+        let waiting = scans.queue.iter().map(|waiting| &waiting.body).chain(observing);
+        assert_eq!(
+            scans.waiting_bytes,
+            waiting.map(|body| waiting_bytes(body)).sum::<usize>(),
+            "bytes of waiting steps"
+        );
+    }
+}
+
+/// The reason why the target's index cannot be read here.
+fn unusable_index(schema: &Schema, target: QueryTarget) -> Refusal {
+    let error = match target.index.and_then(|index| schema.index(index)) {
+        Some(index) => {
+            let text = format!("index {} of table {} is being built", index.name, schema.name);
+            Error::new(ErrorCode::NotServing, text)
+        }
+        None => {
+            let text = format!("an index of table {} does not exist on this node", schema.name);
+            Error::new(ErrorCode::StaleSchema, text)
+        }
+    };
+    Refusal(target, error)
+}

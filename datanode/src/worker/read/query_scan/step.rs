@@ -1,0 +1,169 @@
+//! Runs a program on the rows of one step.
+//!
+//! A cursor is empty at the start of an item. Otherwise it is a block with the walk's position, followed by the runner's
+//! position among the partners of the row there, if the last step ended within that row.
+
+use twofold_expr::program::{Limits, Partners, Pushed, Runner};
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    evaluate::CurrentRow,
+    ids::PartitionId,
+    large::IN_PARTS,
+    limits::{QUERY_EFFORT_MAX, QUERY_REPLY_BYTES},
+    message::{QueryConf, QueryReq},
+    row::RowRef,
+    schema::Schema,
+    wire::{Malformed, Reader, Writer},
+};
+use twofold_storage::{arena::StoredRow, store::Visitor};
+
+use super::{Refusal, cache::Compiled, partners::JoinedTables, unusable_index};
+use crate::worker::{
+    Worker,
+    read::snapshot::{Moment, as_of},
+};
+
+struct Step<'a> {
+    runner: Runner<'a>,
+    schema: &'a Schema,
+    tables: JoinedTables<'a>,
+    /// The runner's position in the first row; empty if that row has not been started.
+    paused: &'a [u8],
+    /// Whether the program reads only the columns that stubs have.
+    stubs_suffice: bool,
+    examined: u64,
+    /// The result for the last row.
+    pushed: Result<Pushed, Malformed>,
+}
+
+impl<'a> Visitor<'a> for Step<'a> {
+    #[inline]
+    fn charge(&mut self, work: u64) {
+        self.runner.charge(work);
+    }
+
+    #[inline]
+    fn is_full(&self) -> bool {
+        self.runner.is_full() || self.tables.is_spent()
+    }
+
+    #[inline]
+    fn visit(&mut self, partition: PartitionId, row: StoredRow<'a>, at_start: bool) -> bool {
+        self.tables.partition = partition;
+        if row.is_stub_or_idle() {
+            return self.visit_cold(row, at_start);
+        }
+        let current = CurrentRow::stored(self.schema, row);
+        !current.is_live(self.tables.now) || self.push(current.row, at_start)
+    }
+}
+
+impl<'a> Step<'a> {
+    /// Out of line, so that rows of memory tables pay for one test only.
+    #[inline(never)]
+    fn visit_cold(&mut self, row: StoredRow<'a>, at_start: bool) -> bool {
+        let mut skeleton = Vec::new();
+        let live = if self.stubs_suffice {
+            let current = CurrentRow::stored(self.schema, row.indexed(&mut skeleton));
+            current.is_live(self.tables.now).then_some(current.row)
+        } else {
+            self.tables.live(self.schema, row)
+        };
+        live.is_none_or(|row| self.push(row, at_start))
+    }
+
+    /// Returns whether the walk goes on.
+    #[inline]
+    fn push(&mut self, row: RowRef<'_>, at_start: bool) -> bool {
+        let pushed = if at_start && !self.paused.is_empty() {
+            self.runner.resume(&row, self.paused, &self.tables)
+        } else {
+            self.examined += 1;
+            self.runner.push(&row, &self.tables)
+        };
+        if matches!(pushed, Ok(Pushed::Done)) {
+            return true;
+        }
+        self.pushed = pushed;
+        false
+    }
+}
+
+fn parse_cursor(cursor: &[u8]) -> Result<(&[u8], &[u8]), Malformed> {
+    let mut reader = Reader::new(cursor, "query cursor");
+    Ok((if cursor.is_empty() { &[] } else { reader.block()? }, reader.rest()))
+}
+
+fn cursor(position: &[u8], paused: &[u8]) -> Vec<u8> {
+    let mut cursor = Vec::new();
+    if !position.is_empty() || !paused.is_empty() {
+        cursor.put_block(position);
+        cursor.put(paused);
+    }
+    cursor
+}
+
+impl Worker {
+    pub(super) fn run_query(
+        &mut self,
+        request: &QueryReq<'_>,
+        compiled: &Compiled,
+        moment: Option<Moment>,
+    ) -> Result<QueryConf, Refusal> {
+        let malformed = |malformed: Malformed| Refusal(request.target, malformed.into());
+        let (from, paused) = parse_cursor(request.cursor).map_err(malformed)?;
+        let limits = Limits {
+            work: request.effort.min(QUERY_EFFORT_MAX).into(),
+            bytes: QUERY_REPLY_BYTES,
+            rows: if request.rows == 0 { usize::MAX } else { request.rows as usize },
+        };
+        let as_of = |table| as_of(&self.store, table, moment);
+        let time = moment.map_or(self.time.max(compiled.client_time), |moment| moment.time);
+        let mut step = Step {
+            runner: Runner::new(&compiled.prepared, limits),
+            schema: &compiled.schema,
+            tables: JoinedTables::new(&self.store, compiled, (time, limits.rows), as_of)?,
+            paused,
+            stubs_suffice: self.store.stubs_have(
+                compiled.schema.id,
+                compiled.prepared.program().columns.iter().map(|(column, _)| *column),
+            ),
+            examined: 0,
+            pushed: Ok(Pushed::Done),
+        };
+        let stop = self.store.walk(as_of(step.schema.id), step.schema, request, from, &mut step);
+        let stop = stop.ok_or_else(|| unusable_index(step.schema, request.target))?;
+
+        let Step { runner, examined, pushed, .. } = step;
+        // A step that has used up its allowance is the last of this iteration.
+        self.query_scans.work +=
+            if runner.work() >= limits.work { QUERY_EFFORT_MAX.into() } else { runner.work() };
+        // Clients read large values by plain scans, once they know that the table has any.
+        let unreadable = |error: Malformed| match error {
+            IN_PARTS => Refusal(
+                request.target,
+                Error::new(ErrorCode::StaleSchema, "a table has received its first large value"),
+            ),
+            other => malformed(other),
+        };
+        let (finished, cursor) = match pushed.map_err(unreadable)? {
+            Pushed::Done => (stop.finished, cursor(&stop.position, &[])),
+            Pushed::Paused(paused) => (stop.finished, cursor(&stop.position, &paused)),
+            Pushed::Failed => (request.source.items(), Vec::new()),
+        };
+        if self.store.has_missed() {
+            return Ok(QueryConf::default());
+        }
+        self.counters.scans += 1;
+        self.counters.scanned_rows += runner.rows() as u64;
+        let mut reply = Vec::new();
+        runner.finish(if request.counted { 0 } else { examined + stop.count }, &mut reply);
+        Ok(QueryConf {
+            request: request.request,
+            finished: finished as u32,
+            cursor,
+            count: stop.count,
+            reply,
+        })
+    }
+}

@@ -1,0 +1,458 @@
+//! Pins, seals and reads of snapshots. See `docs/internals/snapshots.md`.
+
+use std::collections::BTreeMap;
+
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    format::ClusterVersion,
+    hidden::is_hidden,
+    ids::{Epoch, IndexId, PartitionId, TableId, TableSet, ViewNumber},
+    links::LinkId,
+    message::{Kind, PinConf, PinReq, Pinned, RangeReq, ScanReq, SealReq, SnapshotReq, changes_through},
+    operation::{LockMode, OperationKind, OperationRef},
+    partition_set::PartitionSet,
+    time::ClusterTime,
+    view::MemberState,
+    wire::{Malformed, Reader, Writer},
+};
+use twofold_storage::{
+    evaluate::{CurrentRow, evaluate},
+    fragment::row_tag,
+    store::Store,
+    versions::{AsOf, PinId},
+};
+
+use crate::{
+    local::Word,
+    worker::{Worker, dispatch::MAX_EPOCH_LEAD, replica::WriteSet},
+};
+
+/// Snapshots that one worker keeps for all clients.
+const SNAPSHOTS_MAX: usize = 16_384;
+
+/// The moment that a snapshot shows.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Moment {
+    pub epoch: Epoch,
+    pub time: ClusterTime,
+}
+
+impl Moment {
+    /// Whether an unapplied write set is, or may become, part of the snapshot.
+    pub fn awaits(self, write_set: &WriteSet) -> bool {
+        write_set.applying().map_or(write_set.header.stamp, |applying| applying.epoch) <= self.epoch
+    }
+}
+
+/// The versions of a table that a read uses.
+pub(super) fn as_of(store: &Store, table: TableId, moment: Option<Moment>) -> AsOf<'_> {
+    moment.map_or(AsOf::LATEST, |moment| store.versions().as_of(table, moment.epoch))
+}
+
+#[derive(Debug)]
+struct Snapshot {
+    pin: PinId,
+    /// The view in which it was pinned. It reads each partition in the group that was primary then.
+    view: ViewNumber,
+    tables: TableSet,
+    /// The version of the catalog when it was pinned.
+    catalog: u64,
+    /// The version of the catalog by which the client now chooses tables.
+    client_catalog: u64,
+    /// Set by the seal.
+    moment: Option<Moment>,
+}
+
+#[derive(Debug, Default)]
+pub(in crate::worker) struct Snapshots {
+    /// By client and its number for the pin.
+    open: BTreeMap<(LinkId, u64), Snapshot>,
+    /// No write set seen here has a later stamp or commit epoch.
+    pub newest: Epoch,
+    /// By the ID of a table or index, the first catalog version whose snapshots can read it.
+    readable_since: BTreeMap<u32, u64>,
+    /// The tables that had hidden names in the last catalog.
+    hidden: Vec<TableId>,
+    /// By table, the table of its large values. A snapshot of the first includes the second.
+    pub parts: BTreeMap<TableId, TableId>,
+    /// The newest epoch that the node is known to have seen.
+    pub node_epoch: Epoch,
+}
+
+impl Snapshots {
+    pub fn len(&self) -> usize {
+        self.open.len()
+    }
+
+    pub fn has_hidden_tables(&self) -> bool {
+        !self.hidden.is_empty()
+    }
+}
+
+impl Worker {
+    pub(in crate::worker) fn on_pin(&mut self, client: LinkId, request: PinReq) {
+        let result = self.check_pin(&request).map(|()| {
+            let newest = self.snapshots.newest.max(self.redo.restored);
+            let owned = self.snapshots.parts.iter().filter(|(table, _)| request.tables.may_contain(**table));
+            let tables = request.tables.union(owned.map(|(_, parts)| *parts).collect());
+            let pin = self.store.versions_mut().pin(tables, newest);
+            let snapshot = Snapshot {
+                pin,
+                view: request.view,
+                tables,
+                catalog: self.catalog_version,
+                client_catalog: request.catalog,
+                moment: None,
+            };
+            self.unpin(client, request.pin);
+            self.snapshots.open.insert((client, request.pin), snapshot);
+            self.counters.pins += 1;
+            Pinned { newest, epoch: self.epoch, time: self.time }
+        });
+        if let Some(link) = self.client_link(client) {
+            link.send_control(Kind::PinConf, &PinConf { pin: request.pin, result });
+        }
+    }
+
+    /// Under the same view and a lease, no commit can have been acknowledged that neither this worker nor another one asked has seen.
+    fn check_pin(&self, request: &PinReq) -> Result<(), Error> {
+        let node = self.own.node;
+        let (code, text) = if request.view != self.view.number {
+            (
+                ErrorCode::NotServing,
+                format!("node {node} is in view {}, not {}", self.view.number, request.view),
+            )
+        } else if self.state != Some(MemberState::Up)
+            || !self.has_lease()
+            || !self.redo.loaded
+            || self.version < ClusterVersion::V6
+        {
+            (ErrorCode::NotServing, format!("node {node} is not serving"))
+        } else if self.catalog_version < request.catalog {
+            (ErrorCode::NotServing, format!("node {node} has not received the latest schema change"))
+        } else if self.snapshots.open.len() >= SNAPSHOTS_MAX {
+            (ErrorCode::TooMany, format!("{SNAPSHOTS_MAX} snapshots are already open on node {node}"))
+        } else {
+            return Ok(());
+        };
+        Err(Error::new(code, text))
+    }
+
+    pub(in crate::worker) fn on_seal(&mut self, client: LinkId, seal: SealReq) -> Result<(), Malformed> {
+        let SealReq { pin, epoch, time, confirm } = seal;
+        let snapshot =
+            self.snapshots.open.get_mut(&(client, pin)).ok_or(Malformed("SealReq: unknown pin"))?;
+        if epoch.0 > self.epoch.0 + MAX_EPOCH_LEAD || !self.store.versions_mut().seal(snapshot.pin, epoch) {
+            return Err(Malformed("SealReq: epoch"));
+        }
+        snapshot.moment = Some(Moment { epoch, time });
+        #[cfg(feature = "mutations")]
+        let epoch =
+            if self.mutated(crate::mutation::Mutation::SealKeepsEpoch) { Epoch::default() } else { epoch };
+        self.epoch = self.epoch.max(epoch.next());
+        if let Some(link) = self.client_link(client).filter(|_| confirm) {
+            link.send(Kind::SealConf as u8, 0, |out| out.put_u64(pin));
+        }
+        Ok(())
+    }
+
+    pub(in crate::worker) fn on_client_catalog(&mut self, client: LinkId, version: u64) {
+        for (_, snapshot) in self.snapshots.open.range_mut((client, 0)..=(client, u64::MAX)) {
+            snapshot.client_catalog = version;
+        }
+    }
+
+    pub(in crate::worker) fn unpin(&mut self, client: LinkId, pin: u64) {
+        if let Some(snapshot) = self.snapshots.open.remove(&(client, pin)) {
+            self.store.versions_mut().unpin(snapshot.pin);
+        }
+    }
+
+    pub(in crate::worker) fn unpin_all(&mut self, client: LinkId) {
+        for (_, snapshot) in self.snapshots.open.extract_if((client, 0)..=(client, u64::MAX), |_, _| true) {
+            self.store.versions_mut().unpin(snapshot.pin);
+        }
+    }
+
+    /// The earliest view in which a snapshot that can still be read was pinned, or else the current one.
+    pub(in crate::worker) fn oldest_pin(&self) -> ViewNumber {
+        let readable =
+            self.snapshots.open.values().filter(|snapshot| self.store.versions().is_pinned(snapshot.pin));
+        readable.map(|snapshot| snapshot.view).min().unwrap_or(self.view.number)
+    }
+
+    pub(in crate::worker) fn drop_pins_before(&mut self, view: ViewNumber) {
+        // The seal of an unknown pin would end its client's session.
+        for (_, snapshot) in self
+            .snapshots
+            .open
+            .extract_if(.., |_, snapshot| snapshot.view < view && snapshot.moment.is_some())
+        {
+            self.store.versions_mut().unpin(snapshot.pin);
+        }
+    }
+
+    /// Seals advance epochs without the president. The node must learn of them, or epochs would complete late, and an orderly
+    /// shutdown could end before the latest commits.
+    pub(in crate::worker) fn report_epoch(&mut self) {
+        #[cfg(feature = "mutations")]
+        if self.mutated(crate::mutation::Mutation::HideSealedEpochs) {
+            return;
+        }
+        if self.version >= ClusterVersion::V6 && self.epoch > self.snapshots.node_epoch {
+            self.snapshots.node_epoch = self.epoch;
+            self.tell_node(Word::Epoch(self.epoch));
+        }
+    }
+
+    /// Notes which tables and indexes a new catalog has made readable.
+    pub(in crate::worker) fn note_readable(&mut self) {
+        // A table is loaded under a hidden name, so a snapshot from before its publication can lack some of its rows.
+        let hidden = self.schemas.values().filter(|schema| is_hidden(&schema.name)).map(|schema| schema.id);
+        for table in std::mem::replace(&mut self.snapshots.hidden, hidden.collect()) {
+            if let Some(published) = self.schemas.get(&table).filter(|schema| !is_hidden(&schema.name)) {
+                let entries = published.indexes.iter().filter_map(|index| index.entries);
+                for id in entries.chain(published.copies).chain([table]) {
+                    self.snapshots.readable_since.remove(&id.0);
+                }
+            }
+        }
+        let indexes = || self.schemas.values().flat_map(|schema| &schema.indexes);
+        let ids = self.schemas.keys().map(|table| table.0).chain(indexes().map(|index| index.id.0));
+        let known = &self.snapshots.readable_since;
+        let mut since: BTreeMap<_, _> =
+            ids.map(|id| (id, known.get(&id).copied().unwrap_or(self.catalog_version))).collect();
+        // Until a unique index is public, rows can lack their entries.
+        for entries in indexes().filter(|index| !index.is_public()).filter_map(|index| index.entries) {
+            since.remove(&entries.0);
+        }
+        self.snapshots.readable_since = since;
+    }
+
+    /// The moment of a client's snapshot, if it can still be read here.
+    pub(super) fn moment(&self, client: LinkId, pin: u64) -> Result<Moment, Error> {
+        let node = self.own.node;
+        let text = match self.snapshots.open.get(&(client, pin)) {
+            Some(Snapshot { pin, moment: Some(moment), .. }) if self.store.versions().is_pinned(*pin) => {
+                return Ok(*moment);
+            }
+            #[cfg(feature = "mutations")]
+            Some(Snapshot { moment: Some(moment), .. })
+                if self.mutated(crate::mutation::Mutation::AnswerWithoutPin) =>
+            {
+                return Ok(*moment);
+            }
+            Some(Snapshot { moment: Some(_), .. }) => {
+                format!(
+                    "the snapshot is too old: the rows changed since then exceeded snapshot_memory on node {node}"
+                )
+            }
+            _ => format!("the snapshot is not open on node {node}"),
+        };
+        Err(Error::new(ErrorCode::SnapshotTooOld, text))
+    }
+
+    /// Checks that a snapshot, for which [`Worker::moment`] has succeeded, can read a table and possibly one of its indexes.
+    pub(in crate::worker) fn check_target(
+        &self,
+        client: LinkId,
+        pin: u64,
+        table: TableId,
+        index: Option<IndexId>,
+    ) -> Result<(), Error> {
+        let snapshot = &self.snapshots.open[&(client, pin)];
+        let name = || self.schemas.get(&table).map_or("", |schema| &schema.name);
+        if !snapshot.tables.may_contain(table) {
+            return Err(Error::new(
+                ErrorCode::Malformed,
+                format!("the snapshot does not include table `{}`", name()),
+            ));
+        }
+        // A table that is still hidden here may have been published in the client's catalog.
+        if self.catalog_version < snapshot.client_catalog && !self.snapshots.hidden.is_empty() {
+            let text = format!("node {} has not received the latest schema change", self.own.node);
+            return Err(Error::new(ErrorCode::NotServing, text));
+        }
+        #[cfg(feature = "mutations")]
+        let index = index.filter(|_| !self.mutated(crate::mutation::Mutation::ReadNewIndex));
+        let is_readable =
+            |id: u32| self.snapshots.readable_since.get(&id).is_some_and(|since| *since <= snapshot.catalog);
+        // A temporary table can be newer than its session's snapshot. All its rows are then that transaction's own writes.
+        if is_readable(table.0) && index.is_none_or(|index| is_readable(index.0)) || is_hidden(name()) {
+            return Ok(());
+        }
+        let text =
+            format!("table `{}` or its index was created or truncated after the snapshot began", name());
+        Err(Error::new(ErrorCode::TableChanged, text))
+    }
+
+    /// Checks that this worker knows every commit of the snapshot in a partition. A backup does once the epoch is complete.
+    fn check_complete(&mut self, partition: PartitionId, moment: Moment) -> Result<(), Error> {
+        let exists = partition.0 < self.map.partitions();
+        match exists
+            && self.complete >= moment.epoch
+            && (self.is_replica(partition) || self.reclaim.holds(partition))
+        {
+            true => Ok(()),
+            false => self.check_serving(partition),
+        }
+    }
+
+    pub(super) fn check_all_complete(
+        &mut self,
+        partitions: &PartitionSet,
+        moment: Moment,
+    ) -> Result<(), Error> {
+        let checked =
+            if partitions.first_outside(&self.query_scans.served).is_none() { 1 } else { usize::MAX };
+        partitions.iter().take(checked).try_for_each(|partition| self.check_complete(partition, moment))
+    }
+
+    /// Promotes the batched writes that a read of these tables in a snapshot may have to wait for.
+    pub(super) fn promote_for_snapshot(&mut self, tables: TableSet, moment: Moment) {
+        #[cfg(feature = "mutations")]
+        if self.mutated(crate::mutation::Mutation::SnapshotPassesLocalWrite) {
+            return;
+        }
+        self.promote_tables(tables, moment.epoch);
+    }
+
+    /// A read or a step of a scan in a snapshot (`SnapshotReq`).
+    pub(in crate::worker) fn on_snapshot_req(
+        &mut self,
+        client: LinkId,
+        body: &[u8],
+    ) -> Result<(), Malformed> {
+        let request = SnapshotReq::parse(body)?;
+        let (number, read) = match request.kind {
+            Kind::QueryReq => return self.on_query(client, request.body, Some(request.pin)),
+            Kind::ReadReq => {
+                let mut reader = Reader::new(request.body, "ReadReq");
+                let (number, operation) = (reader.u32()?, OperationRef::parse(&mut reader)?);
+                if operation.kind != OperationKind::Read || operation.lock != LockMode::None {
+                    return Err(Malformed("ReadReq"));
+                }
+                (number, Read::Key(operation))
+            }
+            Kind::ScanReq => ScanReq::parse(request.body).map(|scan| (scan.request, Read::Scan(scan)))?,
+            Kind::RangeReq => {
+                RangeReq::parse(request.body).map(|range| (range.request, Read::Range(range)))?
+            }
+            _ => return Err(Malformed("SnapshotReq: kind")),
+        };
+        let answered = self.read_snapshot(client, number, &read, &request, body);
+        let promotes = |worker: &Worker| match read {
+            Read::Key(_) => true,
+            Read::Scan(_) => false,
+            Read::Range(_) => worker.store.is_step_short(),
+        };
+        if let Err(error) = answered.and(self.finish_read(client, (Kind::SnapshotReq, None, body), promotes))
+        {
+            self.refuse_operation(client, number, &error);
+        }
+        Ok(())
+    }
+
+    fn read_snapshot(
+        &mut self,
+        client: LinkId,
+        number: u32,
+        read: &Read<'_>,
+        request: &SnapshotReq<'_>,
+        body: &[u8],
+    ) -> Result<(), Error> {
+        let (table, version, index, partition) = match read {
+            Read::Key(key) => {
+                (key.table, key.schema_version, None, key.hash.partition(self.config.partitions))
+            }
+            Read::Scan(scan) => (scan.table, scan.schema_version, None, scan.partition),
+            Read::Range(range) => (range.table, range.schema_version, Some(range.index), range.partition),
+        };
+        let moment = self.moment(client, request.pin)?;
+        let through = if let Read::Scan(scan) = read { changes_through(scan.program) } else { None };
+        if through.is_some() && self.reclaim.holds(partition) {
+            let text =
+                format!("partition {partition} has moved to another node group since the snapshot began");
+            return Err(Error::new(ErrorCode::SnapshotTooOld, text));
+        }
+        // A scan for changes must see the commits of the later snapshot.
+        let (since, moment) = (moment.epoch, Moment { epoch: through.unwrap_or(moment.epoch), ..moment });
+        let partitions = request.partitions.as_ref().filter(|_| index.is_some());
+        match partitions {
+            Some(partitions) => self.check_all_complete(partitions, moment)?,
+            None => self.check_complete(partition, moment)?,
+        }
+        self.check_load(client)?;
+        let schema = self.schema(table, version)?;
+        self.check_target(client, request.pin, table, index)?;
+
+        self.promote_for_snapshot([table].into_iter().collect(), moment);
+        let is_read = |other: PartitionId| partitions.map_or(other == partition, |all| all.contains(other));
+        let is_awaited =
+            |set: &WriteSet| is_read(set.header.partition) && moment.awaits(set) && set.may_write(table);
+        let awaited: Vec<u32> = match partitions {
+            Some(_) => {
+                self.write_sets.iter().filter(|(_, set)| is_awaited(set)).map(|(slot, _)| slot).collect()
+            }
+            None => self
+                .unapplied_in(partition)
+                .filter(|slot| self.write_sets.get(*slot).is_some_and(is_awaited))
+                .collect(),
+        };
+        #[cfg(feature = "mutations")]
+        let awaited: Vec<u32> = awaited
+            .into_iter()
+            .filter(|&slot| {
+                !self.mutated(crate::mutation::Mutation::SnapshotPassesLocalWrite)
+                    || self.may_be_committed(slot)
+            })
+            .collect();
+        if !awaited.is_empty() {
+            self.counters.snapshot_waits += 1;
+            self.observe_all(client, Kind::SnapshotReq, None, body, awaited);
+            return Ok(());
+        }
+        self.counters.backup_reads +=
+            u64::from(!self.partitions.get(usize::from(partition.0)).is_some_and(|state| state.serving));
+        let operation = match read {
+            Read::Scan(scan) if through.is_some() => {
+                self.answer_changes(client, scan, since);
+                return Ok(());
+            }
+            Read::Scan(scan) => return self.answer_scan(client, &schema, scan, Some(moment)),
+            Read::Range(range) => {
+                return self.answer_range(client, &schema, range, Some(moment), |_, other| is_read(other));
+            }
+            Read::Key(operation) => operation,
+        };
+
+        let tag = row_tag(&schema, &operation.hash, operation.key);
+        let current = self.store.read(table, partition, tag, operation.key);
+        let row =
+            self.store.versions().as_of(table, moment.epoch).row(partition, tag, operation.key, current);
+        let row = match row.filter(|_| self.store.is_disk_table(table)) {
+            Some(stored) => {
+                let Some(whole) = self.store.whole(table, partition, stored) else { return Ok(()) };
+                self.cold.count_lookup(stored.is_stub());
+                Some(whole)
+            }
+            None => row,
+        };
+        self.counters.reads += 1;
+        let (row, scratch) = (row.map(|row| CurrentRow::stored(&schema, row)), &mut self.scratch);
+        if let Some(link) = self.links.get_mut(client) {
+            link.send(Kind::OperationConf as u8, 0, |out| {
+                out.put_u32(number);
+                // A refusal is in the result.
+                let _ = evaluate(&schema, operation, row.as_ref(), moment.time, scratch, out);
+            });
+        }
+        Ok(())
+    }
+}
+
+enum Read<'a> {
+    Key(OperationRef<'a>),
+    Scan(ScanReq<'a>),
+    Range(RangeReq<'a>),
+}

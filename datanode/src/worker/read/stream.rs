@@ -1,0 +1,223 @@
+//! A worker's part in the change stream: it dates catalog changes, exports rows and relays reads of redo. See
+//! `docs/internals/change-stream.md`.
+
+use std::collections::BTreeMap;
+
+use twofold_proto::{
+    change::{Notes, RowChange, key_note},
+    error::{Error, ErrorCode},
+    evaluate::CurrentRow,
+    format::ClusterVersion,
+    ids::{Epoch, TableId},
+    links::LinkId,
+    message::{Export, Image, Kind, StreamReply, StreamRequest, StreamResult, control},
+    replication::{Role, Stamp},
+    row::RowRef,
+    wire::Malformed,
+};
+
+use crate::{
+    disk::{RelayedRead, ToDisk},
+    worker::{Effect, Worker, cold::Waiter},
+};
+
+/// The rows that one export request examines.
+const EXPORT_BYTES: usize = 256 << 10;
+
+/// A *mark* says that a primary uses a catalog version in an epoch. The earliest mark of a version dates it in the stream.
+#[derive(Debug, Default)]
+pub(in crate::worker) struct CatalogMarks {
+    /// The version that this worker has marked itself.
+    own: u64,
+    /// The highest version of any mark.
+    highest: u64,
+    /// The logged marks of epochs that are not complete, as the highest version by epoch.
+    recent: BTreeMap<Epoch, u64>,
+}
+
+/// The encoded key values of `old`, unless the `new` body has the same ones.
+#[inline(never)]
+fn lost_spelling(old: &RowRef<'_>, new: Option<(u32, &[u8])>) -> Vec<u8> {
+    let new = new.and_then(|(version, body)| RowRef::new(old.schema(), version, old.key(), body).ok());
+    let mut columns = old.schema().primary_key.iter();
+    if new.is_some_and(|new| columns.all(|&column| old.get(column) == new.get(column))) {
+        return Vec::new();
+    }
+    key_note(old).expect("stored rows are valid")
+}
+
+impl Worker {
+    /// Marks the adopted catalog, before this worker can stamp a write set under it.
+    pub(in crate::worker) fn mark_catalog(&mut self) {
+        let version = self.catalog_version;
+        if self.marks.own >= version
+            || self.version < ClusterVersion::V10
+            || !self.has_lease()
+            || !self.redo.loaded
+        {
+            return;
+        }
+        if self.marks.highest < version {
+            // The writes that came before the change stay in an earlier epoch.
+            self.epoch = self.epoch.next();
+        }
+        self.marks.own = version;
+        self.publish_mark(self.epoch, version, true);
+    }
+
+    pub(in crate::worker) fn on_catalog_mark(&mut self, (epoch, version): (Epoch, u64)) {
+        if self.marks.recent.range(..=epoch).all(|(_, known)| *known < version) && epoch > self.complete {
+            // If the sender fails, this worker may pass its write sets to a replica that never got the mark.
+            self.publish_mark(epoch, version, false);
+        }
+    }
+
+    /// Logs a mark, and sends it to the workers of the buddies or of all nodes. An epoch is not complete before they have it.
+    fn publish_mark(&mut self, epoch: Epoch, version: u64, to_all: bool) {
+        self.marks.recent.retain(|marked, _| *marked > self.complete);
+        let known = self.marks.recent.entry(epoch).or_default();
+        (*known, self.marks.highest) = (version.max(*known), version.max(self.marks.highest));
+        self.log_catalog(epoch, version);
+        #[cfg(feature = "mutations")]
+        if self.mutated(crate::mutation::Mutation::KeepCatalogMarks) {
+            return;
+        }
+        for (to, &link) in &self.data_links {
+            let is_buddy =
+                to.node != self.own.node && self.view.group_of(&self.config, to.node) == self.group;
+            if let Some(link) = self.links.get_mut(link).filter(|_| to_all || is_buddy) {
+                link.send_control(Kind::CatalogMarkOrd, &(epoch, version));
+            }
+        }
+    }
+
+    /// The [`Notes::key_values`] for deleting a row, or for replacing it by a `new` body of some schema version.
+    #[inline]
+    pub(in crate::worker) fn former_key(
+        &self,
+        old: Option<&CurrentRow<'_>>,
+        new: Option<(u32, &[u8])>,
+    ) -> Vec<u8> {
+        match old {
+            Some(old) if old.row.schema().has_collated_key() && self.version >= ClusterVersion::V10 => {
+                lost_spelling(&old.row, new)
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    pub(in crate::worker) fn on_stream_req(&mut self, client: LinkId, body: &[u8]) -> Result<(), Malformed> {
+        let (request, asked) = control(body)?;
+        let result = match (asked, self.check_load(client)) {
+            (StreamRequest::Catalog(_), _) => return Err(Malformed("StreamReq")),
+            (_, Err(error)) => Err(error),
+            (StreamRequest::Head(_), _) => self.stream_head(),
+            (StreamRequest::Export(export), _) => match self.await_export(client, &export, body) {
+                Ok(Some(_)) => return Ok(()),
+                awaited => awaited.and_then(|_| self.export(&export)),
+            },
+            (StreamRequest::Log(_, read), _) => {
+                self.steps.stream_read = Some(self.now);
+                let relayed = RelayedRead { worker: self.own.worker, client, request, read };
+                self.effects.push(Effect::Disk(ToDisk::ReadLog(Box::new(relayed))));
+                return Ok(());
+            }
+        };
+        self.answer_stream(client, request, &result);
+        Ok(())
+    }
+
+    pub(in crate::worker) fn answer_stream(&mut self, client: LinkId, request: u32, result: &StreamResult) {
+        if let Some(link) = self.client_link(client) {
+            link.send_stream_conf(request, result);
+        }
+    }
+
+    fn stream_head(&self) -> StreamResult {
+        let (durable, catalog) = (self.redo.durable, self.catalog_version.max(self.marks.highest));
+        if !self.has_lease() || durable.restart() != self.view.restart {
+            return Err(Error::new(ErrorCode::NotServing, format!("node {} is not serving", self.own.node)));
+        }
+        Ok((StreamReply::Head { durable, catalog }, Vec::new()))
+    }
+
+    /// Fetches the cold rows of an export. Returns a ticket if the request has to wait for them.
+    fn await_export(&mut self, client: LinkId, export: &Export, body: &[u8]) -> Result<Option<u64>, Error> {
+        self.check_serving(export.partition)?;
+        if self.store.cold_usage().stubs > 0 {
+            self.store.require_rows(
+                export.partition,
+                export.cursor,
+                EXPORT_BYTES,
+                |id| export.tables.contains(&id),
+                |_| true,
+            );
+        }
+        self.await_rows(false, || Waiter::Request {
+            client,
+            kind: Kind::StreamReq,
+            pin: None,
+            body: body.to_vec(),
+        })
+    }
+
+    fn export(&mut self, export: &Export) -> StreamResult {
+        let &Export { partition, unchanged_since, cursor, ref tables } = export;
+
+        if self.unapplied.has(partition) {
+            return Err(Error::new(
+                ErrorCode::NotServing,
+                format!("partition {partition} is applying a large commit"),
+            ));
+        }
+        if tables.last().is_some_and(|table| table.0 >= self.next_table) {
+            return Err(Error::new(
+                ErrorCode::StaleSchema,
+                format!("node {} has not received the latest schema change", self.own.node),
+            ));
+        }
+        // By the ID of an active-active table or of its stamps, if those are wanted: both IDs.
+        let mut stamped = BTreeMap::<TableId, (TableId, TableId)>::new();
+        for schema in self.schemas.values() {
+            if let Role::Active { stamps, .. } = schema.role()
+                && tables.contains(&stamps)
+            {
+                stamped.extend([schema.id, stamps].map(|id| (id, (schema.id, stamps))));
+            }
+        }
+        let mut out = Vec::new();
+        let next = self.store.export(
+            partition,
+            cursor,
+            |id| tables.contains(&id),
+            EXPORT_BYTES,
+            |image, epoch| {
+                if epoch > unchanged_since {
+                    return;
+                }
+                let Some(&(table, stamps)) = stamped.get(&image.table) else { return image.encode(&mut out) };
+                let find = |table| self.store.row(table, partition, image.tag, image.key);
+                let stamp = find(stamps).map(|row| CurrentRow::stored(&self.schemas[&stamps], row).row);
+                let notes = Notes {
+                    stamp: stamp.and_then(|row| Stamp::of(&row).ok()).unwrap_or_default(),
+                    ..Notes::default()
+                };
+                if image.table == table {
+                    RowChange { image, notes }.encode(&mut out);
+                } else if find(table).is_none() {
+                    let key_values = &stamp.and_then(|row| key_note(&row).ok()).unwrap_or_default();
+                    RowChange {
+                        image: Image { table, row: None, ..image },
+                        notes: Notes { key_values, ..notes },
+                    }
+                    .encode(&mut out);
+                }
+            },
+        );
+        #[cfg(feature = "mutations")]
+        if self.mutated(crate::mutation::Mutation::EndCopyEarly) {
+            return Ok((StreamReply::Export { next, epoch: unchanged_since }, out));
+        }
+        Ok((StreamReply::Export { next, epoch: self.epoch }, out))
+    }
+}

@@ -1,0 +1,150 @@
+//! Applies large committed write sets in slices. See `docs/internals/large-transactions.md`.
+//!
+//! Such a write set is logged and its outcome is recorded at the decision, so it does not hold its epoch open. Until it is
+//! applied, it keeps its locks at the primary, and readers of its rows wait. A replica has no locks, so it queues the later
+//! write sets of the partition behind it.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use smallvec::SmallVec;
+use twofold_proto::{
+    ids::{Epoch, PartitionId, Version},
+    message::{Image, Outcome, WriteSetHeader},
+    wire::Reader,
+};
+use twofold_storage::store::Place;
+
+use crate::worker::{
+    Worker,
+    context::{BYTES_PER_UNIT, ROW_WORK},
+};
+
+/// Rows that are brought into the cache together.
+const GROUP_ROWS: usize = 16;
+
+/// How far a committed write set is applied.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::worker) struct Applying {
+    pub epoch: Epoch,
+    /// The position of the next image.
+    offset: usize,
+}
+
+/// The slots of committed write sets that are not fully applied, by partition in commit order. No queue is empty.
+#[derive(Debug, Default)]
+pub(in crate::worker) struct Unapplied {
+    queues: BTreeMap<PartitionId, VecDeque<u32>>,
+    /// The partition whose turn is next.
+    next: PartitionId,
+}
+
+impl Unapplied {
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.queues.is_empty()
+    }
+
+    #[inline]
+    pub fn has(&self, partition: PartitionId) -> bool {
+        !self.is_empty() && self.queues.contains_key(&partition)
+    }
+
+    pub fn of(&self, partition: PartitionId) -> impl Iterator<Item = u32> {
+        self.queues.get(&partition).into_iter().flatten().copied()
+    }
+}
+
+impl Worker {
+    /// Whether a committed write set is applied in the step that decides it.
+    #[inline]
+    pub(super) fn applies_at_once(&self, header: &WriteSetHeader) -> bool {
+        let rows = u64::from(header.images);
+        let is_small = rows <= 1 || rows * ROW_WORK <= self.pacing.pace.least;
+        let overtakes = self.unapplied.has(header.partition) && !self.serves(header.partition);
+        #[cfg(feature = "mutations")]
+        let overtakes = overtakes && !self.mutated(crate::mutation::Mutation::OvertakeUnapplied);
+        rows == 0 || (is_small && !overtakes)
+    }
+
+    /// Queues a committed write set that is no longer open.
+    pub(super) fn apply_later(&mut self, slot: u32, epoch: Epoch) {
+        let write_set = self.write_sets.get_mut(slot).expect("it was just decided");
+        let WriteSetHeader { partition, images, .. } = write_set.header;
+        write_set.confirmed = true;
+        let interest = write_set.interest();
+        (interest.applying, interest.doubt) = (Some(Applying { epoch, offset: 0 }), None);
+        let queue = self.unapplied.queues.entry(partition).or_default();
+        queue.push_back(slot);
+        // Each small write set does its share, so that a queue shrinks however fast they arrive.
+        let share = if queue.len() > 1 && images as usize <= GROUP_ROWS { 2 } else { 0 };
+        for _ in 0..share {
+            self.apply_group(partition);
+        }
+        while self.pacing.applied < self.pacing.pace.slice && self.apply_group(partition) {}
+        self.counters.applied_later += u64::from(self.unapplied.has(partition));
+    }
+
+    pub(in crate::worker) fn apply_slice(&mut self) {
+        while self.pacing.applied < self.pacing.pace.slice {
+            let Unapplied { queues, next } = &self.unapplied;
+            let Some((&partition, _)) = queues.range(next..).chain(queues).next() else { return };
+            self.unapplied.next = PartitionId(partition.0 + 1);
+            while self.pacing.applied < self.pacing.pace.slice && self.apply_group(partition) {}
+        }
+    }
+
+    /// Applies all committed write sets of a partition now.
+    pub(super) fn apply_all(&mut self, partition: PartitionId) {
+        while self.apply_group(partition) {}
+    }
+
+    /// Applies the next few rows of a partition. Returns false if there are none.
+    fn apply_group(&mut self, partition: PartitionId) -> bool {
+        let Some(slot) = self.unapplied.of(partition).next() else { return false };
+        let write_set = self.write_sets.get_mut(slot).expect("queued write sets exist");
+        let Applying { epoch, offset } = write_set.applying().expect("it is queued");
+        let version = Version { epoch, number: write_set.header.number };
+        let end = write_set.images.len() - usize::from(write_set.reply_length);
+        let bytes = std::mem::take(&mut write_set.images);
+
+        let mut reader = Reader::new(&bytes[offset..end], "images");
+        let (mut group, mut work) = (SmallVec::<[Image<'_>; GROUP_ROWS]>::new(), 0);
+        while !reader.is_empty() && group.len() < GROUP_ROWS && work < self.pacing.pace.slice {
+            let image = Image::parse(&mut reader).expect("it was checked");
+            let indexes = self.schemas.get(&image.table).map_or(0, |schema| schema.indexes.len());
+            let copies = 1 + u64::from(self.store.versions().pins() > 0);
+            work += copies * (1 + indexes as u64) * ROW_WORK
+                + (image.row.map_or(0, |(_, body)| body.len()) / BYTES_PER_UNIT) as u64;
+            group.push(image);
+        }
+        let places = || group.iter().map(|&Image { table, tag, .. }| Place { table, partition, tag });
+        self.store.prefetch_entries(places());
+        self.store.prefetch_rows(places());
+        for image in group {
+            if self.keeps(image.table, image.schema_version) {
+                self.store.apply(partition, version, &image);
+                #[cfg(feature = "mutations")]
+                {
+                    self.observed.work += 1;
+                }
+            }
+        }
+        self.pacing.applied += work;
+        let offset = end - reader.rest().len();
+
+        let write_set = self.write_sets.get_mut(slot).expect("queued write sets exist");
+        write_set.images = bytes;
+        write_set.interest().applying = Some(Applying { epoch, offset });
+        if offset == end {
+            let queue = self.unapplied.queues.get_mut(&partition).expect("it is queued");
+            queue.pop_front();
+            if queue.is_empty() {
+                self.unapplied.queues.remove(&partition);
+            }
+            let write_set = self.write_sets.remove(slot).expect("just seen");
+            self.finish_write_set(write_set, Outcome::Committed(epoch));
+            self.resume_checkpoint();
+        }
+        true
+    }
+}

@@ -1,0 +1,263 @@
+//! The redo log of a worker. See `docs/internals/disk.md`.
+
+mod checkpoint;
+mod durability;
+mod load;
+
+use std::{collections::VecDeque, sync::Arc};
+
+use twofold_proto::{
+    ids::{Epoch, PartitionId, Version, ViewNumber},
+    limits::{KEY_BYTES_MAX, ROW_BYTES_MAX},
+    message::{CopyRow, Image, WriteSetHeader},
+    time::Time,
+    view::MemberState,
+    wire::{Malformed, Reader, Writer},
+};
+use twofold_storage::disk::{
+    frame::PAYLOAD_MAX,
+    redo::{put_catalog, put_complete, put_images, put_mirrored, put_reset, put_rows, put_time},
+};
+
+use self::checkpoint::Walk;
+use crate::{
+    disk::{FromDisk, Horizon, ToDisk},
+    local::Word,
+    worker::{Effect, Worker, ahead::prefetch_end},
+};
+
+/// Bytes of records that are handed over at a time; one record may be longer.
+const HANDED_BYTES: usize = 256 << 10;
+/// Bytes handed over and not on disk yet, past which a node that joins asks for no more partitions.
+const COPIED_AHEAD_BYTES: u64 = 16 << 20;
+
+// What waits to be handed over, and a record of as much, of which the last row may be as long as one can be.
+const _: () = assert!(2 * HANDED_BYTES + ROW_BYTES_MAX + KEY_BYTES_MAX + 1024 < PAYLOAD_MAX);
+
+/// Cuts what stands one behind the other, and was read before, into pieces for a record each: all that a transaction writes may
+/// be more than a frame takes.
+fn pieces<'b>(
+    mut left: &'b [u8],
+    skip: fn(&mut Reader<'b>) -> Result<(), Malformed>,
+) -> impl Iterator<Item = &'b [u8]> {
+    std::iter::from_fn(move || {
+        let mut end = left.len();
+        if end > HANDED_BYTES {
+            let mut reader = Reader::new(left, "piece");
+            while left.len() - reader.rest().len() < HANDED_BYTES && !reader.is_empty() {
+                skip(&mut reader).unwrap_or_else(|error| panic!("it was read before: {error}"));
+            }
+            end -= reader.rest().len();
+        }
+        let (piece, rest) = left.split_at(end);
+        left = rest;
+        (!piece.is_empty()).then_some(piece)
+    })
+}
+
+/// What the worker has to do with the disk.
+#[derive(Debug, Default)]
+pub(in crate::worker) struct Redo {
+    /// Records that have yet to be handed over.
+    records: Vec<u8>,
+    /// The bytes of them that are rows of arriving partitions.
+    moved: u64,
+    /// Bytes that were handed over, and how many of them are on disk.
+    handed: u64,
+    flushed: u64,
+    /// Blocks that wait for the next event-loop iteration, or for memory.
+    unloaded: VecDeque<(Arc<[u8]>, Arc<Horizon>)>,
+    /// Whether all that was on disk has been loaded.
+    pub loaded: bool,
+    /// The newest complete epoch that was logged, and those whose records are not flushed yet, with where these end.
+    logged: Epoch,
+    unflushed: VecDeque<(u64, Epoch)>,
+    /// All up to this epoch was loaded, and nothing later.
+    pub restored: Epoch,
+    /// Syncing: under this view all is copied, by this epoch; reported once that is flushed.
+    copied: Option<(ViewNumber, Epoch)>,
+    checkpoint: Option<Walk>,
+    /// The newest epoch that is on the disks of all nodes, and when some later ones began, the oldest first.
+    pub durable: Epoch,
+    begun: VecDeque<(Epoch, Time)>,
+    /// Commits up to this epoch wait for the disks; those of clients that have asked here, up to this one.
+    wanted: Epoch,
+    asked: Epoch,
+    pub congested: bool,
+}
+
+impl Worker {
+    /// A write set is committed.
+    #[inline]
+    pub(super) fn log_commit(&mut self, header: &WriteSetHeader, epoch: Epoch, images: &[u8]) {
+        if header.images > 0 {
+            let version = Version { epoch, number: header.number };
+            if self.is_mirrored(header) {
+                return self.log_mirrored(header.partition, version, images);
+            }
+            for piece in pieces(images, |reader| Image::parse(reader).map(drop)) {
+                let before = self.redo.records.len();
+                put_images(header.partition, version, &mut self.redo.records, |out| out.put(piece));
+                prefetch_end(&self.redo.records, self.redo.records.len() - before);
+                self.hand_over(HANDED_BYTES);
+            }
+        }
+    }
+
+    #[cold]
+    fn log_mirrored(&mut self, partition: PartitionId, version: Version, images: &[u8]) {
+        for piece in pieces(images, |reader| Image::parse(reader).map(drop)) {
+            put_mirrored(partition, version, piece, &mut self.redo.records);
+            self.hand_over(HANDED_BYTES);
+        }
+        if self.serves(partition) {
+            self.succeed_source(partition);
+        }
+    }
+
+    /// Voids the rows that the disk may have from an earlier stay of an arriving partition.
+    pub(in crate::worker) fn log_reset(&mut self, partition: PartitionId) {
+        #[cfg(feature = "mutations")]
+        if self.mutated(crate::mutation::Mutation::SkipPartitionReset) {
+            return;
+        }
+        put_reset(partition, &mut self.redo.records);
+        self.hand_over(HANDED_BYTES);
+    }
+
+    /// Rows were copied to this node.
+    pub(in crate::worker) fn log_rows(&mut self, partition: PartitionId, rows: &[u8]) {
+        for piece in pieces(rows, |reader| CopyRow::parse(reader).map(drop)) {
+            put_rows(partition, &mut self.redo.records, |out| out.put(piece));
+            self.redo.moved += if self.moves.is_copying(partition) { piece.len() as u64 } else { 0 };
+            self.hand_over(HANDED_BYTES);
+        }
+    }
+
+    /// A row was removed that the primary has not.
+    pub(super) fn log_image(&mut self, partition: PartitionId, version: Version, image: &Image<'_>) {
+        put_images(partition, version, &mut self.redo.records, |out| image.encode(out));
+        self.hand_over(HANDED_BYTES);
+    }
+
+    pub(in crate::worker) fn log_catalog(&mut self, epoch: Epoch, version: u64) {
+        put_catalog(epoch, version, &mut self.redo.records);
+        self.hand_over(HANDED_BYTES);
+    }
+
+    /// Hands over what is logged, if it is that much.
+    fn hand_over(&mut self, least: usize) {
+        if self.redo.records.len() >= least.max(1) {
+            self.append(false);
+        }
+    }
+
+    /// Hands over what is logged; `urgent`: to be flushed at once.
+    fn append(&mut self, urgent: bool) {
+        // The next ones will be about as many.
+        let room = Vec::with_capacity(self.redo.records.len() + self.redo.records.len() / 8);
+        let records = std::mem::replace(&mut self.redo.records, room);
+        assert!(
+            records.len() <= PAYLOAD_MAX,
+            "{} bytes of records are more than a frame takes",
+            records.len()
+        );
+        self.redo.handed += records.len() as u64;
+        if self.redo.moved > 0 {
+            self.effects
+                .push(Effect::Disk(ToDisk::Moved(self.own.worker, std::mem::take(&mut self.redo.moved))));
+        }
+        let message = ToDisk::Append { worker: self.own.worker, records, urgent };
+        self.effects.push(Effect::Disk(message));
+    }
+
+    /// Whether it holds all that it has to hold.
+    fn is_whole(&self) -> bool {
+        self.redo.loaded
+            && (self.state >= Some(MemberState::Ready)
+                || self.redo.copied.is_some_and(|(view, _)| view == self.view.number))
+    }
+
+    /// An epoch has ended.
+    pub(in crate::worker) fn log_epoch(&mut self) {
+        if self.is_whole() && self.complete > self.redo.logged {
+            put_complete(self.complete, &mut self.redo.records);
+            put_time(self.time, &mut self.redo.records);
+            #[cfg(feature = "mutations")]
+            if self.mutated(crate::mutation::Mutation::DurableBeforeFlush) {
+                self.tell_node(Word::Durable(self.complete));
+            }
+            self.redo.logged = self.complete;
+            let end = self.redo.handed + self.redo.records.len() as u64;
+            self.redo.unflushed.push_back((end, self.complete));
+            self.append(self.is_hurried());
+        }
+        self.hand_over(0);
+    }
+
+    /// Syncing: all is copied from the primaries of this view.
+    pub(super) fn all_copied(&mut self) {
+        if self.redo.copied.is_none_or(|(view, _)| view != self.view.number) {
+            let (view, epoch) = (self.view.number, self.epoch);
+            self.redo.copied = Some((view, epoch));
+            #[cfg(feature = "mutations")]
+            if self.mutated(crate::mutation::Mutation::UpBeforeDurable) {
+                self.tell_node(Word::Durable(epoch));
+                self.tell_node(Word::Copied(view, epoch));
+            }
+        }
+    }
+
+    pub(in crate::worker) fn on_disk(&mut self, message: FromDisk) {
+        match message {
+            FromDisk::Load(block, horizon) => {
+                // It says whose replica this worker is. The node's word may come later.
+                self.adopt_view(horizon.view.clone());
+                #[cfg(feature = "mutations")]
+                let horizon = match self.mutated(crate::mutation::Mutation::RestorePastCut) {
+                    true => Arc::new(horizon.past()),
+                    false => horizon,
+                };
+                self.redo.unloaded.push_back((block, horizon));
+                self.load_blocks();
+            }
+            FromDisk::LoadEnd(restored) => self.on_load_end(restored),
+            FromDisk::Flushed(bytes) => self.on_flushed(bytes),
+            FromDisk::Checkpoint => {
+                self.hand_over(0);
+                let newest = self.epoch.max(self.redo.restored);
+                let withheld = (!self.unapplied.is_empty()).then_some(0);
+                self.redo.checkpoint = Some(Walk { newest, withheld, ..Walk::default() });
+                let message = ToDisk::Begin(self.own.worker, self.store.used_bytes());
+                self.effects.push(Effect::Disk(message));
+            }
+            FromDisk::Log(client, request, result) => self.answer_stream(client, request, &result),
+            FromDisk::RowFiles(message) => self.on_row_files(message),
+            FromDisk::Budget(bytes) => self.continue_checkpoint(bytes),
+        }
+    }
+
+    /// Whether the disk keeps up with what is copied to this node.
+    pub(in crate::worker) fn disk_keeps_up(&self) -> bool {
+        self.redo.handed - self.redo.flushed <= COPIED_AHEAD_BYTES && !self.awaits_spill(0)
+    }
+
+    fn on_flushed(&mut self, bytes: u64) {
+        self.redo.flushed = bytes;
+        self.pacing.unthrottle();
+        self.continue_copy_in();
+        let mut durable = None;
+        while let Some((_, epoch)) = self.redo.unflushed.pop_front_if(|(end, _)| *end <= bytes) {
+            durable = Some(epoch);
+        }
+        let Some(durable) = durable else { return };
+        self.tell_node(Word::Durable(durable));
+        let view = self.view.number;
+        if let Some((copied, epoch)) = self.redo.copied
+            && copied == view
+            && durable >= epoch
+        {
+            self.tell_node(Word::Copied(view, epoch));
+        }
+    }
+}

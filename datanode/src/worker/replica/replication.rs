@@ -1,0 +1,162 @@
+//! Sends write sets and decisions from the primary to the other replicas.
+
+use twofold_proto::{
+    ids::{PartitionId, ViewNumber},
+    message::{DecideOrd, Kind, Outcome},
+};
+
+use super::{partition::Part, write_sets::WriteSet};
+use crate::worker::{
+    Worker,
+    context::{Action, outstanding},
+    participant::Origin,
+    tasks::Task,
+};
+
+impl Worker {
+    /// Sends a new write set to every replica that gets it, and waits for those that count.
+    ///
+    /// With a single participant and a single other replica it is committed as soon as it is there, whoever lives on: so that
+    /// replica is told at once.
+    pub(in crate::worker) fn replicate(&mut self, slot: u32) {
+        let write_set = self.write_sets.get_mut(slot).expect("it was just opened");
+        let header = write_set.header;
+        *self.open_epochs.entry(header.prepared).or_default() += 1;
+        let replicas = &self.partitions[usize::from(header.partition.0)].replicas;
+        let mut kind = Kind::WriteSetReq;
+        let is_alone = header.participants == 1 && !header.refusal;
+        if is_alone && let [(link, Part::Counts)] = replicas[..] {
+            (kind, write_set.commits_at) = (Kind::CommitOrd, Some(link));
+        }
+        #[cfg(feature = "mutations")]
+        if is_alone && self.mutation == Some(crate::mutation::Mutation::CommitAtFirstReplica) {
+            kind = Kind::CommitOrd;
+        }
+        for &(link, part) in replicas {
+            let Some(link) = self.links.get_mut(link).filter(|_| part >= Part::Gets) else { continue };
+            link.send(kind as u8, 0, |out| write_set.encode(out));
+            if part == Part::Counts {
+                link.want_acknowledgement();
+            }
+        }
+        self.counters.write_sets += 1;
+        self.await_confirmation(slot);
+    }
+
+    /// The write set is confirmed when all replicas that count have what was sent to them so far.
+    pub(in crate::worker) fn await_confirmation(&mut self, slot: u32) {
+        let write_set = self.write_sets.get_mut(slot).expect("it is open");
+        write_set.confirmed = false;
+        write_set.awaits = self.view.number;
+        let header = &write_set.header;
+        let (partition, number) = (header.partition, header.number);
+        let action = Action::Confirm { slot, partition, number, view: self.view.number };
+        let links = &self.links;
+        let counted = self.partitions[usize::from(partition.0)].replicas(Part::Counts);
+        #[cfg(feature = "mutations")]
+        let counted =
+            counted.filter(|_| self.mutation != Some(crate::mutation::Mutation::CommitWithoutReplicas));
+        let outstanding = counted.filter_map(|link| outstanding(links, link));
+        self.waits.add(outstanding, action, &mut self.tasks);
+    }
+
+    /// The disk knows the views up to this one.
+    pub(in crate::worker) fn on_remembered(&mut self, view: ViewNumber) {
+        self.remembered = self.remembered.max(view);
+        if !self.is_unheard_of() {
+            self.tasks.extend(self.unremembered.drain(..).map(Task::Done));
+        }
+    }
+
+    /// Whether what is committed now would be missing at somebody who, for all that is on disk here, has everything: if this
+    /// node dies, and the register is lost, that one would serve in its place.
+    pub(in crate::worker) fn is_unheard_of(&self) -> bool {
+        #[cfg(feature = "mutations")]
+        if self.mutated(crate::mutation::Mutation::CommitUnheardOf) {
+            return false;
+        }
+        self.remembered < self.bereaved
+    }
+
+    /// The replicas that `view` counts have acknowledged the write set that was in this slot.
+    pub(in crate::worker) fn on_acknowledged(
+        &mut self,
+        slot: u32,
+        partition: PartitionId,
+        number: u64,
+        view: ViewNumber,
+    ) {
+        // Under a newer view it was put to wait again, or is another primary's.
+        // A slot is used again; a number names a write set of its partition alone.
+        let waits = |set: &&WriteSet| set.header.number == number && !set.confirmed && set.awaits == view;
+        let Some(write_set) = self.write_sets.get(slot).filter(waits) else { return };
+        if write_set.header.partition != partition {
+            self.counters.strayed += 1;
+            #[cfg(feature = "mutations")]
+            if self.mutated(crate::mutation::Mutation::ConfirmBySlotAlone) {
+                return self.confirmed(slot);
+            }
+            return;
+        }
+        let state = &self.partitions[usize::from(write_set.header.partition.0)];
+        if state.primary == Some(self.own) && state.serving {
+            self.confirmed(slot);
+        }
+    }
+
+    /// The write set is on all replicas that count.
+    fn confirmed(&mut self, slot: u32) {
+        let write_set = self.write_sets.get_mut(slot).expect("it is open");
+        write_set.confirmed = true;
+        let (header, local) = (write_set.header, write_set.local);
+        #[cfg(feature = "mutations")]
+        self.note_confirmed(&header);
+        if header.refusal {
+            return self.decide(slot, Outcome::Aborted);
+        }
+        let alone = header.participants == 1;
+        let local = local.and_then(|local| self.locals.get(local));
+        let independent = local.is_some_and(|local| !matches!(local.origin, Origin::Coordinated(_)));
+        if independent {
+            return self.decide(slot, Outcome::Committed(header.stamp));
+        }
+        self.answer_leader(slot);
+        self.confirm_to_coordinator(slot);
+        let Some(write_set) = self.write_sets.get(slot) else { return };
+        if write_set.doubt().is_some() {
+            if alone { self.decide(slot, Outcome::Committed(header.stamp)) } else { self.try_resolve(slot) }
+        }
+    }
+
+    /// Ends an open write set at its primary: applies it or not, frees its locks, tells the replicas.
+    pub(in crate::worker) fn decide(&mut self, slot: u32, outcome: Outcome) {
+        let WriteSet { header, commits_at, .. } = *self.write_sets.get(slot).expect("it is open");
+        assert!(
+            commits_at.is_none() || outcome == Outcome::Committed(header.stamp),
+            "{outcome:?} {header:?}"
+        );
+        let order = DecideOrd {
+            partition: header.partition,
+            number: header.number,
+            transaction: header.transaction,
+            outcome,
+        };
+        for link in self.partitions[usize::from(header.partition.0)].replicas(Part::Gets) {
+            if let Some(link) = self.links.get_mut(link).filter(|_| commits_at != Some(link)) {
+                link.send_later(Kind::DecideOrd as u8, 0, |out| order.encode(out));
+            }
+        }
+        self.less_open(header.prepared);
+        self.answer_decided(slot, outcome);
+        self.close(slot, outcome);
+    }
+
+    /// The write set is confirmed: tells whoever waits for that.
+    pub(in crate::worker) fn confirm_to_coordinator(&mut self, slot: u32) {
+        let WriteSet { header, answer_coordinator, .. } = self.write_sets.get_mut(slot).expect("confirmed");
+        if std::mem::take(answer_coordinator) {
+            let header = *header;
+            self.send_prepare_conf(header.coordinator, header.transaction, header.partition, header.stamp);
+        }
+    }
+}

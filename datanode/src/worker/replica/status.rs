@@ -1,0 +1,144 @@
+//! Answers a client that asks for the outcome of a transaction.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use twofold_proto::{
+    ids::{Incarnation, TransactionId},
+    links::LinkId,
+    message::{Kind, Outcome, Status, StatusConf, StatusReq, put_control},
+    time::{Duration, Time},
+    wire::Malformed,
+};
+
+use crate::worker::Worker;
+
+/// Transactions that were called aborted before they came, and how long they are kept: no request takes as long to come
+/// once somebody else can ask about it.
+const DISOWNED_MAX: usize = 1 << 16;
+const DISOWNED_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Transactions that never came, and that somebody else than their session was told are aborted.
+#[derive(Debug, Default)]
+pub(in crate::worker) struct Disowned {
+    ids: BTreeMap<TransactionId, Time>,
+    /// When each is looked at again.
+    order: VecDeque<(Time, TransactionId)>,
+}
+
+impl Disowned {
+    pub fn contains(&self, id: TransactionId) -> bool {
+        self.ids.contains_key(&id)
+    }
+
+    fn insert(&mut self, id: TransactionId, now: Time) {
+        self.ids.insert(id, now);
+        self.order.push_back((now, id));
+    }
+
+    /// The session has ended.
+    pub fn forget(&mut self, session: Incarnation) {
+        self.ids.retain(|id, _| id.session != session);
+    }
+
+    fn forget_old(&mut self, now: Time) {
+        while let Some(&(since, id)) = self.order.front()
+            && now.since(since) >= DISOWNED_TIMEOUT
+        {
+            self.order.pop_front();
+            if self.ids.get(&id) == Some(&since) {
+                self.ids.remove(&id);
+            }
+        }
+    }
+}
+
+impl Worker {
+    pub(in crate::worker) fn forget_old_disowned(&mut self) {
+        self.disowned.forget_old(self.now);
+    }
+
+    /// A client asks what became of a transaction (`StatusReq`).
+    pub(in crate::worker) fn on_status(
+        &mut self,
+        client: LinkId,
+        request: &StatusReq,
+    ) -> Result<(), Malformed> {
+        if usize::from(request.partition.0) >= self.partitions.len() {
+            return Err(Malformed("StatusReq"));
+        }
+        let id = request.transaction;
+        self.promote_all();
+        let (status, reply) = match self.outcomes.find_with_reply(request.partition, id) {
+            Some((outcome, reply)) => (Status::Decided(outcome), reply),
+            None => (self.status(client, request), self.committed_reply(id)),
+        };
+        // Only the session that sent the operations can use their results.
+        let reply = if self.session(client) == id.session { reply.to_vec() } else { Vec::new() };
+        let conf = StatusConf { request: request.request, status };
+        if let Some(link) = self.client_link(client) {
+            link.send(Kind::StatusConf as u8, 0, |out| {
+                put_control(out, &conf);
+                out.extend_from_slice(&reply);
+            });
+        }
+        Ok(())
+    }
+
+    /// The status of a transaction whose outcome is not recorded in the partition here.
+    fn status(&mut self, client: LinkId, request: &StatusReq) -> Status {
+        let id = request.transaction;
+        if !request.disowned && self.is_coordinator_alive(&request.coordinator) {
+            if request.coordinator != self.coordinator_here() {
+                return Status::AskElsewhere;
+            }
+            let open =
+                self.coordinated.contains_key(&id) || self.find_write_set(request.partition, id).is_some();
+            let waiting = || self.locals.iter().any(|(_, local)| local.id == id);
+            let read = || self.outcomes.find_read(id, request.commit_number).map(Outcome::Committed);
+            let may_have_read = self.outcomes.may_have_read(id.session, request.commit_number);
+            return match self.coordinated_outcome(id).or_else(read) {
+                Some(outcome) => Status::Decided(outcome),
+                None if open || waiting() => Status::Pending,
+                None if may_have_read || self.was_confirmed(request) => Status::Finished,
+                // It never came, or it has ended: the partition knows. The session's requests come in order, so none can
+                // come after its own question. After another's one could: it is refused from now on.
+                None if self.session(client) == id.session => Status::Disowned,
+                None if self.disowned.ids.len() >= DISOWNED_MAX => Status::Pending,
+                #[cfg(feature = "mutations")]
+                None if self.mutated(crate::mutation::Mutation::NotFoundMeansAborted) => {
+                    Status::Decided(Outcome::Aborted)
+                }
+                None => {
+                    self.disowned.insert(id, self.now);
+                    Status::Disowned
+                }
+            };
+        }
+        let state = &self.partitions[usize::from(request.partition.0)];
+        if state.primary != Some(self.own) {
+            return Status::AskElsewhere;
+        }
+        if !state.serving || !self.has_lease() || self.find_write_set(request.partition, id).is_some() {
+            return Status::Pending;
+        }
+        if self.was_confirmed(request) {
+            return Status::Finished;
+        }
+        if request.disowned {
+            // The TC ends nothing that is not decided here.
+            return Status::Decided(Outcome::Aborted);
+        }
+        // The client hears of the refusal when it asks again, once all replicas have it. It need not be kept longer than
+        // others may be in doubt: who asks late gets another. What the question says of itself is not to be relied on.
+        if self.check_outcomes().is_ok() {
+            self.plant_refusal(request.partition, id, 0, request.coordinator, self.epoch);
+        }
+        Status::Pending
+    }
+
+    fn was_confirmed(&self, request: &StatusReq) -> bool {
+        self.outcomes.has_confirmed(request.transaction.session, request.commit_number)
+            || self.outcomes.may_have_forgotten(request.epoch)
+            || (request.epoch <= self.complete && !self.outcomes.knows(request.transaction.session))
+    }
+}

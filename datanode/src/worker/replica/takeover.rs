@@ -1,0 +1,429 @@
+//! Changes a partition's primary: the old one steps down, and the new one reconciles the replicas before it serves.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use twofold_proto::{
+    error::{Error, ErrorCode},
+    ids::{Endpoint, NodeId, PartitionId, TransactionId, ViewNumber},
+    links::LinkId,
+    message::{DecideOrd, Kind, Life, Outcome, ReplicaState, ReplicaStateOrd},
+    partition_set::PartitionSet,
+    topology::Phase,
+    view::{MemberState, View},
+};
+
+use super::{
+    outcomes::OUTCOMES_IN_MESSAGE,
+    partition::{Parked, Part},
+};
+use crate::worker::{
+    Worker,
+    participant::{Local, Origin},
+    tasks::Task,
+};
+
+impl Worker {
+    /// Members of the group that the view dropped may hold a lease until the node says that they are fenced. And what is committed
+    /// without one that was counted may be committed here alone.
+    pub(super) fn remember_unfenced(&mut self, before: &View) {
+        let buddies: BTreeSet<NodeId> = before.replica_peers(&self.config, self.own.node).collect();
+        for member in &before.members {
+            let life = Life { node: member.node, incarnation: member.incarnation };
+            let dropped = !self.view.contains(member.node, member.incarnation);
+            if !dropped || !buddies.contains(&member.node) {
+                continue;
+            }
+            if !self.fenced.contains(&life) {
+                self.unfenced.insert(life);
+            }
+            if member.state >= MemberState::Ready {
+                self.bereaved = self.view.number;
+            }
+        }
+        #[cfg(feature = "mutations")]
+        if self.mutated(crate::mutation::Mutation::SkipFence) {
+            self.unfenced.clear();
+        }
+    }
+
+    /// Gives every partition its new primary and replicas. Returns those whose primary changed. `held` are the
+    /// partitions that had a replica here in the `previous` view.
+    pub(super) fn update_partitions(
+        &mut self,
+        previous: &View,
+        held: &PartitionSet,
+    ) -> BTreeSet<PartitionId> {
+        let mut changed = BTreeSet::new();
+        let mut words = BTreeMap::new();
+        let mut recent = self.outcomes.recent();
+        for number in 0..self.map.partitions() {
+            let partition = PartitionId(number);
+            let primary = self.map.primary(partition);
+            let before = std::mem::replace(&mut self.partition(partition).primary, primary);
+            // The life counts too: a primary that came back under its id is another.
+            let same_life = before.is_none_or(|before| before == self.own || self.is_same_life(before.node));
+            let moved = before != primary || !same_life;
+            if moved {
+                changed.insert(partition);
+            }
+            if !self.is_replica(partition) {
+                if held.contains(partition) {
+                    self.leave_partition(partition, previous);
+                }
+                continue;
+            }
+            if !held.contains(partition) {
+                self.partition(partition).changed = self.view.number;
+            }
+            self.update_replicas(partition, moved);
+            if moved {
+                let decided = recent.remove(&partition).unwrap_or_default();
+                self.primary_changed(partition, before, primary, decided, &mut words);
+            } else if primary == Some(self.own) {
+                self.replicas_changed(partition);
+            }
+        }
+        self.copies.retain(|copy| self.partitions[usize::from(copy.partition.0)].has_replica(copy.link));
+        // While this node loads nothing may be written over what it has.
+        if self.redo.loaded {
+            self.send_replica_states(words);
+        }
+        self.known_lives = self.view.members.iter().map(|member| (member.node, member.incarnation)).collect();
+        changed
+    }
+
+    pub(super) fn send_replica_states(
+        &mut self,
+        words: BTreeMap<Endpoint, Vec<(PartitionId, ReplicaState)>>,
+    ) {
+        for (primary, word) in words {
+            let Some(&link) = self.data_links.get(&primary) else { continue };
+            for order in split_words(self.view.number, word) {
+                self.send_control(link, Kind::ReplicaStateOrd, &order);
+            }
+        }
+    }
+
+    fn is_same_life(&self, node: NodeId) -> bool {
+        let now = self.view.member(node).map(|member| member.incarnation);
+        self.known_lives.get(&node).copied() == now
+    }
+
+    fn update_replicas(&mut self, partition: PartitionId, moved: bool) {
+        let state = &mut self.partitions[usize::from(partition.0)];
+        let before = std::mem::take(&mut state.replicas);
+        for replica in self.map.replicas(partition) {
+            let Some(&link) = self.data_links.get(&replica.endpoint) else { continue };
+            // Who joins copies anew from a new primary, and goes on with one that stays.
+            let kept = before.iter().find(|(other, _)| *other == link && !moved);
+            let part = match replica.state {
+                MemberState::Syncing => kept.map_or(Part::None, |(_, part)| (*part).min(Part::Included)),
+                MemberState::Ready | MemberState::Up => Part::Counts,
+            };
+            state.replicas.push((link, part));
+        }
+    }
+
+    fn primary_changed(
+        &mut self,
+        partition: PartitionId,
+        before: Option<Endpoint>,
+        primary: Option<Endpoint>,
+        decided: Vec<(u64, TransactionId, Outcome)>,
+        words: &mut BTreeMap<Endpoint, Vec<(PartitionId, ReplicaState)>>,
+    ) {
+        let view = self.view.number;
+        if before == Some(self.own) {
+            self.step_down(partition);
+        }
+        let state = self.partition(partition);
+        (state.serving, state.changed) = (false, view);
+        self.all_served = None;
+        if primary == Some(self.own) {
+            let others: Vec<NodeId> = self
+                .map
+                .replicas(partition)
+                .iter()
+                .filter(|replica| replica.endpoint != self.own && replica.state >= MemberState::Ready)
+                .map(|replica| replica.endpoint.node)
+                .collect();
+            let state = self.partition(partition);
+            state.handover.since = view;
+            state.handover.missing = others;
+            self.take_early_states(partition);
+        } else if self.state >= Some(MemberState::Ready) {
+            let open = self.partitions[usize::from(partition.0)]
+                .open
+                .iter()
+                .map(|&slot| self.write_sets.get(slot).expect("open").header)
+                .map(|header| (header.number, header.transaction))
+                .collect();
+            if let Some(primary) = primary {
+                let word = ReplicaState { open, decided, goes_on: false };
+                words.entry(primary).or_default().push((partition, word));
+            }
+        } else {
+            self.renew_copy(partition);
+        }
+    }
+
+    /// Serves the partition no more: transactions that are not prepared lose, the others become what they are at
+    /// any replica.
+    fn step_down(&mut self, partition: PartitionId) {
+        self.partition(partition).handover.parked.clear();
+        if !self.partition(partition).serving {
+            return;
+        }
+        let open = self.partition(partition).open.clone();
+        for slot in open {
+            let write_set = self.write_sets.get_mut(slot).expect("open");
+            let local = write_set.step_down();
+            let header = write_set.header;
+            self.less_open(header.prepared);
+            let independent = |local: &u32| {
+                let local = self.locals.get(*local).expect("it is prepared");
+                !matches!(local.origin, Origin::Coordinated(_))
+            };
+            if let Some(local) = local.filter(independent) {
+                self.coordinate_independent(local, &header);
+            }
+        }
+        for slot in self.unapplied.of(partition) {
+            self.write_sets.get_mut(slot).expect("queued write sets exist").step_down();
+        }
+        let here = |local: &Local| local.partitions.get(partition).is_some();
+        let here: Vec<u32> =
+            self.locals.iter().filter(|(_, local)| here(local)).map(|(slot, _)| slot).collect();
+        for slot in here {
+            let Some(local) = self.locals.get(slot) else { continue };
+            let prepared = local.partitions.get(partition).is_some_and(|here| here.write_set.is_some());
+            if prepared || local.prepared {
+                // What is prepared is the new primary's. What else a transaction in Prepare has, it refuses.
+                self.release_partition(slot, partition);
+            } else {
+                let text = format!("node {} is handing over partition {partition}", self.own.node);
+                self.fail_local(slot, Error::new(ErrorCode::PrimaryChanged, text));
+            }
+        }
+        self.lose_ranges(partition);
+        self.copies.retain(|copy| copy.partition != partition);
+    }
+
+    /// Still its primary, with other replicas: those that left are not waited for, and those that count now are.
+    fn replicas_changed(&mut self, partition: PartitionId) {
+        let view = self.view.clone();
+        self.partition(partition).handover.missing.retain(|&node| view.counts(node));
+        if !self.partition(partition).serving {
+            return;
+        }
+        let open = self.partition(partition).open.clone();
+        for slot in open {
+            if self.write_sets.get(slot).is_some_and(|write_set| !write_set.confirmed) {
+                self.await_confirmation(slot);
+            }
+        }
+    }
+
+    /// The word of another replica (`ReplicaStateOrd`).
+    pub(in crate::worker) fn on_replica_state(&mut self, node: NodeId, order: ReplicaStateOrd) {
+        for (partition, word) in order.partitions {
+            let Some(state) = self.partitions.get_mut(usize::from(partition.0)) else { continue };
+            match state.handover.states.get_mut(&node) {
+                Some((view, before)) if *view == order.view && before.goes_on => {
+                    before.open.extend(word.open);
+                    before.decided.extend(word.decided);
+                    before.goes_on = word.goes_on;
+                }
+                _ => _ = state.handover.states.insert(node, (order.view, word)),
+            }
+            self.take_early_states(partition);
+            self.try_serve(partition);
+        }
+    }
+
+    /// Counts the words that came under a view at least as new as that which made this worker the primary.
+    fn take_early_states(&mut self, partition: PartitionId) {
+        let state = &mut self.partitions[usize::from(partition.0)];
+        let since = state.handover.since;
+        state.handover.states.retain(|_, (view, _)| *view >= since);
+        let states = &state.handover.states;
+        state.handover.missing.retain(|node| states.get(node).is_none_or(|(_, word)| word.goes_on));
+    }
+
+    pub(in crate::worker) fn try_serve_all(&mut self) {
+        for partition in 0..self.map.partitions() {
+            self.try_serve(PartitionId(partition));
+        }
+    }
+
+    /// Serves a partition if nothing is missing for it any more.
+    fn try_serve(&mut self, partition: PartitionId) {
+        let state = &mut self.partitions[usize::from(partition.0)];
+        let may = self.redo.loaded && self.unfenced.is_empty();
+        if state.serving || state.primary != Some(self.own) || !may {
+            return;
+        }
+        #[cfg(feature = "mutations")]
+        if self.mutation == Some(crate::mutation::Mutation::ServeBeforeReconciling) {
+            state.handover.missing.clear();
+        }
+        if !state.handover.missing.is_empty() {
+            return;
+        }
+        let has_work = !state.open.is_empty();
+        if has_work && self.pacing.is_spent() {
+            self.pacing.has_takeovers = true;
+            return;
+        }
+        self.learn_decisions(partition);
+        // Committed rows have no locks here, so they must all be in the store before anybody can read or change them.
+        if self.unapplied.has(partition) {
+            self.pacing.has_takeovers = true;
+            return;
+        }
+        self.finish_releases(partition);
+        self.counters.takeovers += 1;
+        self.succeed_source(partition);
+        self.reconcile(partition);
+        self.rebuild_locks(partition);
+        self.partition(partition).serving = true;
+        self.query_scans.served.insert(partition);
+        self.all_served = None;
+        self.entering.serves(partition);
+        let open = self.partition(partition).open.clone();
+        for slot in open {
+            self.await_confirmation(slot);
+            let header = self.write_sets.get(slot).expect("open").header;
+            if !header.refusal && !self.is_coordinator_alive(&header.coordinator) {
+                self.doubt(slot);
+            }
+        }
+        for parked in std::mem::take(&mut self.partition(partition).handover.parked) {
+            match parked {
+                // What a TC said that has left the view meanwhile does not count.
+                Parked::Prepare(coordinator, ..) | Parked::Decide(coordinator, _)
+                    if !self.is_coordinator_alive(&coordinator) => {}
+                Parked::Prepare(coordinator, request, reply) => self.on_prepare(coordinator, request, &reply),
+                Parked::Decide(coordinator, request) => self.on_decide(coordinator, request),
+                Parked::Outcome(link, request) => self.tasks.push_back(Task::Outcome { link, request }),
+                Parked::Copy(link, since) => self.begin_copy(link, partition, since),
+            }
+        }
+    }
+
+    /// What other replicas know to be decided is decided here.
+    fn learn_decisions(&mut self, partition: PartitionId) {
+        let states = std::mem::take(&mut self.partition(partition).handover.states);
+        for &(number, transaction, outcome) in states.values().flat_map(|(_, state)| &state.decided) {
+            let Some(slot) = self.find_numbered(partition, number) else { continue };
+            if self.write_sets.get(slot).expect("open").header.transaction == transaction {
+                self.close(slot, outcome);
+            }
+        }
+        self.partition(partition).handover.states = states;
+    }
+
+    /// Makes the replicas agree, after [`Worker::learn_decisions`]. This replica is the truth: what others have open and it does
+    /// not is decided, or dropped; what it has open and they do not is sent.
+    fn reconcile(&mut self, partition: PartitionId) {
+        let states = std::mem::take(&mut self.partition(partition).handover.states);
+        let replicas = self.map.replicas(partition).to_vec();
+        let open: Vec<u32> = self.partition(partition).open.iter().copied().collect();
+        // Who is joining gets a copy.
+        for replica in replicas.into_iter().filter(|replica| replica.state >= MemberState::Ready) {
+            let Some(&link) = self.data_links.get(&replica.endpoint) else { continue };
+            let theirs = states.get(&replica.endpoint.node).map_or(&[][..], |(_, theirs)| &theirs.open);
+            for &(number, transaction) in theirs {
+                self.tell_decision(link, partition, number, transaction);
+            }
+            for &slot in &open {
+                let write_set = self.write_sets.get(slot).expect("open");
+                let header = &write_set.header;
+                if theirs.contains(&(header.number, header.transaction)) {
+                    continue;
+                }
+                if let Some(link) = self.links.get_mut(link) {
+                    link.send(Kind::WriteSetReq as u8, 0, |out| write_set.encode(out));
+                }
+            }
+            if let Some(link) = self.links.get_mut(link) {
+                link.want_acknowledgement();
+            }
+        }
+        for slot in open {
+            let prepared = self.write_sets.get(slot).expect("open").header.prepared;
+            *self.open_epochs.entry(prepared).or_default() += 1;
+        }
+    }
+
+    /// Says what became of a write set that another replica has open, unless it is open here too.
+    fn tell_decision(
+        &mut self,
+        link: LinkId,
+        partition: PartitionId,
+        number: u64,
+        transaction: TransactionId,
+    ) {
+        let open = self.find_numbered(partition, number).and_then(|slot| self.write_sets.get(slot));
+        if open.is_some_and(|open| open.header.transaction == transaction) {
+            return;
+        }
+        #[cfg(feature = "mutations")]
+        if self.mutated(crate::mutation::Mutation::ForgetOutcomes) {
+            return;
+        }
+        // A write set that this replica lacks was never confirmed: to drop it is to refuse it.
+        let outcome = self.outcomes.find(partition, transaction).unwrap_or(Outcome::Aborted);
+        let order = DecideOrd { partition, number, transaction, outcome };
+        if let Some(link) = self.links.get_mut(link) {
+            link.send(Kind::DecideOrd as u8, 0, |out| order.encode(out));
+        }
+    }
+
+    /// Stops replicating a partition whose move was completed or cancelled by the view that follows `before`.
+    fn leave_partition(&mut self, partition: PartitionId, before: &View) {
+        let state = self.partition(partition);
+        // No message about it is accepted until it returns.
+        state.changed = ViewNumber(u64::MAX);
+        state.replicas.clear();
+        *state.handover = Default::default();
+        for slot in std::mem::take(&mut state.open) {
+            let write_set = self.write_sets.remove(slot).expect("it was open");
+            self.finish_write_set(write_set, Outcome::Aborted);
+        }
+        self.copy_in.cancel(partition);
+        let was_owner = before.batch().is_some_and(|batch| batch.phase == Phase::Switched);
+        #[cfg(feature = "mutations")]
+        let was_owner = was_owner && !self.mutated(crate::mutation::Mutation::FreePinnedPartitions);
+        self.reclaim.depart(partition, if was_owner { self.moves.switched } else { ViewNumber::default() });
+    }
+}
+
+/// What a replica says to one primary, in messages of a bounded size.
+pub(in crate::worker) fn split_words(
+    view: ViewNumber,
+    words: Vec<(PartitionId, ReplicaState)>,
+) -> Vec<ReplicaStateOrd> {
+    let mut orders = Vec::new();
+    let mut partitions = Vec::new();
+    let mut room = OUTCOMES_IN_MESSAGE;
+    for (partition, mut word) in words {
+        let mut goes_on = true;
+        while goes_on {
+            let open = word.open.split_off(word.open.len().saturating_sub(room));
+            room -= open.len();
+            let decided = word.decided.split_off(word.decided.len().saturating_sub(room));
+            room -= decided.len();
+            goes_on = !word.open.is_empty() || !word.decided.is_empty();
+            partitions.push((partition, ReplicaState { open, decided, goes_on }));
+            if room == 0 {
+                orders.push(ReplicaStateOrd { view, partitions: std::mem::take(&mut partitions) });
+                room = OUTCOMES_IN_MESSAGE;
+            }
+        }
+    }
+    if !partitions.is_empty() {
+        orders.push(ReplicaStateOrd { view, partitions });
+    }
+    orders
+}

@@ -1,0 +1,124 @@
+//! The queue of work that one handler leaves to another within a step.
+
+use twofold_proto::{
+    ids::TransactionId,
+    links::LinkId,
+    message::{self, Coordinator},
+};
+use twofold_storage::lock::LockId;
+
+use super::{
+    Worker,
+    ahead::GROUP,
+    context::Action,
+    participant::{Results, Wait},
+};
+
+/// What remains to be done in this step, so that handlers need not call each other in circles.
+#[derive(Debug)]
+pub(super) enum Task {
+    /// A lock was granted, or something else changed: go on with the local transaction's statement.
+    Resume { slot: u32, transaction: TransactionId, lock: LockId },
+    /// For the TC here: a part of a statement is done.
+    Executed {
+        transaction: TransactionId,
+        statement: u32,
+        results: Results,
+        entries: Vec<u8>,
+        blocked: Option<u16>,
+    },
+    /// For the TC here: a part of a statement failed.
+    ExecuteFailed(message::ExecuteRef),
+    /// For the TC here.
+    Wounded(message::WoundOrd),
+    /// For the TC here.
+    Prepared(message::PrepareConf),
+    /// For the TC here.
+    PrepareRefused(message::PrepareRef),
+    /// For the TC here.
+    DecideConfirmed(message::DecideConf),
+    /// For the local handler: the TC here has operations of a statement.
+    Execute { request: message::ExecuteReq, operations: Vec<u8>, options: message::LockOptions },
+    /// For the local handler.
+    Yield(Coordinator, message::YieldOrd),
+    /// A step of a search for a deadlock.
+    Probe(message::ProbeOrd),
+    /// A step of its confirmation.
+    Cycle(message::CycleOrd),
+    /// For the local handler.
+    Undo(Coordinator, message::UndoOrd),
+    /// For the local handler.
+    End(Coordinator, TransactionId),
+    /// For the participants here, with the reply that the first of them keeps.
+    Prepare(message::PrepareReq, Box<[u8]>),
+    /// For the participants here.
+    Decide(message::DecideReq),
+    /// Write sets that have nobody to wait for any more.
+    Done(Action),
+    /// A question that was put aside until the partition is served.
+    Outcome { link: Option<LinkId>, request: message::OutcomeReq },
+    /// An answer from another partition here.
+    OutcomeKnown(message::OutcomeConf),
+    /// An observer of a lock or of write sets can go on.
+    Observer(u64),
+}
+
+impl Worker {
+    /// Does what handlers left to do, until nothing is left.
+    pub(super) fn run_tasks(&mut self) {
+        let mut done = 0;
+        while !self.tasks.is_empty() {
+            if done % GROUP == 0 {
+                self.look_ahead_in_tasks(done == 0);
+            }
+            done += 1;
+            let Some(task) = self.tasks.pop_front() else { break };
+            match task {
+                Task::Resume { slot, transaction, lock } => self.resume(slot, transaction, Wait::Lock(lock)),
+                Task::Executed { transaction, statement, results, entries, blocked } => {
+                    self.on_executed(self.own, transaction, statement, results, &entries, blocked)
+                        .expect("written here");
+                }
+                Task::ExecuteFailed(failure) => self.on_execute_ref(self.own, failure),
+                Task::Wounded(wound) => self.on_wounded(wound),
+                Task::Prepared(conf) => self.on_prepare_conf(None, conf),
+                Task::PrepareRefused(refusal) => self.on_prepare_ref(None, refusal),
+                Task::DecideConfirmed(conf) => self.on_decide_conf(None, conf),
+                Task::Execute { request, operations, options } => {
+                    self.execute(self.coordinator_here(), &request, &operations, options);
+                }
+                Task::Yield(coordinator, order) => self.on_yield(coordinator, order),
+                Task::Probe(probe) => self.on_probe(probe),
+                Task::Cycle(order) => self.on_cycle(order),
+                Task::Undo(coordinator, undo) => self.on_undo(coordinator, undo),
+                Task::End(coordinator, transaction) => self.on_end(coordinator, transaction),
+                Task::Prepare(request, reply) => self.on_prepare(self.coordinator_here(), request, &reply),
+                Task::Decide(request) => self.on_decide(self.coordinator_here(), request),
+                Task::Done(action) => self.on_done(action),
+                Task::Outcome { link, request } => self.on_outcome_req(link, request),
+                Task::OutcomeKnown(conf) => self.on_outcome_conf(conf),
+                Task::Observer(ticket) => self.on_observed(ticket),
+            }
+        }
+    }
+
+    /// All that had to be waited for has happened.
+    fn on_done(&mut self, action: Action) {
+        match action {
+            Action::Confirm { .. } if self.is_unheard_of() => self.unremembered.push(action),
+            Action::Confirm { slot, partition, number, view } => {
+                self.on_acknowledged(slot, partition, number, view)
+            }
+            Action::Batch(slot) => self.commit_batch(slot),
+            Action::Decided { coordinator, transaction, partition } => {
+                self.decided_everywhere(coordinator, transaction, partition);
+            }
+            Action::Refused { coordinator, transaction, partition } => {
+                self.send_prepare_ref(coordinator, transaction, partition);
+            }
+            Action::Marked { view, epoch } => self.on_marked(view, epoch),
+            Action::Counted { view, life } => self.on_counted(view, life),
+            Action::Continue(number) => self.on_slice_replicated(number),
+        }
+    }
+}

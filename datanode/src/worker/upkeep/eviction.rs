@@ -1,0 +1,297 @@
+//! Deletes the least recently used rows of cache tables when memory runs low. See `docs/reference/eviction.md`.
+//!
+//! Only a row's primary evicts it, by an ordinary replicated delete. Eviction starts well below the limit of writes, so they
+//! rarely wait for it.
+
+use std::{
+    cell::Cell,
+    cmp::Reverse,
+    collections::{BTreeMap, VecDeque},
+};
+
+use twofold_proto::{
+    evaluate::CurrentRow,
+    format::ClusterVersion,
+    hidden::is_hidden,
+    ids::{PartitionId, TableId, TransactionId},
+    operation::{OperationKind, OperationRef},
+    replication::Role,
+};
+use twofold_storage::{
+    arena::StoredRow,
+    lock::LockKey,
+    store::{Candidate, Expired, Place},
+};
+
+use crate::worker::{
+    Worker,
+    context::{COMPACTION_PERCENT, TARGET_PERCENT},
+    redis::ValuePages,
+};
+
+const BIAS_PERCENT_MAX: u64 = 3;
+/// Rows that are compared with each other, and how many of them come from one partition.
+const SAMPLE_ROWS: usize = 256;
+const PARTITION_ROWS: usize = 16;
+/// At most one part in this many of a sample is evicted, by rows and by bytes.
+const SAMPLED_PER_VICTIM: usize = 8;
+/// Samples per event-loop iteration, normally and when writes are waiting.
+const SLICE_SAMPLES: usize = 4;
+const URGENT_SLICE_SAMPLES: usize = 32;
+/// Deletions that may wait for their replicas.
+const IN_FLIGHT_MAX: usize = 8192;
+/// Partitions that are measured per tick.
+const MEASURED_PARTITIONS: u16 = 256;
+
+#[derive(Debug, Default)]
+pub(in crate::worker) struct Eviction {
+    /// The cache tables, each with the rows that this worker has evicted from it.
+    pub counts: BTreeMap<TableId, u64>,
+    /// Whether another slice should run before the next tick.
+    pub has_work: Cell<bool>,
+    /// The size of the largest write that is waiting for memory.
+    wanted: Cell<usize>,
+    /// Whether the last slice lacked memory and could free none.
+    is_exhausted: bool,
+    /// Whether the last slice took part in a compaction.
+    compacts: bool,
+    /// Counts the visits of partitions, and so selects the next partition and tag.
+    visits: u64,
+    /// The value of `visits` when a row was last evicted, or none had to be.
+    progressed: u64,
+    /// The slot, the transaction and the size of each deletion that may be undecided, and the sum of the sizes.
+    in_flight: VecDeque<(u32, TransactionId, u64)>,
+    in_flight_bytes: u64,
+    /// The pages of evicted Redis values, until they are swept.
+    orphans: Vec<ValuePages>,
+    /// The memory of the cache tables' rows at the last census.
+    pub cache_bytes: u64,
+    /// Bytes that are added to the target.
+    bias: i64,
+    census: Census,
+}
+
+/// A measurement of the cache tables in progress.
+#[derive(Debug, Default)]
+struct Census {
+    next: u16,
+    partitions: u64,
+    bytes: u64,
+    served_partitions: u64,
+    served_bytes: u64,
+}
+
+impl Worker {
+    /// Follows a new catalog. A standby receives its source's evictions, and a hidden table is still being filled.
+    pub(in crate::worker) fn find_caches(&mut self) {
+        let caches = self.schemas.values().filter(|schema| {
+            schema.is_cache() && schema.role() == Role::Ordinary && !is_hidden(&schema.name)
+        });
+        let counts = &mut self.eviction.counts;
+        *counts = caches.map(|schema| (schema.id, counts.get(&schema.id).copied().unwrap_or(0))).collect();
+        let tables: Vec<TableId> = counts.keys().copied().collect();
+        if tables.is_empty() {
+            self.eviction = Eviction::default();
+        }
+        let pages = tables.iter().filter_map(|&table| self.page_table(table)).collect();
+        self.store.set_caches(tables, pages);
+        (self.eviction.is_exhausted, self.eviction.progressed) = (false, self.eviction.visits);
+    }
+
+    #[inline]
+    fn has_caches(&self) -> bool {
+        !self.eviction.counts.is_empty() && self.version >= ClusterVersion::V12
+    }
+
+    /// Asks for memory for a write of this size. Returns false if eviction cannot provide it.
+    pub(in crate::worker) fn request_eviction(&self, bytes: usize) -> bool {
+        let Eviction { wanted, has_work, is_exhausted, .. } = &self.eviction;
+        let can_help =
+            self.has_caches() && !is_exhausted && self.demand(bytes) < self.memory_share(TARGET_PERCENT);
+        if can_help {
+            wanted.set(wanted.get().max(bytes).max(1));
+            has_work.set(true);
+        }
+        can_help
+    }
+
+    /// Whether an operation of a transaction must wait for evictions. Unlike an autocommit write, it would not be retried.
+    #[inline]
+    pub(in crate::worker) fn awaits_eviction(&self, operation: &OperationRef<'_>) -> bool {
+        let bytes = operation.key.len() + operation.body.len();
+        self.has_caches()
+            && operation.writes()
+            && operation.kind != OperationKind::Delete
+            && !self.has_margin(bytes)
+            && self.request_eviction(bytes)
+    }
+
+    pub(super) fn tick_eviction(&mut self) {
+        if self.has_caches() {
+            self.continue_census();
+            self.evict();
+        }
+    }
+
+    /// Buddies store the same rows, so the one that reached the target first would evict all of its own partitions and the
+    /// other none. A worker whose partitions have less than their share of the cache therefore raises its target.
+    fn continue_census(&mut self) {
+        let mut census = std::mem::take(&mut self.eviction.census);
+        let end = census.next.saturating_add(MEASURED_PARTITIONS).min(self.config.partitions);
+        for partition in (census.next..end).map(PartitionId).filter(|&partition| self.is_replica(partition)) {
+            let (bytes, served) = (self.store.cache_bytes(partition), u64::from(self.serves(partition)));
+            census.partitions += 1;
+            census.bytes += bytes;
+            census.served_partitions += served;
+            census.served_bytes += served * bytes;
+        }
+        if end < self.config.partitions {
+            self.eviction.census = Census { next: end, ..census };
+            return;
+        }
+        self.eviction.cache_bytes = census.bytes;
+        let fair = census.bytes * census.served_partitions / census.partitions.max(1);
+        let most = self.memory_share(BIAS_PERCENT_MAX) as i64;
+        self.eviction.bias = ((fair as i64 - census.served_bytes as i64) / 4).clamp(-most, most);
+        let free = self
+            .memory_share(TARGET_PERCENT)
+            .saturating_sub(self.store.live_bytes() - self.spare_cache_bytes());
+        self.store.set_cache_capacity(census.bytes + free);
+    }
+
+    /// Records that a housekeeping transaction will free this much memory.
+    pub(in crate::worker) fn expect_freed(&mut self, slot: u32, id: TransactionId, bytes: u64) {
+        if self.has_caches() {
+            self.eviction.in_flight.push_back((slot, id, bytes));
+            self.eviction.in_flight_bytes += bytes;
+        }
+    }
+
+    /// The bytes to evict, beyond the deletions in flight.
+    fn excess(&mut self) -> u64 {
+        while let Some(&(slot, id, bytes)) = self.eviction.in_flight.front()
+            && self.locals.get(slot).is_none_or(|local| local.id != id)
+        {
+            self.eviction.in_flight.pop_front();
+            self.eviction.in_flight_bytes -= bytes;
+        }
+        let target = self.memory_share(TARGET_PERCENT).saturating_add_signed(self.eviction.bias);
+        let needed =
+            self.store.live_bytes() - self.spare_cache_bytes() + self.demand(self.eviction.wanted.get());
+        let excess = needed.saturating_sub(target).max(self.store.bytes_beyond_ids(COMPACTION_PERCENT));
+        let orphaned: u64 = self.eviction.orphans.iter().map(|pages| pages.bytes).sum();
+        excess.saturating_sub(self.eviction.in_flight_bytes + orphaned)
+    }
+
+    /// Runs one slice of eviction and compaction.
+    pub(in crate::worker) fn evict(&mut self) {
+        self.eviction.has_work.set(false);
+        // The memory of a dropped table is about to be free.
+        if !self.has_caches() || !self.has_lease() || !self.takes_writes() || self.store.is_freeing() {
+            return;
+        }
+        let wanted = self.eviction.wanted.get();
+        let is_fragmented = self.is_fragmented(wanted);
+        let compacts = (is_fragmented || self.eviction.compacts) && self.compact_slice(is_fragmented);
+        self.eviction.compacts = compacts;
+
+        let mut orphans = std::mem::take(&mut self.eviction.orphans);
+        orphans.retain(|&pages| self.awaits_sweep(pages));
+        self.eviction.orphans = orphans;
+        self.store.record_reads();
+        let (mut is_done, mut is_stuck) = (false, false);
+        for _ in 0..if wanted > 0 { URGENT_SLICE_SAMPLES } else { SLICE_SAMPLES } {
+            let excess = self.excess();
+            is_done =
+                excess == 0 || self.eviction.in_flight.len() + self.eviction.orphans.len() >= IN_FLIGHT_MAX;
+            if is_done || self.evict_sample(excess) {
+                self.eviction.progressed = self.eviction.visits;
+            }
+            is_stuck = self.eviction.visits - self.eviction.progressed >= u64::from(self.config.partitions);
+            if is_done || is_stuck {
+                break;
+            }
+        }
+        self.eviction.is_exhausted =
+            is_stuck && !compacts && self.eviction.in_flight.is_empty() && self.eviction.orphans.is_empty();
+        self.eviction.has_work.set(compacts || !(is_done || is_stuck));
+        if self.eviction.is_exhausted || is_done && self.has_margin(wanted) {
+            self.eviction.wanted.set(0);
+        }
+    }
+
+    /// Evicts the oldest rows of a new sample, until `excess` bytes are covered. Returns whether it found any.
+    fn evict_sample(&mut self, mut excess: u64) -> bool {
+        let sample = self.take_sample();
+        let age = |&candidate: &Candidate| {
+            let (row, age) = self.store.examine(candidate);
+            let has_expired = row.expiry().0 != 0 && row.expiry() <= self.time;
+            self.is_evictable(candidate.place, row).then_some((has_expired, age, candidate))
+        };
+        let mut ranked: Vec<_> = sample.iter().filter_map(age).collect();
+        ranked.sort_by_key(|&(has_expired, age, _)| Reverse((has_expired, age)));
+        let pages =
+            |candidate: Candidate| self.pages_of(candidate.place, self.store.examine(candidate).0.body());
+        let size =
+            |candidate| self.store.size_of(candidate) + pages(candidate).map_or(0, |pages| pages.bytes);
+        let sampled_bytes: u64 = ranked.iter().map(|&(.., candidate)| size(candidate)).sum();
+        excess = excess.min(sampled_bytes / SAMPLED_PER_VICTIM as u64);
+        ranked.truncate(ranked.len().div_ceil(SAMPLED_PER_VICTIM));
+        // The first deletion can invalidate the candidates.
+        let mut victims = Vec::new();
+        for (has_expired, _, candidate) in ranked {
+            let (Place { table, partition, tag }, bytes) = (candidate.place, self.store.size_of(candidate));
+            let key = self.store.examine(candidate).0.key().to_vec();
+            victims.push((partition, Expired { table, tag, key }, bytes, pages(candidate), has_expired));
+            excess = excess.saturating_sub(size(candidate));
+            if excess == 0 {
+                break;
+            }
+        }
+        let before = self.eviction.in_flight.len();
+        for (partition, row, bytes, pages, has_expired) in victims {
+            let Some((slot, id)) = self.purge_row(partition, &row) else { continue };
+            self.expect_freed(slot, id, bytes);
+            self.eviction.orphans.extend(pages);
+            if has_expired {
+                self.counters.purged += 1;
+            } else {
+                self.counters.evicted += 1;
+                self.eviction.counts.entry(row.table).and_modify(|count| *count += 1);
+            }
+        }
+        self.eviction.in_flight.len() > before
+    }
+
+    fn take_sample(&mut self) -> Vec<Candidate> {
+        let (mut sample, partitions) =
+            (Vec::with_capacity(SAMPLE_ROWS + PARTITION_ROWS), self.config.partitions);
+        for _ in 0..partitions {
+            self.eviction.visits += 1;
+            let round = (self.eviction.visits / u64::from(partitions)) as u32;
+            let partition = PartitionId((self.eviction.visits % u64::from(partitions)) as u16);
+            if self.serves(partition) {
+                // Multiples of the golden ratio cover the tags evenly.
+                let tag = round.wrapping_add(partition.0.into()).wrapping_mul(0x9e37_79b9);
+                self.store.sample(partition, tag, PARTITION_ROWS, &mut sample);
+            }
+            if sample.len() >= SAMPLE_ROWS {
+                break;
+            }
+        }
+        sample
+    }
+
+    /// Whether a DELETE of the row would neither wait nor fail.
+    fn is_evictable(&self, Place { table, partition, tag }: Place, row: StoredRow<'_>) -> bool {
+        let Some(schema) = self.schemas.get(&table).filter(|schema| !schema.is_closed()) else {
+            return false;
+        };
+        let is_outside_ranges = || {
+            let versions = [CurrentRow::stored(schema, row).row];
+            self.ranges.containing(schema, partition, &versions, |_, _| true).is_empty()
+        };
+        self.locks.find(&LockKey { table, partition, tag, key: row.key() }).is_none()
+            && (self.ranges.is_empty() || is_outside_ranges())
+    }
+}

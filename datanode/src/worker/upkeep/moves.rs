@@ -1,0 +1,201 @@
+//! A worker's part in moving partitions between node groups. See `docs/internals/partition-moves.md`.
+//!
+//! The view makes the destination a replica, so `copy` and `takeover` do most of the work. This module starts and paces the
+//! copies, and decides which group's redo a commit belongs to.
+
+use std::collections::VecDeque;
+
+use twofold_proto::{
+    ids::{Epoch, PartitionId, ViewNumber},
+    message::{Awaiting, WriteSetHeader},
+    partition_set::PartitionSet,
+    time::{Duration, Time},
+    topology::{Phase, Rate},
+    view::View,
+};
+
+use crate::worker::Worker;
+
+/// Partitions that a worker requests at once.
+const PULLED_AT_ONCE: usize = 64;
+/// A worker that handles more requests per second is busy.
+const BUSY_REQUESTS: u64 = 1000;
+/// It stays so for this long, which bridges the pauses of a handover.
+const BUSY_FOR: Duration = Duration::from_millis(500);
+/// The bytes per second that a busy worker sends under [`Rate::Auto`].
+const BUSY_RATE: u64 = 2 << 20;
+/// Unused allowance accumulates for this long.
+const BURST: Duration = Duration::from_millis(100);
+
+#[derive(Debug, Default)]
+pub(in crate::worker) struct Moves {
+    /// `None` unless the batch involves this worker's group.
+    transit: Option<Box<Transit>>,
+    /// Arriving partitions that have not been requested yet.
+    unrequested: VecDeque<PartitionId>,
+    /// The view that last switched partitions. Snapshots of earlier views read them at the source.
+    pub switched: ViewNumber,
+    /// The bytes that may still be sent. Negative after a message that exceeded it.
+    pub allowance: i64,
+    /// The time of the last tick, and the requests handled by then.
+    sampled: (Time, u64),
+    busy_until: Time,
+}
+
+#[derive(Debug)]
+struct Transit {
+    leaving: PartitionSet,
+    arriving: PartitionSet,
+    phase: Phase,
+    first_switched_number: u64,
+    /// The partitions of the batch of which this worker is primary, and all of them.
+    share: (u64, u64),
+}
+
+impl Moves {
+    /// Whether a partition is being copied to or from another group.
+    pub fn is_copying(&self, partition: PartitionId) -> bool {
+        let is_listed =
+            |transit: &Transit| transit.leaving.contains(partition) || transit.arriving.contains(partition);
+        self.transit.as_ref().is_some_and(|transit| transit.phase == Phase::Copying && is_listed(transit))
+    }
+
+    pub fn is_busy(&self, now: Time) -> bool {
+        now < self.busy_until
+    }
+
+    /// Whether this worker's group is a source of the batch.
+    pub fn is_source(&self) -> bool {
+        self.transit.as_ref().is_some_and(|transit| !transit.leaving.is_empty())
+    }
+}
+
+impl Worker {
+    /// Adopts the batch of a new view, after its partition map.
+    pub(in crate::worker) fn adopt_batch(&mut self, before: &View) {
+        let view = self.view.clone();
+        if view.switches() != before.switches() {
+            self.moves.switched = view.number;
+        }
+        if view.batch() == before.batch() && view.members == before.members {
+            return;
+        }
+        self.moves.transit = None;
+        if view.batch() != before.batch() {
+            self.moves.unrequested.clear();
+        }
+        let (Some(topology), Some(batch), Some(group)) = (&view.topology, view.batch(), self.group) else {
+            return;
+        };
+        if batch.partners(group).next().is_none() {
+            return;
+        }
+        let arriving: PartitionSet =
+            batch.targets().filter(|(_, slot)| slot.group == group).map(|(partition, _)| partition).collect();
+        if batch.phase == Phase::Copying && view.batch() != before.batch() {
+            self.moves.unrequested =
+                arriving.iter().filter(|&partition| self.is_replica(partition)).collect();
+            // The leader's memory check assumes that free cells of any size can be used.
+            self.reclaim.wants_compaction |= !arriving.is_empty();
+        }
+        let own = batch.targets().filter(|(partition, _)| self.map.primary(*partition) == Some(self.own));
+        self.moves.transit = Some(Box::new(Transit {
+            leaving: batch.leaving(group),
+            arriving,
+            phase: batch.phase,
+            first_switched_number: topology.first_switched_number(),
+            share: (own.count() as u64, batch.targets().count() as u64),
+        }));
+    }
+
+    /// Requests more of the arriving partitions.
+    pub(in crate::worker) fn pull_arriving(&mut self) {
+        while self.copy_in.in_flight() < PULLED_AT_ONCE
+            && self.disk_keeps_up()
+            && !self.is_disk_full()
+            && let Some(partition) =
+                self.moves.unrequested.pop_front_if(|partition| !self.reclaim.holds(*partition))
+        {
+            self.log_reset(partition);
+            self.request_copy(partition, Epoch::default(), false);
+        }
+    }
+
+    /// What the copying phase is waiting for at this worker.
+    pub(super) fn copy_progress(&self) -> Awaiting {
+        match self.moves.unrequested.front() {
+            Some(&partition) if self.is_retained(partition) => Awaiting::Snapshots,
+            None if self.copy_in.is_idle() => Awaiting::Nothing,
+            _ => Awaiting::Rows,
+        }
+    }
+
+    /// Whether the background work of a change should give way to requests.
+    pub(in crate::worker) fn yields_to_requests(&self) -> bool {
+        self.moves.is_busy(self.now) && self.rate() != Rate::Unlimited
+    }
+
+    fn rate(&self) -> Rate {
+        self.view
+            .topology
+            .as_ref()
+            .and_then(|topology| topology.change.as_ref())
+            .map_or(Rate::Auto, |change| change.rate)
+    }
+
+    /// Renews the allowance for copying, once per tick.
+    pub(super) fn pace_moves(&mut self) {
+        let counters = &self.counters;
+        let requests = counters.reads + counters.writes + counters.statements + counters.scans;
+        let (then, earlier) = std::mem::replace(&mut self.moves.sampled, (self.now, requests));
+        let elapsed = self.now.since(then).min(BURST);
+        let amount =
+            |rate: u64, time: Duration| (u128::from(rate) * time.as_micros()).div_ceil(1_000_000) as i64;
+        if (requests - earlier) as i64 > amount(BUSY_REQUESTS, elapsed.max(self.config.epoch())) {
+            self.moves.busy_until = self.now + BUSY_FOR;
+        }
+        let Some(&Transit { share: (own, all), .. }) = self.moves.transit.as_deref() else {
+            self.moves.allowance = self.moves.allowance.min(0);
+            return;
+        };
+        let rate = match self.rate() {
+            Rate::BytesPerSecond(rate) => {
+                rate.saturating_mul(own * u64::from(self.config.replicas)) / all.max(1)
+            }
+            Rate::Auto if self.yields_to_requests() => BUSY_RATE,
+            Rate::Auto | Rate::Unlimited => u64::MAX,
+        };
+        self.moves.allowance = (self.moves.allowance + amount(rate, elapsed)).min(amount(rate, BURST));
+    }
+
+    /// Whether a commit is logged only for recovery here, because change streams read it from the group that prepared it.
+    #[inline]
+    pub(in crate::worker) fn is_mirrored(&self, header: &WriteSetHeader) -> bool {
+        #[cfg(feature = "mutations")]
+        if self.mutated(crate::mutation::Mutation::StreamMirroredCommits) {
+            return false;
+        }
+        self.moves.transit.as_ref().is_some_and(|transit| {
+            match header.number < transit.first_switched_number {
+                true => transit.arriving.contains(header.partition),
+                false => transit.leaving.contains(header.partition),
+            }
+        })
+    }
+
+    /// At the destination, makes later write sets follow those of the source in both number and epoch. One key's changes
+    /// in one epoch are then in one group's redo.
+    #[cold]
+    pub(in crate::worker) fn succeed_source(&mut self, partition: PartitionId) {
+        let is_switched =
+            |transit: &&Transit| transit.phase == Phase::Switched && transit.arriving.contains(partition);
+        let Some(&Transit { first_switched_number, .. }) = self.moves.transit.as_deref().filter(is_switched)
+        else {
+            return;
+        };
+        self.epoch = self.epoch.max(self.snapshots.newest.next());
+        // Row versions keep only the low 32 bits, which must go on counting.
+        let number = &mut self.partition(partition).number;
+        *number = (*number).max(first_switched_number | u64::from(*number as u32));
+    }
+}

@@ -1,0 +1,108 @@
+//! Frees the rows of partitions that this worker no longer replicates, once no snapshot needs them.
+
+use std::collections::BTreeMap;
+
+use twofold_proto::{
+    ids::{PartitionId, ViewNumber},
+    topology::Goal,
+};
+use twofold_storage::store::Compaction;
+
+use crate::worker::Worker;
+
+/// Rows that one slice frees or relocates.
+const SLICE_ROWS: usize = 512;
+
+#[derive(Debug, Default)]
+pub(in crate::worker) struct Reclaim {
+    /// The partitions to free. Snapshots that were pinned before the given view read them here.
+    departed: BTreeMap<PartitionId, ViewNumber>,
+    pub wants_compaction: bool,
+    compaction: Option<Compaction>,
+    /// Whether the last slice left work that could be done at once.
+    pub has_work: bool,
+}
+
+impl Reclaim {
+    /// Whether the store may still have rows of a partition from before it departed.
+    pub fn holds(&self, partition: PartitionId) -> bool {
+        self.departed.contains_key(&partition)
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.departed.is_empty() && self.compaction.is_none()
+    }
+
+    /// Notes that a partition has left. Snapshots that were pinned before the view `switched` still read it here.
+    pub fn depart(&mut self, partition: PartitionId, switched: ViewNumber) {
+        self.departed.entry(partition).or_insert(switched);
+        self.has_work = true;
+    }
+}
+
+impl Worker {
+    /// Whether a departed partition is kept for a snapshot.
+    pub(super) fn is_retained(&self, partition: PartitionId) -> bool {
+        self.reclaim.departed.get(&partition).is_some_and(|&switched| self.oldest_pin() < switched)
+    }
+
+    pub(super) fn retains_partitions(&self) -> bool {
+        self.reclaim.departed.values().max().is_some_and(|&switched| self.oldest_pin() < switched)
+    }
+
+    /// Whether slices run between ticks as well. Sending rows comes first, unless memory is short.
+    #[inline]
+    pub(in crate::worker) fn reclaims_eagerly(&self) -> bool {
+        self.reclaim.has_work
+            && !self.yields_to_requests()
+            && (!self.moves.is_source() || self.store.used_bytes() > self.store.data_memory() / 2)
+    }
+
+    /// Runs one slice of a compaction, which it begins if `may_begin`. Returns whether there was one.
+    pub(in crate::worker) fn compact_slice(&mut self, may_begin: bool) -> bool {
+        let position = self.reclaim.compaction.or_else(|| may_begin.then(|| self.store.begin_compaction()));
+        self.reclaim.compaction = position.and_then(|at| self.store.compact(at, SLICE_ROWS));
+        position.is_some()
+    }
+
+    /// Runs one slice of freeing or compaction.
+    pub(in crate::worker) fn reclaim_memory(&mut self) {
+        if self.reclaim.is_idle() && !self.reclaim.wants_compaction {
+            self.reclaim.has_work = false;
+            return;
+        }
+        let view = self.view.clone();
+        let change = view.topology.as_ref().and_then(|topology| topology.change.as_ref());
+        if change.is_some_and(|change| matches!(change.goal, Goal::Remove { force: true, .. })) {
+            let returning =
+                self.reclaim.departed.iter().filter(|(partition, _)| self.is_replica(**partition));
+            self.drop_pins_before(returning.map(|(_, switched)| *switched).max().unwrap_or_default());
+        }
+        let (oldest, mut budget) = (self.oldest_pin(), SLICE_ROWS);
+        let Reclaim { departed, wants_compaction, compaction, has_work } = &mut self.reclaim;
+        let unused = departed
+            .iter()
+            .filter(|&(&partition, &switched)| oldest >= switched && !self.unapplied.has(partition));
+        let freed: Vec<PartitionId> = unused
+            .map(|(&partition, _)| partition)
+            .take_while(|&partition| self.store.discard(partition, &mut budget))
+            .collect();
+        for partition in freed {
+            departed.remove(&partition);
+        }
+        *wants_compaction |= budget < SLICE_ROWS;
+        if budget > 0 && compaction.is_none() && *wants_compaction {
+            // Rows that are about to leave are not worth relocating, unless the node needs the memory.
+            let is_moving = change.is_some_and(|change| !change.is_paused && !change.pending.is_empty())
+                || view.batch().is_some();
+            let (free, used) = (self.store.reclaimable_bytes(), self.store.used_bytes());
+            if !is_moving || (used > self.store.data_memory() / 2 && free > used / 16) {
+                *wants_compaction = false;
+                *compaction = (free > used / 100).then(|| self.store.begin_compaction());
+            }
+        }
+        *compaction = compaction.and_then(|at| self.store.compact(at, budget));
+        *has_work = budget == 0 || compaction.is_some();
+        self.pull_arriving();
+    }
+}

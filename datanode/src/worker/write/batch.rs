@@ -1,0 +1,524 @@
+//! Batches of single-row autocommit writes at their primary. See `docs/internals/transactions.md`.
+//!
+//! Most such writes meet no other transaction, so they need no transaction state, lock or write set of their own. A batch holds
+//! the new rows of consecutive requests in one buffer, marks their keys, and waits for one acknowledgement.
+//!
+//! A batched write is equivalent to a prepared write set. Code that could observe that write set or its lock must first *promote*
+//! the write, which creates both. The rest of the worker therefore never deals with batches.
+
+use hashbrown::HashTable;
+use smallvec::SmallVec;
+use twofold_proto::{
+    change::{Notes, RowChange},
+    ids::{Epoch, Incarnation, TableSet, TransactionId},
+    limits::LINK_BYTES_MAX,
+    links::LinkId,
+    message::{Coordinator, Image, IndependentWrite, Kind, Outcome, Participant, WriteSetHeader},
+    operation::OperationRef,
+    replication::Role,
+    reply::LONG_RESULTS_BYTES_MAX,
+    schema::Schema,
+    wire::{Reader, Writer},
+};
+use twofold_redis::operation::is_command;
+use twofold_storage::{
+    evaluate::{Action as Change, CurrentRow, evaluate},
+    lock::LockKey,
+    store::Place,
+};
+
+use super::memory::may_grow;
+use crate::worker::{
+    Worker,
+    ahead::prefetch_end,
+    context::{Action, BYTES_PER_UNIT, Peer, ROW_WORK, outstanding},
+    participant::{LOCKED_KEY_BYTES, Origin},
+    replica::Part,
+    slab::Slab,
+};
+
+/// A batch is closed when it reaches either size. Load limits are checked once per batch, so they can be exceeded by as much.
+const BATCH_WRITES_MAX: usize = 256;
+const BATCH_BYTES_MAX: usize = 48 << 10;
+/// The size of an operation and its current row, beyond which an ordinary write set is cheaper because it copies less.
+const ROW_BYTES_MAX: usize = 8 << 10;
+/// Batches that are kept for their buffers.
+const SPARE_BATCHES_MAX: usize = 32;
+
+/// One write of a batch.
+#[derive(Debug)]
+struct BatchedWrite {
+    place: Place,
+    /// The number of its write set in the partition.
+    number: u64,
+    /// These three are from its [`IndependentWrite`].
+    request: u32,
+    transaction: u64,
+    commit_number: u64,
+    /// The position of its image in [`Batch::bytes`]. Its result follows.
+    start: u32,
+    image_length: u32,
+    result_length: u16,
+    /// Whether its image counts in [`Worker::reserved_bytes`].
+    reserves: bool,
+    /// Whether it has left the batch.
+    is_promoted: bool,
+}
+
+impl BatchedWrite {
+    fn reserved(&self) -> u32 {
+        if self.reserves { self.image_length } else { 0 }
+    }
+}
+
+/// Writes of one client in one epoch, whose partitions have the same backup.
+#[derive(Debug, Default)]
+struct Batch {
+    client: LinkId,
+    session: Incarnation,
+    /// `None` if this worker has the only replica.
+    backup: Option<LinkId>,
+    stamp: Epoch,
+    /// The tables of its writes that are not promoted, and possibly more.
+    tables: TableSet,
+    writes: Vec<BatchedWrite>,
+    bytes: Vec<u8>,
+}
+
+impl Batch {
+    /// The image and the result of a write, as a write set holds them.
+    #[inline]
+    fn body(&self, write: &BatchedWrite) -> &[u8] {
+        &self.bytes[write.start as usize..][..write.image_length as usize + usize::from(write.result_length)]
+    }
+}
+
+/// Marks the key of a batched write. Keys with the same tag share a mark, so at most one of them is batched.
+#[derive(Clone, Copy, Debug)]
+struct Mark {
+    /// See [`mark_of`].
+    key: u64,
+    slot: u32,
+    index: u32,
+}
+
+#[inline]
+fn mark_of(place: Place) -> u64 {
+    u64::from(place.table.0) << 32 | u64::from(place.tag)
+}
+
+#[inline]
+fn hash(mark: u64) -> u64 {
+    mark.wrapping_mul(0x9e37_79b9_7f4a_7c15)
+}
+
+/// The batches that are not committed yet.
+#[derive(Debug, Default)]
+pub(in crate::worker) struct Batches {
+    all: Slab<Batch>,
+    /// The slots of those that still take writes, one for each backup. Empty between runs of key requests.
+    open: SmallVec<[u32; 2]>,
+    marks: HashTable<Mark>,
+    #[expect(clippy::vec_box, reason = "the slab holds boxes")]
+    spare: Vec<Box<Batch>>,
+    /// The result of the write that is being evaluated.
+    result: Vec<u8>,
+}
+
+impl Batches {
+    /// The number of batched writes.
+    #[inline]
+    pub fn len(&self) -> usize {
+        self.marks.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    /// Whether a write to a key with this tag is batched.
+    pub fn has(&self, place: Place) -> bool {
+        self.find(place).is_some()
+    }
+
+    #[inline]
+    fn find(&self, place: Place) -> Option<Mark> {
+        let key = mark_of(place);
+        self.marks.find(hash(key), |mark| mark.key == key).copied()
+    }
+
+    #[inline]
+    fn unmark(&mut self, place: Place) {
+        let key = mark_of(place);
+        self.marks.find_entry(hash(key), |mark| mark.key == key).expect("batched writes are marked").remove();
+    }
+
+    fn recycle(&mut self, mut batch: Box<Batch>) {
+        if self.spare.len() < SPARE_BATCHES_MAX {
+            batch.writes.clear();
+            batch.bytes.clear();
+            self.spare.push(batch);
+        }
+    }
+
+    /// Checks the marks. Returns the writes' shares of [`Worker::pending_bytes`] and [`Worker::reserved_bytes`].
+    pub fn check(&self) -> (usize, usize) {
+        assert!(self.open.is_empty(), "batches are left open");
+        let (mut writes, mut bytes, mut reserved) = (0, 0, 0);
+        for (slot, batch) in self.all.iter() {
+            for (write, index) in batch.writes.iter().zip(0..).filter(|(write, _)| !write.is_promoted) {
+                assert!(self.find(write.place).is_some_and(|mark| (mark.slot, mark.index) == (slot, index)));
+                writes += 1;
+                bytes += write.image_length as usize;
+                reserved += write.reserved() as usize;
+            }
+        }
+        assert_eq!(writes, self.len(), "marks of batched writes");
+        (bytes, reserved)
+    }
+}
+
+impl Worker {
+    /// Whether a table's writes need nothing but [`evaluate`].
+    pub(in crate::worker) fn can_batch(&self, schema: &Schema) -> bool {
+        !(schema.is_followed()
+            || schema.is_closed()
+            || schema.role() != Role::Ordinary
+            || schema.owns_parts()
+            || schema.parts().is_some()
+            || schema.resolved_constraints().is_some()
+            || self.generated.contains(&schema.id))
+    }
+
+    /// Runs a write on a table that [can be batched](Self::can_batch). Returns false, without any effect, if it needs an ordinary
+    /// transaction. That includes every write that fails with an error.
+    #[inline]
+    pub(in crate::worker) fn batch_write(
+        &mut self,
+        client: LinkId,
+        write: &IndependentWrite,
+        operation: &OperationRef<'_>,
+        place: Place,
+        schema: &Schema,
+    ) -> bool {
+        let Place { table, partition, tag } = place;
+        let state = &self.partitions[usize::from(partition.0)];
+        // Only with these replicas is a write set committed as soon as all of them have it.
+        let backup = match state.replicas[..] {
+            [] if state.serving => None,
+            [(link, Part::Counts)] if state.serving => Some(link),
+            _ => return false,
+        };
+        let key = LockKey { table, partition, tag, key: operation.key };
+        if self.batches.find(place).is_some()
+            || self.locks.find(&key).is_some()
+            || self.has_range_locks(table)
+            || self.store.is_disk_table(table) && self.bars_batching(place, operation)
+        {
+            return false;
+        }
+        let Some(slot) = self.open_batch(client, backup) else { return false };
+        let session = self.batches.all.get(slot).expect("it is open").session;
+        self.scratch.clear();
+        self.batches.result.clear();
+        let mut commanded = None;
+        if is_command(operation) {
+            let mut result = std::mem::take(&mut self.batches.result);
+            let is_short = operation.body.len() <= ROW_BYTES_MAX;
+            commanded = is_short.then(|| self.evaluate_for_batch(operation, &key, &mut result)).flatten();
+            if commanded.is_none() {
+                return false;
+            }
+            self.batches.result = result;
+        }
+        let stored = self.store.row(table, partition, tag, operation.key);
+        if operation.body.len() + stored.map_or(0, |row| row.body().len()) > ROW_BYTES_MAX
+            || self.disowned.contains(TransactionId { session, number: write.number })
+        {
+            return false;
+        }
+
+        let current = stored.map(|row| CurrentRow::stored(schema, row));
+        let (body, result) = (&mut self.scratch, &mut self.batches.result);
+        let row = match commanded
+            .map_or_else(|| evaluate(schema, operation, current.as_ref(), self.time, body, result), Ok)
+        {
+            // A replica keeps no longer result.
+            _ if result.len() > LONG_RESULTS_BYTES_MAX => {
+                *result = Vec::new();
+                return false;
+            }
+            Ok(Change::Put { expiry }) => Some((expiry, &self.scratch[..])),
+            Ok(Change::Delete) => None,
+            Ok(Change::Nothing) | Err(_) => {
+                let result = std::mem::take(result);
+                self.answer_operation(client, write.request, &result);
+                self.batches.result = result;
+                self.counters.writes += 1;
+                return true;
+            }
+        };
+        let former_key = self.former_key(current.as_ref(), row.map(|(_, body)| (schema.version, body)));
+        let notes = Notes { key_values: &former_key, ..Notes::default() };
+        let replaced = current.map(|old| (old.row.body().len(), old.expiry));
+        let reserves = row.is_some_and(|(expiry, body)| may_grow((body.len(), expiry), replaced));
+        let bytes = Image::HEADER_BYTES + operation.key.len() + self.scratch.len() + notes.bytes();
+        if !self.has_ample_memory(bytes, reserves)
+            || current.is_none() && self.store.is_crowded(table, partition, tag)
+        {
+            return false;
+        }
+
+        let coordinator = self.coordinator_here();
+        let Batches { all, marks, result, .. } = &mut self.batches;
+        let batch = all.get_mut(slot).expect("it is open");
+        let start = batch.bytes.len();
+        let schema_version = schema.version as u16;
+        let image = Image { table, schema_version, tag, key: operation.key, row };
+        RowChange { image, notes }.encode(&mut batch.bytes);
+        let image_length = batch.bytes.len() - start;
+        batch.bytes.put(result);
+        let state = &mut self.partitions[usize::from(partition.0)];
+        state.number += 1;
+        let batched = BatchedWrite {
+            place,
+            number: state.number,
+            request: write.request,
+            transaction: write.number,
+            commit_number: write.commit_number,
+            start: start as u32,
+            image_length: image_length as u32,
+            result_length: result.len() as u16,
+            reserves,
+            is_promoted: false,
+        };
+        if let Some(link) = backup.and_then(|link| self.links.get_mut(link)) {
+            link.send(Kind::CommitOrd as u8, 0, |out| {
+                let before = out.len();
+                header(batch, &batched, coordinator).encode(out);
+                Participant { partition, operations: 1 }.encode(out);
+                out.put(&batch.bytes[start..]);
+                prefetch_end(out, out.len() - before);
+            });
+        }
+        let mark = Mark { key: mark_of(place), slot, index: batch.writes.len() as u32 };
+        marks.insert_unique(hash(mark.key), mark, |mark| hash(mark.key));
+        self.pending_bytes += image_length;
+        self.reserved_bytes += batched.reserved() as usize;
+        batch.tables.insert(table);
+        batch.writes.push(batched);
+        let is_full = batch.writes.len() >= BATCH_WRITES_MAX || batch.bytes.len() >= BATCH_BYTES_MAX;
+        if self.redis.has_heads(table) {
+            let (is_put, body) = (row.is_some(), std::mem::take(&mut self.scratch));
+            self.note_head_write(place, operation.key, is_put.then_some(&body));
+            self.scratch = body;
+        }
+        if is_full {
+            self.close_batches();
+        }
+        true
+    }
+
+    /// The slot of the open batch for a backup. A new one is opened only if nothing could refuse or delay a write.
+    #[inline]
+    fn open_batch(&mut self, client: LinkId, backup: Option<LinkId>) -> Option<u32> {
+        let Batches { all, open, .. } = &self.batches;
+        let found = open.iter().find(|&&slot| all.get(slot).is_some_and(|batch| batch.backup == backup));
+        found.copied().or_else(|| self.new_batch(client, backup))
+    }
+
+    fn new_batch(&mut self, client: LinkId, backup: Option<LinkId>) -> Option<u32> {
+        let lag = backup.and_then(|link| self.links.get(link)).map_or(0, |link| link.kept_bytes());
+        let is_clear = self.has_lease()
+            && !self.is_unheard_of()
+            && lag <= LINK_BYTES_MAX
+            && self.check_load(client).is_ok()
+            && self.takes_writes();
+        if !is_clear {
+            return None;
+        }
+        let mut batch = self.batches.spare.pop().unwrap_or_default();
+        (batch.client, batch.session, batch.backup) = (client, self.session(client), backup);
+        (batch.stamp, batch.tables) = (self.epoch, TableSet::EMPTY);
+        let slot = self.batches.all.insert(batch);
+        self.batches.open.push(slot);
+        Some(slot)
+    }
+
+    /// Lets the open batches wait for their backups. This must precede any other handling of requests or tasks.
+    pub(in crate::worker) fn close_batches(&mut self) {
+        while let Some(slot) = self.batches.open.pop() {
+            let batch = self.batches.all.get(slot).expect("it is open");
+            let (writes, bytes) = (batch.writes.len(), batch.bytes.len());
+            let Batch { client, backup, stamp, .. } = *batch;
+            if writes == 0 {
+                let batch = self.batches.all.remove(slot).expect("it is open");
+                self.batches.recycle(batch);
+                continue;
+            }
+            if let Some(Peer::Client(peer)) = self.peers.get_mut(&client) {
+                peer.open += writes;
+            }
+            *self.open_epochs.entry(stamp).or_default() += 1;
+            self.snapshots.newest = self.snapshots.newest.max(stamp);
+            self.pacing.charge(writes as u64 * ROW_WORK + (bytes / BYTES_PER_UNIT) as u64);
+            self.counters.writes += writes as u64;
+            self.counters.write_sets += writes as u64;
+            self.counters.batched_writes += writes as u64;
+            #[cfg(feature = "mutations")]
+            let backup = backup.filter(|_| !self.mutated(crate::mutation::Mutation::CommitWithoutReplicas));
+            self.request_acknowledgement(backup);
+            let position = backup.and_then(|link| outstanding(&self.links, link));
+            self.waits.add(position.into_iter(), Action::Batch(slot), &mut self.tasks);
+        }
+    }
+
+    fn request_acknowledgement(&mut self, link: Option<LinkId>) {
+        if let Some(link) = link.and_then(|link| self.links.get_mut(link)) {
+            link.want_acknowledgement();
+        }
+    }
+
+    /// The backup has a batch, which commits the writes that are still in it. A change of view would have promoted them.
+    pub(in crate::worker) fn commit_batch(&mut self, slot: u32) {
+        let batch = self.batches.all.remove(slot).expect("a batch stays until it is acknowledged");
+        let (coordinator, mut committed) = (self.coordinator_here(), 0);
+        self.for_each_row(
+            &batch.writes,
+            |write| write.place,
+            |worker, write| {
+                if write.is_promoted {
+                    return;
+                }
+                let (header, body) = (header(&batch, write, coordinator), batch.body(write));
+                #[cfg(feature = "mutations")]
+                worker.note_confirmed(&header);
+                worker.settle(
+                    &header,
+                    body,
+                    write.result_length.into(),
+                    Outcome::Committed(batch.stamp),
+                    true,
+                );
+                worker.answer_write(
+                    batch.client,
+                    write.request,
+                    batch.stamp,
+                    &body[write.image_length as usize..],
+                );
+                worker.batches.unmark(write.place);
+                worker.pending_bytes -= write.image_length as usize;
+                worker.reserved_bytes -= write.reserved() as usize;
+                committed += 1;
+            },
+        );
+        if let Some(Peer::Client(peer)) = self.peers.get_mut(&batch.client) {
+            peer.open -= committed;
+        }
+        self.counters.commits += committed as u64;
+        self.pacing.charge(committed as u64 * ROW_WORK + (batch.bytes.len() / BYTES_PER_UNIT) as u64);
+        self.less_open(batch.stamp);
+        self.batches.recycle(batch);
+    }
+
+    /// Promotes the batched write of a key, if there is one.
+    #[inline]
+    pub(in crate::worker) fn promote_key(&mut self, &LockKey { table, partition, tag, .. }: &LockKey<'_>) {
+        #[cfg(feature = "mutations")]
+        if self.mutated(crate::mutation::Mutation::LockPastBatch) {
+            return;
+        }
+        if !self.batches.marks.is_empty()
+            && let Some(mark) = self.batches.find(Place { table, partition, tag })
+        {
+            self.promote(mark.slot, mark.index as usize);
+        }
+    }
+
+    /// Promotes at least the batched writes to these tables that are stamped with this epoch or an earlier one.
+    pub(in crate::worker) fn promote_tables(&mut self, tables: TableSet, through: Epoch) {
+        if self.batches.marks.is_empty() {
+            return;
+        }
+        let is_affected = |batch: &Batch| batch.stamp <= through && batch.tables.intersects(tables);
+        let slots: Vec<u32> =
+            self.batches.all.iter().filter(|(_, batch)| is_affected(batch)).map(|(slot, _)| slot).collect();
+        for slot in slots {
+            let batch = self.batches.all.get_mut(slot).expect("just listed");
+            batch.tables = TableSet::EMPTY;
+            for index in 0..batch.writes.len() {
+                self.promote(slot, index);
+            }
+        }
+    }
+
+    /// Promotes all batched writes.
+    pub(in crate::worker) fn promote_all(&mut self) {
+        self.promote_tables(TableSet::ALL, self.epoch);
+    }
+
+    /// Gives a batched write the transaction state, lock and write set of an ordinary prepared write.
+    fn promote(&mut self, slot: u32, index: usize) {
+        debug_assert!(self.batches.open.is_empty(), "a write is promoted while batches are open");
+        let write = &mut self.batches.all.get_mut(slot).expect("it has a write").writes[index];
+        if std::mem::replace(&mut write.is_promoted, true) {
+            return;
+        }
+        self.counters.promoted_writes += 1;
+        let batch = self.batches.all.get(slot).expect("it has a write");
+        let (write, client, backup) = (&batch.writes[index], batch.client, batch.backup);
+        let header = header(batch, write, self.coordinator_here());
+        let (place @ Place { table, partition, tag }, reserved) = (write.place, write.reserved());
+        let BatchedWrite { request, commit_number, image_length, result_length, .. } = *write;
+        let mut write_set = self.write_sets.recycled();
+        write_set.reset(header, None, &[Participant { partition, operations: 1 }]);
+        write_set.images.extend_from_slice(batch.body(write));
+        self.batches.unmark(place);
+
+        // The client's count of open requests passes from the batch to the new state. A prepared transaction's age is never used.
+        self.ended(client);
+        let owner =
+            self.begin_local(header.transaction, 0, Origin::Independent { client, request, commit_number });
+        let key = Image::parse(&mut Reader::new(&write_set.images, "image")).expect("written here").key;
+        let lock = self.locks.hold_prepared(
+            &LockKey { table, partition, tag, key },
+            owner,
+            (0, header.transaction),
+            0,
+        );
+        let local = self.locals.get_mut(owner).expect("just begun");
+        (local.prepared, local.writes) = (true, 1);
+        local.bytes += LOCKED_KEY_BYTES + image_length as usize;
+        local.result.clear();
+        local.result.extend_from_slice(&write_set.images[image_length as usize..]);
+
+        (write_set.local, write_set.place, write_set.commits_at) = (Some(owner), Some(place), backup);
+        write_set.tables.insert(table);
+        write_set.reply_length = result_length;
+        let write_set = self.open_write_set(write_set);
+        let here = self.locals.get_mut(owner).expect("just begun").partitions.entry(partition);
+        (here.operations, here.bytes, here.reserved) = (1, image_length, reserved);
+        here.write_set = Some(write_set);
+        here.locks.push(lock);
+        *self.open_epochs.entry(header.prepared).or_default() += 1;
+        self.request_acknowledgement(backup);
+        self.await_confirmation(write_set);
+    }
+}
+
+/// The header of a batched write's write set.
+#[inline]
+fn header(batch: &Batch, write: &BatchedWrite, coordinator: Coordinator) -> WriteSetHeader {
+    WriteSetHeader {
+        partition: write.place.partition,
+        number: write.number,
+        transaction: TransactionId { session: batch.session, number: write.transaction },
+        commit_number: write.commit_number,
+        coordinator,
+        prepared: batch.stamp,
+        stamp: batch.stamp,
+        refusal: false,
+        participants: 1,
+        images: 1,
+    }
+}
