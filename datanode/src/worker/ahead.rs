@@ -73,7 +73,7 @@ impl Worker {
             let partition = operation.hash.partition(self.config.partitions);
             self.store.prefetch_fragments(partition);
             self.partitions[usize::from(partition.0)].prefetch();
-            let tag = row_tag(self.schemas.get(&operation.table)?, &operation.hash, operation.key);
+            let tag = row_tag(self.tables.get(operation.table)?, &operation.hash, operation.key);
             Some(Place { table: operation.table, partition, tag })
         };
         let places: SmallVec<[Place; WIDE_GROUP]> = std::iter::from_fn(next).take(WIDE_GROUP).collect();

@@ -3,7 +3,7 @@
 //! A run is parsed once and its rows are prefetched together. Checks that hold for the whole run are not repeated for each request.
 //! Any request that could wait or fail is passed to the general handlers in `client`.
 
-use std::sync::Arc;
+use std::rc::Rc;
 
 use smallvec::SmallVec;
 use twofold_proto::{
@@ -14,14 +14,11 @@ use twofold_proto::{
     message::{IndependentWrite, Kind, LockOptions},
     metadata_lock::Binding,
     operation::{LockMode, OperationKind, OperationRef},
-    replication::Role,
-    schema::Schema,
     wire::{Malformed, Reader},
 };
-use twofold_redis::operation::is_command;
 use twofold_storage::{fragment::row_tag, lock::LockKey, store::Place};
 
-use super::{Worker, ahead::RUN, dispatch::parse_locking};
+use super::{Worker, ahead::RUN, dispatch::parse_locking, upkeep::Tables, write::WritePlan};
 
 /// A well-formed request on a known table.
 struct KeyRequest<'a> {
@@ -36,16 +33,15 @@ struct KeyRequest<'a> {
 
 /// The table of the latest request. Consecutive requests usually share it.
 #[derive(Default)]
-struct LatestTable(Option<(Arc<Schema>, bool)>);
+struct LatestTable(Option<(TableId, Rc<WritePlan>)>);
 
 impl LatestTable {
-    /// A table's schema, and whether its writes can be batched.
     #[inline]
-    fn get(&mut self, worker: &Worker, table: TableId) -> Option<(&Schema, bool)> {
-        if self.0.as_ref().is_none_or(|(schema, _)| schema.id != table) {
-            self.0 = worker.schemas.get(&table).map(|schema| (schema.clone(), worker.can_batch(schema)));
+    fn get(&mut self, tables: &Tables, table: TableId) -> Option<&WritePlan> {
+        if self.0.as_ref().is_none_or(|(latest, _)| *latest != table) {
+            self.0 = tables.plan(table).map(|plan| (table, plan.clone()));
         }
-        self.0.as_ref().map(|(schema, can_batch)| (&**schema, *can_batch))
+        self.0.as_ref().map(|(_, plan)| &**plan)
     }
 }
 
@@ -119,7 +115,7 @@ impl Worker {
         if !reader.is_empty() || !(if kind == Kind::ReadReq { is_read } else { operation.writes() }) {
             return None;
         }
-        let (schema, _) = table.get(self, operation.table)?;
+        let schema = &table.get(&self.tables, operation.table)?.schema;
         let partition = operation.hash.partition(self.config.partitions);
         let place =
             Place { table: operation.table, partition, tag: row_tag(schema, &operation.hash, operation.key) };
@@ -135,18 +131,19 @@ impl Worker {
         takes_reads: bool,
         table: &mut LatestTable,
     ) -> bool {
-        let Some((schema, can_batch)) = table.get(self, operation.table) else { return false };
-        if !(1..=schema.version).contains(&operation.schema_version)
-            || !self.metadata.is_clear(*binding)
-                && self.metadata.check_independent(schema, operation, *binding).is_err()
+        let Some(plan) = table.get(&self.tables, operation.table) else { return false };
+        let schema = &*plan.schema;
+        if !plan.accepts(operation.schema_version)
+            || !self.metadata.is_clear(self.tables.changes(), *binding)
+                && self
+                    .metadata
+                    .check_independent(self.tables.changes(), schema, operation, *binding)
+                    .is_err()
         {
             return false;
         }
         if operation.writes() {
-            // Commands never write references to large values, and check the rest of their table themselves.
-            let can_batch =
-                can_batch || is_command(operation) && schema.role() == Role::Ordinary && !schema.is_closed();
-            return can_batch && self.batch_write(client, head, operation, *place, schema);
+            return plan.can_batch(operation) && self.batch_write(client, head, operation, *place, plan);
         }
         let key =
             LockKey { table: place.table, partition: place.partition, tag: place.tag, key: operation.key };

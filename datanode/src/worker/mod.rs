@@ -82,12 +82,11 @@ use twofold_proto::{
     error::Error,
     figure::Figure,
     format::ClusterVersion,
-    ids::{Endpoint, Epoch, GroupId, Incarnation, NodeId, PartitionId, TableId, TransactionId, ViewNumber},
+    ids::{Endpoint, Epoch, GroupId, Incarnation, NodeId, PartitionId, TransactionId, ViewNumber},
     links::{LinkEffect, LinkId, LinkInput, Linked, Links},
     machine::Machine,
     message::{Coordinator, Life},
     placement::{Groups, PartitionMap},
-    schema::Schema,
     time::{ClusterTime, Time},
     view::{MemberState, View},
 };
@@ -111,8 +110,8 @@ use self::{
     replica::{CopyIn, CopyOut, Disowned, Outcomes, Partition, Redo, Unapplied, WriteSet},
     slab::{Slab, SpareBuffers},
     tasks::Task,
-    upkeep::{Eviction, Marker, Measurement, Moves, Purge, Reclaim, Steps, TICKS_MISSED, TableSums},
-    write::{Batches, Checks},
+    upkeep::{Eviction, Marker, Measurement, Moves, Purge, Reclaim, Steps, TICKS_MISSED, TableSums, Tables},
+    write::Batches,
 };
 pub use self::{cold::SpillLimits, context::Pace, metrics::Counters};
 use crate::{
@@ -168,20 +167,12 @@ pub struct Worker {
     /// Whether it serves each partition of which it is the primary, if that was asked since it changed.
     all_served: Option<bool>,
     store: Store,
-    schemas: BTreeMap<TableId, Arc<Schema>>,
-    checks: Checks,
-    /// Whether any table has one.
-    has_foreign_keys: bool,
-    /// The tables with generated columns.
-    generated: BTreeSet<TableId>,
-    catalog_version: u64,
+    tables: Tables,
     /// The highest cluster version that the node knows.
     version: ClusterVersion,
     /// What the node was told of indexes: of which version they are built, and whether memory is short.
     indexes_told: (u64, bool),
-    next_table: u32,
-    /// Tables of which there are rows here, and which the catalog will bring, or has had meanwhile.
-    unheard: BTreeSet<TableId>,
+
     locks: LockTable,
     ranges: RangeLocks,
     metadata: MetadataLocks,
@@ -291,19 +282,15 @@ impl Worker {
             groups: Groups::new(&config),
             group: None,
             spread: Vec::new(),
-            checks: Checks::default(),
-            has_foreign_keys: false,
-            generated: BTreeSet::new(),
+
             state: None,
             partitions: (0..partitions).map(|_| Partition::default()).collect(),
             all_served: None,
             store: Store::new(config.partitions, data_memory),
-            schemas: BTreeMap::new(),
-            catalog_version: 0,
+            tables: Tables::default(),
             version: ClusterVersion::default(),
             indexes_told: (0, false),
-            next_table: 0,
-            unheard: BTreeSet::new(),
+
             locks: LockTable::new(),
             ranges: RangeLocks::default(),
             metadata: MetadataLocks::default(),
@@ -393,7 +380,7 @@ impl Worker {
 
     /// The version of the catalog that it has adopted. For the simulator.
     pub fn catalog_version(&self) -> u64 {
-        self.catalog_version
+        self.tables.catalog_version()
     }
 
     /// The newest epoch that it knows to be complete.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use twofold_proto::{
     config::{Address, ClusterConfig, DataNodeConfig},
     error::ErrorCode,
-    ids::{Endpoint, Epoch, Incarnation, NodeId, TransactionId, ViewNumber, WorkerId},
+    ids::{Endpoint, Epoch, Incarnation, NodeId, TableId, TransactionId, ViewNumber, WorkerId},
     link::{FRAME_HEADER, FrameHeader, Hello, HelloReply, Messages, PROTOCOL_VERSION},
     links::{LinkEffect, LinkId, LinkInput, Linked},
     machine::Machine,

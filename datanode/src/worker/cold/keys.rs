@@ -40,7 +40,7 @@ impl Worker {
     /// The place of an operation's row, if that is a stub and the operation needs more than its skeleton.
     fn needed_stub(&self, operation: &OperationRef<'_>) -> Option<Place> {
         let schema =
-            self.schemas.get(&operation.table).filter(|_| operation.kind != OperationKind::LockRange)?;
+            self.tables.get(operation.table).filter(|_| operation.kind != OperationKind::LockRange)?;
         let place = self.place_of(schema, operation);
         let row = self.store.row(place.table, place.partition, place.tag, operation.key)?;
         (row.is_stub() && !self.is_blind(schema, operation, row)).then_some(place)
@@ -105,7 +105,7 @@ impl Worker {
         }
         let is_on_disk =
             operation.kind != OperationKind::LockRange && self.store.is_disk_table(operation.table);
-        let schema = is_on_disk.then(|| self.schemas.get(&operation.table)).flatten();
+        let schema = is_on_disk.then(|| self.tables.get(operation.table)).flatten();
         let Some(place) = schema.map(|schema| self.place_of(schema, operation)) else { return Ok(None) };
         if !self.serves(place.partition)
             || !self.is_cold(place, operation.key)

@@ -114,11 +114,13 @@ impl Worker {
 
     /// Follows a new definition of a disk table.
     pub(super) fn define_disk_table(&mut self, schema: &Arc<Schema>) {
-        if !self.store.is_disk_table(schema.id) {
-            self.cold.spill.admit_all();
-        }
         self.store.set_step_bytes(self.cold.limits.step_bytes);
         self.store.define_disk_table(schema, resident_prefixes(schema), self.cold.limits.saving_min);
+    }
+
+    /// A table has become a disk table, so the rows that it already has must join the row cache.
+    pub(super) fn admit_all_rows(&mut self) {
+        self.cold.spill.admit_all();
     }
 
     pub(super) fn on_row_files(&mut self, message: FromRowFiles) {

@@ -59,7 +59,7 @@ impl Worker {
         partition: PartitionId,
         grows: bool,
     ) -> Result<(), Error> {
-        let Some(schema) = self.schemas.get(&table).filter(|_| self.store.is_disk_table(table)) else {
+        let Some(schema) = self.tables.get(table).filter(|_| self.store.is_disk_table(table)) else {
             return Ok(());
         };
         let Shortage { own, others } = &self.cold.space;

@@ -106,7 +106,7 @@ impl Worker {
     /// The tables have changed, or the state of the copies.
     pub(in crate::worker) fn find_unentered(&mut self) {
         let mut indexes = BTreeMap::new();
-        for schema in self.schemas.values().filter(|schema| schema.has_unique()) {
+        for schema in self.tables.schemas().filter(|schema| schema.has_unique()) {
             let is_building = |index: &&Index| matches!(index.state, IndexState::Building { .. });
             let unique = schema.indexes.iter().filter(|index| index.is_unique());
             let building: Vec<IndexId> = unique.filter(is_building).map(|index| index.id).collect();
@@ -115,7 +115,7 @@ impl Worker {
             }
         }
         let state = self.steps.copies;
-        let copies = self.schemas.values().filter_map(|schema| match (state, schema.copies?) {
+        let copies = self.tables.schemas().filter_map(|schema| match (state, schema.copies?) {
             (CopyState::Clearing, copies) => Some((copies, state)),
             (CopyState::Filling, _) if self.groups.are_several() => Some((schema.id, state)),
             _ => None,
@@ -185,7 +185,7 @@ impl Worker {
                 return;
             }
             visited += 1;
-            let schema = self.schemas[&table].clone();
+            let schema = self.tables[table].clone();
             let (mut rows, mut fault, mut next) = (Vec::new(), None, None);
             if self.partitions[usize::from(partition.0)].serving {
                 let (stored, behind) = self.store.rows_from(table, partition, tag, room);
@@ -230,7 +230,7 @@ impl Worker {
         let id = self.own_transaction();
         let deletes = self.entering.clears(row.table);
         let kind = if deletes { OperationKind::Delete } else { OperationKind::Read };
-        let operation = Operation::new(kind, &self.schemas[&row.table], row.key.clone());
+        let operation = Operation::new(kind, &self.tables[row.table], row.key.clone());
         let mut operation = operation.expect("stored rows have keys of their tables");
         match deletes {
             true => operation.hash = operation.hash.moved(row.partition),
@@ -283,7 +283,7 @@ impl Worker {
             return;
         }
         let done = *entering.done.get_or_insert(self.epoch);
-        let told = (self.view.number, self.catalog_version);
+        let told = (self.view.number, self.tables.catalog_version());
         if self.redo.durable >= done && std::mem::replace(&mut entering.told, told) != told {
             self.tell_node(Word::Entered(told.0, told.1));
         }

@@ -1,7 +1,7 @@
 //! The TC's part in unique indexes and fully replicated tables: when the operations of a statement have run it has the entries and the
 //! copies changed that they concern, and answers then. See `twofold_proto::unique` and `twofold_proto::copies`.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 
 use twofold_proto::{
     error::{Error, ErrorCode},
@@ -22,7 +22,7 @@ use twofold_proto::{
 };
 
 use super::{Statement, foreign_keys::ForeignKeys};
-use crate::worker::{Worker, participant::is_search, write::KEY_CHANGE};
+use crate::worker::{Worker, participant::is_search, upkeep::Tables, write::KEY_CHANGE};
 
 /// What workers are asked to change at once, about: bytes, and entries or copies.
 const ROUND_BYTES: usize = TRANSACTION_BYTES_MAX / 4;
@@ -132,17 +132,12 @@ impl Entries {
     }
 
     /// The next operations that do it, and how many: entries go before others come, so that a statement may give values from row to
-    /// row. What tables there have ever been have ids below `next_table`.
-    fn operations(
-        &mut self,
-        schemas: &BTreeMap<TableId, Arc<Schema>>,
-        groups: &Groups,
-        next_table: u32,
-    ) -> Result<(u16, Vec<u8>), Error> {
+    /// row.
+    fn operations(&mut self, tables: &Tables, groups: &Groups) -> Result<(u16, Vec<u8>), Error> {
         self.asked.clear();
         // Those of an index that was dropped have gone with it.
         self.changes.retain(|entry, (times, _)| {
-            *times != 0 && (schemas.contains_key(&entry.table) || entry.table.0 >= next_table)
+            *times != 0 && (tables.contains(entry.table) || entry.table.0 >= tables.next_table())
         });
         let mut bytes = Vec::new();
         for comes in [false, true] {
@@ -151,7 +146,7 @@ impl Entries {
                 && self.asked.len() < ROUND_OPERATIONS
                 && let Some((mut entry, (_, operation))) = due.next()
             {
-                let schema = schemas.get(&entry.table).ok_or_else(|| missing(entry.table))?;
+                let schema = tables.get(entry.table).ok_or_else(|| missing(entry.table))?;
                 if entry.version == PARTS_CHANGE {
                     let reference = Reference::parse(&std::mem::take(&mut entry.key))?;
                     for index in 0..reference.parts() {
@@ -190,7 +185,7 @@ impl Entries {
         &mut self,
         place: u16,
         result: &[u8],
-        schemas: &BTreeMap<TableId, Arc<Schema>>,
+        tables: &Tables,
         copies: CopyState,
     ) -> Result<(), (u16, Error)> {
         let Some(Asked { operation, comes, entry }) = self.asked.get(usize::from(place)) else {
@@ -208,7 +203,7 @@ impl Entries {
             return Ok(());
         }
         if entry.version > 0 {
-            let error = match (code, schemas.get(&entry.table)) {
+            let error = match (code, tables.get(entry.table)) {
                 (ResultCode::AlreadyExists | ResultCode::NotFound, _)
                     if copies != CopyState::Readable && entry.is_copy() =>
                 {
@@ -230,7 +225,7 @@ impl Entries {
         {
             return Ok(());
         }
-        let Some((schema, index)) = index_of(schemas, entry.table) else {
+        let Some((schema, index)) = index_of(tables, entry.table) else {
             return Err((*operation, missing(entry.table)));
         };
         self.fault = Some(index.id);
@@ -242,7 +237,7 @@ impl Entries {
     }
 
     /// Words the failure of a change as one of the operation on account of which it was to be.
-    pub fn explain(&mut self, failure: &mut ExecuteRef, schemas: &BTreeMap<TableId, Arc<Schema>>) {
+    pub fn explain(&mut self, failure: &mut ExecuteRef, tables: &Tables) {
         if let Some(work) = self.foreign_key_round() {
             if failure.error.code == ErrorCode::RowIsReferenced
                 && let Some(violation) = failure.operation.and_then(|position| work.violation(position))
@@ -259,7 +254,7 @@ impl Entries {
         let Some(asked) = place.and_then(|place| self.asked.get(place)) else { return };
         let table = asked.entry.table;
         failure.operation = Some(asked.operation);
-        self.fault = index_of(schemas, table).map(|(_, index)| index.id);
+        self.fault = index_of(tables, table).map(|(_, index)| index.id);
         if failure.error.code == ErrorCode::NoSuchTable {
             failure.error = missing(table);
         }
@@ -267,9 +262,9 @@ impl Entries {
 }
 
 /// The unique index that has its entries in this table, and its own table.
-fn index_of(schemas: &BTreeMap<TableId, Arc<Schema>>, entries: TableId) -> Option<(&Schema, &Index)> {
+fn index_of(tables: &Tables, entries: TableId) -> Option<(&Schema, &Index)> {
     let mut indexes =
-        schemas.values().flat_map(|schema| schema.indexes.iter().map(move |index| (&**schema, index)));
+        tables.schemas().flat_map(|schema| schema.indexes.iter().map(move |index| (&**schema, index)));
     indexes.find(|(_, index)| index.entries == Some(entries))
 }
 
@@ -289,7 +284,7 @@ fn missing(table: TableId) -> Error {
 pub(super) fn nearest<'a>(
     operation: &OperationRef<'a>,
     is_locked: bool,
-    schemas: &BTreeMap<TableId, Arc<Schema>>,
+    tables: &Tables,
     groups: &Groups,
     group: GroupId,
     at_rows: &mut Vec<TableId>,
@@ -297,7 +292,7 @@ pub(super) fn nearest<'a>(
     if !groups.are_several() || is_search(operation) {
         return None;
     }
-    let table = schemas.get(&operation.table)?.copies?;
+    let table = tables.get(operation.table)?.copies?;
     let is_of_column = |condition: Result<Condition<'_>, Malformed>| {
         matches!(condition, Ok(Condition::Column { .. } | Condition::IsNull(_) | Condition::IsNotNull(_)))
     };
@@ -315,7 +310,7 @@ pub(super) fn nearest<'a>(
 impl Worker {
     /// Has the entries and copies changed that a statement concerns, whose operations have run.
     pub(super) fn change_entries(&mut self, id: TransactionId, mut statement: Statement) {
-        match statement.entries.operations(&self.schemas, &self.groups, self.next_table) {
+        match statement.entries.operations(&self.tables, &self.groups) {
             Ok((count, operations)) => {
                 if statement.entries.asked.iter().any(|asked| asked.entry.is_copy()) {
                     self.coordinated.get_mut(&id).expect("it has a statement").uses_copies = true;

@@ -30,6 +30,7 @@ use twofold_proto::{
 
 use crate::worker::{
     participant::{Found, Results, search},
+    upkeep::Tables,
     write::cannot_expire,
 };
 
@@ -42,7 +43,6 @@ const SEARCH_ROWS_MAX: u16 = 2048;
 /// The bytes of the [`CascadedRow`]s of one statement. With its results, they fit a message.
 const CASCADED_BYTES_MAX: usize = 6 << 20;
 
-type Schemas = BTreeMap<TableId, Arc<Schema>>;
 /// An error, and the position of the statement's operation that has caused it.
 type Failed = (u16, Error);
 
@@ -199,7 +199,7 @@ impl ForeignKeys {
     }
 
     /// Acts on the results of the current round, if there is one. Of several errors, that of the earliest origin counts.
-    pub fn end_round(&mut self, schemas: &Schemas) -> Result<(), Failed> {
+    pub fn end_round(&mut self, tables: &Tables) -> Result<(), Failed> {
         let mut first: Option<Failed> = None;
         let searched = match self.steps.first() {
             Some((Step::Search(search), _)) => Some(search.removal.priority()),
@@ -208,7 +208,7 @@ impl ForeignKeys {
         for (step, result) in std::mem::take(&mut self.steps) {
             let origin = step.cause().0;
             if first.as_ref().is_none_or(|(earlier, _)| origin < *earlier)
-                && let Err(error) = self.end_step(step, &result, schemas)
+                && let Err(error) = self.end_step(step, &result, tables)
             {
                 first = Some((origin, error));
             }
@@ -223,21 +223,21 @@ impl ForeignKeys {
     /// Starts the next round, and returns its operations. `workers` has a partition of each.
     pub fn next_round(
         &mut self,
-        schemas: &Schemas,
+        tables: &Tables,
         workers: &[PartitionId],
         binding: Option<Binding>,
     ) -> Result<Option<(u16, Vec<u8>)>, Failed> {
         self.reported.sort_by_key(|change| change.origin);
         for change in std::mem::take(&mut self.reported) {
-            self.enqueue(&change, schemas).map_err(|error| (change.origin, error))?;
+            self.enqueue(&change, tables).map_err(|error| (change.origin, error))?;
         }
         let (mut bytes, mut returned) = (Vec::new(), 0);
         while self.steps.len() < ROUND_OPERATIONS
             && bytes.len() + returned < ROUND_BYTES
-            && let Some((step, operation)) = self.next_step(schemas, workers)?
+            && let Some((step, operation)) = self.next_step(tables, workers)?
         {
             // Moved rows and their copies pass through the coordinator.
-            if let (Step::Act(..), Some(schema)) = (&step, schemas.get(&operation.table))
+            if let (Step::Act(..), Some(schema)) = (&step, tables.get(operation.table))
                 && (operation.before != Columns::None || schema.copies.is_some())
             {
                 let widths = schema.columns.iter().map(|column| column.column_type.index_bytes_max());
@@ -267,8 +267,8 @@ impl ForeignKeys {
         }
     }
 
-    fn enqueue(&mut self, change: &Reported, schemas: &Schemas) -> Result<(), Error> {
-        let child = schema(schemas, change.child)?;
+    fn enqueue(&mut self, change: &Reported, tables: &Tables) -> Result<(), Error> {
+        let child = schema(tables, change.child)?;
         let mut relations = child.constraints().to_parents.iter();
         let relation = relations.find(|relation| relation.key.name.as_bytes() == change.name);
         let relation = relation.ok_or_else(|| stale(change.child))?.clone();
@@ -280,7 +280,7 @@ impl ForeignKeys {
             return Err(stale(change.child));
         }
         if change.needs_parent {
-            let mut read = parent_read(&relation, &values, schemas)?;
+            let mut read = parent_read(&relation, &values, tables)?;
             read.lock = LockMode::Shared;
             #[cfg(feature = "mutations")]
             if self.skips_parent_locks {
@@ -310,7 +310,7 @@ impl ForeignKeys {
     /// The next operation for the current round. All of a round's steps are of one kind and priority.
     fn next_step(
         &mut self,
-        schemas: &Schemas,
+        tables: &Tables,
         workers: &[PartitionId],
     ) -> Result<Option<(Step, Operation)>, Failed> {
         self.levels.retain(|_, level| !level.searches.is_empty() || !level.rows.is_empty());
@@ -336,8 +336,7 @@ impl ForeignKeys {
             return Ok(None);
         };
         if let Some((removal, key)) = level.rows.pop_front() {
-            let operation =
-                action(&removal, key.clone(), schemas).map_err(|error| (removal.origin, error))?;
+            let operation = action(&removal, key.clone(), tables).map_err(|error| (removal.origin, error))?;
             return Ok(Some((Step::Act(removal, key), operation)));
         }
         let Some(mut next) = level.searches.pop_front_if(|_| !matches!(current, Some(Step::Act(..)))) else {
@@ -357,13 +356,13 @@ impl ForeignKeys {
                 });
             }
         }
-        let (child, index) = schemas.get(&relation.child).zip(relation.index).ok_or_else(is_stale)?;
+        let (child, index) = tables.get(relation.child).zip(relation.index).ok_or_else(is_stale)?;
         self.has_searched = true;
         let operation = search(child, index, next.range.clone(), partition, next.limit);
         Ok(Some((Step::Search(next), operation)))
     }
 
-    fn end_step(&mut self, step: Step, bytes: &[u8], schemas: &Schemas) -> Result<(), Error> {
+    fn end_step(&mut self, step: Step, bytes: &[u8], tables: &Tables) -> Result<(), Error> {
         use ResultCode::{AlreadyExists, ConditionFalse, NotFound, NullValue, ValueTooLong};
         let result = ResultRef::parse(&mut Reader::new(bytes, "foreign key"))?;
         match (step, result.head.code) {
@@ -394,7 +393,7 @@ impl ForeignKeys {
             (Step::Act(removal, key) | Step::Reinsert(removal, key), ResultCode::Ok) => {
                 self.list(&removal, &key);
                 if result.before.is_some() {
-                    let insert = reinsertion(&removal, &result, schemas)?;
+                    let insert = reinsertion(&removal, &result, tables)?;
                     self.reinserts.push_back((removal, insert));
                 }
             }
@@ -409,7 +408,7 @@ impl ForeignKeys {
             }
             (Step::Act(removal, key) | Step::Reinsert(removal, key), code) => {
                 let refusal = Refusal { code, column: result.head.column };
-                return Err(refusal.error(schema(schemas, removal.relation.child)?, Some(&key)));
+                return Err(refusal.error(schema(tables, removal.relation.child)?, Some(&key)));
             }
         }
         Ok(())
@@ -431,22 +430,22 @@ fn stale(table: TableId) -> Error {
     Error::new(ErrorCode::StaleSchema, format!("the foreign keys of table number {table} are being changed"))
 }
 
-fn schema(schemas: &Schemas, table: TableId) -> Result<&Schema, Error> {
-    schemas.get(&table).map(|schema| &**schema).ok_or_else(|| stale(table))
+fn schema(tables: &Tables, table: TableId) -> Result<&Schema, Error> {
+    tables.get(table).map(|schema| &**schema).ok_or_else(|| stale(table))
 }
 
 /// The read of the parent row with these values, or of its entry in a unique index.
-fn parent_read(relation: &Relation, values: &[Value], schemas: &Schemas) -> Result<Operation, Error> {
+fn parent_read(relation: &Relation, values: &[Value], tables: &Tables) -> Result<Operation, Error> {
     let orphan = || relation.violation(ErrorCode::NoParentRow);
     let parent = relation.parent.as_ref().ok_or_else(orphan)?;
-    let (mut table, mut key) = (schema(schemas, parent.table)?, Vec::new());
+    let (mut table, mut key) = (schema(tables, parent.table)?, Vec::new());
     match parent.index.as_ref().and_then(|index| Some((index, index.entries?))) {
         None => encode_key(table, values, &mut key).map_err(|_| orphan())?,
         Some((index, entries)) => {
             let mut entry = Vec::new();
             encode_entry_key(table, index, values.iter().map(Value::borrowed), &mut entry)
                 .map_err(|_| orphan())?;
-            table = schema(schemas, entries)?;
+            table = schema(tables, entries)?;
             encode_key(table, &[entry.into()], &mut key).map_err(|_| orphan())?;
         }
     }
@@ -456,8 +455,8 @@ fn parent_read(relation: &Relation, values: &[Value], schemas: &Schemas) -> Resu
 }
 
 /// The operation on a row that a search has found. It has no effect unless the row still refers to the removed key.
-fn action(removal: &Removal, key: Vec<u8>, schemas: &Schemas) -> Result<Operation, Error> {
-    let (child, columns) = (schema(schemas, removal.relation.child)?, &removal.relation.columns);
+fn action(removal: &Removal, key: Vec<u8>, tables: &Tables) -> Result<Operation, Error> {
+    let (child, columns) = (schema(tables, removal.relation.child)?, &removal.relation.columns);
     let moves = removal.moves(child);
     let kind = match removal.action() {
         _ if !removal.writes() => OperationKind::Read,
@@ -489,8 +488,8 @@ fn action(removal: &Removal, key: Vec<u8>, schemas: &Schemas) -> Result<Operatio
 }
 
 /// The insert of a deleted child row under its new primary key.
-fn reinsertion(removal: &Removal, deleted: &ResultRef<'_>, schemas: &Schemas) -> Result<Operation, Error> {
-    let child = schema(schemas, removal.relation.child)?;
+fn reinsertion(removal: &Removal, deleted: &ResultRef<'_>, tables: &Tables) -> Result<Operation, Error> {
+    let child = schema(tables, removal.relation.child)?;
     let row = deleted.before.ok_or(Malformed("foreign key: no row"))?;
     let mut values = row.values().collect::<Result<Vec<_>, _>>()?;
     if values.len() != child.columns.len() {

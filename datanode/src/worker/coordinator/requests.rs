@@ -170,8 +170,9 @@ impl Worker {
         {
             return Err(Malformed("TransactionReq: too large"));
         }
-        let may_split = self.has_foreign_keys && request.operations > 1 && !options.skips_foreign_keys;
-        let split = || Segments::split(operations, request.operations, request.has(COMMIT), &self.schemas);
+        let may_split =
+            self.tables.has_foreign_keys() && request.operations > 1 && !options.skips_foreign_keys;
+        let split = || Segments::split(operations, request.operations, request.has(COMMIT), &self.tables);
         let statement = Statement {
             request: request.request,
             number: request.statement,

@@ -4,10 +4,7 @@
 //! operation, as it would if a statement deleted a parent and inserted it again with a child. So the statement is split into
 //! *segments* around the operations that can remove a parent key, and each segment is finished before the next one starts.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::Arc,
-};
+use std::collections::VecDeque;
 
 use twofold_proto::{
     error::Error,
@@ -15,13 +12,12 @@ use twofold_proto::{
     message::{ExecuteRef, Kind},
     operation::{OperationKind, OperationRef},
     range_lock::LockedRange,
-    schema::Schema,
     time::Duration,
     wire::Reader,
 };
 
 use super::Statement;
-use crate::worker::{Worker, context::ROW_WORK};
+use crate::worker::{Worker, context::ROW_WORK, upkeep::Tables};
 
 /// How often the client of a long cascade is told to keep waiting.
 const BUSY_EVERY: Duration = Duration::from_secs(1);
@@ -39,11 +35,11 @@ enum Role {
     Moves,
 }
 
-fn role(operation: &OperationRef<'_>, schemas: &BTreeMap<TableId, Arc<Schema>>) -> Option<Role> {
+fn role(operation: &OperationRef<'_>, tables: &Tables) -> Option<Role> {
     if operation.kind == OperationKind::LockRange {
         LockedRange::of(operation).ok()?;
     }
-    let schema = schemas.get(&operation.table).filter(|schema| schema.constraints().is_referenced());
+    let schema = tables.get(operation.table).filter(|schema| schema.constraints().is_referenced());
     let (Some(schema), Ok(body)) = (schema, operation.parse_body()) else { return Some(Role::Plain) };
     // A write can change the spelling of a primary key, but not its sort key.
     let can_change = |column: u16| {
@@ -72,17 +68,12 @@ pub(super) struct Segments {
 
 impl Segments {
     /// Splits a request; `None` if it is one segment, or malformed. One that commits can end with a partition.
-    pub fn split(
-        operations: &[u8],
-        count: u16,
-        commits: bool,
-        schemas: &BTreeMap<TableId, Arc<Schema>>,
-    ) -> Option<Box<Segments>> {
+    pub fn split(operations: &[u8], count: u16, commits: bool, tables: &Tables) -> Option<Box<Segments>> {
         let (mut reader, mut bounds, mut last) =
             (Reader::new(operations, "operations"), VecDeque::new(), None);
         for position in 0..count {
             let offset = operations.len() - reader.rest().len();
-            let role = role(&OperationRef::parse(&mut reader).ok()?, schemas)?;
+            let role = role(&OperationRef::parse(&mut reader).ok()?, tables)?;
             match last {
                 Some(Role::Moves) => last = Some(Role::Updates),
                 Some(Role::Plain | Role::Deletes(_)) if last == Some(role) => {}
@@ -114,7 +105,7 @@ impl Worker {
         id: TransactionId,
         mut statement: Statement,
     ) -> Option<Statement> {
-        match statement.entries.foreign_keys.as_mut().map_or(Ok(()), |work| work.end_round(&self.schemas)) {
+        match statement.entries.foreign_keys.as_mut().map_or(Ok(()), |work| work.end_round(&self.tables)) {
             Ok(()) => return Some(statement),
             Err((operation, error)) => self.fail_statement(id, statement, Some(operation), error),
         }
@@ -138,7 +129,7 @@ impl Worker {
             {
                 work.skips_parent_locks = self.mutation == Some(crate::mutation::Mutation::SkipParentLock);
             }
-            match work.next_round(&self.schemas, &self.spread, statement.entries.binding) {
+            match work.next_round(&self.tables, &self.spread, statement.entries.binding) {
                 Ok(next) => round = next.map(|(count, operations)| (0, count, operations)),
                 Err((operation, error)) => {
                     self.fail_statement(id, statement, Some(operation), error);

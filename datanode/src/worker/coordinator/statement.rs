@@ -67,7 +67,7 @@ impl Worker {
             let bytes = &before[..before.len() - reader.rest().len()];
             let is_locked = lock_mode(&operation, coordinated.serializable).is_some();
             let copy = self.group.filter(|_| reads_copies).and_then(|group| {
-                nearest(&operation, is_locked, &self.schemas, &self.groups, group, &mut at_rows)
+                nearest(&operation, is_locked, &self.tables, &self.groups, group, &mut at_rows)
             });
             if !selection.has_operation(index) {
                 continue;
@@ -82,7 +82,7 @@ impl Worker {
             let everywhere =
                 operation.kind == OperationKind::LockRange && LockedRange::of(&operation)?.everywhere;
             coordinated.everywhere |= everywhere;
-            if self.has_foreign_keys && statement.entries.binding.is_none() {
+            if self.tables.has_foreign_keys() && statement.entries.binding.is_none() {
                 statement.entries.binding = Binding::split(operation.body).0;
             }
             next = matches!(selection, Selection::Only(..))
@@ -212,7 +212,7 @@ impl Worker {
         if statement.entries.under_way() {
             let entries = &mut statement.entries;
             let changed = |(place, result): (u16, Vec<u8>)| {
-                entries.changed(place, &result, &self.schemas, self.steps.copies)
+                entries.changed(place, &result, &self.tables, self.steps.copies)
             };
             if let Err((operation, error)) = results.into_iter().try_for_each(changed)
                 && statement.failure.is_none()
@@ -269,7 +269,7 @@ impl Worker {
         let statement =
             coordinated.statement.as_mut().filter(|statement| statement.number == failure.statement);
         let Some(statement) = statement else { return };
-        statement.entries.explain(&mut failure, &self.schemas);
+        statement.entries.explain(&mut failure, &self.tables);
         // The failure that ends the transaction counts most, then the first.
         if statement.failure.as_ref().is_none_or(|other| other.open && !failure.open) {
             self.statement_bytes -= statement.fail(failure);

@@ -44,7 +44,7 @@ impl Worker {
             self.refuse_operation(client, request, &error);
             return Ok(());
         }
-        if self.is_followed(operation.table) {
+        if self.needs_coordinator(operation.table) {
             // Entries of unique indexes, or copies, are elsewhere.
             return self.coordinate_write(client, id, &write, bytes, options);
         }

@@ -53,7 +53,12 @@ impl Worker {
             Intent::Reference if self.lock_entry((slot, index), schema, operation, key).is_some() => {
                 return None;
             }
-            _ => {}
+            Intent::Any
+            | Intent::Row
+            | Intent::Candidate
+            | Intent::Reference
+            | Intent::Child
+            | Intent::Cascade => {}
         }
         Some(mode)
     }
@@ -122,7 +127,7 @@ impl Worker {
         };
         let (scans, key) =
             (self.locks.waiters(*lock).filter(is_scan).collect::<Vec<_>>(), self.locks.key(*lock));
-        let has_moved = self.schemas.get(&key.table).filter(|_| !scans.is_empty()).is_some_and(|schema| {
+        let has_moved = self.tables.get(key.table).filter(|_| !scans.is_empty()).is_some_and(|schema| {
             schema.indexes.iter().any(|index| {
                 let pending = entry_of(schema, index, &here.image(write));
                 pending.is_some() && pending != self.committed_entry(schema, index, &key)

@@ -11,12 +11,16 @@ use twofold_proto::{
     operation::{OperationKind, OperationRef, ResultCode},
     range_lock::LockedRange,
     schema::Schema,
-    stored_program::StoredProgram,
 };
 use twofold_storage::lock::{Mode, Woken};
 
-use super::{local::HeldTable, lock_wait::Blocker, locking::lock_mode, statement::Progress};
-use crate::worker::Worker;
+use super::{
+    local::{HeldTable, Statement},
+    lock_wait::Blocker,
+    locking::lock_mode,
+    statement::Progress,
+};
+use crate::worker::{Worker, upkeep::TableChanges};
 
 #[derive(Clone, Copy, Debug)]
 struct Gate {
@@ -42,68 +46,36 @@ impl Newcomer {
     }
 }
 
-/// The last change of a table that has invalidated bindings.
-#[derive(Clone, Copy, Debug)]
-pub(in crate::worker) struct LastChange {
-    /// The oldest catalog version under which a statement may have been bound.
-    pub catalog: u64,
-    /// The table's version in that catalog. A request can raise the worker's own schema before the next catalog arrives.
-    pub schema_version: u32,
-}
-
 #[derive(Debug, Default)]
 pub(in crate::worker) struct MetadataLocks {
     /// In order of arrival.
     gates: BTreeMap<TableId, Vec<Gate>>,
     /// By slot, the tickets of the statements that wait for the end of its transaction.
     observers: BTreeMap<u32, BTreeSet<u64>>,
-    pub changed: BTreeMap<TableId, LastChange>,
-    /// The latest catalog version among those.
-    pub latest_change: u64,
-    pub triggers: BTreeMap<TableId, Vec<StoredProgram>>,
-    /// The entry tables of unique indexes that are being dropped. Other workers may have stopped adding to them.
-    pub withdrawn: BTreeSet<TableId>,
 }
 
 impl MetadataLocks {
     /// Whether an operation without a transaction certainly passes all checks.
     #[inline]
-    pub fn is_clear(&self, binding: Option<Binding>) -> bool {
-        self.withdrawn.is_empty()
-            && binding.is_none_or(|binding| self.gates.is_empty() && binding.catalog >= self.latest_change)
+    pub fn is_clear(&self, changes: &TableChanges, binding: Option<Binding>) -> bool {
+        changes.is_clear(binding) && (binding.is_none() || self.gates.is_empty())
     }
 
     /// Checks an operation that has no transaction.
     pub fn check_independent(
         &self,
+        changes: &TableChanges,
         schema: &Schema,
         operation: &OperationRef<'_>,
         binding: Option<Binding>,
     ) -> Result<(), Error> {
-        self.check_entries(operation)?;
+        changes.check_entries(operation)?;
         let Some(binding) = binding.filter(|binding| !binding.holds_table) else { return Ok(()) };
-        self.check_binding(schema, binding)?;
+        changes.check_binding(schema, binding)?;
         match operation.writes() || binding.waits_to_read {
             true => self.check_gates(schema, Newcomer::independent(operation.writes())),
             false => Ok(()),
         }
-    }
-
-    fn check_entries(&self, operation: &OperationRef<'_>) -> Result<(), Error> {
-        match operation.kind == OperationKind::Read && self.withdrawn.contains(&operation.table) {
-            true => Err(Error::new(ErrorCode::StaleSchema, "the unique index is being dropped")),
-            false => Ok(()),
-        }
-    }
-
-    fn check_binding(&self, schema: &Schema, binding: Binding) -> Result<(), Error> {
-        if binding.catalog >= self.latest_change
-            || self.changed.get(&schema.id).is_none_or(|changed| binding.catalog >= changed.catalog)
-        {
-            return Ok(());
-        }
-        let text = format!("table `{}` has changed since the statement began", schema.name);
-        Err(Error::new(ErrorCode::TableChanged, text))
     }
 
     fn check_gates(&self, schema: &Schema, newcomer: Newcomer) -> Result<(), Error> {
@@ -178,6 +150,13 @@ fn locked(schema: &Schema) -> Error {
     Error::new(ErrorCode::TableChanged, format!("table `{}` is locked by another session", schema.name))
 }
 
+/// Whether an operation is the check or the action of a foreign key, which has a binding only for its intent: its statement has not
+/// named this table. The only other bound operation of a request that is sent alone is an autocommit write.
+#[inline]
+fn is_of_foreign_key(statement: &Statement, operation: &OperationRef<'_>, binding: Binding) -> bool {
+    statement.alone && (!operation.writes() || binding.intent == Intent::Cascade)
+}
+
 impl Worker {
     /// Checks an operation of a transaction against metadata locks, and records that the transaction holds its table. Returns the
     /// progress of a [`MetadataRequest`], and `None` for any other operation, which can now run.
@@ -200,10 +179,8 @@ impl Worker {
         }
         let statement = local.statement.as_ref().expect("it runs");
         let mode = lock_mode(operation, statement.serializable);
-        // The check or action of a foreign key has a binding only for its intent. Its statement has not named this table.
-        let binding = binding
-            .filter(|binding| !statement.alone || operation.writes() && binding.intent != Intent::Cascade);
-        if !self.metadata.is_clear(binding) {
+        let binding = binding.filter(|binding| !is_of_foreign_key(statement, operation, *binding));
+        if !self.metadata.is_clear(self.tables.changes(), binding) {
             self.check_operation(slot, schema, operation, (binding, mode))?;
         }
         // These gates do not stop operations without a binding. An unending series of them would starve a drain, and one that waits
@@ -237,7 +214,7 @@ impl Worker {
         operation: &OperationRef<'_>,
         (binding, mode): (Option<Binding>, Option<Mode>),
     ) -> Result<(), (bool, Error)> {
-        self.metadata.check_entries(operation).map_err(|error| (true, error))?;
+        self.tables.changes().check_entries(operation).map_err(|error| (true, error))?;
         let Some(binding) = binding else { return Ok(()) };
         let writes = mode == Some(Mode::Exclusive);
         if self.holds_table(slot, schema.id, Some(binding)) {
@@ -251,7 +228,7 @@ impl Worker {
             }
             return Ok(());
         }
-        self.metadata.check_binding(schema, binding).map_err(|error| (true, error))?;
+        self.tables.changes().check_binding(schema, binding).map_err(|error| (true, error))?;
         if mode.is_some() || binding.waits_to_read {
             self.metadata.check_gates(schema, self.newcomer(slot, writes)).map_err(|error| (true, error))?;
         }
@@ -267,7 +244,7 @@ impl Worker {
     ) -> Result<Progress, (bool, Error)> {
         let (table, holds) = (schema.id, self.holds_table(slot, schema.id, binding));
         if let Some(binding) = binding.filter(|_| !holds) {
-            self.metadata.check_binding(schema, binding).map_err(|error| (true, error))?;
+            self.tables.changes().check_binding(schema, binding).map_err(|error| (true, error))?;
         }
         let blockers: Vec<u32> = match request {
             MetadataRequest::Hold { writes: true } if holds => self.table_lockers(slot, table),

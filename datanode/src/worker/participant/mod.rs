@@ -11,6 +11,7 @@ mod lock_wait;
 mod locking;
 mod locking_scan;
 mod metadata_locks;
+mod pending;
 mod prepare;
 mod ranges;
 mod release;
@@ -21,10 +22,10 @@ use twofold_proto::ids::TransactionId;
 
 pub(super) use self::{
     children::{Found, is_search, search},
-    local::{HeldTable, LOCKED_KEY_BYTES, Local, LocalPartition, Origin, PendingWrite, Statement, Wait},
+    local::{HeldTable, LOCKED_KEY_BYTES, Local, LocalPartition, Origin, Statement, Wait},
     lock_wait::{Blocker, LockWaits, Owner},
     locking::lock_mode,
-    metadata_locks::{LastChange, MetadataLocks},
+    metadata_locks::MetadataLocks,
     statement::{PACED, Progress, Results, parse_operation, parse_result, results_too_large},
 };
 use super::Worker;

@@ -273,6 +273,12 @@ impl Worker {
                 && self.lock_waits.barred.values().any(|barred| barred.place.table == table)
     }
 
+    /// Like [`Worker::has_range_locks`], for any table.
+    #[inline]
+    pub(in crate::worker) fn has_any_range_locks(&self) -> bool {
+        !self.ranges.is_empty() || !self.lock_waits.barred.is_empty()
+    }
+
     /// The ranges of others that keep a transaction from changing a row. `versions` are the row as it was and as it becomes.
     pub(in crate::worker) fn barring(
         &self,

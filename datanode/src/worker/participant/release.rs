@@ -56,7 +56,7 @@ impl Worker {
         }
         let LockKey { table, tag, key, .. } = self.locks.key(write.lock);
         let is_new = self.store.row(table, partition, tag, key).is_none();
-        let is_entry = self.schemas.get(&table).is_some_and(|schema| is_entries_table(schema));
+        let is_entry = self.tables.get(table).is_some_and(|schema| is_entries_table(schema));
         self.take_back(slot, partition, write.lock, |taken| match taken & FOR_INSERT {
             0 => (taken >> 1) as u32 == write.statement && (is_new || is_entry),
             _ => is_new,
@@ -78,7 +78,7 @@ impl Worker {
             self.wake();
             let LockKey { table, tag, key, .. } = self.locks.key(lock);
             let key = key.to_vec();
-            if let Some(schema) = self.schemas.get(&table).cloned() {
+            if let Some(schema) = self.tables.get(table).cloned() {
                 self.admit_futile_waiters(lock, &schema, &LockKey { table, partition, tag, key: &key });
             }
         }

@@ -134,7 +134,7 @@ impl Worker {
         let Some(waiting) = self.take_wait(slot) else { return };
         let operation = OperationRef::parse(&mut Reader::new(&waiting.operations, "operations"));
         if let Origin::Independent { client, request, commit_number } = origin
-            && operation.is_ok_and(|operation| self.is_followed(operation.table))
+            && operation.is_ok_and(|operation| self.needs_coordinator(operation.table))
         {
             // The table has been given a unique index meanwhile, whose entries are elsewhere.
             let number = transaction.number;
@@ -246,7 +246,7 @@ impl Worker {
                 Ok(self.plain_result(slot, index, ResultCode::NotFound))
             }
             WhenLocked::Skip | WhenLocked::Fail => {
-                let name = self.schemas.get(&operation.table).map_or("", |schema| &schema.name);
+                let name = self.tables.get(operation.table).map_or("", |schema| &schema.name);
                 let text = format!("another transaction has locked rows of table `{name}`");
                 Err((true, Error::new(ErrorCode::LockWaitTimeout, text)))
             }

@@ -47,7 +47,7 @@ impl Worker {
         self.check_serving(partition)?;
         self.check_load(client)?;
         let schema = self.schema(operation.table, operation.schema_version)?;
-        self.metadata.check_independent(&schema, operation, binding)?;
+        self.metadata.check_independent(self.tables.changes(), &schema, operation, binding)?;
         let tag = row_tag(&schema, &operation.hash, operation.key);
         let key = LockKey { table: operation.table, partition, tag, key: operation.key };
         if let Some((lock, _)) = self.undecided(&key) {

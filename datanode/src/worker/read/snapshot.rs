@@ -100,7 +100,7 @@ impl Worker {
                 pin,
                 view: request.view,
                 tables,
-                catalog: self.catalog_version,
+                catalog: self.tables.catalog_version(),
                 client_catalog: request.catalog,
                 moment: None,
             };
@@ -128,7 +128,7 @@ impl Worker {
             || self.version < ClusterVersion::V6
         {
             (ErrorCode::NotServing, format!("node {node} is not serving"))
-        } else if self.catalog_version < request.catalog {
+        } else if self.tables.catalog_version() < request.catalog {
             (ErrorCode::NotServing, format!("node {node} has not received the latest schema change"))
         } else if self.snapshots.open.len() >= SNAPSHOTS_MAX {
             (ErrorCode::TooMany, format!("{SNAPSHOTS_MAX} snapshots are already open on node {node}"))
@@ -208,20 +208,20 @@ impl Worker {
     /// Notes which tables and indexes a new catalog has made readable.
     pub(in crate::worker) fn note_readable(&mut self) {
         // A table is loaded under a hidden name, so a snapshot from before its publication can lack some of its rows.
-        let hidden = self.schemas.values().filter(|schema| is_hidden(&schema.name)).map(|schema| schema.id);
+        let hidden = self.tables.schemas().filter(|schema| is_hidden(&schema.name)).map(|schema| schema.id);
         for table in std::mem::replace(&mut self.snapshots.hidden, hidden.collect()) {
-            if let Some(published) = self.schemas.get(&table).filter(|schema| !is_hidden(&schema.name)) {
+            if let Some(published) = self.tables.get(table).filter(|schema| !is_hidden(&schema.name)) {
                 let entries = published.indexes.iter().filter_map(|index| index.entries);
                 for id in entries.chain(published.copies).chain([table]) {
                     self.snapshots.readable_since.remove(&id.0);
                 }
             }
         }
-        let indexes = || self.schemas.values().flat_map(|schema| &schema.indexes);
-        let ids = self.schemas.keys().map(|table| table.0).chain(indexes().map(|index| index.id.0));
+        let indexes = || self.tables.schemas().flat_map(|schema| &schema.indexes);
+        let ids = self.tables.ids().map(|table| table.0).chain(indexes().map(|index| index.id.0));
         let known = &self.snapshots.readable_since;
         let mut since: BTreeMap<_, _> =
-            ids.map(|id| (id, known.get(&id).copied().unwrap_or(self.catalog_version))).collect();
+            ids.map(|id| (id, known.get(&id).copied().unwrap_or(self.tables.catalog_version()))).collect();
         // Until a unique index is public, rows can lack their entries.
         for entries in indexes().filter(|index| !index.is_public()).filter_map(|index| index.entries) {
             since.remove(&entries.0);
@@ -261,7 +261,7 @@ impl Worker {
         index: Option<IndexId>,
     ) -> Result<(), Error> {
         let snapshot = &self.snapshots.open[&(client, pin)];
-        let name = || self.schemas.get(&table).map_or("", |schema| &schema.name);
+        let name = || self.tables.get(table).map_or("", |schema| &schema.name);
         if !snapshot.tables.may_contain(table) {
             return Err(Error::new(
                 ErrorCode::Malformed,
@@ -269,7 +269,7 @@ impl Worker {
             ));
         }
         // A table that is still hidden here may have been published in the client's catalog.
-        if self.catalog_version < snapshot.client_catalog && !self.snapshots.hidden.is_empty() {
+        if self.tables.catalog_version() < snapshot.client_catalog && !self.snapshots.hidden.is_empty() {
             let text = format!("node {} has not received the latest schema change", self.own.node);
             return Err(Error::new(ErrorCode::NotServing, text));
         }

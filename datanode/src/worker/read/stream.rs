@@ -12,7 +12,6 @@ use twofold_proto::{
     links::LinkId,
     message::{Export, Image, Kind, StreamReply, StreamRequest, StreamResult, control},
     replication::{Role, Stamp},
-    row::RowRef,
     wire::Malformed,
 };
 
@@ -35,21 +34,10 @@ pub(in crate::worker) struct CatalogMarks {
     recent: BTreeMap<Epoch, u64>,
 }
 
-/// The encoded key values of `old`, unless the `new` body has the same ones.
-#[inline(never)]
-fn lost_spelling(old: &RowRef<'_>, new: Option<(u32, &[u8])>) -> Vec<u8> {
-    let new = new.and_then(|(version, body)| RowRef::new(old.schema(), version, old.key(), body).ok());
-    let mut columns = old.schema().primary_key.iter();
-    if new.is_some_and(|new| columns.all(|&column| old.get(column) == new.get(column))) {
-        return Vec::new();
-    }
-    key_note(old).expect("stored rows are valid")
-}
-
 impl Worker {
     /// Marks the adopted catalog, before this worker can stamp a write set under it.
     pub(in crate::worker) fn mark_catalog(&mut self) {
-        let version = self.catalog_version;
+        let version = self.tables.catalog_version();
         if self.marks.own >= version
             || self.version < ClusterVersion::V10
             || !self.has_lease()
@@ -91,21 +79,6 @@ impl Worker {
         }
     }
 
-    /// The [`Notes::key_values`] for deleting a row, or for replacing it by a `new` body of some schema version.
-    #[inline]
-    pub(in crate::worker) fn former_key(
-        &self,
-        old: Option<&CurrentRow<'_>>,
-        new: Option<(u32, &[u8])>,
-    ) -> Vec<u8> {
-        match old {
-            Some(old) if old.row.schema().has_collated_key() && self.version >= ClusterVersion::V10 => {
-                lost_spelling(&old.row, new)
-            }
-            _ => Vec::new(),
-        }
-    }
-
     pub(in crate::worker) fn on_stream_req(&mut self, client: LinkId, body: &[u8]) -> Result<(), Malformed> {
         let (request, asked) = control(body)?;
         let result = match (asked, self.check_load(client)) {
@@ -134,7 +107,7 @@ impl Worker {
     }
 
     fn stream_head(&self) -> StreamResult {
-        let (durable, catalog) = (self.redo.durable, self.catalog_version.max(self.marks.highest));
+        let (durable, catalog) = (self.redo.durable, self.tables.catalog_version().max(self.marks.highest));
         if !self.has_lease() || durable.restart() != self.view.restart {
             return Err(Error::new(ErrorCode::NotServing, format!("node {} is not serving", self.own.node)));
         }
@@ -170,7 +143,7 @@ impl Worker {
                 format!("partition {partition} is applying a large commit"),
             ));
         }
-        if tables.last().is_some_and(|table| table.0 >= self.next_table) {
+        if tables.last().is_some_and(|table| table.0 >= self.tables.next_table()) {
             return Err(Error::new(
                 ErrorCode::StaleSchema,
                 format!("node {} has not received the latest schema change", self.own.node),
@@ -178,7 +151,7 @@ impl Worker {
         }
         // By the ID of an active-active table or of its stamps, if those are wanted: both IDs.
         let mut stamped = BTreeMap::<TableId, (TableId, TableId)>::new();
-        for schema in self.schemas.values() {
+        for schema in self.tables.schemas() {
             if let Role::Active { stamps, .. } = schema.role()
                 && tables.contains(&stamps)
             {
@@ -197,7 +170,7 @@ impl Worker {
                 }
                 let Some(&(table, stamps)) = stamped.get(&image.table) else { return image.encode(&mut out) };
                 let find = |table| self.store.row(table, partition, image.tag, image.key);
-                let stamp = find(stamps).map(|row| CurrentRow::stored(&self.schemas[&stamps], row).row);
+                let stamp = find(stamps).map(|row| CurrentRow::stored(&self.tables[stamps], row).row);
                 let notes = Notes {
                     stamp: stamp.and_then(|row| Stamp::of(&row).ok()).unwrap_or_default(),
                     ..Notes::default()

@@ -95,10 +95,11 @@ fn no_database(table: TableId) -> Error {
 impl Worker {
     /// Finds the databases in a new catalog.
     pub(super) fn find_redis_databases(&mut self) {
-        let named = self.schemas.values().filter(|schema| schema.name.starts_with("redis."));
+        let named = self.tables.schemas().filter(|schema| schema.name.starts_with("redis."));
         let by_name: BTreeMap<&str, &Arc<Schema>> = named.map(|schema| (&schema.name[..], schema)).collect();
         let found = by_name.values().filter_map(|&heads| {
-            let number = layout::database_of(&heads.name).filter(|_| self.version >= ClusterVersion::V12)?;
+            let number =
+                self.tables.plan(heads.id)?.redis_database.filter(|_| self.version >= ClusterVersion::V12)?;
             let pages = *by_name.get(&layout::pages_name(number)[..])?;
             layout::check_tables(number, heads, pages).ok()?;
             Some(Database { number, heads: heads.clone(), pages: pages.clone() })

@@ -93,7 +93,10 @@ impl Worker {
 
     fn can_sweep(&self) -> bool {
         // Rows of an unknown table may be the heads of a database that was flushed in a newer catalog.
-        !self.redis.databases.is_empty() && self.unheard.is_empty() && self.has_lease() && self.takes_writes()
+        !self.redis.databases.is_empty()
+            && !self.tables.has_unheard()
+            && self.has_lease()
+            && self.takes_writes()
     }
 
     /// Once per tick: moves the patrol on, and starts the requested sweeps.

@@ -62,7 +62,7 @@ impl Worker {
         let program = self.redis.program(operation)?;
         let mut body = std::mem::take(&mut self.scratch);
         body.clear();
-        let mut results = std::mem::take(self.results_of(slot));
+        let mut results = std::mem::take(self.results_mut(slot));
         let start = results.len();
         results.put_u16(index);
         let changes = put_block_with(&mut results, |out| match program.task {
@@ -92,12 +92,8 @@ impl Worker {
         if held_up.is_some() {
             results.truncate(start);
         }
-        (*self.results_of(slot), self.scratch) = (results, body);
+        (*self.results_mut(slot), self.scratch) = (results, body);
         Ok(held_up.unwrap_or(Progress::Done))
-    }
-
-    fn results_of(&mut self, slot: u32) -> &mut Vec<u8> {
-        &mut self.locals.get_mut(slot).and_then(|local| local.statement.as_mut()).expect("it runs").results
     }
 
     /// Locks all changed pages, and only then adds the pending versions. Returns why the operation cannot go on yet, if so.
@@ -138,17 +134,13 @@ impl Worker {
                 self.inspect_write(slot, &pages, &page, row, &mut barring)?.map_or(0, |(bytes, _)| bytes);
             new_bytes += row.map_or(0, <[u8]>::len);
         }
-        if (!self.ranges.is_empty() || !self.lock_waits.barred.is_empty())
+        if self.has_any_range_locks()
             && let Some(progress) = self.make_way(slot, &heads, &barring, (lock, head.map(|(_, body)| body)))
         {
             return Ok(Some(progress));
         }
-        let local = self.locals.get_mut(slot).expect("it runs");
-        for table in [heads.id, pages.id] {
-            if !local.is_independent() && !local.tables.contains(&table) {
-                local.tables.push(table);
-            }
-        }
+        self.note_exclusive(slot, heads.id);
+        self.note_exclusive(slot, pages.id);
         // Removing elements must work when memory is full, although merging two pages makes one of them larger.
         let replaced = replaced.map(|(bytes, expiry)| (bytes + old_bytes, expiry));
         let grows = head.is_some_and(|(expiry, _)| may_grow((new_bytes, expiry), replaced));

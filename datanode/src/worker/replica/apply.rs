@@ -111,7 +111,7 @@ impl Worker {
         let (mut group, mut work) = (SmallVec::<[Image<'_>; GROUP_ROWS]>::new(), 0);
         while !reader.is_empty() && group.len() < GROUP_ROWS && work < self.pacing.pace.slice {
             let image = Image::parse(&mut reader).expect("it was checked");
-            let indexes = self.schemas.get(&image.table).map_or(0, |schema| schema.indexes.len());
+            let indexes = self.tables.get(image.table).map_or(0, |schema| schema.indexes.len());
             let copies = 1 + u64::from(self.store.versions().pins() > 0);
             work += copies * (1 + indexes as u64) * ROW_WORK
                 + (image.row.map_or(0, |(_, body)| body.len()) / BYTES_PER_UNIT) as u64;

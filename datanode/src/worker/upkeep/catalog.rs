@@ -3,6 +3,7 @@
 mod tables;
 
 use std::{
+    borrow::Cow,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
@@ -16,26 +17,28 @@ use twofold_proto::{
     stored_program::StoredProgram,
 };
 
+use self::tables::LastChange;
+pub(in crate::worker) use self::tables::{TableChanges, Tables};
 use crate::{
     local::Word,
     worker::{
         Worker,
-        participant::{HeldTable, LastChange, LocalPartition},
+        participant::{HeldTable, LocalPartition},
     },
 };
 
 impl Worker {
     pub(in crate::worker) fn adopt_catalog(&mut self, catalog: &Catalog) {
-        if catalog.version <= self.catalog_version {
+        if catalog.version <= self.tables.catalog_version {
             return;
         }
-        self.catalog_version = catalog.version;
+        self.tables.catalog_version = catalog.version;
         self.counters.catalogs += 1;
         self.mark_catalog();
         self.promote_all();
-        self.next_table = catalog.next_table;
+        self.tables.next_table = catalog.next_table;
         let known: BTreeSet<TableId> = catalog.stored().map(|table| table.id).collect();
-        let dropped: Vec<_> = self.schemas.keys().copied().filter(|id| !known.contains(id)).collect();
+        let dropped: Vec<_> = self.tables.ids().filter(|id| !known.contains(id)).collect();
         for &table in &dropped {
             self.keep_table_locks(table, catalog);
             self.fail_users_of(table, &known);
@@ -43,11 +46,11 @@ impl Worker {
         self.note_table_changes(catalog);
         let copies: BTreeSet<TableId> = catalog.tables.iter().filter_map(|table| table.copies).collect();
         let mut resolved = twofold_proto::constraint::resolve(catalog);
-        self.generated = catalog.with_generated_columns();
-        self.has_foreign_keys = resolved.values().any(|constraints| constraints.has_relations());
+
+        self.tables.has_foreign_keys = resolved.values().any(|constraints| constraints.has_relations());
         for table in catalog.stored() {
             let constraints = resolved.remove(&table.id);
-            let (known, parts) = (self.schemas.get(&table.id), catalog.parts.get(&table.id).copied());
+            let (known, parts) = (self.tables.get(table.id), catalog.parts.get(&table.id).copied());
             let (is_closed, role) = (catalog.closed.contains_key(&table.id), catalog.role(table.id));
             #[cfg(feature = "mutations")]
             let is_closed = is_closed && !self.mutated(crate::mutation::Mutation::WriteClosedTable);
@@ -59,22 +62,28 @@ impl Worker {
                     || schema.resolved_constraints() != constraints.as_ref()
             }) {
                 let version = known.map_or(0, |schema| schema.version);
+                // `Catalog::stored` borrows the tables that users have declared, and derives the others.
+                let is_internal = matches!(table, Cow::Owned(_)) || copies.contains(&table.id);
                 let schema = Schema::new(table.into_owned()).expect("the register checks tables");
                 let schema = schema.with_closed(is_closed).with_role(role).with_constraints(constraints);
                 let schema =
                     if copies.contains(&schema.id) { schema.of_copies() } else { schema.with_parts(parts) };
                 let next = schema.next().filter(|_| version > schema.version).cloned();
-                self.define(next.unwrap_or_else(|| Arc::new(schema)));
+                let schema = next.unwrap_or_else(|| Arc::new(schema));
+                if schema.is_on_disk() && !self.store.is_disk_table(schema.id) {
+                    self.admit_all_rows();
+                }
+                self.define(schema, is_internal);
             }
         }
         for table in dropped {
-            self.schemas.remove(&table);
-            self.checks.forget(table);
+            self.tables.plans.remove(&table);
             self.store.drop_table(table);
         }
         // Some may have been made and dropped before this worker heard of them.
-        let heard = self.unheard.extract_if(.., |table| table.0 < self.next_table).collect::<Vec<_>>();
-        for table in heard.into_iter().filter(|table| !self.schemas.contains_key(table)) {
+        let heard =
+            self.tables.unheard.extract_if(.., |table| table.0 < catalog.next_table).collect::<Vec<_>>();
+        for table in heard.into_iter().filter(|table| !self.tables.contains(*table)) {
             self.store.drop_table(table);
         }
         self.find_unentered();
@@ -93,7 +102,7 @@ impl Worker {
         let is_of = |schema: &&Arc<Schema>| {
             schema.parts() == Some(table) || schema.indexes.iter().any(|index| index.entries == Some(table))
         };
-        let owner = self.schemas.values().find(is_of).unwrap_or(&self.schemas[&table]);
+        let owner = self.tables.schemas().find(is_of).unwrap_or(&self.tables[table]);
         if known.contains(&owner.id) {
             return;
         }
@@ -126,16 +135,17 @@ impl Worker {
                 by_name.entry(&activation.table).or_default().push(program.clone());
             }
         }
-        let metadata = &mut self.metadata;
+        let changes = &mut self.tables.changes;
         let (changed, triggers) =
-            (std::mem::take(&mut metadata.changed), std::mem::take(&mut metadata.triggers));
+            (std::mem::take(&mut changes.changed), std::mem::take(&mut changes.triggers));
         let mut redefined = BTreeSet::new();
-        metadata.withdrawn.clear();
+        changes.withdrawn.clear();
         for new in &catalog.tables {
-            let (old, new_triggers) = (self.schemas.get(&new.id), by_name.remove(&*new.name));
+            let (old, new_triggers) = (self.tables.plans.get(&new.id), by_name.remove(&*new.name));
             // The holders of a table that comes out of hiding have heard of that first, and are bound to its new definition.
-            let old =
-                old.map(|schema| schema.table()).filter(|old| !is_hidden(&old.name) || is_hidden(&new.name));
+            let old = old
+                .map(|plan| plan.schema.table())
+                .filter(|old| !is_hidden(&old.name) || is_hidden(&new.name));
             if old.is_some_and(|old| {
                 old.name != new.name
                     || !new.columns.starts_with(&old.columns)
@@ -146,15 +156,15 @@ impl Worker {
             let is_current =
                 |last: &&LastChange| last.schema_version == new.version && !redefined.contains(&new.id);
             let since = changed.get(&new.id).filter(is_current).map_or(catalog.version, |last| last.catalog);
-            metadata.changed.insert(new.id, LastChange { catalog: since, schema_version: new.version });
-            metadata.latest_change = metadata.latest_change.max(since);
-            metadata.triggers.extend(new_triggers.map(|triggers| (new.id, triggers)));
+            changes.changed.insert(new.id, LastChange { catalog: since, schema_version: new.version });
+            changes.latest_change = changes.latest_change.max(since);
+            changes.triggers.extend(new_triggers.map(|triggers| (new.id, triggers)));
             let going = new.indexes.iter().filter(|index| index.state.is_going());
-            metadata.withdrawn.extend(going.filter_map(|index| index.entries));
+            changes.withdrawn.extend(going.filter_map(|index| index.entries));
         }
         #[cfg(feature = "mutations")]
         if self.mutated(crate::mutation::Mutation::AcceptStaleBindings) {
-            self.metadata.changed.clear();
+            self.tables.changes.changed.clear();
         } else if self.mutated(crate::mutation::Mutation::KeepHolders) {
             return;
         }
@@ -175,7 +185,7 @@ impl Worker {
         for (slot, partition, table) in holders {
             if self.locals.get(slot).is_some_and(|local| local.is_open(partition)) {
                 let text =
-                    format!("table `{}`, which the transaction uses, was changed", self.schemas[&table].name);
+                    format!("table `{}`, which the transaction uses, was changed", self.tables[table].name);
                 self.take_locks(slot, partition, Error::new(ErrorCode::StaleSchema, text));
             }
         }
@@ -184,10 +194,9 @@ impl Worker {
     /// Lets the holders of table locks outlive a table that `catalog` no longer has. If it was truncated, their locks pass to
     /// its replacement before any request can use that.
     fn keep_table_locks(&mut self, dropped: TableId, catalog: &Catalog) {
-        let is_replacement =
-            |id: &TableId| catalog.first_ids.contains_key(id) && !self.schemas.contains_key(id);
+        let is_replacement = |id: &TableId| catalog.first_ids.contains_key(id) && !self.tables.contains(*id);
         let successor =
-            catalog.table(&self.schemas[&dropped].name).map(|table| table.id).filter(is_replacement);
+            catalog.table(&self.tables[dropped].name).map(|table| table.id).filter(is_replacement);
         let is_holder =
             |slot| self.locals.get(slot).is_some_and(|local| local.timestamp == TABLE_LOCK_TIMESTAMP);
         self.ranges.pass_on(dropped, successor, is_holder, &mut self.woken);

@@ -12,10 +12,8 @@ use std::{
 use twofold_proto::{
     evaluate::CurrentRow,
     format::ClusterVersion,
-    hidden::is_hidden,
     ids::{PartitionId, TableId, TransactionId},
     operation::{OperationKind, OperationRef},
-    replication::Role,
 };
 use twofold_storage::{
     arena::StoredRow,
@@ -82,11 +80,9 @@ struct Census {
 }
 
 impl Worker {
-    /// Follows a new catalog. A standby receives its source's evictions, and a hidden table is still being filled.
+    /// Follows a new catalog.
     pub(in crate::worker) fn find_caches(&mut self) {
-        let caches = self.schemas.values().filter(|schema| {
-            schema.is_cache() && schema.role() == Role::Ordinary && !is_hidden(&schema.name)
-        });
+        let caches = self.tables.plans().filter(|plan| plan.is_cache).map(|plan| &plan.schema);
         let counts = &mut self.eviction.counts;
         *counts = caches.map(|schema| (schema.id, counts.get(&schema.id).copied().unwrap_or(0))).collect();
         let tables: Vec<TableId> = counts.keys().copied().collect();
@@ -284,7 +280,7 @@ impl Worker {
 
     /// Whether a DELETE of the row would neither wait nor fail.
     fn is_evictable(&self, Place { table, partition, tag }: Place, row: StoredRow<'_>) -> bool {
-        let Some(schema) = self.schemas.get(&table).filter(|schema| !schema.is_closed()) else {
+        let Some(schema) = self.tables.get(table).filter(|schema| !schema.is_closed()) else {
             return false;
         };
         let is_outside_ranges = || {

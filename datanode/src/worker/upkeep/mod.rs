@@ -13,6 +13,14 @@ mod tick;
 mod usage;
 
 pub(super) use self::{
-    eviction::Eviction, marker::Marker, moves::Moves, purge::Purge, reclaim::Reclaim, steps::Steps,
-    table_metrics::TableSums, tick::TICKS_MISSED, usage::Measurement,
+    catalog::{TableChanges, Tables},
+    eviction::Eviction,
+    marker::Marker,
+    moves::Moves,
+    purge::Purge,
+    reclaim::Reclaim,
+    steps::Steps,
+    table_metrics::TableSums,
+    tick::TICKS_MISSED,
+    usage::Measurement,
 };

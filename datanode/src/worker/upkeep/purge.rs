@@ -62,7 +62,7 @@ impl Worker {
         partition: PartitionId,
         expired: &Expired,
     ) -> Option<(u32, TransactionId)> {
-        let schema = self.schemas.get(&expired.table).cloned()?;
+        let plan = self.tables.plan(expired.table)?.clone();
         let id = self.own_transaction();
         let slot = self.begin_local(id, u64::MAX, Origin::Housekeeping);
         self.locals.get_mut(slot).expect("just begun").count_operation(partition);
@@ -85,16 +85,14 @@ impl Worker {
         self.locals.get_mut(slot).expect("just begun").hold(slot, lock, &mut self.locks);
         let row = self.store.row(expired.table, partition, expired.tag, &expired.key);
         let key_values = &row.map_or_else(Vec::new, |row| {
-            self.former_key(Some(&CurrentRow::stored(&schema, row.indexed(&mut Vec::new()))), None)
+            self.former_key(
+                &plan,
+                Some(&CurrentRow::stored(&plan.schema, row.indexed(&mut Vec::new()))),
+                None,
+            )
         });
-        let pended = self.pend(
-            slot,
-            lock,
-            schema.version as u16,
-            None,
-            Notes { key_values, ..Notes::default() },
-            false,
-        );
+        let pended =
+            self.pend(slot, lock, plan.version as u16, None, Notes { key_values, ..Notes::default() }, false);
         pended.expect("a deletion needs no memory");
         self.independent_done(slot);
         self.run_tasks();

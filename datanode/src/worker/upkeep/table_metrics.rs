@@ -43,9 +43,9 @@ pub(in crate::worker) struct TableSums {
 
 impl Worker {
     fn begin_table_sums(&self, sums: &mut TableSums) {
-        let tables = || self.schemas.values();
+        let tables = || self.tables.schemas();
         let parts_of = |table: TableId| {
-            let schema = &self.schemas[&table];
+            let schema = &self.tables[table];
             let entries = schema.indexes.iter().filter_map(|index| index.entries);
             entries.chain(schema.copies).chain(schema.parts()).map(move |part| (part, table))
         };
@@ -57,8 +57,8 @@ impl Worker {
         let mut owners: Vec<(TableId, TableId)> =
             told.iter().flat_map(|&id| parts_of(id).chain([(id, id)])).collect();
         owners.sort_unstable();
-        let names = told.iter().map(|&id| (id, Arc::from(&*self.schemas[&id].name))).collect();
-        let (catalog, untold) = (self.catalog_version, untold.len());
+        let names = told.iter().map(|&id| (id, Arc::from(&*self.tables[id].name))).collect();
+        let (catalog, untold) = (self.tables.catalog_version(), untold.len());
         let former = std::mem::take(&mut sums.told);
         *sums = TableSums { catalog, names, owners, untold, told: former, ..TableSums::default() };
         sums.told.retain(|id, _| sums.names.contains_key(id));
@@ -66,7 +66,7 @@ impl Worker {
 
     fn go_on_with_table_sums(&self, sums: &mut TableSums) {
         // Not in the midst of it: where tables come and go all the time it would never end.
-        if sums.next == 0 && sums.catalog != self.catalog_version {
+        if sums.next == 0 && sums.catalog != self.tables.catalog_version() {
             self.begin_table_sums(sums);
         }
         let mut visited = 0;

@@ -84,12 +84,14 @@ impl Worker {
     pub(super) fn build_indexes(&mut self, rows: u32) -> BuildProgress {
         let progress = self.store.build_indexes(rows);
         let is_built = progress == BuildProgress::Done;
-        if is_built && self.indexes_told.0 < self.catalog_version && rows > 0 {
+        if is_built && self.indexes_told.0 < self.tables.catalog_version() && rows > 0 {
             self.counters.index_builds += 1;
         }
         let built = match is_built {
-            true => self.catalog_version,
-            false => self.indexes_told.0.max(self.store.indexes_built_up_to().min(self.catalog_version)),
+            true => self.tables.catalog_version(),
+            false => {
+                self.indexes_told.0.max(self.store.indexes_built_up_to().min(self.tables.catalog_version()))
+            }
         };
         let told = (built, progress == BuildProgress::Full);
         if std::mem::replace(&mut self.indexes_told, told) != told {

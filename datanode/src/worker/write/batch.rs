@@ -15,9 +15,7 @@ use twofold_proto::{
     links::LinkId,
     message::{Coordinator, Image, IndependentWrite, Kind, Outcome, Participant, WriteSetHeader},
     operation::OperationRef,
-    replication::Role,
     reply::LONG_RESULTS_BYTES_MAX,
-    schema::Schema,
     wire::{Reader, Writer},
 };
 use twofold_redis::operation::is_command;
@@ -27,7 +25,7 @@ use twofold_storage::{
     store::Place,
 };
 
-use super::memory::may_grow;
+use super::{memory::may_grow, plan::WritePlan};
 use crate::worker::{
     Worker,
     ahead::prefetch_end,
@@ -179,18 +177,7 @@ impl Batches {
 }
 
 impl Worker {
-    /// Whether a table's writes need nothing but [`evaluate`].
-    pub(in crate::worker) fn can_batch(&self, schema: &Schema) -> bool {
-        !(schema.is_followed()
-            || schema.is_closed()
-            || schema.role() != Role::Ordinary
-            || schema.owns_parts()
-            || schema.parts().is_some()
-            || schema.resolved_constraints().is_some()
-            || self.generated.contains(&schema.id))
-    }
-
-    /// Runs a write on a table that [can be batched](Self::can_batch). Returns false, without any effect, if it needs an ordinary
+    /// Runs a write that its plan [can batch](WritePlan::can_batch). Returns false, without any effect, if it needs an ordinary
     /// transaction. That includes every write that fails with an error.
     #[inline]
     pub(in crate::worker) fn batch_write(
@@ -199,9 +186,9 @@ impl Worker {
         write: &IndependentWrite,
         operation: &OperationRef<'_>,
         place: Place,
-        schema: &Schema,
+        plan: &WritePlan,
     ) -> bool {
-        let Place { table, partition, tag } = place;
+        let (Place { table, partition, tag }, schema) = (place, &*plan.schema);
         let state = &self.partitions[usize::from(partition.0)];
         // Only with these replicas is a write set committed as soon as all of them have it.
         let backup = match state.replicas[..] {
@@ -213,7 +200,7 @@ impl Worker {
         if self.batches.find(place).is_some()
             || self.locks.find(&key).is_some()
             || self.has_range_locks(table)
-            || self.store.is_disk_table(table) && self.bars_batching(place, operation)
+            || plan.has_cold_rows && self.bars_batching(place, operation)
         {
             return false;
         }
@@ -258,7 +245,7 @@ impl Worker {
                 return true;
             }
         };
-        let former_key = self.former_key(current.as_ref(), row.map(|(_, body)| (schema.version, body)));
+        let former_key = self.former_key(plan, current.as_ref(), row.map(|(_, body)| (plan.version, body)));
         let notes = Notes { key_values: &former_key, ..Notes::default() };
         let replaced = current.map(|old| (old.row.body().len(), old.expiry));
         let reserves = row.is_some_and(|(expiry, body)| may_grow((body.len(), expiry), replaced));
@@ -273,7 +260,7 @@ impl Worker {
         let Batches { all, marks, result, .. } = &mut self.batches;
         let batch = all.get_mut(slot).expect("it is open");
         let start = batch.bytes.len();
-        let schema_version = schema.version as u16;
+        let schema_version = plan.version as u16;
         let image = Image { table, schema_version, tag, key: operation.key, row };
         RowChange { image, notes }.encode(&mut batch.bytes);
         let image_length = batch.bytes.len() - start;
@@ -308,7 +295,7 @@ impl Worker {
         batch.tables.insert(table);
         batch.writes.push(batched);
         let is_full = batch.writes.len() >= BATCH_WRITES_MAX || batch.bytes.len() >= BATCH_BYTES_MAX;
-        if self.redis.has_heads(table) {
+        if plan.redis_database.is_some() && self.redis.has_heads(table) {
             let (is_put, body) = (row.is_some(), std::mem::take(&mut self.scratch));
             self.note_head_write(place, operation.key, is_put.then_some(&body));
             self.scratch = body;

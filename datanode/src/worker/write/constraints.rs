@@ -1,13 +1,10 @@
 //! The primary's share of [constraints](twofold_proto::constraint): it evaluates CHECK constraints on each new row, and reports the
 //! changes of foreign and referenced keys to the coordinator.
 
-use std::collections::BTreeMap;
-
 use twofold_expr::program::RowCheck;
 use twofold_proto::{
     constraint::{Check, CheckState, Relation},
     error::{Error, ErrorCode},
-    ids::TableId,
     operation::{Assignment, Change, OperationRef},
     row::RowRef,
     schema::Schema,
@@ -25,26 +22,15 @@ pub(in crate::worker) const KEY_CHANGE: u32 = 1 << 31;
 
 type CompiledCheck = (Check, Result<RowCheck, Malformed>);
 
-/// The compiled CHECK constraints of all tables.
-#[derive(Debug, Default)]
-pub(in crate::worker) struct Checks(BTreeMap<TableId, Vec<CompiledCheck>>);
+/// The enforced CHECK constraints of a table, compiled.
+#[derive(Debug)]
+pub(in crate::worker) struct Checks(Vec<CompiledCheck>);
 
 impl Checks {
-    pub fn define(&mut self, schema: &Schema) {
-        let enforced = schema
-            .constraints()
-            .declared
-            .checks
-            .iter()
-            .filter(|check| check.state != CheckState::NotEnforced);
-        let compiled: Vec<_> =
-            enforced.map(|check| (check.clone(), RowCheck::new(&check.program, schema))).collect();
-        self.forget(schema.id);
-        self.0.extend((!compiled.is_empty()).then_some((schema.id, compiled)));
-    }
-
-    pub fn forget(&mut self, table: TableId) {
-        self.0.remove(&table);
+    pub fn compile(schema: &Schema) -> Checks {
+        let declared = schema.constraints().declared.checks.iter();
+        let enforced = declared.filter(|check| check.state != CheckState::NotEnforced);
+        Checks(enforced.map(|check| (check.clone(), RowCheck::new(&check.program, schema))).collect())
     }
 
     /// Checks a row that is to be written with this expiry time, in place of `before`.
@@ -58,7 +44,7 @@ impl Checks {
         if expiry != ClusterTime(0) && schema.constraints().is_referenced() {
             return Err(cannot_expire(&schema.name));
         }
-        for (check, compiled) in self.0.get(&schema.id).into_iter().flatten() {
+        for (check, compiled) in &self.0 {
             let failed = |reason: &dyn std::fmt::Display| {
                 let text = format!("check constraint '{}' cannot be evaluated: {reason}", check.name);
                 Error::new(ErrorCode::CheckViolated, text)

@@ -1,17 +1,25 @@
-//! Runs one operation of a statement.
+//! The path of one operation at its primary. [`Worker::run_on_row`] lists its steps, and the rest of the file has them in order:
+//!
+//! 1. **Lock** the key.
+//! 2. **Evaluate** the operation on the row that the transaction sees.
+//! 3. **Check** the new row, and **derive** its follow-ups: the changes of other rows that the coordinator must make.
+//! 4. **Make way**: wait for range locks, and lock the row's stamp.
+//! 5. **Stage** the new row as a pending version.
+//!
+//! The table's [`WritePlan`] says which checks and follow-ups apply. Steps 2 and 3 change nothing, so an operation that has to wait
+//! runs again from its start. A write that needs none of this but its evaluation can take the shortcut of [`super::batch`].
 
 use smallvec::SmallVec;
 use twofold_proto::{
     change::{Notes, RowChange},
     copies::copy_changes,
     error::{Error, ErrorCode},
-    ids::TableId,
+    ids::PartitionId,
     limits::{LINK_BYTES_MAX, TRANSACTION_BYTES_MAX},
     message::Image,
     metadata_lock::{Binding, Intent},
-    operation::{OperationKind, OperationRef},
+    operation::{OperationKind, OperationRef, Refusal},
     replication::{Role, read_only},
-    reply::PLAIN_RESULT_BYTES,
     result::ResultCode,
     row::RowRef,
     schema::Schema,
@@ -24,37 +32,114 @@ use twofold_storage::{
     evaluate::{Action, CurrentRow, evaluate, evaluate_verbatim},
     fragment::row_tag,
     lock::{LockId, LockKey, Mode},
+    range_lock::RangeId,
     store::{Place, TAG_ROWS_MAX},
 };
 
-use super::{constraints::key_changes, large::follow_references, memory::may_grow, stamps::is_noop_update};
+use super::{
+    constraints::key_changes,
+    large::follow_references,
+    memory::may_grow,
+    plan::WritePlan,
+    stamps::{LockedStamp, is_noop_update},
+};
 use crate::worker::{
     Worker,
     context::BYTES_PER_UNIT,
-    participant::{Blocker, PendingWrite, Progress, is_search, lock_mode},
+    participant::{Blocker, Local, Progress, is_search, lock_mode},
     replica::Part,
 };
 
-impl Worker {
-    /// Refuses an operation on a closed table if it takes a lock. Its client repeats it when the catalog has changed.
-    #[cold]
-    pub(in crate::worker) fn check_closed(
-        &self,
-        slot: u32,
-        schema: &Schema,
-        operation: &OperationRef<'_>,
-    ) -> Result<(), Error> {
-        let statement = self.locals.get(slot).and_then(|local| local.statement.as_ref()).expect("it runs");
-        if operation.kind == OperationKind::Read && lock_mode(operation, statement.serializable).is_none() {
-            return Ok(());
+/// An operation on one row, and the rules by which it runs.
+struct RowOperation<'a> {
+    /// The slot of its transaction, and its position in its request.
+    slot: u32,
+    index: u16,
+    operation: &'a OperationRef<'a>,
+    binding: Option<Binding>,
+    plan: &'a WritePlan,
+    key: LockKey<'a>,
+    /// The lock that it asks for.
+    mode: Option<Mode>,
+    /// Whether it stores its row as it is. Its sender then writes the entries, parts and stamps itself.
+    is_verbatim: bool,
+    role: Role,
+    /// The schema version of the new row.
+    version: u32,
+    /// Whether it backfills the entries and copies of the row that it reads.
+    enters: bool,
+    /// Whether a refusal is reported in its result, instead of failing the statement.
+    answers_refusals: bool,
+}
+
+/// The lock that an operation has got.
+#[derive(Clone, Copy)]
+struct Locked {
+    /// A read without a mode has one only if its transaction has locked the key exclusively before.
+    lock: Option<LockId>,
+    mode: Option<Mode>,
+    /// Whether it is a write that is known to change nothing, and so has only a shared lock.
+    is_futile: bool,
+}
+
+/// A row as a transaction sees it before an operation.
+struct Before<'a> {
+    row: Option<CurrentRow<'a>>,
+    /// Whether it is the transaction's own pending version.
+    is_pending: bool,
+    /// The size of its whole body, and its expiry time.
+    size: Option<(usize, ClusterTime)>,
+}
+
+/// What an operation would do.
+struct Evaluated<'a> {
+    action: Result<Action, Refusal>,
+    /// The new row, if the action puts one.
+    body: &'a [u8],
+    /// The [`Before::size`] of the row that it replaces.
+    replaced: Option<(usize, ClusterTime)>,
+    former_key: Vec<u8>,
+}
+
+impl<'a> RowOperation<'a> {
+    #[inline]
+    fn new(
+        (slot, index): (u32, u16),
+        local: &Local,
+        (operation, binding): (&'a OperationRef<'a>, Option<Binding>),
+        plan: &'a WritePlan,
+        partition: PartitionId,
+    ) -> RowOperation<'a> {
+        let statement = local.statement.as_ref().expect("it runs");
+        let is_verbatim =
+            local.options().is_verbatim && operation.writes() && operation.kind != OperationKind::Update;
+        let (role, version) =
+            if is_verbatim { (Role::Ordinary, operation.schema_version) } else { (plan.role, plan.version) };
+        let tag = row_tag(&plan.schema, &operation.hash, operation.key);
+        RowOperation {
+            slot,
+            index,
+            operation,
+            binding,
+            plan,
+            key: LockKey { table: operation.table, partition, tag, key: operation.key },
+            mode: lock_mode(operation, statement.serializable),
+            is_verbatim,
+            role,
+            version,
+            enters: statement.enters,
+            answers_refusals: statement.alone || local.is_independent(),
         }
-        Err(Error::new(
-            ErrorCode::StaleSchema,
-            format!("table `{}` is being replaced by ALTER TABLE", schema.name),
-        ))
     }
 
+    fn refusal(&self, refusal: Refusal) -> Error {
+        refusal.error(&self.plan.schema, Some(self.operation.key))
+    }
+}
+
+impl Worker {
     /// Runs one operation. The error says whether the transaction can go on.
+    #[inline]
     pub(in crate::worker) fn run_operation(
         &mut self,
         slot: u32,
@@ -64,352 +149,398 @@ impl Worker {
     ) -> Result<Progress, (bool, Error)> {
         let partition = operation.hash.partition(self.config.partitions);
         self.check_serving(partition).map_err(|error| (false, error))?;
-        let schema = self.schema(operation.table, operation.schema_version).map_err(|error| (true, error))?;
-        if schema.is_closed() {
-            self.check_closed(slot, &schema, operation).map_err(|error| (true, error))?;
+        let plan = self.plan(operation.table, operation.schema_version).map_err(|error| (true, error))?;
+        let schema = &*plan.schema;
+        if plan.is_closed {
+            self.check_closed(slot, schema, operation).map_err(|error| (true, error))?;
         }
-        if let Some(progress) = self.use_table((slot, index), &schema, operation, binding)? {
+        if let Some(progress) = self.use_table((slot, index), schema, operation, binding)? {
             return Ok(progress);
         }
         if operation.kind == OperationKind::LockRange {
             return match is_search(operation) {
-                true => self.search_children(slot, index, &schema, operation),
-                false => self.lock_range(slot, index, &schema, operation, binding),
+                true => self.search_children(slot, index, schema, operation),
+                false => self.lock_range(slot, index, schema, operation, binding),
             };
         }
-        let local = self.locals.get_mut(slot).expect("it runs");
-        let statement = local.statement.as_ref().expect("it runs");
-        let (serializable, enters) = (statement.serializable, statement.enters);
-        let is_verbatim =
-            local.options().is_verbatim && operation.writes() && operation.kind != OperationKind::Update;
-        let (role, version) = if is_verbatim {
-            (Role::Ordinary, operation.schema_version)
-        } else {
-            (schema.role(), schema.version)
-        };
-        if role == Role::ReadOnly && operation.writes() {
+        let local = self.locals.get(slot).expect("it runs");
+        let op = RowOperation::new((slot, index), local, (operation, binding), &plan, partition);
+        if op.role == Role::ReadOnly && operation.writes() {
             return Err((true, read_only(&format!("table `{}`", schema.name))));
         }
-        let mode = lock_mode(operation, serializable);
+        self.run_on_row(&op).map_err(|error| (true, error))
+    }
+
+    #[inline]
+    fn run_on_row(&mut self, op: &RowOperation<'_>) -> Result<Progress, Error> {
+        // 1. Lock.
+        let locked = match self.lock_row(op)? {
+            Ok(locked) => locked,
+            Err(progress) => return Ok(progress),
+        };
+        if is_command(op.operation) && !op.is_verbatim {
+            // A Redis command can change many rows, and takes the remaining steps for all of them.
+            return self.run_command((op.slot, op.index), op.operation, &op.key, locked.lock);
+        }
+
+        // 2. Evaluate.
+        let (mut body, mut skeleton) = (std::mem::take(&mut self.scratch), Vec::new());
+        body.clear();
+        let mut results = std::mem::take(self.results_mut(op.slot));
+        let frame = results.len();
+        let before = self.row_before(op, locked, &mut skeleton);
+        let action = self.evaluate_row(op, locked, &before, &mut body, &mut results);
+        let former_key = self.committed_key(op, &before, action, &body);
+        let change = Evaluated { action, body: &body, replaced: before.size, former_key };
+
+        // 3. Check, and derive follow-ups.
+        let mut follow_ups = match action {
+            Ok(Action::Put { .. } | Action::Delete) if !op.plan.is_plain => {
+                self.check_and_derive(op, before.row.as_ref(), &change)
+            }
+            Ok(Action::Nothing) if op.enters => self.derive_backfill(op, before.row.as_ref()),
+            _ => Ok(Vec::new()),
+        };
+
+        // 4. Make way.
+        let barring = self.ranges_in_the_way(op, locked, before.row.as_ref(), &change);
+        self.pacing.charge((change.replaced.map_or(0, |(bytes, _)| bytes) / BYTES_PER_UNIT) as u64);
+        let way = self.make_way_for(op, locked, &change, &barring, &mut follow_ups);
+        if way.is_err() {
+            results.truncate(frame);
+        }
+        *self.results_mut(op.slot) = results;
+
+        // 5. Stage.
+        let progress = match way {
+            Ok(stamp) => self.stage(op, locked, &change, follow_ups, stamp).map(|()| Progress::Done),
+            Err(progress) => Ok(progress),
+        };
+        self.scratch = body;
+        progress
+    }
+
+    /// Takes the weakest lock that an operation needs, or returns how it goes on without one.
+    #[inline]
+    fn lock_row(&mut self, op: &RowOperation<'_>) -> Result<Result<Locked, Progress>, Error> {
+        let &RowOperation { slot, index, operation, binding, ref key, mode, .. } = op;
         #[cfg(feature = "mutations")]
         let mode = mode.filter(|&mode| {
             mode == Mode::Exclusive || !self.mutated(crate::mutation::Mutation::SkipReadLocks)
         });
-        let key = LockKey {
-            table: operation.table,
-            partition,
-            tag: row_tag(&schema, &operation.hash, operation.key),
-            key: operation.key,
-        };
-        let is_futile = role == Role::Ordinary
-            && !is_verbatim
+        let is_futile = op.role == Role::Ordinary
+            && !op.is_verbatim
             && !is_command(operation)
-            && self.is_futile(slot, operation, &key, binding.is_some());
+            && self.is_futile(slot, operation, key, binding.is_some());
         let mode = match binding.zip(mode) {
             _ if is_futile => Some(Mode::Shared),
             Some(asked) if asked.0.intent != Intent::Any && !operation.writes() => {
-                self.mode_for((slot, index), (&schema, operation), &key, asked)
+                self.mode_for((slot, index), (&op.plan.schema, operation), key, asked)
             }
             _ => mode,
         };
         let lock = match mode {
-            Some(mode) => match self.lock(slot, index, &key, mode).map_err(|error| (true, error))? {
+            Some(mode) => match self.lock(slot, index, key, mode)? {
                 Ok(lock) => Some(lock),
-                Err(progress) => return Ok(progress),
+                Err(progress) => return Ok(Err(progress)),
             },
             None => {
-                if let Some((lock, holder)) = self.undecided(&key) {
-                    return Ok(Progress::Waits(self.await_end(slot, vec![Blocker::Lock(lock, holder)])));
+                if let Some((lock, holder)) = self.undecided(key) {
+                    return Ok(Err(Progress::Waits(self.await_end(slot, vec![Blocker::Lock(lock, holder)]))));
                 }
-                self.locks.find(&key).filter(|&lock| self.locks.exclusive(lock).map(|h| h.0) == Some(slot))
+                self.locks.find(key).filter(|&lock| self.locks.exclusive(lock).map(|h| h.0) == Some(slot))
             }
         };
         if let (Some(lock), Some(Mode::Shared)) = (lock, mode) {
-            self.admit_futile_waiters(lock, &schema, &key);
+            self.admit_futile_waiters(lock, &op.plan.schema, key);
         }
-        if is_command(operation) && !is_verbatim {
-            return self.run_command((slot, index), operation, &key, lock).map_err(|error| (true, error));
+        Ok(Ok(Locked { lock, mode, is_futile }))
+    }
+
+    /// The transaction's own version of the row, or else the committed one.
+    #[inline]
+    fn row_before<'a>(
+        &'a self,
+        op: &RowOperation<'a>,
+        locked: Locked,
+        skeleton: &'a mut Vec<u8>,
+    ) -> Before<'a> {
+        let (LockKey { table, partition, tag, key }, schema) = (op.key, &*op.plan.schema);
+        if let Some(pending) = locked.lock.and_then(|lock| self.locks.pending(lock)) {
+            let here = self.locals.get(op.slot).and_then(|local| local.partitions.get(partition));
+            let row = here.expect("it has written there").pending_row(pending, schema, key);
+            let size = row.as_ref().map(|row| (row.row.body().len(), row.expiry));
+            return Before { row, is_pending: true, size };
         }
-        let pending = lock.and_then(|lock| self.locks.pending(lock));
-        #[cfg(feature = "mutations")]
-        let forgets = self.mutated(crate::mutation::Mutation::ForgetOldEntries);
-        #[cfg(not(feature = "mutations"))]
-        let forgets = false;
-        #[cfg(feature = "mutations")]
-        let inserts_look = !self.mutated(crate::mutation::Mutation::InsertIntoRanges);
-        #[cfg(not(feature = "mutations"))]
-        let inserts_look = true;
-        let mut new_body = std::mem::take(&mut self.scratch);
-        new_body.clear();
-        let local = self.locals.get_mut(slot).expect("it runs");
-        let mut results = std::mem::take(&mut local.statement.as_mut().expect("it runs").results);
-        let frame = results.len();
-        results.put_u16(index);
+        let stored = match op.operation.kind {
+            OperationKind::Read => self.store.read(table, partition, tag, key),
+            _ => self.store.row(table, partition, tag, key),
+        };
+        let Some(stored) = stored else { return Before { row: None, is_pending: false, size: None } };
+        // The row has been fetched, unless its skeleton suffices for this operation.
+        let row = CurrentRow::stored(schema, self.store.or_fetched(stored).indexed(skeleton));
+        Before { size: Some((stored.body_length(), row.expiry)), row: Some(row), is_pending: false }
+    }
+
+    /// Builds the new row in `body`, and appends the operation's position and result to `results`.
+    #[inline]
+    fn evaluate_row(
+        &self,
+        op: &RowOperation<'_>,
+        locked: Locked,
+        before: &Before<'_>,
+        body: &mut Vec<u8>,
+        results: &mut Vec<u8>,
+    ) -> Result<Action, Refusal> {
+        let (schema, operation) = (&*op.plan.schema, op.operation);
+        results.put_u16(op.index);
         results.put_u32(0);
         let start = results.len();
-        let local = self.locals.get(slot).expect("it runs");
-        let (mut skeleton, mut stored_bytes) = (Vec::new(), None);
-        let current = match pending {
-            Some(pending) => local.partitions.get(partition).expect("it has written there").pending_row(
-                pending,
-                &schema,
-                operation.key,
+        let action = match op.is_verbatim {
+            true => evaluate_verbatim(schema, operation, before.row.is_some(), body, results),
+            false => evaluate(schema, operation, before.row.as_ref(), self.time, body, results),
+        };
+        let length = (results.len() - start) as u32;
+        results[start - size_of::<u32>()..start].copy_from_slice(&length.to_le_bytes());
+        let is_noop =
+            || locked.is_futile || op.role != Role::Ordinary && is_noop_update(operation, &results[start..]);
+        if action.is_ok() && is_noop() { Ok(Action::Nothing) } else { action }
+    }
+
+    /// The spelling of the key that the write loses, if any. Only a transaction's last write of a key is logged, so the stream knows
+    /// the key as it was committed.
+    #[inline]
+    fn committed_key(
+        &self,
+        op: &RowOperation<'_>,
+        before: &Before<'_>,
+        action: Result<Action, Refusal>,
+        body: &[u8],
+    ) -> Vec<u8> {
+        let new = match action {
+            Ok(Action::Put { .. }) if op.plan.has_collated_key => Some((op.version, body)),
+            Ok(Action::Delete) => None,
+            _ => return Vec::new(),
+        };
+        let LockKey { table, partition, tag, key } = op.key;
+        match before.is_pending.then(|| self.store.row(table, partition, tag, key)) {
+            Some(Some(row)) => self.former_key(
+                op.plan,
+                Some(&CurrentRow::stored(&op.plan.schema, row.indexed(&mut Vec::new()))),
+                new,
             ),
-            None => {
-                let row = match operation.kind {
-                    OperationKind::Read => self.store.read(key.table, partition, key.tag, key.key),
-                    _ => self.store.row(key.table, partition, key.tag, key.key),
-                };
-                stored_bytes = row.map(|row| row.body_length());
-                // The row has been fetched, unless its skeleton suffices for this operation.
-                row.map(|row| CurrentRow::stored(&schema, self.store.or_fetched(row).indexed(&mut skeleton)))
-            }
-        };
-        let mut action = match is_verbatim {
-            true => evaluate_verbatim(&schema, operation, current.is_some(), &mut new_body, &mut results),
-            false => evaluate(&schema, operation, current.as_ref(), self.time, &mut new_body, &mut results),
-        };
-        if action.is_ok()
-            && (is_futile || role != Role::Ordinary && is_noop_update(operation, &results[start..]))
-        {
-            action = Ok(Action::Nothing);
-        }
-        // Only a transaction's last write of a key is logged, so the stream knows the key as it was committed.
-        let former_key = |new: Option<(u32, &[u8])>| match pending
-            .map(|_| self.store.row(key.table, partition, key.tag, key.key))
-        {
-            Some(Some(row)) => {
-                self.former_key(Some(&CurrentRow::stored(&schema, row.indexed(&mut Vec::new()))), new)
-            }
             Some(None) if new.is_some() => Vec::new(),
-            _ => self.former_key(current.as_ref(), new),
-        };
-        let former_key = match action {
-            Ok(Action::Put { .. }) if schema.has_collated_key() => former_key(Some((version, &new_body))),
-            Ok(Action::Delete) => former_key(None),
-            _ => Vec::new(),
-        };
-        let is_new = current.is_none();
-        let replaced = current
-            .as_ref()
-            .map(|current| (stored_bytes.unwrap_or(current.row.body().len()), current.expiry));
-        self.pacing.charge((replaced.map_or(0, |(bytes, _)| bytes) / BYTES_PER_UNIT) as u64);
-        let barring = match &action {
-            Ok(Action::Put { .. } | Action::Delete)
-                if !self.ranges.is_empty() && (inserts_look || !is_new) =>
-            {
-                let after = matches!(action, Ok(Action::Put { .. }));
-                let after = after.then(|| RowRef::new(&schema, version, operation.key, &new_body));
-                let after = after.transpose().expect("just built");
-                let versions: SmallVec<[RowRef<'_>; 2]> =
-                    current.iter().map(|current| current.row).chain(after).collect();
-                self.barring(slot, &schema, partition, &versions)
-            }
-            _ if !self.ranges.is_empty() && mode == Some(Mode::Exclusive) && !enters => {
-                // A row that is locked exclusively conflicts like a written one, so that its update never has to wait.
-                let locked = current.as_ref().filter(|_| self.locks.is_in_arrival_order());
-                self.barring(
-                    slot,
-                    &schema,
-                    partition,
-                    locked.map(|current| [current.row; 2]).as_slice().as_flattened(),
-                )
-            }
-            _ => Vec::new(),
-        };
-        let mut entries = match &action {
-            Ok(Action::Nothing) if enters => {
-                let mut entries = Vec::new();
-                if let Some(copies) = schema.copies.filter(|_| self.entering.fills_copies_of(schema.id)) {
-                    copy_changes(
-                        copies,
-                        index,
-                        None,
-                        current.map(|row| (row.schema_version, row.row)),
-                        &mut entries,
-                    );
-                }
-                let row = current.as_ref().map(|current| &current.row);
-                entry_changes(&schema, index, None, row, &mut entries)
-                    .map(|()| entries)
-                    .map_err(|refusal| refusal.error(&schema, Some(operation.key)))
-            }
-            Ok(action) if schema.is_followed() && *action != Action::Nothing => {
-                let live = |row: &&CurrentRow<'_>| row.is_live(self.time) && !forgets;
-                let before = current.as_ref().filter(live);
-                let copies = schema.copies.filter(|_| self.groups.are_several());
-                #[cfg(feature = "mutations")]
-                let copies = copies.filter(|_| {
-                    let updates = before.is_some() && *action != Action::Delete;
-                    !updates || self.mutation != Some(crate::mutation::Mutation::SkipCopiesAtUpdate)
-                });
-                match is_verbatim {
-                    true => Ok(verbatim_copies(
-                        &schema,
-                        index,
-                        operation,
-                        before,
-                        (*action != Action::Delete).then_some(&new_body),
-                        copies,
-                    )),
-                    false => entries_of(&schema, index, operation, *action, before, &new_body, copies),
-                }
-            }
-            _ => Ok(Vec::new()),
-        };
-        if schema.owns_parts()
-            && !is_verbatim
-            && let (Ok(action @ (Action::Put { .. } | Action::Delete)), Ok(changes)) = (action, &mut entries)
-        {
-            let after = RowRef::new(&schema, schema.version, operation.key, &new_body);
-            let after = if let Action::Put { expiry } = action {
-                after.as_ref().ok().zip(Some(expiry))
-            } else {
-                None
-            };
-            let before = current.as_ref().map(|current| &current.row);
-            #[cfg(feature = "mutations")]
-            let before = before.filter(|_| self.mutation != Some(crate::mutation::Mutation::KeepParts));
-            if let Err(error) = follow_references(&schema, index, before, after, changes) {
-                entries = Err(error);
-            }
+            _ => self.former_key(op.plan, before.row.as_ref(), new),
         }
-        if matches!(action, Ok(Action::Put { .. }))
-            && self.generated.contains(&schema.id)
-            && !(is_verbatim || local.options().maintains_generated)
-        {
+    }
+
+    /// Checks a write that puts or deletes a row, and encodes its follow-ups. The order decides which of several errors is reported.
+    fn check_and_derive(
+        &self,
+        op: &RowOperation<'_>,
+        before: Option<&CurrentRow<'_>>,
+        change: &Evaluated<'_>,
+    ) -> Result<Vec<u8>, Error> {
+        let (plan, schema, mut follow_ups) = (op.plan, &*op.plan.schema, Vec::new());
+        let live = before.filter(|row| row.is_live(self.time));
+        let expiry = if let Ok(Action::Put { expiry }) = change.action { Some(expiry) } else { None };
+        let after = expiry.map(|_| RowRef::new(schema, op.version, op.key.key, change.body)).transpose()?;
+        let entered = live;
+        #[cfg(feature = "mutations")]
+        let entered = entered.filter(|_| !self.mutated(crate::mutation::Mutation::ForgetOldEntries));
+        if op.is_verbatim {
+            self.derive_copies(op, entered, after, &mut follow_ups);
+            return Ok(follow_ups);
+        }
+        let options = self.locals.get(op.slot).expect("it runs").options();
+
+        if plan.has_generated_columns && after.is_some() && !options.maintains_generated {
             let text = format!(
                 "table `{}` has generated columns, so only SQL can insert or update its rows",
                 schema.name
             );
-            entries = Err(Error::new(ErrorCode::NotSupported, text));
+            return Err(Error::new(ErrorCode::NotSupported, text));
         }
-        if schema.resolved_constraints().is_some()
-            && !is_verbatim
-            && let (Ok(action @ (Action::Put { .. } | Action::Delete)), Ok(changes)) = (action, &mut entries)
+        // Entries and copies would go at another time than their row: each worker has its own idea of the time.
+        if (plan.has_unique_entries || plan.copies.is_some()) && expiry.is_some_and(|expiry| expiry.0 != 0) {
+            let has = if plan.has_unique_entries { "has a unique index" } else { "is fully replicated" };
+            let text = format!("table `{}` {has}, so its rows cannot expire", schema.name);
+            return Err(Error::new(ErrorCode::NotSupported, text));
+        }
+        if plan.has_unique_entries {
+            entry_changes(schema, op.index, entered.map(|row| &row.row), after.as_ref(), &mut follow_ups)
+                .map_err(|refusal| op.refusal(refusal))?;
+        }
+        self.derive_copies(op, entered, after, &mut follow_ups);
+        if plan.has_large_values {
+            let before = before.map(|row| &row.row);
+            #[cfg(feature = "mutations")]
+            let before = before.filter(|_| !self.mutated(crate::mutation::Mutation::KeepParts));
+            follow_references(schema, op.index, before, after.as_ref().zip(expiry), &mut follow_ups)?;
+        }
+        let live = live.map(|row| &row.row);
+        if let Some((after, expiry)) = after.as_ref().zip(expiry) {
+            plan.checks.admit(after, live, expiry)?;
+        }
+        if plan.has_foreign_keys && !options.skips_foreign_keys {
+            key_changes(schema, (op.index, op.operation), live, after.as_ref(), &mut follow_ups)?;
+        }
+        Ok(follow_ups)
+    }
+
+    /// Appends the changes of the copies that other node groups have of the row.
+    #[inline]
+    fn derive_copies(
+        &self,
+        op: &RowOperation<'_>,
+        before: Option<&CurrentRow<'_>>,
+        after: Option<RowRef<'_>>,
+        follow_ups: &mut Vec<u8>,
+    ) {
+        #[cfg(feature = "mutations")]
+        if before.is_some() && after.is_some() && self.mutated(crate::mutation::Mutation::SkipCopiesAtUpdate)
         {
-            let before = current.as_ref().filter(|row| row.is_live(self.time)).map(|current| &current.row);
-            let mut after = None;
-            let mut checked = Ok(());
-            if let Action::Put { expiry } = action {
-                let row = RowRef::new(&schema, schema.version, operation.key, &new_body).expect("just built");
-                checked = self.checks.admit(after.insert(row), before, expiry);
-            }
-            if checked.is_ok() && !local.options().skips_foreign_keys {
-                checked = key_changes(&schema, (index, operation), before, after.as_ref(), changes)
-                    .map_err(Error::from);
-            }
-            entries = checked.and(entries);
+            return;
         }
-        let (mut held_up, mut stamp) = (None, None);
-        if let Some(lock) = lock.filter(|_| !self.ranges.is_empty() || !self.lock_waits.barred.is_empty()) {
-            let has_body = matches!(action, Ok(Action::Put { .. })) && version == schema.version;
-            held_up = self.make_way(slot, &schema, &barring, (lock, has_body.then_some(&new_body[..])));
+        if let Some(copies) = op.plan.copies.filter(|_| self.groups.are_several()) {
+            let before = before.map(|row| (row.schema_version, row.row));
+            copy_changes(copies, op.index, before, after.map(|row| (op.version, row)), follow_ups);
         }
-        if role != Role::Ordinary && held_up.is_none() && action.is_ok_and(|action| action != Action::Nothing)
-        {
-            match self.lock_stamp(slot, index, role, &key) {
-                Ok(Ok(locked)) => stamp = locked,
-                Ok(Err(progress)) => held_up = Some(progress),
-                Err(error) => entries = Err(error),
+    }
+
+    /// The follow-ups that give an existing row its copies and its entries in unique indexes.
+    fn derive_backfill(&self, op: &RowOperation<'_>, row: Option<&CurrentRow<'_>>) -> Result<Vec<u8>, Error> {
+        let mut follow_ups = Vec::new();
+        if let Some(copies) = op.plan.copies.filter(|_| self.entering.fills_copies_of(op.key.table)) {
+            copy_changes(
+                copies,
+                op.index,
+                None,
+                row.map(|row| (row.schema_version, row.row)),
+                &mut follow_ups,
+            );
+        }
+        entry_changes(&op.plan.schema, op.index, None, row.map(|row| &row.row), &mut follow_ups)
+            .map_err(|refusal| op.refusal(refusal))?;
+        Ok(follow_ups)
+    }
+
+    /// The range locks of others that contain the row, as it was or as it becomes.
+    #[inline]
+    fn ranges_in_the_way(
+        &self,
+        op: &RowOperation<'_>,
+        locked: Locked,
+        before: Option<&CurrentRow<'_>>,
+        change: &Evaluated<'_>,
+    ) -> Vec<RangeId> {
+        if self.ranges.is_empty() {
+            return Vec::new();
+        }
+        let (schema, before) = (&*op.plan.schema, before.map(|row| row.row));
+        let writes = matches!(change.action, Ok(Action::Put { .. } | Action::Delete));
+        #[cfg(feature = "mutations")]
+        let writes =
+            writes && (before.is_some() || !self.mutated(crate::mutation::Mutation::InsertIntoRanges));
+        let versions: SmallVec<[RowRef<'_>; 2]> = if writes {
+            let after = matches!(change.action, Ok(Action::Put { .. }))
+                .then(|| RowRef::new(schema, op.version, op.key.key, change.body).expect("just built"));
+            before.into_iter().chain(after).collect()
+        } else if locked.mode == Some(Mode::Exclusive) && !op.enters {
+            // A row that is locked exclusively conflicts like a written one, so that its update never has to wait.
+            before.filter(|_| self.locks.is_in_arrival_order()).into_iter().flat_map(|row| [row; 2]).collect()
+        } else {
+            return Vec::new();
+        };
+        self.barring(op.slot, schema, op.key.partition, &versions)
+    }
+
+    /// Returns the locked stamp of the row if it needs one, or else how an operation goes on that cannot be staged yet. An error
+    /// replaces the follow-ups, and counts only if nothing holds the operation up.
+    #[inline]
+    fn make_way_for(
+        &mut self,
+        op: &RowOperation<'_>,
+        locked: Locked,
+        change: &Evaluated<'_>,
+        barring: &[RangeId],
+        follow_ups: &mut Result<Vec<u8>, Error>,
+    ) -> Result<Option<LockedStamp>, Progress> {
+        let (action, mut way) = (change.action, Ok(None));
+        if let Some(lock) = locked.lock.filter(|_| self.has_any_range_locks()) {
+            let has_body = matches!(action, Ok(Action::Put { .. })) && op.version == op.plan.version;
+            let held_up =
+                self.make_way(op.slot, &op.plan.schema, barring, (lock, has_body.then_some(change.body)));
+            way = held_up.map_or(Ok(None), Err);
+        }
+        if op.role != Role::Ordinary && way.is_ok() && action.is_ok_and(|action| action != Action::Nothing) {
+            match self.lock_stamp(op.slot, op.index, op.role, &op.key) {
+                Ok(stamp) => way = stamp,
+                Err(error) => *follow_ups = Err(error),
             }
         }
-        if let Some(binding) = binding {
+        if let Some(binding) = op.binding {
             let is_child = binding.intent == Intent::Reference && action.is_ok();
             if is_child {
-                entries = Err(Error::new(ErrorCode::RowIsReferenced, "a child row refers to the key"));
+                *follow_ups = Err(Error::new(ErrorCode::RowIsReferenced, "a child row refers to the key"));
             }
             // The operation fails once it is sent alone, when no earlier one waits and no later one has a lock.
             if (is_child || action.is_err_and(|refusal| refusal.code == ResultCode::AlreadyExists))
                 && self
                     .locals
-                    .get(slot)
+                    .get(op.slot)
                     .and_then(|local| local.statement.as_ref())
                     .expect("it runs")
                     .tentative
             {
-                held_up = Some(Progress::Conflict);
+                return Err(Progress::Conflict);
             }
         }
-        if let Some(progress) = held_up {
-            results.truncate(frame);
-            self.locals.get_mut(slot).expect("it runs").statement.as_mut().expect("it runs").results =
-                results;
-            self.scratch = new_body;
-            return Ok(progress);
-        }
-        let length = (results.len() - start) as u32;
-        results[frame + 2..start].copy_from_slice(&length.to_le_bytes());
-        let local = self.locals.get_mut(slot).expect("it runs");
-        let independent = local.is_independent();
-        if !independent && mode == Some(Mode::Exclusive) && !local.tables.contains(&key.table) {
-            local.tables.push(key.table);
-        }
-        let statement = local.statement.as_mut().expect("it runs");
-        statement.results = results;
-        let answers_refusals = statement.alone || independent;
-        let entries = match entries {
-            Ok(entries) => entries,
-            Err(error) => {
-                self.scratch = new_body;
-                return Err((true, error));
-            }
-        };
-        if !entries.is_empty() {
-            statement.entries.get_or_insert_default().0.extend(entries);
-        }
-        let done = match (action, lock) {
-            (Ok(Action::Put { .. }), Some(_))
-                if is_new && self.store.is_crowded(operation.table, partition, key.tag) =>
-            {
-                let row = self.row_text(&key);
-                let text = format!("{row}: limit reached: {TAG_ROWS_MAX} other keys have the same hash");
-                Err((true, Error::new(ErrorCode::TooMany, text)))
-            }
-            (Ok(action @ (Action::Put { .. } | Action::Delete)), Some(lock)) => {
-                let row =
-                    if let Action::Put { expiry } = action { Some((expiry, &new_body[..])) } else { None };
-                let grows = row.is_some_and(|(expiry, body)| may_grow((body.len(), expiry), replaced));
-                let notes = Notes {
-                    key_values: &former_key,
-                    ..stamp.as_ref().map(|stamp| stamp.notes).unwrap_or_default()
-                };
-                let image = Image {
-                    table: key.table,
-                    schema_version: version as u16,
-                    tag: key.tag,
-                    key: key.key,
-                    row,
-                };
-                self.pend(slot, lock, image.schema_version, row, notes, grows)
-                    .and_then(|()| {
-                        stamp.map_or(Ok(()), |stamp| {
-                            self.pend_stamp(slot, &stamp, &schema, &RowChange { image, notes })
-                        })
-                    })
-                    .map_err(|error| (true, error))
-            }
-            (Ok(Action::Nothing), _) => Ok(()),
-            // The answer says what is wrong.
-            (Err(_), _) if answers_refusals => Ok(()),
-            // That a row is not there is what a read was to find out.
-            (Err(refusal), _) if !operation.writes() && refusal.code == ResultCode::NotFound => Ok(()),
-            (Err(refusal), _) => Err((true, refusal.error(&schema, Some(operation.key)))),
-            (Ok(action), None) => panic!("{action:?} without a lock: {operation:?}"),
-        };
-        self.scratch = new_body;
-        done.map(|()| Progress::Done)
+        way
     }
 
-    /// Whether who writes a row of this table has to change others elsewhere: entries of unique indexes, built or not, copies, the
-    /// parts of large values, or the other side of a foreign key.
-    pub(in crate::worker) fn is_followed(&self, table: TableId) -> bool {
-        let is_copied = |schema: &Schema| schema.copies.is_some() && self.groups.are_several();
-        self.schemas.get(&table).is_some_and(|schema| {
-            schema.has_unique()
-                || schema.parts().is_some()
-                || is_copied(schema)
-                || schema.constraints().has_relations()
+    /// Adds an operation's follow-ups, its new row and its stamp to the transaction.
+    #[inline]
+    fn stage(
+        &mut self,
+        op: &RowOperation<'_>,
+        locked: Locked,
+        change: &Evaluated<'_>,
+        follow_ups: Result<Vec<u8>, Error>,
+        stamp: Option<LockedStamp>,
+    ) -> Result<(), Error> {
+        let (slot, LockKey { table, partition, tag, key }) = (op.slot, op.key);
+        if locked.mode == Some(Mode::Exclusive) {
+            self.note_exclusive(slot, table);
+        }
+        let follow_ups = follow_ups?;
+        if !follow_ups.is_empty() {
+            self.add_follow_ups(slot, follow_ups);
+        }
+        let row = match change.action {
+            Ok(Action::Put { expiry }) => Some((expiry, change.body)),
+            Ok(Action::Delete) => None,
+            Ok(Action::Nothing) => return Ok(()),
+            Err(_) if op.answers_refusals => return Ok(()),
+            // That a row is not there is what a read was to find out.
+            Err(refusal) if !op.operation.writes() && refusal.code == ResultCode::NotFound => return Ok(()),
+            Err(refusal) => return Err(op.refusal(refusal)),
+        };
+        let lock = locked.lock.unwrap_or_else(|| panic!("a write without a lock: {:?}", op.operation));
+        if row.is_some() && change.replaced.is_none() && self.store.is_crowded(table, partition, tag) {
+            let row = self.row_text(&op.key);
+            let text = format!("{row}: limit reached: {TAG_ROWS_MAX} other keys have the same hash");
+            return Err(Error::new(ErrorCode::TooMany, text));
+        }
+        let grows = row.is_some_and(|(expiry, body)| may_grow((body.len(), expiry), change.replaced));
+        let notes = Notes {
+            key_values: &change.former_key,
+            ..stamp.as_ref().map(|stamp| stamp.notes).unwrap_or_default()
+        };
+        let image = Image { table, schema_version: op.version as u16, tag, key, row };
+        self.pend(slot, lock, image.schema_version, row, notes, grows)?;
+        stamp.map_or(Ok(()), |stamp| {
+            self.pend_stamp(slot, &stamp, &op.plan.schema, &RowChange { image, notes })
         })
     }
 
@@ -451,35 +582,8 @@ impl Worker {
                 self.check_memory(&key, row, bytes, local)?;
             }
         }
-        let local = self.locals.get_mut(slot).expect("it runs");
-        let here = local.partitions.get_mut(key.partition).expect("it has the lock");
-        if here.images.capacity() == 0 {
-            here.images = self.spare_images.take();
-        }
-        // The reply is appended to this buffer at Prepare, which should not copy a large row again. Growing by a quarter
-        // keeps the real memory of a large transaction close to what is counted.
-        if here.images.capacity() - here.images.len() < bytes + PLAIN_RESULT_BYTES {
-            here.images.reserve_exact(bytes + PLAIN_RESULT_BYTES + here.images.len() / 4);
-        }
-        let from = here.images.len() as u32;
-        let image = Image { table: key.table, schema_version, tag: key.tag, key: key.key, row };
-        RowChange { image, notes }.encode(&mut here.images);
-        let bytes = here.images.len() as u32 - from;
-        let reserved = if grows { bytes } else { 0 };
-        (here.bytes, here.reserved) = (here.bytes + bytes, here.reserved + reserved);
-        (local.bytes, local.writes) = (local.bytes + bytes as usize, local.writes + 1);
-        self.pending_bytes += bytes as usize;
-        self.reserved_bytes += reserved as usize;
-        let statement = local.statement.as_ref().map_or(0, |statement| statement.number);
-        here.writes.push(PendingWrite {
-            statement,
-            lock,
-            from,
-            previous: self.locks.pending(lock),
-            reserves: grows,
-        });
         let is_head = self.redis.has_heads(key.table);
-        self.locks.set_pending(lock, Some(here.writes.len() as u32 - 1));
+        self.add_pending(slot, lock, (schema_version, row), notes, (bytes, grows));
         if is_head {
             let LockKey { table, partition, tag, key } = self.locks.key(lock);
             let key = SmallVec::<[u8; 64]>::from_slice(key);
@@ -487,52 +591,22 @@ impl Worker {
         }
         Ok(())
     }
-}
 
-/// What an operation does to the entries of unique indexes, and to the copies in that table if there is one, encoded.
-fn entries_of(
-    schema: &Schema,
-    index: u16,
-    operation: &OperationRef<'_>,
-    action: Action,
-    before: Option<&CurrentRow<'_>>,
-    new_body: &[u8],
-    copies: Option<TableId>,
-) -> Result<Vec<u8>, Error> {
-    let after = match action {
-        Action::Put { expiry } if expiry != ClusterTime(0) => {
-            // Entries and copies would go at another time than their row: each worker has its own idea of the time.
-            let has = if schema.has_unique() { "has a unique index" } else { "is fully replicated" };
-            let text = format!("table `{}` {has}, so its rows cannot expire", schema.name);
-            return Err(Error::new(ErrorCode::NotSupported, text));
+    /// Refuses an operation on a closed table if it takes a lock. Its client repeats it when the catalog has changed.
+    #[cold]
+    pub(in crate::worker) fn check_closed(
+        &self,
+        slot: u32,
+        schema: &Schema,
+        operation: &OperationRef<'_>,
+    ) -> Result<(), Error> {
+        let statement = self.locals.get(slot).and_then(|local| local.statement.as_ref()).expect("it runs");
+        if operation.kind == OperationKind::Read && lock_mode(operation, statement.serializable).is_none() {
+            return Ok(());
         }
-        Action::Put { .. } => Some(RowRef::new(schema, schema.version, operation.key, new_body)?),
-        _ => None,
-    };
-    let mut entries = Vec::new();
-    entry_changes(schema, index, before.map(|row| &row.row), after.as_ref(), &mut entries)
-        .map_err(|refusal| refusal.error(schema, Some(operation.key)))?;
-    if let Some(table) = copies {
-        let before = before.map(|row| (row.schema_version, row.row));
-        copy_changes(table, index, before, after.map(|row| (schema.version, row)), &mut entries);
+        Err(Error::new(
+            ErrorCode::StaleSchema,
+            format!("table `{}` is being replaced by ALTER TABLE", schema.name),
+        ))
     }
-    Ok(entries)
-}
-
-/// Like [`entries_of`] for a verbatim write, whose sender writes the entries itself.
-fn verbatim_copies(
-    schema: &Schema,
-    index: u16,
-    operation: &OperationRef<'_>,
-    before: Option<&CurrentRow<'_>>,
-    new_body: Option<&[u8]>,
-    copies: Option<TableId>,
-) -> Vec<u8> {
-    let (version, mut changes) = (operation.schema_version, Vec::new());
-    if let Some(table) = copies {
-        let after = new_body
-            .map(|body| (version, RowRef::new(schema, version, operation.key, body).expect("just checked")));
-        copy_changes(table, index, before.map(|row| (row.schema_version, row.row)), after, &mut changes);
-    }
-    changes
 }

@@ -53,8 +53,7 @@ impl Worker {
         let stored = self.store.row(table, key.partition, key.tag, key.key);
         let previous =
             stored.map_or(Ok(Stamp::NONE), |row| Stamp::of(&CurrentRow::stored(&stamps, row).row))?;
-        let extra = self.locals.get_mut(slot).expect("it runs").extra.get_or_insert_default();
-        extra.commit_by.get_or_insert(ClusterTime(self.time.0.saturating_add(grace_ms / 2)));
+        self.set_commit_deadline(slot, ClusterTime(self.time.0.saturating_add(grace_ms / 2)));
         #[cfg(feature = "mutations")]
         let previous =
             if self.mutated(crate::mutation::Mutation::StampByClock) { Stamp::NONE } else { previous };

@@ -210,7 +210,7 @@ impl Worker {
         let schema = self.target_schema(step.target)?;
 
         let is_current =
-            |known: &Arc<Schema>| self.schemas.get(&known.id).is_some_and(|now| Arc::ptr_eq(known, now));
+            |known: &Arc<Schema>| self.tables.get(known.id).is_some_and(|now| Arc::ptr_eq(known, now));
         if let Some(compiled) = self.query_scans.cache.get(client, step.program_id, self.now)
             && compiled.schema.id == schema.id
             && compiled.schemas().all(is_current)

@@ -1,36 +1,175 @@
 //! The tables that a worker knows.
 
-use std::sync::Arc;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+    sync::Arc,
+};
 
 use twofold_proto::{
     error::{Error, ErrorCode},
     ids::TableId,
     key::key_text,
+    metadata_lock::Binding,
+    operation::{OperationKind, OperationRef},
     schema::Schema,
+    stored_program::StoredProgram,
 };
 use twofold_storage::lock::LockKey;
 
-use crate::worker::Worker;
+use crate::worker::{Worker, write::WritePlan};
+
+/// The last change of a table that has invalidated bindings.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LastChange {
+    /// The oldest catalog version under which a statement may have been bound.
+    pub catalog: u64,
+    /// The table's version in that catalog. A request can raise the worker's own schema before the next catalog arrives.
+    pub schema_version: u32,
+}
+
+/// What the adopted catalog says. Only [catalog adoption](super) and [`Worker::raise_version`] change it.
+///
+/// Each table here is defined in the store with the same schema. IDs are never reused, so an absent table whose ID is below
+/// `next_table` was dropped.
+#[derive(Debug, Default)]
+pub(in crate::worker) struct Tables {
+    pub(super) plans: BTreeMap<TableId, Rc<WritePlan>>,
+    pub(super) catalog_version: u64,
+    pub(super) next_table: u32,
+    /// Whether any table has one.
+    pub(super) has_foreign_keys: bool,
+    /// Tables of which there are rows here, and which the catalog will bring, or has had meanwhile.
+    pub(super) unheard: BTreeSet<TableId>,
+    pub(super) changes: TableChanges,
+}
+
+/// What decides whether a statement that was bound under an earlier catalog is still valid.
+#[derive(Debug, Default)]
+pub(in crate::worker) struct TableChanges {
+    pub(super) changed: BTreeMap<TableId, LastChange>,
+    /// The latest catalog version among those.
+    pub(super) latest_change: u64,
+    pub(super) triggers: BTreeMap<TableId, Vec<StoredProgram>>,
+    /// The entry tables of unique indexes that are being dropped. Other workers may have stopped adding to them.
+    pub(super) withdrawn: BTreeSet<TableId>,
+}
+
+impl Tables {
+    #[inline]
+    pub fn plan(&self, table: TableId) -> Option<&Rc<WritePlan>> {
+        self.plans.get(&table)
+    }
+
+    pub fn plans(&self) -> impl Iterator<Item = &WritePlan> {
+        self.plans.values().map(|plan| &**plan)
+    }
+
+    #[inline]
+    pub fn get(&self, table: TableId) -> Option<&Arc<Schema>> {
+        self.plans.get(&table).map(|plan| &plan.schema)
+    }
+
+    pub fn contains(&self, table: TableId) -> bool {
+        self.plans.contains_key(&table)
+    }
+
+    pub fn ids(&self) -> impl Iterator<Item = TableId> {
+        self.plans.keys().copied()
+    }
+
+    pub fn schemas(&self) -> impl Iterator<Item = &Arc<Schema>> {
+        self.plans.values().map(|plan| &plan.schema)
+    }
+
+    pub fn catalog_version(&self) -> u64 {
+        self.catalog_version
+    }
+
+    /// The lowest ID that no table has had yet.
+    pub fn next_table(&self) -> u32 {
+        self.next_table
+    }
+
+    pub fn has_foreign_keys(&self) -> bool {
+        self.has_foreign_keys
+    }
+
+    /// Whether the store has rows of tables that no catalog has mentioned yet.
+    pub fn has_unheard(&self) -> bool {
+        !self.unheard.is_empty()
+    }
+
+    #[inline]
+    pub fn changes(&self) -> &TableChanges {
+        &self.changes
+    }
+}
+
+impl std::ops::Index<TableId> for Tables {
+    type Output = Arc<Schema>;
+
+    fn index(&self, table: TableId) -> &Arc<Schema> {
+        &self.plans[&table].schema
+    }
+}
+
+impl TableChanges {
+    /// Whether an operation with this binding certainly passes both checks.
+    #[inline]
+    pub fn is_clear(&self, binding: Option<Binding>) -> bool {
+        self.withdrawn.is_empty() && binding.is_none_or(|binding| binding.catalog >= self.latest_change)
+    }
+
+    pub fn check_entries(&self, operation: &OperationRef<'_>) -> Result<(), Error> {
+        match operation.kind == OperationKind::Read && self.withdrawn.contains(&operation.table) {
+            true => Err(Error::new(ErrorCode::StaleSchema, "the unique index is being dropped")),
+            false => Ok(()),
+        }
+    }
+
+    pub fn check_binding(&self, schema: &Schema, binding: Binding) -> Result<(), Error> {
+        if binding.catalog >= self.latest_change
+            || self.changed.get(&schema.id).is_none_or(|changed| binding.catalog >= changed.catalog)
+        {
+            return Ok(());
+        }
+        let text = format!("table `{}` has changed since the statement began", schema.name);
+        Err(Error::new(ErrorCode::TableChanged, text))
+    }
+}
 
 impl Worker {
     /// The table's schema, of which the client may know an older version.
     pub(in crate::worker) fn schema(&mut self, table: TableId, version: u32) -> Result<Arc<Schema>, Error> {
-        match self.schemas.get(&table) {
-            Some(schema) if (1..=schema.table().version).contains(&version) => Ok(schema.clone()),
-            // The client has heard of it first.
+        match self.tables.plan(table) {
+            Some(plan) if plan.accepts(version) => Ok(plan.schema.clone()),
+            _ => self.next_plan(table, version).map(|plan| plan.schema.clone()),
+        }
+    }
+
+    /// Like [`Worker::schema`], with the table's plan.
+    #[inline]
+    pub(in crate::worker) fn plan(&mut self, table: TableId, version: u32) -> Result<Rc<WritePlan>, Error> {
+        match self.tables.plan(table) {
+            Some(plan) if plan.accepts(version) => Ok(plan.clone()),
+            _ => self.next_plan(table, version),
+        }
+    }
+
+    /// The plan for a schema version that is not installed, if it is the next one. The client has then heard of it first.
+    #[cold]
+    fn next_plan(&mut self, table: TableId, version: u32) -> Result<Rc<WritePlan>, Error> {
+        match self.tables.get(table) {
             Some(schema) if schema.next().is_some_and(|next| next.version == version) => {
                 self.raise_version(table);
-                Ok(self.schemas[&table].clone())
+                Ok(self.tables.plans[&table].clone())
             }
             Some(schema) => {
-                let text = format!(
-                    "table {} has version {}, not {version}",
-                    schema.table().name,
-                    schema.table().version
-                );
+                let text = format!("table {} has version {}, not {version}", schema.name, schema.version);
                 Err(Error::new(ErrorCode::StaleSchema, text))
             }
-            None if table.0 < self.next_table => {
+            None if table.0 < self.tables.next_table => {
                 Err(Error::new(ErrorCode::NoSuchTable, format!("table number {table} was dropped")))
             }
             None => Err(Error::new(
@@ -40,9 +179,14 @@ impl Worker {
         }
     }
 
+    /// See [`WritePlan::needs_coordinator`].
+    pub(in crate::worker) fn needs_coordinator(&self, table: TableId) -> bool {
+        self.tables.plan(table).is_some_and(|plan| plan.needs_coordinator(&self.groups))
+    }
+
     /// A row for people.
     pub(in crate::worker) fn row_text(&self, key: &LockKey<'_>) -> String {
-        match self.schemas.get(&key.table) {
+        match self.tables.get(key.table) {
             Some(schema) => format!("key {} of table `{}`", key_text(schema, key.key), schema.table().name),
             None => format!("a key of table number {}, which was dropped", key.table),
         }
@@ -50,34 +194,38 @@ impl Worker {
 
     /// Whether a row laid out by this version is to be kept: its table may have been dropped since.
     pub(in crate::worker) fn keeps(&mut self, table: TableId, schema_version: u16) -> bool {
-        match self.schemas.get(&table) {
-            Some(schema) if u32::from(schema_version) <= schema.version => true,
+        match self.tables.plan(table) {
+            Some(plan) if u32::from(schema_version) <= plan.version => true,
             Some(_) => {
                 self.raise_version(table);
                 true
             }
             // Ids are not used again.
-            None if table.0 < self.next_table => false,
+            None if table.0 < self.tables.next_table => false,
             None => {
-                self.unheard.insert(table);
+                self.tables.unheard.insert(table);
                 true
             }
         }
     }
 
-    pub(super) fn define(&mut self, schema: Arc<Schema>) {
+    /// Installs a schema and compiles its plan. No other function does either.
+    pub(super) fn define(&mut self, schema: Arc<Schema>, is_internal: bool) {
+        let (table, had_cold_rows) = (schema.id, self.store.is_disk_table(schema.id));
         self.store.define(&schema);
         if schema.is_on_disk() {
             self.define_disk_table(&schema);
         }
-        self.checks.define(&schema);
-        self.schemas.insert(schema.id, schema);
+        self.tables.plans.insert(table, Rc::new(WritePlan::compile(schema, is_internal, had_cold_rows)));
     }
 
     /// Somebody uses the next version of a table, so all data nodes know what it is, and the catalog that brings it is on its way. From
     /// here on rows are written by it alone: under the former version what the new columns of a row hold would be lost.
     fn raise_version(&mut self, table: TableId) {
-        let next = self.schemas.get(&table).and_then(|schema| schema.next().cloned());
-        next.into_iter().for_each(|next| self.define(next));
+        if let Some(plan) = self.tables.plan(table)
+            && let Some(next) = plan.schema.next()
+        {
+            self.define(next.clone(), plan.is_internal);
+        }
     }
 }

@@ -1,0 +1,89 @@
+//! What operations leave in their transaction: results, follow-ups and pending versions.
+
+use twofold_proto::{
+    change::{Notes, RowChange},
+    ids::TableId,
+    message::Image,
+    reply::PLAIN_RESULT_BYTES,
+    time::ClusterTime,
+};
+use twofold_storage::lock::LockId;
+
+use super::local::PendingWrite;
+use crate::worker::Worker;
+
+impl Worker {
+    /// The buffer of a running statement's results.
+    #[inline]
+    pub(in crate::worker) fn results_mut(&mut self, slot: u32) -> &mut Vec<u8> {
+        &mut self.locals.get_mut(slot).and_then(|local| local.statement.as_mut()).expect("it runs").results
+    }
+
+    /// Records that a transaction has locked a key of this table exclusively.
+    #[inline]
+    pub(in crate::worker) fn note_exclusive(&mut self, slot: u32, table: TableId) {
+        let local = self.locals.get_mut(slot).expect("it runs");
+        if !local.is_independent() && !local.tables.contains(&table) {
+            local.tables.push(table);
+        }
+    }
+
+    /// Adds encoded changes of other rows, which the coordinator makes after the statement's operations.
+    pub(in crate::worker) fn add_follow_ups(&mut self, slot: u32, changes: Vec<u8>) {
+        let statement =
+            self.locals.get_mut(slot).and_then(|local| local.statement.as_mut()).expect("it runs");
+        statement.entries.get_or_insert_default().0.extend(changes);
+    }
+
+    /// Sets the latest time at which a transaction can be prepared, unless it has one.
+    pub(in crate::worker) fn set_commit_deadline(&mut self, slot: u32, deadline: ClusterTime) {
+        self.locals
+            .get_mut(slot)
+            .expect("it runs")
+            .extra
+            .get_or_insert_default()
+            .commit_by
+            .get_or_insert(deadline);
+    }
+
+    /// Appends a pending version of about `bytes` bytes, which [`Worker::pend`] has admitted.
+    #[inline]
+    pub(in crate::worker) fn add_pending(
+        &mut self,
+        slot: u32,
+        lock: LockId,
+        (schema_version, row): (u16, Option<(ClusterTime, &[u8])>),
+        notes: Notes<'_>,
+        (bytes, grows): (usize, bool),
+    ) {
+        let key = self.locks.key(lock);
+        let local = self.locals.get_mut(slot).expect("it runs");
+        let here = local.partitions.get_mut(key.partition).expect("it has the lock");
+        if here.images.capacity() == 0 {
+            here.images = self.spare_images.take();
+        }
+        // The reply is appended to this buffer at Prepare, which should not copy a large row again. Growing by a quarter
+        // keeps the real memory of a large transaction close to what is counted.
+        if here.images.capacity() - here.images.len() < bytes + PLAIN_RESULT_BYTES {
+            here.images.reserve_exact(bytes + PLAIN_RESULT_BYTES + here.images.len() / 4);
+        }
+        let from = here.images.len() as u32;
+        let image = Image { table: key.table, schema_version, tag: key.tag, key: key.key, row };
+        RowChange { image, notes }.encode(&mut here.images);
+        let bytes = here.images.len() as u32 - from;
+        let reserved = if grows { bytes } else { 0 };
+        (here.bytes, here.reserved) = (here.bytes + bytes, here.reserved + reserved);
+        (local.bytes, local.writes) = (local.bytes + bytes as usize, local.writes + 1);
+        self.pending_bytes += bytes as usize;
+        self.reserved_bytes += reserved as usize;
+        let statement = local.statement.as_ref().map_or(0, |statement| statement.number);
+        here.writes.push(PendingWrite {
+            statement,
+            lock,
+            from,
+            previous: self.locks.pending(lock),
+            reserves: grows,
+        });
+        self.locks.set_pending(lock, Some(here.writes.len() as u32 - 1));
+    }
+}

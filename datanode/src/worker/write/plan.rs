@@ -1,0 +1,167 @@
+//! What a write to one table needs. A plan is compiled when the table's schema is installed, and never changes.
+
+use std::sync::Arc;
+
+use twofold_proto::{
+    hidden::is_hidden,
+    ids::TableId,
+    operation::OperationRef,
+    placement::Groups,
+    replication::Role,
+    schema::{Column, Schema},
+};
+use twofold_redis::{layout, operation::is_command};
+
+use super::constraints::Checks;
+
+/// Which single-row autocommit writes of a table can be [batched](super::batch).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::worker) enum Batching {
+    All,
+    /// Redis commands, which never write references to large values, and check the rest of their table themselves.
+    Commands,
+    None,
+}
+
+/// A table's schema, and the steps that its writes take besides locking, evaluating and staging a row.
+#[derive(Debug)]
+pub(in crate::worker) struct WritePlan {
+    pub schema: Arc<Schema>,
+    /// The schema version by which new rows are laid out.
+    pub version: u32,
+    /// Whether the table holds the entries, copies, large values or stamps of another.
+    pub is_internal: bool,
+    /// Whether it refuses locks and writes, because ALTER TABLE is replacing it.
+    pub is_closed: bool,
+    /// Whether it is read-only, or its writes are [stamped](super::stamps).
+    pub role: Role,
+    /// Whether only SQL may insert and update its rows.
+    pub has_generated_columns: bool,
+    pub checks: Checks,
+    /// Whether it is the parent or the child of a foreign key.
+    pub has_foreign_keys: bool,
+    pub has_unique_entries: bool,
+    /// The table of its copies, if it is fully replicated.
+    pub copies: Option<TableId>,
+    /// Whether its rows can refer to parts that must be deleted with them.
+    pub has_large_values: bool,
+    /// Whether all of the checks and follow-ups above are absent.
+    pub is_plain: bool,
+    /// Whether a write can change the spelling of a key, which the change stream must then be told.
+    pub has_collated_key: bool,
+    /// Whether a row may have to be fetched from disk first.
+    pub has_cold_rows: bool,
+    /// Whether its rows are evicted. A standby receives its source's evictions, and a hidden table is still being filled.
+    pub is_cache: bool,
+    /// The Redis database whose head rows it holds, going by its name.
+    pub redis_database: Option<u8>,
+    pub batching: Batching,
+}
+
+impl WritePlan {
+    /// `had_cold_rows` is that of the plan which this one replaces: rows stay on disk whatever later schemas say.
+    pub fn compile(schema: Arc<Schema>, is_internal: bool, had_cold_rows: bool) -> WritePlan {
+        let (is_closed, role) = (schema.is_closed(), schema.role());
+        // Internal tables inherit the columns of their owner, but nobody computes their values.
+        let has_generated_columns =
+            !is_internal && schema.next().unwrap_or(&schema).columns.iter().any(Column::is_generated);
+        let is_plain = !(schema.is_followed()
+            || schema.owns_parts()
+            || schema.resolved_constraints().is_some()
+            || has_generated_columns);
+        let batching = if is_closed || role != Role::Ordinary {
+            Batching::None
+        } else if is_plain && schema.parts().is_none() {
+            Batching::All
+        } else {
+            Batching::Commands
+        };
+        WritePlan {
+            version: schema.version,
+            is_internal,
+            is_closed,
+            role,
+            has_generated_columns,
+            checks: Checks::compile(&schema),
+            has_foreign_keys: schema.constraints().has_relations(),
+            has_unique_entries: schema.has_unique(),
+            copies: schema.copies,
+            has_large_values: schema.owns_parts(),
+            is_plain,
+            has_collated_key: schema.has_collated_key(),
+            has_cold_rows: had_cold_rows || schema.is_on_disk(),
+            is_cache: schema.is_cache() && role == Role::Ordinary && !is_hidden(&schema.name),
+            redis_database: layout::database_of(&schema.name),
+            batching,
+            schema,
+        }
+    }
+
+    /// Whether a client that knows this schema version can use the table.
+    #[inline]
+    pub fn accepts(&self, version: u32) -> bool {
+        (1..=self.version).contains(&version)
+    }
+
+    #[inline]
+    pub fn can_batch(&self, write: &OperationRef<'_>) -> bool {
+        self.batching == Batching::All || self.batching == Batching::Commands && is_command(write)
+    }
+
+    /// Whether a write has to change rows elsewhere: entries of unique indexes, built or not, copies, the parts of large values, or
+    /// the other side of a foreign key. Even an autocommit write then needs a coordinator.
+    pub fn needs_coordinator(&self, groups: &Groups) -> bool {
+        self.has_unique_entries
+            || self.has_foreign_keys
+            || self.schema.parts().is_some()
+            || self.copies.is_some() && groups.are_several()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use twofold_proto::{
+        annotation::STORED,
+        schema::{ColumnType, Table},
+    };
+
+    use super::*;
+
+    fn table() -> Table {
+        let columns = vec![Column::new("id", ColumnType::U64), Column::new("balance", ColumnType::I64)];
+        Table { id: TableId(1), ..Table::new("accounts", columns, vec![0]) }
+    }
+
+    fn plan(schema: Schema) -> WritePlan {
+        WritePlan::compile(Arc::new(schema), false, false)
+    }
+
+    #[test]
+    fn only_open_and_plain_tables_batch_all_writes() {
+        let plain = || Schema::new(table()).unwrap();
+        assert_eq!(plan(plain()).batching, Batching::All);
+        assert_eq!(plan(plain().with_closed(true)).batching, Batching::None);
+        assert_eq!(plan(plain().with_role(Role::ReadOnly)).batching, Batching::None);
+        assert_eq!(plan(plain().with_parts(Some(TableId(2)))).batching, Batching::Commands);
+        let replicated = Schema::new(Table { copies: Some(TableId(2)), ..table() }).unwrap();
+        assert_eq!(plan(replicated).batching, Batching::Commands);
+    }
+
+    #[test]
+    fn generated_columns_of_internal_tables_do_not_count() {
+        let mut table = table();
+        table.columns[1].annotate(STORED, Some("`id` + 1"));
+        let schema = Arc::new(Schema::new(table).unwrap());
+        let [declared, internal] =
+            [false, true].map(|is_internal| WritePlan::compile(schema.clone(), is_internal, false));
+        assert_eq!((declared.has_generated_columns, declared.batching), (true, Batching::Commands));
+        assert_eq!((internal.has_generated_columns, internal.batching), (false, Batching::All));
+    }
+
+    #[test]
+    fn a_table_that_had_cold_rows_keeps_them() {
+        let schema = Arc::new(Schema::new(table()).unwrap());
+        assert!(!WritePlan::compile(schema.clone(), false, false).has_cold_rows);
+        assert!(WritePlan::compile(schema, false, true).has_cold_rows);
+    }
+}
