@@ -6,10 +6,7 @@ use twofold_proto::{
     links::LinkId,
 };
 
-use super::{
-    Worker,
-    context::{Peer, check_statement_bytes},
-};
+use super::{Worker, context::check_statement_bytes};
 
 /// Requests and transactions that a worker has open at once; more get a temporary error.
 const OPEN_MAX: usize = 200_000;
@@ -19,29 +16,32 @@ const OPEN_OF_CLIENT_MAX: usize = OPEN_MAX / 4;
 impl Worker {
     /// The number of requests and transactions of all clients that are in flight here.
     pub(super) fn open_requests(&self) -> usize {
-        self.locals.len()
+        self.participant.locals().len()
             + self.batches.len()
-            + self.observers.len()
-            + self.coordinated.len()
-            + self.cold.fetches.len()
+            + self.waiting_requests()
+            + self.coordinator.len()
+            + self.cold.waiters()
+    }
+
+    /// The reads and statements that wait for the decision on another transaction.
+    #[inline]
+    pub(super) fn waiting_requests(&self) -> usize {
+        self.observers.len() + self.participant.lock_waits().blocked_statements()
     }
 
     /// Whether more can be taken on, and the client takes its answers, so that more can be kept for it.
     pub(super) fn check_load(&self, client: LinkId) -> Result<(), Error> {
-        let kept = self.links.get(client).map_or(0, |link| link.kept_bytes());
+        let kept = self.cx.links.get(client).map_or(0, |link| link.kept_bytes());
         let open = self.open_requests();
         if open > OPEN_MAX {
             return Err(Error::new(
                 ErrorCode::Overloaded,
-                format!("{open} requests are open on node {}", self.own.node),
+                format!("{open} requests are open on node {}", self.cx.own.node),
             ));
         }
-        let of_client = match self.peers.get(&client) {
-            Some(Peer::Client(peer)) => peer.open,
-            _ => 0,
-        };
+        let of_client = self.cx.peers.client(client).map_or(0, |peer| peer.open);
         if of_client >= OPEN_OF_CLIENT_MAX {
-            let node = self.own.node;
+            let node = self.cx.own.node;
             let text = format!("the client has {of_client} requests and transactions open on node {node}");
             return Err(Error::new(ErrorCode::Overloaded, text));
         }
@@ -54,6 +54,6 @@ impl Worker {
     /// The same for a statement of a transaction, whose results are held until all of it is answered.
     pub(super) fn check_statement(&self, client: LinkId) -> Result<(), Error> {
         self.check_load(client)?;
-        check_statement_bytes(self.own, self.statement_bytes)
+        check_statement_bytes(self.cx.own, self.cx.memory.statement_bytes())
     }
 }

@@ -56,11 +56,11 @@ impl Worker {
         mut each: impl FnMut(&mut Worker, &T),
     ) {
         if items.len() > 1 {
-            self.store.prefetch_entries(items.iter().map(&place));
-            self.store.prefetch_rows(items.iter().take(DISTANCE).map(&place));
+            self.cx.store.prefetch_entries(items.iter().map(&place));
+            self.cx.store.prefetch_rows(items.iter().take(DISTANCE).map(&place));
         }
         for (index, item) in items.iter().enumerate() {
-            self.store.prefetch_rows(items.get(index + DISTANCE).map(&place).into_iter());
+            self.cx.store.prefetch_rows(items.get(index + DISTANCE).map(&place).into_iter());
             each(self, item);
         }
     }
@@ -70,15 +70,15 @@ impl Worker {
         let mut reader = Reader::new(operations, "operations");
         let next = || {
             let (_, operation) = parse_operation(&mut reader).ok()?;
-            let partition = operation.hash.partition(self.config.partitions);
-            self.store.prefetch_fragments(partition);
-            self.partitions[usize::from(partition.0)].prefetch();
-            let tag = row_tag(self.tables.get(operation.table)?, &operation.hash, operation.key);
+            let partition = operation.hash.partition(self.cx.config.partitions);
+            self.cx.store.prefetch_fragments(partition);
+            self.cx.partitions[partition].prefetch();
+            let tag = row_tag(self.cx.tables.get(operation.table)?, &operation.hash, operation.key);
             Some(Place { table: operation.table, partition, tag })
         };
         let places: SmallVec<[Place; WIDE_GROUP]> = std::iter::from_fn(next).take(WIDE_GROUP).collect();
-        self.store.prefetch_entries(places.iter().copied());
-        self.store.prefetch_rows(places.iter().copied());
+        self.cx.store.prefetch_entries(places.iter().copied());
+        self.cx.store.prefetch_rows(places.iter().copied());
     }
 
     /// Prefetches what a Prepare or a decision needs for the first of these partitions.
@@ -87,10 +87,10 @@ impl Worker {
             return;
         }
         let group = || partitions.iter().copied().take(WIDE_GROUP);
-        let Some(local) = self.local_ids.get(&id).and_then(|slot| self.locals.get(*slot)) else { return };
+        let Some(local) = self.participant.find(id) else { return };
         for partition in group() {
-            prefetch::element(&self.partitions, partition.0.into());
-            self.store.prefetch_fragments(partition);
+            self.cx.partitions.prefetch(partition);
+            self.cx.store.prefetch_fragments(partition);
         }
         let parts: SmallVec<[_; WIDE_GROUP]> =
             group().filter_map(|partition| local.partitions.get(partition)).collect();
@@ -98,7 +98,7 @@ impl Worker {
             parts.iter().filter_map(|here| self.write_sets.get(here.write_set?)).collect();
         sets.iter().for_each(|set| set.prefetch());
         parts.iter().for_each(|here| prefetch::lines(&here.images[..here.images.len().min(IMAGE_BYTES_MAX)]));
-        self.locks.prefetch(parts.iter().filter_map(|here| here.locks.first().copied()));
+        self.participant.locks().prefetch(parts.iter().filter_map(|here| here.locks.first().copied()));
         self.prefetch_images(&sets);
     }
 
@@ -108,7 +108,7 @@ impl Worker {
             messages.next_if(|message| {
                 let order =
                     (message.kind == Kind::DecideOrd as u8).then(|| DecideOrd::parse(message.body))?.ok()?;
-                Some((self.partitions.get(usize::from(order.partition.0))?, order))
+                Some((self.cx.partitions.get(order.partition)?, order))
             })
         };
         let orders: SmallVec<[_; GROUP]> = std::iter::from_fn(next).take(GROUP).collect();
@@ -124,8 +124,8 @@ impl Worker {
     fn prefetch_images(&self, sets: &[&WriteSet]) {
         sets.iter().for_each(|set| set.prefetch_images());
         let places = || sets.iter().filter_map(|set| set.place);
-        self.store.prefetch_entries(places());
-        self.store.prefetch_rows(places());
+        self.cx.store.prefetch_entries(places());
+        self.cx.store.prefetch_rows(places());
     }
 
     /// To be called before each group of tasks. `first` is set for the first group.
@@ -139,8 +139,8 @@ impl Worker {
     }
 
     fn confirmed_sets(&self, tasks: Range<usize>) -> impl Iterator<Item = &WriteSet> {
-        let length = self.tasks.len();
-        self.tasks.range(tasks.start.min(length)..tasks.end.min(length)).filter_map(|task| match task {
+        let length = self.cx.tasks.len();
+        self.cx.tasks.range(tasks.start.min(length)..tasks.end.min(length)).filter_map(|task| match task {
             Task::Done(Action::Confirm { slot, .. }) => self.write_sets.get(*slot),
             _ => None,
         })
@@ -154,9 +154,9 @@ impl Worker {
     /// Their transactions, locks and rows.
     fn prefetch_confirmed(&self, tasks: Range<usize>) {
         let sets: SmallVec<[&WriteSet; GROUP]> = self.confirmed_sets(tasks).collect();
-        let locals = || sets.iter().filter_map(|set| self.locals.get(set.local?));
+        let locals = || sets.iter().filter_map(|set| self.participant.locals().get(set.local?));
         locals().for_each(Local::prefetch);
         self.prefetch_images(&sets);
-        self.locks.prefetch(locals().filter_map(|local| local.locks().next()));
+        self.participant.locks().prefetch(locals().filter_map(|local| local.locks().next()));
     }
 }

@@ -9,16 +9,15 @@ use super::{
 impl Worker {
     /// Whether [`Worker::run_backlog`] has something to do.
     pub(super) fn has_backlog(&self) -> bool {
-        self.pacing.has_jobs()
-            || self.pacing.has_takeovers
-            || self.pacing.maintenance_slices > 0
+        self.cx.pacing.has_work()
+            || self.ticker.has_work()
             || self.reclaims_eagerly()
-            || self.eviction.has_work.get()
+            || self.eviction.has_work()
             || self.can_load()
             || self.has_disk_table_work()
-            || !self.unapplied.is_empty()
-            || !self.releasing.is_empty()
-            || self.store.versions().has_garbage()
+            || !self.write_sets.unapplied().is_empty()
+            || self.participant.is_releasing()
+            || self.cx.store.versions().has_garbage()
     }
 
     /// Gives one slice to each kind of postponed work.
@@ -26,16 +25,16 @@ impl Worker {
         if !self.has_backlog() {
             return;
         }
-        self.pacing.end_turn();
-        while let Some(job) = self.pacing.next_job() {
+        self.cx.pacing.end_turn();
+        while let Some(job) = self.cx.pacing.next_job() {
             self.run_job(job);
-            self.pacing.charge(1);
+            self.cx.pacing.charge(1);
             self.run_tasks();
         }
         self.apply_slice();
         self.release_slice();
         self.maintain();
-        if self.eviction.has_work.get() {
+        if self.eviction.has_work() {
             self.evict();
         }
         self.run_disk_table_work();
@@ -43,11 +42,11 @@ impl Worker {
         if self.reclaims_eagerly() {
             self.reclaim_memory();
         }
-        if self.pacing.resume_takeovers() {
+        if self.cx.pacing.resume_takeovers() {
             self.try_serve_all();
         }
-        for _ in 0..self.pacing.pace.slice.div_ceil(2 * ROW_WORK) {
-            if !self.store.versions_mut().collect() {
+        for _ in 0..self.cx.pacing.pace().slice.div_ceil(2 * ROW_WORK) {
+            if !self.cx.store.versions_mut().collect() {
                 break;
             }
         }
@@ -58,7 +57,7 @@ impl Worker {
             Job::Statement { slot, transaction } => self.resume(slot, transaction, Wait::Turn),
             Job::Write { slot, transaction } => self.resume(slot, transaction, Wait::Memory),
             Job::Undo { slot, transaction } => {
-                if self.locals.get(slot).is_some_and(|local| local.id == transaction)
+                if self.participant.locals().get(slot).is_some_and(|local| local.id == transaction)
                     && !self.continue_undo(slot)
                 {
                     self.postpone(Job::Undo { slot, transaction });
@@ -68,9 +67,9 @@ impl Worker {
                 if !self.is_coordinator_alive(&coordinator) => {}
             #[cfg(feature = "mutations")]
             job @ Job::Decide(..)
-                if self.redo.congested && self.mutated(crate::mutation::Mutation::WaitForCongestion) =>
+                if self.redo.is_congested() && self.mutated(crate::mutation::Mutation::WaitForCongestion) =>
             {
-                self.pacing.throttle(job)
+                self.cx.pacing.throttle(job)
             }
             Job::Prepare(coordinator, request, reply) => self.on_prepare(coordinator, request, &reply),
             Job::Decide(coordinator, request) => self.on_decide(coordinator, request),
@@ -84,9 +83,9 @@ impl Worker {
     }
 
     pub(super) fn on_slice_replicated(&mut self, number: u64) {
-        match self.pacing.take_paused(number) {
-            Some(job @ Job::Decide(..)) if !self.disk_keeps_up() => self.pacing.throttle(job),
-            Some(job) => self.pacing.resume(job),
+        match self.cx.pacing.take_paused(number) {
+            Some(job @ Job::Decide(..)) if !self.disk_keeps_up() => self.cx.pacing.throttle(job),
+            Some(job) => self.cx.pacing.resume(job),
             None => {}
         }
     }

@@ -31,20 +31,17 @@ impl Worker {
         match input {
             LinkInput::Hello { connection, hello } => self.on_hello(connection, &hello),
             LinkInput::Connected { link, incarnation, received } => {
-                if self.links.connected(link, incarnation, received).is_err() {
+                if self.cx.links.connected(link, incarnation, received).is_err() {
                     self.link_effect(LinkEffect::Disconnect { link });
                 }
             }
             // The driver tries again; the next view tells whether it is worth it.
             LinkInput::Refused { .. } => {}
             LinkInput::Disconnected { link } => {
-                if let Some(link) = self.links.get_mut(link) {
+                if let Some(link) = self.cx.links.get_mut(link) {
                     link.disconnected();
                 }
-                let now = self.now;
-                if let Some(Peer::Client(client)) = self.peers.get_mut(&link) {
-                    client.lost = Some(now);
-                }
+                self.cx.peers.set_lost(link, Some(self.cx.now));
             }
             LinkInput::Frame { link, header, payload } => self.on_frame(link, &header, payload),
         }
@@ -53,21 +50,19 @@ impl Worker {
     fn on_hello(&mut self, connection: u64, hello: &Hello) {
         let refused =
             |temporary, reason: &str| (None, HelloReply::Refused { temporary, reason: reason.into() });
-        let is_data = self.config.data_node(hello.from.node).is_some();
-        let (link, reply) = if let Some(reply) = self.links.objection(hello) {
+        let is_data = self.cx.config.data_node(hello.from.node).is_some();
+        let (link, reply) = if let Some(reply) = self.cx.links.objection(hello) {
             (None, reply)
-        } else if hello.from.node.0 != 0 && !self.config.has_node(hello.from.node) {
+        } else if hello.from.node.0 != 0 && !self.cx.config.has_node(hello.from.node) {
             // It may be a new data node, which must not be taken for a client.
             refused(true, &format!("node {} is not in this node's configuration", hello.from.node))
         } else if let Some(link) = self.abandoned_link(hello) {
             // The client gets a new link with its next attempt. This one could be a delayed duplicate.
             self.drop_client(link);
             refused(true, "the session's earlier link is being closed")
-        } else if let Some(link) = self.links.to(hello.from, hello.incarnation) {
-            if let Some(Peer::Client(client)) = self.peers.get_mut(&link) {
-                client.lost = None;
-            }
-            let reply = self.links.accept(link, hello);
+        } else if let Some(link) = self.cx.links.to(hello.from, hello.incarnation) {
+            self.cx.peers.set_lost(link, None);
+            let reply = self.cx.links.accept(link, hello);
             (matches!(reply, HelloReply::Accepted { .. }).then_some(link), reply)
         } else if is_data {
             refused(true, "the connecting incarnation is not in this node's membership view")
@@ -75,14 +70,12 @@ impl Worker {
             // Its link was given up here while it was away: what was sent on it is lost, so it must begin again.
             refused(false, "the session has expired: it was disconnected for too long")
         } else {
-            let link = self.links.add(hello.from, hello.incarnation);
+            let link = self.cx.links.add(hello.from, hello.incarnation);
             let session = hello.incarnation;
-            let client =
-                ClientPeer { session, wanted: Epoch::default(), open: 0, lost: None, time_due: self.now };
-            self.peers.insert(link, Peer::Client(client));
-            self.outcomes.session_known(session);
+            self.cx.peers.add_client(link, session, self.cx.now);
+            self.cx.outcomes.session_known(session);
             self.announce_view(link);
-            let reply = self.links.accept(link, hello);
+            let reply = self.cx.links.accept(link, hello);
             self.announce_time();
             (Some(link), reply)
         };
@@ -92,35 +85,35 @@ impl Worker {
     /// Disconnects API nodes that were removed from the cluster.
     pub(super) fn drop_removed_clients(&mut self) {
         let is_removed = |id: &LinkId| {
-            matches!(self.peers.get(id), Some(Peer::Client(_)))
-                && self.links.get(*id).is_some_and(|link| self.config.was_removed(link.peer().node))
+            self.cx.peers.client(*id).is_some()
+                && self.cx.links.get(*id).is_some_and(|link| self.cx.config.was_removed(link.peer().node))
         };
-        for link in self.links.ids().filter(is_removed).collect::<Vec<_>>() {
+        for link in self.cx.links.ids().filter(is_removed).collect::<Vec<_>>() {
             self.drop_client(link);
         }
     }
 
     /// Ends a client's link and whatever it has open.
     pub(super) fn drop_client(&mut self, link: LinkId) {
-        let Some(Peer::Client(client)) = self.peers.remove(&link) else { return };
-        self.links.remove(link);
+        let Some(client) = self.cx.peers.remove_client(link) else { return };
+        self.cx.links.remove(link);
         self.link_effect(LinkEffect::Close { link });
-        self.outcomes.session_gone(client.session, self.now);
+        self.cx.outcomes.session_gone(client.session, self.cx.now);
         self.abort_session(client.session);
         self.disowned.forget(client.session);
         self.unpin_all(link);
     }
 
     fn on_frame(&mut self, id: LinkId, header: &FrameHeader, payload: &[u8]) {
-        let received = match self.links.receive(id, header) {
+        let received = match self.cx.links.receive(id, header) {
             Ok(received) => received,
             Err(malformed) => return self.on_malformed(id, malformed),
         };
-        let is_client = matches!(self.peers.get(&id), Some(Peer::Client(_)));
-        if is_client && header.epoch.0 > self.epoch.0 + MAX_EPOCH_LEAD {
+        let is_client = self.cx.peers.client(id).is_some();
+        if is_client && header.epoch.0 > self.cx.epoch.0 + MAX_EPOCH_LEAD {
             return self.on_malformed(id, Malformed("epoch from a client"));
         }
-        self.epoch = self.epoch.max(header.epoch);
+        self.cx.epoch = self.cx.epoch.max(header.epoch);
         if received == Received::New {
             let (mut messages, mut prefetched) = (Messages::new(payload), 0);
             while let Some(next) = messages.clone().next() {
@@ -137,21 +130,21 @@ impl Worker {
                     return self.on_malformed(id, malformed);
                 }
                 self.run_tasks();
-                if self.links.get(id).is_none() {
+                if self.cx.links.get(id).is_none() {
                     // The message brought a view without the sender.
                     return;
                 }
             }
         }
-        let Some(link) = self.links.writing(id) else { return };
+        let Some(link) = self.cx.links.writing(id) else { return };
         let before = link.acknowledged();
         link.processed(header);
         if link.wants_seal() {
-            self.links.get_mut(id);
+            self.cx.links.get_mut(id);
         }
-        let acknowledged = self.links.get(id).map_or(before, |link| link.acknowledged());
+        let acknowledged = self.cx.links.get(id).map_or(before, |link| link.acknowledged());
         if acknowledged > before && !is_client {
-            self.waits.acknowledged(id, acknowledged, &mut self.tasks);
+            self.cx.waits.acknowledged(id, acknowledged, &mut self.cx.tasks);
             self.run_tasks();
             self.continue_copies(id, 0);
         }
@@ -176,7 +169,7 @@ impl Worker {
                     return Ok(());
                 }
             }
-            Kind::CommitOrd if let Some(Peer::Data(peer)) = self.peers.get(&id) => {
+            Kind::CommitOrd if let Some(Peer::Data(peer)) = self.cx.peers.get(id) => {
                 return self.on_commit_ords(Said { sender: peer.endpoint, under: peer.view }, messages);
             }
             Kind::DecideOrd if !is_client => {
@@ -191,7 +184,7 @@ impl Worker {
     }
 
     fn on_malformed(&mut self, id: LinkId, malformed: Malformed) {
-        match self.peers.get(&id) {
+        match self.cx.peers.get(id) {
             Some(Peer::Client(_)) => self.drop_client(id),
             Some(Peer::Data(peer)) => panic!("{malformed} from {:?} of {:?}", peer.endpoint, peer.life),
             None => {}
@@ -199,15 +192,13 @@ impl Worker {
     }
 
     fn on_data_message(&mut self, id: LinkId, kind: Kind, body: &[u8]) -> Result<(), Malformed> {
-        let Some(Peer::Data(peer)) = self.peers.get(&id) else { return Ok(()) };
+        let Some(Peer::Data(peer)) = self.cx.peers.get(id) else { return Ok(()) };
         let (sender, life, said_under) = (peer.endpoint, peer.life, peer.view);
         let coordinator = Coordinator { endpoint: sender, incarnation: life.incarnation };
         match kind {
             Kind::ViewOrd => {
                 let view = View::parse(body)?;
-                if let Some(Peer::Data(peer)) = self.peers.get_mut(&id) {
-                    peer.view = peer.view.max(view.number);
-                }
+                self.cx.peers.note_view(id, view.number);
                 self.adopt_view(Arc::new(view));
             }
             Kind::ExecuteReq => self.on_execute(coordinator, body, Default::default())?,
@@ -220,9 +211,9 @@ impl Worker {
             Kind::ProbeOrd => self.on_probe(message::control(body)?),
             Kind::CycleOrd => self.on_cycle(message::control(body)?),
             Kind::ExecuteRef => self.on_execute_ref(sender, message::control(body)?),
-            Kind::UndoOrd => self.tasks.push_back(Task::Undo(coordinator, message::control(body)?)),
-            Kind::WoundOrd => self.tasks.push_back(Task::Wounded(message::control(body)?)),
-            Kind::EndOrd => self.tasks.push_back(Task::End(coordinator, message::control(body)?)),
+            Kind::UndoOrd => self.cx.tasks.push_back(Task::Undo(coordinator, message::control(body)?)),
+            Kind::WoundOrd => self.cx.tasks.push_back(Task::Wounded(message::control(body)?)),
+            Kind::EndOrd => self.cx.tasks.push_back(Task::End(coordinator, message::control(body)?)),
             Kind::PrepareReq => {
                 let (request, reply) = message::control_with_tail(body)?;
                 self.on_prepare(coordinator, request, reply);
@@ -239,7 +230,7 @@ impl Worker {
             Kind::CatalogMarkOrd => self.on_catalog_mark(message::control(body)?),
             Kind::RepairReq => self.on_repair_req(id, body)?,
             Kind::RepairConf => self.on_repair_conf(id, body)?,
-            Kind::SpaceOrd => self.cold.space.note(sender, message::control(body)?, self.now),
+            Kind::SpaceOrd => self.cold.note_space(sender, message::control(body)?, self.cx.now),
             Kind::CopyReq => self.on_copy_req(id, body)?,
             Kind::CopyBeginOrd => self.on_copy_begin(Said { sender, under: said_under }, body)?,
             Kind::CopyRowsOrd => self.on_copy_rows(Said { sender, under: said_under }, body)?,
@@ -260,14 +251,16 @@ impl Worker {
             Kind::ViewOrd => {
                 let view = View::parse(body)?;
                 // The register may have been rebuilt.
-                let next_generation = self.view.number.next_generation();
-                let is_near = [Some(self.view.number), next_generation]
+                let next_generation = self.cx.membership.view().number.next_generation();
+                let is_near = [Some(self.cx.membership.view().number), next_generation]
                     .into_iter()
                     .flatten()
                     .any(|known| (known.0..=known.0 + VIEWS_AHEAD_MAX).contains(&view.number.0));
                 // Who has none yet cannot tell; it has nothing to lose either.
-                let is_first = self.view.number.0 == 0;
-                if !view.fits(&self.config) || !(is_near || is_first || view.number < self.view.number) {
+                let is_first = self.cx.membership.view().number.0 == 0;
+                if !view.fits(&self.cx.config)
+                    || !(is_near || is_first || view.number < self.cx.membership.view().number)
+                {
                     return Err(Malformed("ViewOrd: does not match the configuration"));
                 }
                 self.adopt_view(Arc::new(view));
@@ -299,7 +292,7 @@ impl Worker {
             Kind::StatusReq => self.on_status(client, &message::control(body)?),
             Kind::MarkOrd => {
                 let mark = Reader::new(body, "MarkOrd").u64()?;
-                self.outcomes.mark(self.session(client), mark);
+                self.cx.outcomes.mark(self.session(client), mark);
                 Ok(())
             }
             Kind::SessionEndOrd => {
@@ -319,14 +312,14 @@ impl Worker {
     /// Nobody waits for a transaction any more: refuses what it waits for, if that is still to be had. One that is
     /// prepared goes on, and one whose answer is on its way is ended by the client.
     fn on_cancel(&mut self, id: TransactionId) {
-        let text = format!("the client cancelled the request before node {} completed it", self.own.node);
+        let text = format!("the client cancelled the request before node {} completed it", self.cx.own.node);
         let error = Error::new(ErrorCode::Timeout, text);
         if self.is_in_statement(id) {
-            self.counters.cancelled += 1;
+            self.cx.counters.cancelled += 1;
             return self.fail_coordinated(id, error);
         }
-        if let Some(&slot) = self.lock_waits.independent.get(&id) {
-            self.counters.cancelled += 1;
+        if let Some(slot) = self.participant.lock_waits().independent_slot(id) {
+            self.cx.counters.cancelled += 1;
             self.statement_failed(slot, None, true, error);
         }
     }
@@ -334,7 +327,7 @@ impl Worker {
     /// Runs a request that has waited. A step of a scan has seen the decisions that it must, and waits for no later ones.
     pub(super) fn repeat_request(&mut self, client: LinkId, kind: Kind, pin: Option<u64>, body: &[u8]) {
         let handled = match kind {
-            _ if self.links.get(client).is_none() => Ok(()),
+            _ if self.cx.links.get(client).is_none() => Ok(()),
             Kind::ScanReq => self.scan_now(client, body),
             Kind::RangeReq => self.range_now(client, body),
             Kind::QueryReq => {
@@ -346,13 +339,10 @@ impl Worker {
     }
 
     pub(super) fn drop_lost_clients(&mut self) {
-        let now = self.now;
-        let lost = |peer: &Peer| match peer {
-            Peer::Client(client) => client.lost.is_some_and(|since| now.since(since) > CLIENT_TIMEOUT),
-            Peer::Data(_) => false,
-        };
+        let is_lost =
+            |client: &ClientPeer| client.lost.is_some_and(|since| self.cx.now.since(since) > CLIENT_TIMEOUT);
         let lost: Vec<LinkId> =
-            self.peers.iter().filter(|(_, peer)| lost(peer)).map(|(link, _)| *link).collect();
+            self.cx.peers.clients().filter(|(_, client)| is_lost(client)).map(|(link, _)| link).collect();
         for link in lost {
             self.drop_client(link);
         }

@@ -59,9 +59,9 @@ impl Worker {
             while run.len() < RUN
                 && let Some(request) = messages.next_if(|message| self.parse_key_request(message, &mut table))
             {
-                self.store.prefetch_fragments(request.place.partition);
+                self.cx.store.prefetch_fragments(request.place.partition);
                 if request.operation.writes() {
-                    self.partitions[usize::from(request.place.partition.0)].prefetch();
+                    self.cx.partitions[request.place.partition].prefetch();
                 }
                 run.push(request);
             }
@@ -115,8 +115,8 @@ impl Worker {
         if !reader.is_empty() || !(if kind == Kind::ReadReq { is_read } else { operation.writes() }) {
             return None;
         }
-        let schema = &table.get(&self.tables, operation.table)?.schema;
-        let partition = operation.hash.partition(self.config.partitions);
+        let schema = &table.get(&self.cx.tables, operation.table)?.schema;
+        let partition = operation.hash.partition(self.cx.config.partitions);
         let place =
             Place { table: operation.table, partition, tag: row_tag(schema, &operation.hash, operation.key) };
         Some(KeyRequest { kind, body: message.body, head, operation, binding, place })
@@ -131,13 +131,14 @@ impl Worker {
         takes_reads: bool,
         table: &mut LatestTable,
     ) -> bool {
-        let Some(plan) = table.get(&self.tables, operation.table) else { return false };
+        let Some(plan) = table.get(&self.cx.tables, operation.table) else { return false };
         let schema = &*plan.schema;
         if !plan.accepts(operation.schema_version)
-            || !self.metadata.is_clear(self.tables.changes(), *binding)
+            || !self.participant.metadata().is_clear(self.cx.tables.changes(), *binding)
                 && self
-                    .metadata
-                    .check_independent(self.tables.changes(), schema, operation, *binding)
+                    .participant
+                    .metadata()
+                    .check_independent(self.cx.tables.changes(), schema, operation, *binding)
                     .is_err()
         {
             return false;
@@ -148,9 +149,9 @@ impl Worker {
         let key =
             LockKey { table: place.table, partition: place.partition, tag: place.tag, key: operation.key };
         let is_clear = takes_reads
-            && self.query_scans.served.contains(place.partition)
-            && self.links.get(client).is_some_and(|link| link.kept_bytes() <= CLIENT_LINK_BYTES_MAX)
-            && (self.locks.is_empty() || self.undecided(&key).is_none());
+            && self.cx.partitions.served().contains(place.partition)
+            && self.cx.links.get(client).is_some_and(|link| link.kept_bytes() <= CLIENT_LINK_BYTES_MAX)
+            && (self.participant.locks().is_empty() || self.undecided(&key).is_none());
         if is_clear {
             self.answer_read(client, (head.request, body), operation, *place, schema);
         }

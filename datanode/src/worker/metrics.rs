@@ -1,6 +1,8 @@
 //! The worker's counters and gauges.
 
-use twofold_proto::counters;
+use twofold_proto::{counters, figure::Figure};
+
+use super::Worker;
 
 counters! {
     /// What a worker has done since its start.
@@ -93,4 +95,76 @@ counters! {
     clients_dropped;
     /// Late acknowledgements for a decided write set whose slot and number another partition had reused.
     strayed;
+}
+
+impl Worker {
+    pub(super) fn report_figures(&self, tell: &mut dyn FnMut(Figure)) {
+        self.cx.counters.figures().into_iter().for_each(&mut *tell);
+        let mut gauge = |name, help, value| tell(Figure::gauge("worker", name, help, value));
+        let serves = self.cx.partitions.iter().filter(|partition| partition.serving).count();
+        let has = self.cx.membership.map().partitions_at(self.cx.own).count();
+        let longest = self.coordinator.oldest().map(|began| self.cx.now.since(began));
+        gauge("rows", "Rows of all tables, as primary or replica", self.cx.store.rows());
+        gauge(
+            "used_bytes",
+            "Memory used by rows and indexes, without the row cache",
+            self.cx.store.resident_bytes(),
+        );
+        gauge("cache_bytes", "Memory of the rows of cache tables", self.eviction.cache_bytes());
+        gauge("data_memory_bytes", "Memory limit for rows and indexes", self.cx.store.data_memory());
+        gauge(
+            "pending_bytes",
+            "Size of the pending writes of open transactions",
+            self.cx.memory.pending_bytes() as u64,
+        );
+        gauge(
+            "transaction_bytes",
+            "Memory of the locks and pending writes of open transactions",
+            self.transaction_bytes() as u64,
+        );
+        gauge("snapshots", "Open snapshots", self.snapshots.len() as u64);
+        gauge(
+            "snapshot_bytes",
+            "Memory of the row versions retained for snapshots",
+            self.cx.store.versions().bytes() as u64,
+        );
+        gauge(
+            "statement_bytes",
+            "Memory held by in-flight statements",
+            self.cx.memory.statement_bytes() as u64,
+        );
+        gauge("partitions", "Partitions with a replica on this worker", has as u64);
+        gauge("partitions_served", "Partitions served by this worker as primary", serves as u64);
+        gauge("coordinated", "Open transactions coordinated by this worker", self.coordinator.len() as u64);
+        let longest = longest.map_or(0, |longest| longest.as_millis() as u64);
+        gauge(
+            "longest_transaction_ms",
+            "Age of the oldest open transaction coordinated by this worker",
+            longest,
+        );
+        gauge(
+            "transactions",
+            "Open transactions in which this worker participates",
+            self.participant.locals().len() as u64,
+        );
+        gauge(
+            "write_sets",
+            "Prepared, undecided write sets, as primary or replica",
+            (self.write_sets.len() + self.batches.len()) as u64,
+        );
+        gauge("locks", "Locked keys", self.participant.locks().len() as u64);
+        gauge("range_locks", "Locked row ranges", self.participant.ranges().len() as u64);
+        gauge("waiting_reads", "Reads waiting for a commit decision", self.waiting_requests() as u64);
+        gauge("outcomes", "Transaction outcomes retained for status queries", self.cx.outcomes.len() as u64);
+        gauge(
+            "reply_bytes",
+            "Size of the results retained with transaction outcomes",
+            self.cx.outcomes.reply_bytes() as u64,
+        );
+        gauge("view", "Current membership view number", self.cx.membership.view().number.counter());
+        gauge("epoch", "Current epoch", self.cx.epoch.counter());
+        gauge("complete_epoch", "Latest known complete epoch", self.cx.complete.counter());
+        self.table_figures(tell);
+        self.disk_table_figures(tell);
+    }
 }

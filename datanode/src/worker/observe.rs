@@ -34,27 +34,28 @@ pub struct Observed {
 impl Worker {
     /// Returns the observations since the last call.
     pub fn take_observed(&mut self) -> Observed {
-        self.observed.work += std::mem::take(&mut self.locks.operations);
-        self.observed.edges = self.wait_edges();
-        std::mem::take(&mut self.observed)
+        self.cx.observed.work += self.participant.take_lock_operations();
+        self.cx.observed.edges = self.wait_edges();
+        std::mem::take(&mut self.cx.observed)
     }
 
     pub(super) fn note_confirmed(&mut self, header: &WriteSetHeader) {
-        self.confirmed.0 += 1;
-        self.confirmed.1.insert(header.partition, (header.number, self.view.number));
+        self.cx.confirmed.0 += 1;
+        self.cx.confirmed.1.insert(header.partition, (header.number, self.cx.membership.view().number));
     }
 
     pub(super) fn record_waits(&mut self) {
         let edges = self.wait_edges();
-        self.observed.earlier_edges.extend(edges);
+        self.cx.observed.earlier_edges.extend(edges);
     }
 
     fn wait_edges(&self) -> Vec<WaitEdge> {
         let mut edges = Vec::new();
-        for slot in self.lock_waits.slots() {
+        for slot in self.participant.lock_waits().slots() {
             let LockWait { transaction: waiter, number, .. } =
                 self.lock_wait(slot).expect("it has a deadline");
-            let blockers = self.awaited(slot).into_iter().filter_map(|blocker| self.locals.get(blocker));
+            let blockers =
+                self.awaited(slot).into_iter().filter_map(|blocker| self.participant.locals().get(blocker));
             edges.extend(blockers.map(|blocker| WaitEdge { waiter, number, blocker: blocker.id }));
         }
         edges

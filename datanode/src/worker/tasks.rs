@@ -3,7 +3,7 @@
 use twofold_proto::{
     ids::TransactionId,
     links::LinkId,
-    message::{self, Coordinator},
+    message::{self, Coordinator, Kind},
 };
 use twofold_storage::lock::LockId;
 
@@ -12,6 +12,7 @@ use super::{
     ahead::GROUP,
     context::Action,
     participant::{Results, Wait},
+    read::Observer,
 };
 
 /// What remains to be done in this step, so that handlers need not call each other in circles.
@@ -67,19 +68,19 @@ impl Worker {
     /// Does what handlers left to do, until nothing is left.
     pub(super) fn run_tasks(&mut self) {
         let mut done = 0;
-        while !self.tasks.is_empty() {
+        while !self.cx.tasks.is_empty() {
             if done % GROUP == 0 {
                 self.look_ahead_in_tasks(done == 0);
             }
             done += 1;
-            let Some(task) = self.tasks.pop_front() else { break };
+            let Some(task) = self.cx.tasks.pop_front() else { break };
             match task {
                 Task::Resume { slot, transaction, lock } => self.resume(slot, transaction, Wait::Lock(lock)),
                 Task::Executed { transaction, statement, results, entries, blocked } => {
-                    self.on_executed(self.own, transaction, statement, results, &entries, blocked)
+                    self.on_executed(self.cx.own, transaction, statement, results, &entries, blocked)
                         .expect("written here");
                 }
-                Task::ExecuteFailed(failure) => self.on_execute_ref(self.own, failure),
+                Task::ExecuteFailed(failure) => self.on_execute_ref(self.cx.own, failure),
                 Task::Wounded(wound) => self.on_wounded(wound),
                 Task::Prepared(conf) => self.on_prepare_conf(None, conf),
                 Task::PrepareRefused(refusal) => self.on_prepare_ref(None, refusal),
@@ -105,7 +106,6 @@ impl Worker {
     /// All that had to be waited for has happened.
     fn on_done(&mut self, action: Action) {
         match action {
-            Action::Confirm { .. } if self.is_unheard_of() => self.unremembered.push(action),
             Action::Confirm { slot, partition, number, view } => {
                 self.on_acknowledged(slot, partition, number, view)
             }
@@ -119,6 +119,20 @@ impl Worker {
             Action::Marked { view, epoch } => self.on_marked(view, epoch),
             Action::Counted { view, life } => self.on_counted(view, life),
             Action::Continue(number) => self.on_slice_replicated(number),
+        }
+    }
+
+    /// What a statement or a read waited for has happened, once.
+    fn on_observed(&mut self, ticket: u64) {
+        if let Some((slot, transaction)) = self.unblock(ticket) {
+            return self.resume(slot, transaction, Wait::Decision(ticket));
+        }
+        match self.count_down(ticket) {
+            Some(Observer { client, kind: Kind::QueryReq, pin, body, .. }) => {
+                self.query_scans.resume(client, pin, body)
+            }
+            Some(Observer { client, kind, pin, body, .. }) => self.repeat_request(client, kind, pin, &body),
+            None => {}
         }
     }
 }

@@ -1,19 +1,23 @@
 //! Two buddies with a worker each, a client, and whatever the test does to them: state and input give exact messages.
 
-use std::sync::Arc;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use twofold_proto::{
     config::{Address, ClusterConfig, DataNodeConfig},
-    error::ErrorCode,
-    ids::{Endpoint, Epoch, Incarnation, NodeId, TableId, TransactionId, ViewNumber, WorkerId},
+    error::{Error, ErrorCode},
+    ids::{Endpoint, Epoch, Incarnation, NodeId, PartitionId, TableId, TransactionId, ViewNumber, WorkerId},
     link::{FRAME_HEADER, FrameHeader, Hello, HelloReply, Messages, PROTOCOL_VERSION},
     links::{LinkEffect, LinkId, LinkInput, Linked},
     machine::Machine,
     message::{
-        BEGIN, COMMIT, Catalog, IndependentWrite, Kind, Outcome, Status, StatusConf, StatusReq,
-        TransactionReq, control, control_with_tail, operation_ref, put_control,
+        BEGIN, COMMIT, Catalog, Coordinator, IndependentWrite, Kind, Life, Outcome, Status, StatusConf,
+        StatusReq, TransactionReq, control, control_with_tail, operation_ref, put_control,
     },
     operation::{Change, Columns, LockMode, Operation, OperationKind, ResultCode, ResultRef},
+    placement::PartitionMap,
     row::encode_row,
     schema::{Column, ColumnType, Schema, Table},
     time::{ClusterTime, Time},
@@ -261,11 +265,13 @@ impl Cluster {
     fn connect(&mut self) {
         for from in 0..self.nodes.len() {
             for to in 0..from {
-                let Some(&link) = self.nodes[from].worker.data_links.get(&endpoint(to)) else { continue };
-                if self.nodes[from].worker.links.get(link).is_some_and(|link| link.is_connected()) {
+                let Some(&link) = self.nodes[from].worker.cx.peers.data_links().get(&endpoint(to)) else {
+                    continue;
+                };
+                if self.nodes[from].worker.cx.links.get(link).is_some_and(|link| link.is_connected()) {
                     continue;
                 }
-                let hello = self.nodes[from].worker.links.hello(link).unwrap();
+                let hello = self.nodes[from].worker.cx.links.hello(link).unwrap();
                 let mut effects = Vec::new();
                 self.nodes[to].worker.step(
                     self.now,
@@ -289,7 +295,7 @@ impl Cluster {
         for node in 0..self.nodes.len() {
             let hello = client_hello(node);
             self.step(node, Input::Link(LinkInput::Hello { connection: 2, hello }));
-            let incarnation = self.nodes[node].worker.life.incarnation;
+            let incarnation = self.nodes[node].worker.cx.life.incarnation;
             self.client[node].connected(incarnation, 0).unwrap();
         }
     }
@@ -308,13 +314,13 @@ impl Cluster {
 
     /// The link at `node` whose peer is `peer`.
     fn link(&self, node: usize, peer: Endpoint) -> Option<LinkId> {
-        self.nodes[node].worker.links.to_any(peer).next()
+        self.nodes[node].worker.cx.links.to_any(peer).next()
     }
 
     /// Carries what `from` has written for `to`; says which kinds arrived.
     fn carry(&mut self, from: usize, to: usize) -> Vec<Kind> {
         let Some(link) = self.link(from, endpoint(to)) else { return Vec::new() };
-        let out = self.nodes[from].worker.links.writing(link).unwrap();
+        let out = self.nodes[from].worker.cx.links.writing(link).unwrap();
         let bytes: Vec<u8> = out.unwritten().flatten().copied().collect();
         out.wrote(bytes.len());
         let Some(link) = self.link(to, endpoint(from)) else { return Vec::new() };
@@ -365,7 +371,7 @@ impl Cluster {
             (0..nodes).filter(|&to| to != from).any(|to| {
                 let link = self.link(from, endpoint(to));
                 link.is_some_and(|link| {
-                    let link = self.nodes[from].worker.links.get(link).unwrap();
+                    let link = self.nodes[from].worker.cx.links.get(link).unwrap();
                     link.unwritten().next().is_some()
                 })
             })
@@ -389,7 +395,7 @@ impl Cluster {
     /// What a node has sent to the client since the last time, views and time apart.
     fn hear(&mut self, node: usize) -> Vec<Heard> {
         let at = self.link(node, Endpoint::new(NodeId(0), WorkerId(0))).unwrap();
-        let out = self.nodes[node].worker.links.writing(at).unwrap();
+        let out = self.nodes[node].worker.cx.links.writing(at).unwrap();
         let bytes: Vec<u8> = out.unwritten().flatten().copied().collect();
         out.wrote(bytes.len());
         let mut heard = Vec::new();
@@ -466,7 +472,7 @@ impl Cluster {
     /// A view without a node that is provably gone.
     fn kill(&mut self, node: usize) {
         let id = NodeId(node as u16 + 1);
-        let life = Life { node: id, incarnation: self.nodes[node].worker.life.incarnation };
+        let life = Life { node: id, incarnation: self.nodes[node].worker.cx.life.incarnation };
         self.adopt(self.view_without(node));
         for other in (0..self.nodes.len()).filter(|&other| other != node) {
             self.tell(other, ToWorker::Fenced(life));
@@ -536,7 +542,7 @@ fn a_write_is_answered_after_one_message_to_the_buddy_and_its_acknowledgement() 
     cluster.epoch(2);
     assert_eq!(cluster.carry(node, buddy), [], "the buddy need not be told");
     let partition = write(5, 50).hash.partition(4);
-    let contents = |node: usize| cluster.nodes[node].worker.store.contents(partition);
+    let contents = |node: usize| cluster.nodes[node].worker.cx.store.contents(partition);
     assert_eq!(contents(node), contents(buddy));
     assert_eq!(contents(node).len(), 1);
 }
@@ -550,7 +556,9 @@ fn a_failed_write_leaves_nothing() {
     let result = ResultRef::parse(&mut Reader::new(&body[4..], "test")).unwrap();
     assert_eq!(result.head.code, ResultCode::NotFound);
     assert_eq!(cluster.carry(node, 1 - node), []);
-    assert!(cluster.nodes[node].worker.is_idle() && cluster.nodes[node].worker.locks.is_empty());
+    assert!(
+        cluster.nodes[node].worker.is_idle() && cluster.nodes[node].worker.participant.locks().is_empty()
+    );
 }
 
 #[test]
@@ -714,7 +722,7 @@ fn a_transaction_whose_participant_never_prepared_is_refused_for_good() {
     cluster.carry(1, 0);
     // Node 0 has asked itself to prepare and sent its write set; node 1 gets only that, then node 0 is gone.
     let link = cluster.link(0, endpoint(1)).unwrap();
-    let out = cluster.nodes[0].worker.links.writing(link).unwrap();
+    let out = cluster.nodes[0].worker.cx.links.writing(link).unwrap();
     let kinds: Vec<Kind> = out
         .unwritten()
         .flat_map(|frame| Messages::new(&frame[FRAME_HEADER..]).collect::<Vec<_>>())
@@ -770,10 +778,10 @@ fn a_joining_node_gets_everything_and_then_its_share() {
     cluster.epoch(20);
     cluster.settle();
     for partition in (0..4).map(PartitionId) {
-        let contents = |node: usize| cluster.nodes[node].worker.store.contents(partition);
+        let contents = |node: usize| cluster.nodes[node].worker.cx.store.contents(partition);
         assert_eq!(contents(0), contents(1));
     }
-    assert_eq!(cluster.nodes[0].worker.store.rows(), 52);
+    assert_eq!(cluster.nodes[0].worker.cx.store.rows(), 52);
     assert!((0..4).map(PartitionId).all(|partition| {
         let serving = cluster.nodes.iter().filter(|node| node.worker.serves(partition)).count();
         serving == 1
@@ -819,7 +827,7 @@ fn a_hand_over_does_not_lose_an_independent_write_under_way() {
     cluster.settle();
     assert!(cluster.nodes.iter().all(|node| node.worker.is_idle()));
     let partition = write(id, 0).hash.partition(4);
-    assert_eq!(cluster.nodes[0].worker.store.contents(partition).len(), 1);
+    assert_eq!(cluster.nodes[0].worker.cx.store.contents(partition).len(), 1);
 }
 
 #[test]
@@ -836,7 +844,7 @@ fn expired_rows_are_not_there_and_are_freed() {
         cluster.settle();
     }
     assert_eq!(cluster.balance(5), None);
-    assert!(cluster.nodes.iter().all(|node| node.worker.store.rows() == 0), "freed on both");
+    assert!(cluster.nodes.iter().all(|node| node.worker.cx.store.rows() == 0), "freed on both");
 }
 
 #[test]
@@ -854,7 +862,7 @@ fn past_the_bound_writes_are_refused_and_deletes_go_on() {
     let (id, error) = full.expect("1 MiB fills up");
     assert_eq!(error.code, ErrorCode::TableFull);
     let worker = &cluster.nodes[0].worker;
-    assert!(worker.store.used_bytes() <= worker.store.data_memory());
+    assert!(worker.cx.store.used_bytes() <= worker.cx.store.data_memory());
     assert!(id > 5_000, "{id} rows only");
     // What stands there can be changed, and comes where something was deleted.
     cluster.write(200_000, &write(1, 2));
@@ -941,7 +949,7 @@ impl Cluster {
     fn connect_client_again(&mut self, node: usize) {
         let hello = client_hello(node);
         self.step(node, Input::Link(LinkInput::Hello { connection: 3, hello }));
-        let incarnation = self.nodes[node].worker.life.incarnation;
+        let incarnation = self.nodes[node].worker.cx.life.incarnation;
         self.client[node].connected(incarnation, 0).unwrap();
     }
 }

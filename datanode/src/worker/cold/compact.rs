@@ -48,34 +48,36 @@ impl Compaction {
 impl Worker {
     /// Starts a compaction if one is due.
     pub(super) fn begin_file_compaction(&mut self) {
-        let (files, usage) = (&mut self.cold.files, &self.store.cold_usage().files);
+        let (files, usage) = (&mut self.cold.files, &self.cx.store.cold_usage().files);
         // When space is short, the files of the last compaction must be gone first.
         let is_full = self.cold.space.own != Space::Ample;
         if self.cold.compaction.is_some()
             || is_full && files.released_bytes > 0
-            || self.store.is_freeing()
-            || !self.redo.loaded
+            || self.cx.store.is_freeing()
+            || !self.redo.is_loaded()
         {
             return;
         }
         let settled = files
             .all
             .iter()
-            .filter(|(number, file)| file.rests_until <= self.now && !files.is_being_written(**number));
+            .filter(|(number, file)| file.rests_until <= self.cx.now && !files.is_being_written(**number));
         let mut candidates: Vec<_> =
             settled.filter_map(|(&number, file)| Some((number, file, *usage.get(&number)?))).collect();
-        let all_live = self.store.cold_usage().live_bytes();
+        let all_live = self.cx.store.cold_usage().live_bytes();
         let all_dead: u64 = candidates.iter().map(|(_, file, live)| file.bytes.saturating_sub(*live)).sum();
-        let exceeds =
-            |percent: u64| all_dead > all_live * percent / 100 + self.cold.limits.file_bytes_min as u64 / 2;
+        let exceeds = |percent: u64| {
+            all_dead > all_live * percent / 100 + self.cx.spill_limits.file_bytes_min as u64 / 2
+        };
         let percent = if is_full { DEAD_PERCENT_WHEN_FULL } else { DEAD_PERCENT };
         candidates.retain(|(_, file, live)| {
             file.is_damaged || exceeds(percent) && file.bytes > live + live * percent / 100
         });
         candidates.sort_by_key(|(_, file, live)| (!file.is_damaged, live * 1000 / file.bytes.max(1)));
 
-        let mut budget =
-            (all_live / SHARE).min(self.store.data_memory() / 4).max(self.cold.limits.file_bytes_min as u64);
+        let mut budget = (all_live / SHARE)
+            .min(self.cx.store.data_memory() / 4)
+            .max(self.cx.spill_limits.file_bytes_min as u64);
         let mut chosen = BTreeSet::new();
         for (number, _, live) in candidates {
             chosen.insert(number);
@@ -102,7 +104,7 @@ impl Worker {
     pub(super) fn can_compact_files(&self) -> bool {
         self.cold.compaction.as_ref().is_some_and(|compaction| match compaction.hand {
             _ if compaction.is_fetching => false,
-            Some(_) => self.cold.files.takes_rows(Stream::Compaction, self.now),
+            Some(_) => self.cold.files.takes_rows(Stream::Compaction, self.cx.now),
             None => !self.cold.files.is_writing(Stream::Compaction),
         })
     }
@@ -113,8 +115,12 @@ impl Worker {
         let Some(compaction) = &mut self.cold.compaction else { return };
         let Some(hand) = compaction.hand else { return self.end_file_compaction() };
         let limits = (SLICE_ROWS, batch_bytes - compaction.batch_bytes().min(batch_bytes));
-        compaction.hand =
-            self.store.evacuate(hand, limits, |file| compaction.files.contains(&file), &mut compaction.batch);
+        compaction.hand = self.cx.store.evacuate(
+            hand,
+            limits,
+            |file| compaction.files.contains(&file),
+            &mut compaction.batch,
+        );
         if compaction.hand.is_none()
             || compaction.batch_bytes() >= batch_bytes
             || compaction.batch.len() >= BATCH_ROWS
@@ -130,9 +136,9 @@ impl Worker {
         let compaction = self.cold.compaction.as_mut().expect("it waits for its batch");
         compaction.is_fetching = false;
         for stub in compaction.batch.drain(..) {
-            if let Some(body) = self.store.fetched_body(stub.address()) {
+            if let Some(body) = self.cx.store.fetched_body(stub.address()) {
                 self.cold.counts.compacted_bytes += body.len() as u64;
-                self.cold.files.append(Stream::Compaction, stub, body, self.now);
+                self.cold.files.append(Stream::Compaction, stub, body, self.cx.now);
             }
         }
         self.write_block(Stream::Compaction, 1);
@@ -140,7 +146,7 @@ impl Worker {
 
     fn end_file_compaction(&mut self) {
         for number in self.cold.compaction.take().into_iter().flat_map(|compaction| compaction.files) {
-            self.cold.files.all.entry(number).and_modify(|file| file.rests_until = self.now + REST);
+            self.cold.files.all.entry(number).and_modify(|file| file.rests_until = self.cx.now + REST);
         }
         self.cold.counts.compactions += 1;
         self.cold.spill.wake();

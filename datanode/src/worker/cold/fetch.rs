@@ -7,7 +7,10 @@ use std::collections::{BTreeMap, VecDeque, btree_map::Entry};
 
 use smallvec::SmallVec;
 use twofold_proto::{error::Error, ids::TransactionId, links::LinkId, message::Kind};
-use twofold_storage::{cold::Address, store::RowHandle};
+use twofold_storage::{
+    cold::Address,
+    store::{RowHandle, Store},
+};
 
 use super::repair::Repair;
 use crate::{
@@ -71,7 +74,7 @@ pub(super) struct Fetch {
 }
 
 #[derive(Debug, Default)]
-pub(in crate::worker) struct Fetches {
+pub(super) struct Fetches {
     /// By [`fetch_id`].
     pub(super) all: BTreeMap<u64, Box<Fetch>>,
     bytes: usize,
@@ -130,13 +133,18 @@ impl Worker {
         &mut self,
         client: LinkId,
         (kind, pin, body): (Kind, Option<u64>, &[u8]),
-        promotes: impl FnOnce(&Worker) -> bool,
+        promotes: impl FnOnce(&Store) -> bool,
     ) -> Result<(), Error> {
-        if !self.store.has_accesses() {
+        if !self.cx.store.has_accesses() {
             return Ok(());
         }
-        self.await_rows(promotes(self), || Waiter::Request { client, kind, pin, body: body.to_vec() })
-            .map(drop)
+        self.await_rows(promotes(&self.cx.store), || Waiter::Request {
+            client,
+            kind,
+            pin,
+            body: body.to_vec(),
+        })
+        .map(drop)
     }
 
     /// Ends a reader. Returns a ticket if it lacked rows, or an error if the first of them is lost. With `promotes`, its rows
@@ -147,7 +155,7 @@ impl Worker {
         promotes: bool,
         waiter: impl FnOnce() -> Waiter,
     ) -> Result<Option<u64>, Error> {
-        let accesses = self.store.take_accesses(promotes);
+        let accesses = self.cx.store.take_accesses(promotes);
         let Some(missing) = accesses.missing else { return Ok(None) };
         let fetches = &mut self.cold.fetches;
         if let Some(State::Finished(Err(error))) =
@@ -156,7 +164,7 @@ impl Worker {
             return Err(error.clone());
         }
         fetches.bytes_max =
-            self.cold.limits.fetched_bytes_max.min((self.store.data_memory() / MEMORY_SHARE) as usize);
+            self.cx.spill_limits.fetched_bytes_max.min((self.cx.store.data_memory() / MEMORY_SHARE) as usize);
         // A request's own pins do not count, so one that needs more than the limit gets its turn when it is alone.
         let is_admitted = match fetches.resumed_bytes {
             Some(own) => fetches.bytes - own <= fetches.bytes_max,
@@ -164,17 +172,17 @@ impl Worker {
         };
         let waiter = waiter();
         if let Waiter::Request { client, body, .. } = &waiter {
-            check_statement_bytes(self.own, fetches.request_bytes + body.len())?;
+            check_statement_bytes(self.cx.own, fetches.request_bytes + body.len())?;
             fetches.request_bytes += body.len();
-            self.opened(*client);
+            self.cx.peers.opened(*client, 1);
         }
         Ok(Some(self.fetch(waiter, is_admitted.then_some(accesses.stubs), promotes)))
     }
 
     /// Pins rows for a waiter, or queues it if `stubs` is `None`. Returns its ticket.
     pub(super) fn fetch(&mut self, waiter: Waiter, stubs: Option<Vec<RowHandle>>, promotes: bool) -> u64 {
-        let (ticket, fetches, is_queued) = (self.next_ticket, &mut self.cold.fetches, stubs.is_none());
-        self.next_ticket += 1;
+        let (ticket, fetches, is_queued) = (self.cx.ticket(), &mut self.cold.fetches, stubs.is_none());
+
         let (mut waiting, mut reads) = (Waiting { waiter, pins: SmallVec::new(), left: 0 }, Vec::new());
         let mut stubs = stubs.unwrap_or_default();
         stubs.sort_by_cached_key(|stub| fetch_id(stub.address()));
@@ -201,7 +209,7 @@ impl Worker {
         if !reads.is_empty() {
             self.cold.counts.reads += reads.len() as u64;
             self.cold.counts.read_bytes += reads.iter().map(|read| u64::from(read.length)).sum::<u64>();
-            self.effects.push(Effect::ReadRows(reads));
+            self.cx.effects.push(Effect::ReadRows(reads));
         }
     }
 
@@ -213,7 +221,7 @@ impl Worker {
             let result = result.and_then(|body| match fetch.stub.address().matches(&body) {
                 true => Ok(body),
                 #[cfg(feature = "mutations")]
-                false if self.mutation == Some(crate::mutation::Mutation::SkipRowChecksum) => Ok(body),
+                false if self.cx.mutation == Some(crate::mutation::Mutation::SkipRowChecksum) => Ok(body),
                 false => Err("checksum mismatch".into()),
             });
             for (buddy, their_id) in std::mem::take(buddies) {
@@ -235,7 +243,7 @@ impl Worker {
     pub(super) fn finish_fetch(&mut self, id: u64, result: Result<&[u8], Error>) {
         let Fetches { all, waiting, ready, .. } = &mut self.cold.fetches;
         let fetch = all.get_mut(&id).expect("it is unfinished");
-        fetch.state = State::Finished(result.map(|body| self.store.add_fetched(&fetch.stub, body)));
+        fetch.state = State::Finished(result.map(|body| self.cx.store.add_fetched(&fetch.stub, body)));
         for ticket in fetch.tickets.drain(..) {
             let waiting = waiting.get_mut(&ticket).expect("a waiter stays until its rows are fetched");
             waiting.left -= 1;
@@ -258,15 +266,15 @@ impl Worker {
         self.cold.fetches.bytes -= memory_of(stub);
         #[cfg(feature = "mutations")]
         if *promotes && self.mutated(crate::mutation::Mutation::PromoteStaleRow) {
-            self.store.promote_unchecked(stub);
+            self.cx.store.promote_unchecked(stub);
         }
-        self.store.remove_fetched(stub, *promotes && self.can_promote(memory_of(stub)));
+        self.cx.store.remove_fetched(stub, *promotes && self.can_promote(memory_of(stub)));
     }
 
     /// Runs waiters again, for as long as this event-loop iteration has time.
     pub(super) fn resume_waiters(&mut self) {
-        let start = self.pacing.start();
-        while self.cold.fetches.has_ready() && !self.pacing.is_over(start) {
+        let start = self.cx.pacing.start();
+        while self.cold.fetches.has_ready() && !self.cx.pacing.is_over(start) {
             let fetches = &mut self.cold.fetches;
             let ticket =
                 fetches.ready.pop_front().or_else(|| fetches.queued.pop_front()).expect("one is ready");
@@ -276,7 +284,7 @@ impl Worker {
             self.run_waiter(ticket, waiter);
             self.cold.fetches.resumed_bytes = None;
             pins.into_iter().for_each(|id| self.unpin_row(id));
-            self.pacing.charge(ROW_WORK + (bytes / BYTES_PER_UNIT) as u64);
+            self.cx.pacing.charge(ROW_WORK + (bytes / BYTES_PER_UNIT) as u64);
             self.run_tasks();
         }
     }
@@ -285,7 +293,7 @@ impl Worker {
         match waiter {
             Waiter::Request { client, kind, pin, body } => {
                 self.cold.fetches.request_bytes -= body.len();
-                self.ended(client);
+                self.cx.peers.ended(client, 1);
                 self.repeat_request(client, kind, pin, &body);
             }
             Waiter::Statement { slot, transaction } => self.resume(slot, transaction, Wait::Rows(ticket)),

@@ -141,7 +141,11 @@ impl Files {
 
 impl Worker {
     pub(super) fn block_bytes(&self) -> usize {
-        self.cold.limits.block_bytes.min((self.store.data_memory() / BLOCKS_PER_MEMORY) as usize).max(1)
+        self.cx
+            .spill_limits
+            .block_bytes
+            .min((self.cx.store.data_memory() / BLOCKS_PER_MEMORY) as usize)
+            .max(1)
     }
 
     /// Writes the block of a stream, if it has at least so many bytes.
@@ -158,7 +162,7 @@ impl Worker {
         let spare = Vec::with_capacity(output.bodies.len() * 5 / 4);
         let (mut bodies, mut block) =
             (std::mem::replace(&mut output.bodies, spare), std::mem::take(&mut output.block));
-        bodies.resize(bodies.len().next_multiple_of(self.cold.limits.alignment), 0);
+        bodies.resize(bodies.len().next_multiple_of(self.cx.spill_limits.alignment), 0);
         let file = all.entry(number).or_default();
         let offset = file.bytes as u32;
         file.bytes += bodies.len() as u64;
@@ -168,9 +172,9 @@ impl Worker {
         in_flight.push_back((stream, number, block));
 
         // The space that is reserved for a compaction must hold a whole file.
-        let live = self.store.cold_usage().live_bytes();
-        let most = (live / FILES).min(self.store.data_memory() / 4).min(FILE_BYTES_MAX);
-        output.file.take_if(|_| file.bytes >= most.max(self.cold.limits.file_bytes_min as u64));
+        let live = self.cx.store.cold_usage().live_bytes();
+        let most = (live / FILES).min(self.cx.store.data_memory() / 4).min(FILE_BYTES_MAX);
+        output.file.take_if(|_| file.bytes >= most.max(self.cx.spill_limits.file_bytes_min as u64));
         self.cold.counts.written_bytes += bodies.len() as u64;
         if let Some(compaction) = &mut self.cold.compaction {
             compaction.written[stream as usize] += bodies.len();
@@ -184,12 +188,12 @@ impl Worker {
         for (row, address) in &block.rows {
             #[cfg(feature = "mutations")]
             let row =
-                &self.store.unchecked(row, self.mutated(crate::mutation::Mutation::InstallStaleAddress));
-            self.store.finish_write(row, is_written.then_some(*address), &mut cell);
+                &self.cx.store.unchecked(row, self.mutated(crate::mutation::Mutation::InstallStaleAddress));
+            self.cx.store.finish_write(row, is_written.then_some(*address), &mut cell);
         }
         if !is_written {
             self.cold.files.close(number);
-            self.cold.files.retry_at = self.now + RETRY_AFTER;
+            self.cold.files.retry_at = self.cx.now + RETRY_AFTER;
         }
         self.cold.spill.wake();
     }
@@ -199,13 +203,13 @@ impl Worker {
         let files = &mut self.cold.files;
         let is_needed = |number: u32| {
             let (is_retained, is_read) =
-                (self.store.versions().needs_file(number), self.cold.fetches.needs_file(number));
+                (self.cx.store.versions().needs_file(number), self.cold.fetches.needs_file(number));
             #[cfg(feature = "mutations")]
             let (is_retained, is_read) = (
-                is_retained && self.mutation != Some(crate::mutation::Mutation::ReleaseRetainedRows),
-                is_read && self.mutation != Some(crate::mutation::Mutation::ReleaseUnderReads),
+                is_retained && self.cx.mutation != Some(crate::mutation::Mutation::ReleaseRetainedRows),
+                is_read && self.cx.mutation != Some(crate::mutation::Mutation::ReleaseUnderReads),
             );
-            self.store.cold_usage().files.contains_key(&number)
+            self.cx.store.cold_usage().files.contains_key(&number)
                 || is_retained
                 || is_read
                 || self.cold.compaction.as_ref().is_some_and(|compaction| compaction.needs_file(number))

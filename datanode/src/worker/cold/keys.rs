@@ -26,12 +26,12 @@ impl Worker {
     /// Whether a key's row must be fetched before it can be read. Otherwise the row counts as used.
     #[inline]
     pub(in crate::worker) fn is_cold(&mut self, place: Place, key: &[u8]) -> bool {
-        self.store.is_disk_table(place.table) && self.look_up(place, key) == Lookup::Miss
+        self.cx.store.is_disk_table(place.table) && self.look_up(place, key) == Lookup::Miss
     }
 
     #[inline(never)]
     fn look_up(&mut self, place: Place, key: &[u8]) -> Lookup {
-        let lookup = self.store.look_up(place, key);
+        let lookup = self.cx.store.look_up(place, key);
         self.cold.counts.hits += u64::from(lookup == Lookup::Hit);
         self.cold.counts.misses += u64::from(lookup == Lookup::Fetched);
         lookup
@@ -40,14 +40,14 @@ impl Worker {
     /// The place of an operation's row, if that is a stub and the operation needs more than its skeleton.
     fn needed_stub(&self, operation: &OperationRef<'_>) -> Option<Place> {
         let schema =
-            self.tables.get(operation.table).filter(|_| operation.kind != OperationKind::LockRange)?;
+            self.cx.tables.get(operation.table).filter(|_| operation.kind != OperationKind::LockRange)?;
         let place = self.place_of(schema, operation);
-        let row = self.store.row(place.table, place.partition, place.tag, operation.key)?;
+        let row = self.cx.store.row(place.table, place.partition, place.tag, operation.key)?;
         (row.is_stub() && !self.is_blind(schema, operation, row)).then_some(place)
     }
 
     fn place_of(&self, schema: &Schema, operation: &OperationRef<'_>) -> Place {
-        let partition = operation.hash.partition(self.config.partitions);
+        let partition = operation.hash.partition(self.cx.config.partitions);
         Place { table: schema.id, partition, tag: row_tag(schema, &operation.hash, operation.key) }
     }
 
@@ -66,7 +66,7 @@ impl Worker {
                 && stub.address().is_some_and(|address| !address.matches(new))
                 && stub.indexed(&mut Vec::new()).body() != new
         };
-        self.store.stubs_answer(schema.id, &body)
+        self.cx.store.stubs_answer(schema.id, &body)
             && match operation.kind {
                 OperationKind::Read | OperationKind::Insert | OperationKind::Delete => true,
                 OperationKind::Write => body.assignments.is_none() && body.row.is_some_and(surely_changes),
@@ -86,7 +86,7 @@ impl Worker {
     #[inline(never)]
     pub(in crate::worker) fn bars_batching(&mut self, place: Place, operation: &OperationRef<'_>) -> bool {
         let is_barred = self.cold.space.exists() || self.awaits_spill_for(operation);
-        let lookup = if is_barred { Lookup::Miss } else { self.store.look_up(place, operation.key) };
+        let lookup = if is_barred { Lookup::Miss } else { self.cx.store.look_up(place, operation.key) };
         self.cold.counts.hits += u64::from(lookup == Lookup::Hit);
         matches!(lookup, Lookup::Miss | Lookup::Fetched)
     }
@@ -104,29 +104,29 @@ impl Worker {
             return Ok(Some(Wait::Memory));
         }
         let is_on_disk =
-            operation.kind != OperationKind::LockRange && self.store.is_disk_table(operation.table);
-        let schema = is_on_disk.then(|| self.tables.get(operation.table)).flatten();
+            operation.kind != OperationKind::LockRange && self.cx.store.is_disk_table(operation.table);
+        let schema = is_on_disk.then(|| self.cx.tables.get(operation.table)).flatten();
         let Some(place) = schema.map(|schema| self.place_of(schema, operation)) else { return Ok(None) };
-        if !self.serves(place.partition)
+        if !self.cx.partitions.serves(place.partition)
             || !self.is_cold(place, operation.key)
             || self.needed_stub(operation).is_none()
         {
             return Ok(None);
         }
-        self.store.require(place, operation.key);
+        self.cx.store.require(place, operation.key);
         let mut reader = Reader::new(later, "operations");
         for (_, next) in std::iter::from_fn(|| parse_operation(&mut reader).ok()).take(OPERATIONS_AHEAD) {
-            if self.store.is_step_spent(OPERATIONS_AHEAD) {
+            if self.cx.store.is_step_spent(OPERATIONS_AHEAD) {
                 break;
             }
-            self.needed_stub(&next).into_iter().for_each(|place| self.store.require(place, next.key));
+            self.needed_stub(&next).into_iter().for_each(|place| self.cx.store.require(place, next.key));
         }
         self.await_statement_rows(slot)
     }
 
     /// Ends an operation that may have met cold rows. Returns what its statement must wait for, if anything.
     pub(in crate::worker) fn await_statement_rows(&mut self, slot: u32) -> Result<Option<Wait>, Error> {
-        let transaction = self.locals.get(slot).expect("it runs").id;
+        let transaction = self.participant.locals().get(slot).expect("it runs").id;
         Ok(self.await_rows(true, || Waiter::Statement { slot, transaction })?.map(Wait::Rows))
     }
 }

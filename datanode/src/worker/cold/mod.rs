@@ -25,6 +25,7 @@ use std::sync::Arc;
 use twofold_proto::{
     disk_table::DiskTableReport,
     figure::{Figure, FigureKind},
+    ids::Endpoint,
     schema::{ColumnType, Schema},
     time::{Duration, Time},
 };
@@ -33,7 +34,7 @@ use twofold_redis::value::head::Head;
 pub(super) use self::fetch::Waiter;
 use self::{compact::Compaction, fetch::Fetches, files::Files, scrub::Scrub, space::Shortage, spill::Spill};
 use super::{Effect, Worker};
-use crate::disk::{FromRowFiles, ToDisk, ToRowFiles};
+use crate::disk::{FromRowFiles, Space, ToDisk, ToRowFiles};
 
 /// How often files are released, compaction is considered, and the disk is told the worker's status.
 const REVIEW_EVERY: Duration = Duration::from_millis(100);
@@ -74,15 +75,15 @@ impl Default for SpillLimits {
     }
 }
 
+/// The row files of a worker, and the requests that wait for them. A file is released only when nothing refers to it.
 #[derive(Debug, Default)]
 pub(super) struct Cold {
-    pub limits: SpillLimits,
-    pub fetches: Fetches,
+    fetches: Fetches,
     spill: Spill,
     scrub: Scrub,
     files: Files,
     compaction: Option<Compaction>,
-    pub space: Shortage,
+    space: Shortage,
     /// Only its counters are kept up to date.
     counts: DiskTableReport,
     reviewed: Time,
@@ -92,6 +93,23 @@ pub(super) struct Cold {
 impl Cold {
     pub fn count_lookup(&mut self, was_fetched: bool) {
         *if was_fetched { &mut self.counts.misses } else { &mut self.counts.hits } += 1;
+    }
+
+    /// The number of requests and tasks that wait for rows.
+    #[inline]
+    pub fn waiters(&self) -> usize {
+        self.fetches.len()
+    }
+
+    /// Whether any node is known to lack disk space.
+    #[inline]
+    pub fn lacks_space(&self) -> bool {
+        self.space.exists()
+    }
+
+    /// Another worker has announced that it lacks disk space.
+    pub fn note_space(&mut self, worker: Endpoint, space: Space, now: Time) {
+        self.space.note(worker, space, now);
     }
 }
 
@@ -109,13 +127,13 @@ fn resident_prefixes(schema: &Schema) -> &'static [(u16, usize)] {
 impl Worker {
     /// Changes the sizes that govern disk tables, before the first step. For the simulator.
     pub fn set_spill_limits(&mut self, limits: SpillLimits) {
-        self.cold.limits = limits;
+        self.cx.spill_limits = limits;
     }
 
     /// Follows a new definition of a disk table.
     pub(super) fn define_disk_table(&mut self, schema: &Arc<Schema>) {
-        self.store.set_step_bytes(self.cold.limits.step_bytes);
-        self.store.define_disk_table(schema, resident_prefixes(schema), self.cold.limits.saving_min);
+        self.cx.store.set_step_bytes(self.cx.spill_limits.step_bytes);
+        self.cx.store.define_disk_table(schema, resident_prefixes(schema), self.cx.spill_limits.saving_min);
     }
 
     /// A table has become a disk table, so the rows that it already has must join the row cache.
@@ -126,7 +144,7 @@ impl Worker {
     pub(super) fn on_row_files(&mut self, message: FromRowFiles) {
         match message {
             FromRowFiles::Numbers(first, stride) => self.cold.files.numbers = Some((first, stride)),
-            FromRowFiles::Shares(shares) => self.cold.files.adopt(shares, self.store.cold_usage()),
+            FromRowFiles::Shares(shares) => self.cold.files.adopt(shares, self.cx.store.cold_usage()),
             FromRowFiles::Written(is_written) => self.on_block_written(is_written),
             FromRowFiles::Deleted(bytes) => self.cold.files.released_bytes -= bytes,
             FromRowFiles::Space(space) => self.cold.space.own = space,
@@ -135,20 +153,23 @@ impl Worker {
     }
 
     pub(super) fn tell_row_files(&mut self, message: ToRowFiles) {
-        self.effects.push(Effect::Disk(ToDisk::RowFiles(self.own.worker, message)));
+        self.cx.effects.push(Effect::Disk(ToDisk::RowFiles(self.cx.own.worker, message)));
     }
 
     pub(super) fn tick_disk_tables(&mut self) {
-        if !self.store.has_disk_tables() && self.cold.files.is_empty() && !self.cold.spill.is_overflowing {
+        if !self.cx.store.has_disk_tables() && self.cold.files.is_empty() && !self.cold.spill.is_overflowing {
             return;
         }
         self.spill();
         let is_overflowing = self.is_overflowing();
         if std::mem::replace(&mut self.cold.spill.is_overflowing, is_overflowing) != is_overflowing
-            || self.now.since(self.cold.reviewed) >= REVIEW_EVERY
+            || self.cx.now.since(self.cold.reviewed) >= REVIEW_EVERY
         {
-            self.cold.reviewed = self.now;
-            self.tell_row_files(ToRowFiles::Status { used_bytes: self.store.used_bytes(), is_overflowing });
+            self.cold.reviewed = self.cx.now;
+            self.tell_row_files(ToRowFiles::Status {
+                used_bytes: self.cx.store.used_bytes(),
+                is_overflowing,
+            });
             self.announce_space();
             self.redirect_repairs();
             self.release_files();
@@ -175,15 +196,15 @@ impl Worker {
 
     /// Logs at most one warning per second, since a lost file damages thousands of rows.
     fn warn(&mut self, text: String) {
-        if self.cold.warned.is_none_or(|at| self.now.since(at) >= Duration::from_secs(1)) {
-            self.cold.warned = Some(self.now);
-            self.effects.push(Effect::Warn(text));
+        if self.cold.warned.is_none_or(|at| self.cx.now.since(at) >= Duration::from_secs(1)) {
+            self.cold.warned = Some(self.cx.now);
+            self.cx.effects.push(Effect::Warn(text));
         }
     }
 
     /// The statistics of its disk tables.
     pub fn disk_table_report(&self) -> DiskTableReport {
-        let usage = self.store.cold_usage();
+        let usage = self.cx.store.cold_usage();
         DiskTableReport {
             cached_bytes: usage.cached_bytes,
             cold_rows: usage.stubs,

@@ -49,11 +49,19 @@ impl Worker {
         let damage = format!(
             "{} is damaged on node {}, in {} at byte {}: {cause}",
             self.row_text(&LockKey { table, partition, tag, key: stub.key() }),
-            self.own.node,
+            self.cx.own.node,
             row_file_name(address.file),
             address.offset,
         );
-        let untried = self.map.replicas(partition).iter().map(|replica| replica.endpoint).rev().collect();
+        let untried = self
+            .cx
+            .membership
+            .map()
+            .replicas(partition)
+            .iter()
+            .map(|replica| replica.endpoint)
+            .rev()
+            .collect();
         let repair = Repair { damage, asked: LinkId::NONE, untried, has_changed: false };
         self.cold.fetches.all.get_mut(&id).expect("just seen").state = State::Repairing(Box::new(repair));
         self.cold.files.note_damage(address.file);
@@ -65,8 +73,8 @@ impl Worker {
         let State::Repairing(repair) = &mut fetch.state else { return };
         let Place { table, partition, tag } = fetch.stub.place;
         while let Some(replica) = repair.untried.pop() {
-            if let Some(&asked) = self.data_links.get(&replica)
-                && let Some(link) = self.links.get_mut(asked)
+            if let Some(&asked) = self.cx.peers.data_links().get(&replica)
+                && let Some(link) = self.cx.links.get_mut(asked)
             {
                 repair.asked = asked;
                 return link.send(Kind::RepairReq as u8, 0, |out| {
@@ -76,7 +84,7 @@ impl Worker {
             }
         }
         #[cfg(feature = "mutations")]
-        if self.mutation == Some(crate::mutation::Mutation::DropLostRows) {
+        if self.cx.mutation == Some(crate::mutation::Mutation::DropLostRows) {
             let image = twofold_proto::message::Image {
                 table,
                 schema_version: 0,
@@ -84,7 +92,7 @@ impl Worker {
                 key: fetch.stub.key(),
                 row: None,
             };
-            self.store.apply(partition, Version { epoch: self.epoch, number: 0 }, &image);
+            self.cx.store.apply(partition, Version { epoch: self.cx.epoch, number: 0 }, &image);
         }
         let (code, outcome) = match repair.has_changed {
             true => (ErrorCode::NotServing, "it is being replaced"),
@@ -99,7 +107,7 @@ impl Worker {
 
     /// Gives up on the replicas that have left the view.
     pub(super) fn redirect_repairs(&mut self) {
-        let is_stuck = |state: &State| matches!(state, State::Repairing(repair) if self.links.get(repair.asked).is_none());
+        let is_stuck = |state: &State| matches!(state, State::Repairing(repair) if self.cx.links.get(repair.asked).is_none());
         let stuck = self.cold.fetches.all.iter().filter(|(_, fetch)| is_stuck(&fetch.state));
         for id in stuck.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.ask_next_replica(id);
@@ -109,12 +117,12 @@ impl Worker {
     /// Never waits for a repair of this worker's own copy, which could be waiting for the sender.
     pub(in crate::worker) fn on_repair_req(&mut self, link: LinkId, body: &[u8]) -> Result<(), Malformed> {
         let (RepairReq { id, table, partition, tag, version }, key) = control_with_tail(body)?;
-        if partition.0 >= self.config.partitions {
+        if partition.0 >= self.cx.config.partitions {
             return Err(Malformed("RepairReq: partition"));
         }
-        let is_current = |replica: &_| matches!(replica, &twofold_proto::placement::Replica { endpoint, state: MemberState::Up, .. } if endpoint == self.own);
-        let found = match self.store.find_version(Place { table, partition, tag }, key, version) {
-            None if self.map.replicas(partition).iter().any(is_current) => None,
+        let is_current = |replica: &_| matches!(replica, &twofold_proto::placement::Replica { endpoint, state: MemberState::Up, .. } if endpoint == self.cx.own);
+        let found = match self.cx.store.find_version(Place { table, partition, tag }, key, version) {
+            None if self.cx.membership.map().replicas(partition).iter().any(is_current) => None,
             None => Some(Vec::new()),
             Some(Ok(body)) => Some(body.to_vec()),
             Some(Err(stub)) => {
@@ -133,7 +141,7 @@ impl Worker {
 
     /// `body` is empty if it is not available, and `None` if the row has changed.
     pub(super) fn answer_repair(&mut self, link: LinkId, id: u64, body: Option<&[u8]>) {
-        if let Some(link) = self.links.get_mut(link) {
+        if let Some(link) = self.cx.links.get_mut(link) {
             link.send(Kind::RepairConf as u8, 0, |out| {
                 put_control(out, &RepairConf { id, has_changed: body.is_none() });
                 out.put(body.unwrap_or_default());

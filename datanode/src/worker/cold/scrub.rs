@@ -26,21 +26,23 @@ fn first_partition(time: ClusterTime, period: Duration, partitions: u16) -> Part
 impl Worker {
     /// Fetches the next rows, at the pace of one pass in [`SpillLimits::scrub_period`](super::SpillLimits::scrub_period).
     pub(super) fn scrub(&mut self) {
-        let (scrub, limits) = (&mut self.cold.scrub, &self.cold.limits);
-        let live = self.store.cold_usage().live_bytes();
-        if live == 0 || scrub.is_fetching || !self.redo.loaded || self.time == ClusterTime::default() {
+        let (scrub, limits) = (&mut self.cold.scrub, &self.cx.spill_limits);
+        let live = self.cx.store.cold_usage().live_bytes();
+        if live == 0 || scrub.is_fetching || !self.redo.is_loaded() || self.cx.time == ClusterTime::default()
+        {
             return;
         }
         if scrub.since.is_none() {
-            scrub.hand = Hand::at(first_partition(self.time, limits.scrub_period, self.config.partitions));
+            scrub.hand =
+                Hand::at(first_partition(self.cx.time, limits.scrub_period, self.cx.config.partitions));
         }
-        let elapsed = self.now.since(*scrub.since.get_or_insert(self.now));
+        let elapsed = self.cx.now.since(*scrub.since.get_or_insert(self.cx.now));
         let due = u128::from(live) * elapsed.as_millis() / limits.scrub_period.as_millis().max(1);
         if due >= live.min(limits.step_bytes as u64).into() {
             let (mut rows, bytes) = (Vec::new(), due.min(limits.fetched_bytes_max as u128) as usize);
-            scrub.hand = self.store.rows_on_disk(scrub.hand, (SLICE_ROWS, bytes), &mut rows);
+            scrub.hand = self.cx.store.rows_on_disk(scrub.hand, (SLICE_ROWS, bytes), &mut rows);
             if !rows.is_empty() {
-                (scrub.since, scrub.is_fetching) = (Some(self.now), true);
+                (scrub.since, scrub.is_fetching) = (Some(self.cx.now), true);
                 self.fetch(Waiter::Scrub, Some(rows), false);
             }
         }

@@ -15,7 +15,7 @@ use crate::{disk::Space, worker::Worker};
 const ANNOUNCEMENT_HOLDS: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
-pub(in crate::worker) struct Shortage {
+pub(super) struct Shortage {
     pub own: Space,
     /// The workers of other nodes that lack space, and when they last said so.
     others: BTreeMap<Endpoint, (Space, Time)>,
@@ -36,15 +36,20 @@ impl Shortage {
 impl Worker {
     /// Whether this node has disk tables and no space for them to grow.
     pub(in crate::worker) fn is_disk_full(&self) -> bool {
-        self.store.has_disk_tables() && self.cold.space.own != Space::Ample
+        self.cx.store.has_disk_tables() && self.cold.space.own != Space::Ample
     }
 
     pub(super) fn announce_space(&mut self) {
         let Shortage { own, others } = &mut self.cold.space;
-        others.retain(|_, (_, at)| self.now.since(*at) < ANNOUNCEMENT_HOLDS);
-        for (peer, &link) in self.data_links.iter().filter(|_| *own != Space::Ample) {
-            if self.view.replica_peers(&self.config, self.own.node).any(|node| node == peer.node)
-                && let Some(link) = self.links.get_mut(link)
+        others.retain(|_, (_, at)| self.cx.now.since(*at) < ANNOUNCEMENT_HOLDS);
+        for (peer, &link) in self.cx.peers.data_links().iter().filter(|_| *own != Space::Ample) {
+            if self
+                .cx
+                .membership
+                .view()
+                .replica_peers(&self.cx.config, self.cx.own.node)
+                .any(|node| node == peer.node)
+                && let Some(link) = self.cx.links.get_mut(link)
             {
                 link.send_control(Kind::SpaceOrd, own);
             }
@@ -59,12 +64,12 @@ impl Worker {
         partition: PartitionId,
         grows: bool,
     ) -> Result<(), Error> {
-        let Some(schema) = self.tables.get(table).filter(|_| self.store.is_disk_table(table)) else {
+        let Some(schema) = self.cx.tables.get(table).filter(|_| self.cx.store.is_disk_table(table)) else {
             return Ok(());
         };
         let Shortage { own, others } = &self.cold.space;
-        for worker in self.map.replicas(partition).iter().map(|replica| replica.endpoint) {
-            let refused = match if worker == self.own {
+        for worker in self.cx.membership.map().replicas(partition).iter().map(|replica| replica.endpoint) {
+            let refused = match if worker == self.cx.own {
                 Some(*own)
             } else {
                 others.get(&worker).map(|known| known.0)

@@ -56,30 +56,30 @@ impl Spill {
 impl Worker {
     #[inline]
     pub(super) fn wants_spill(&self) -> bool {
-        self.cold.spill.has_work.get() || self.store.cold_usage().cached_bytes > self.cold.spill.next_slice
+        self.cold.spill.has_work.get() || self.cx.store.cold_usage().cached_bytes > self.cold.spill.next_slice
     }
 
     pub(super) fn can_promote(&self, bytes: usize) -> bool {
         let most = self.cold.spill.capacity + self.memory_share(PROMOTION_PERCENT);
-        self.store.cold_usage().cached_bytes + bytes as u64 <= most && self.has_margin(bytes)
+        self.cx.store.cold_usage().cached_bytes + bytes as u64 <= most && self.has_margin(bytes)
     }
 
     /// Whether spilling is able to free memory soon.
     fn can_spill(&self) -> bool {
-        let is_large = self.store.cold_usage().cached_bytes
+        let is_large = self.cx.store.cold_usage().cached_bytes
             > self.memory_share(CACHE_PERCENT_MIN) + self.block_bytes() as u64;
-        self.store.has_disk_tables()
+        self.cx.store.has_disk_tables()
             && (self.cold.spill.admission.is_some()
                 || self.cold.spill.compacts
-                || is_large && self.cold.files.is_working(self.now)
+                || is_large && self.cold.files.is_working(self.cx.now)
                 || self.is_fragmented(0))
     }
 
     /// The part of the row cache that yields to cache tables.
     pub(in crate::worker) fn spare_cache_bytes(&self) -> u64 {
         let spare =
-            self.store.cold_usage().cached_bytes.saturating_sub(self.memory_share(CACHE_PERCENT_KEPT));
-        if self.cold.files.is_working(self.now) { spare } else { 0 }
+            self.cx.store.cold_usage().cached_bytes.saturating_sub(self.memory_share(CACHE_PERCENT_KEPT));
+        if self.cold.files.is_working(self.cx.now) { spare } else { 0 }
     }
 
     /// Asks for memory for a write of this size. Returns false if spilling cannot provide it.
@@ -96,13 +96,13 @@ impl Worker {
     /// Whether a write of this size must wait for rows to be spilled. Even one that keeps its row's size may replace a stub.
     #[inline]
     pub(in crate::worker) fn awaits_spill(&self, bytes: usize) -> bool {
-        self.store.has_disk_tables() && !self.has_margin(bytes) && self.request_spill(bytes)
+        self.cx.store.has_disk_tables() && !self.has_margin(bytes) && self.request_spill(bytes)
     }
 
     /// A backup cannot refuse a write or make it wait.
     pub(super) fn is_overflowing(&self) -> bool {
-        self.state == Some(MemberState::Up)
-            && self.store.used_bytes() > self.store.data_memory() + OVERFLOW_BYTES
+        self.cx.membership.state() == Some(MemberState::Up)
+            && self.cx.store.used_bytes() > self.cx.store.data_memory() + OVERFLOW_BYTES
             && self.can_spill()
     }
 
@@ -110,13 +110,13 @@ impl Worker {
     fn cache_capacity(&self, wanted: usize) -> u64 {
         let by_memory = self
             .memory_share(TARGET_PERCENT)
-            .saturating_sub(self.store.resident_bytes() + self.demand(wanted));
-        let by_ids = match self.store.bytes_beyond_ids(COMPACTION_PERCENT) {
+            .saturating_sub(self.cx.store.resident_bytes() + self.demand(wanted));
+        let by_ids = match self.cx.store.bytes_beyond_ids(COMPACTION_PERCENT) {
             0 => u64::MAX,
-            beyond => self.store.cold_usage().cached_bytes.saturating_sub(beyond),
+            beyond => self.cx.store.cold_usage().cached_bytes.saturating_sub(beyond),
         };
         let capacity = by_memory.min(by_ids).max(self.memory_share(CACHE_PERCENT_MIN));
-        capacity.min(self.cold.limits.cache_bytes.unwrap_or(u64::MAX))
+        capacity.min(self.cx.spill_limits.cache_bytes.unwrap_or(u64::MAX))
     }
 
     /// Runs one slice of the clock hand, and of the compaction of memory.
@@ -126,39 +126,41 @@ impl Worker {
         self.cold.spill.compacts =
             (is_fragmented || self.cold.spill.compacts) && self.compact_slice(is_fragmented);
         self.cold.spill.admission =
-            self.cold.spill.admission.and_then(|at| self.store.admit_rows(at, SLICE_ROWS / 4));
+            self.cold.spill.admission.and_then(|at| self.cx.store.admit_rows(at, SLICE_ROWS / 4));
         self.cold.spill.capacity = self.cache_capacity(wanted);
         let excess = self.spillable_excess();
         if excess > 0 {
-            let (files, now) = (&mut self.cold.files, self.now);
+            let (files, now) = (&mut self.cold.files, self.cx.now);
             let limits = (SLICE_ROWS, block_bytes.min(excess as usize));
             self.cold.spill.hand = self
+                .cx
                 .store
                 .spill(self.cold.spill.hand, limits, |row, body| files.append(Stream::Spill, row, body, now));
         }
         let goes_on = self.spillable_excess() > 0;
-        let is_due = |since| wanted > 0 && !goes_on || self.now.since(since) >= BLOCK_WAIT;
+        let is_due = |since| wanted > 0 && !goes_on || self.cx.now.since(since) >= BLOCK_WAIT;
         let least =
             if self.cold.files.waiting_since(Stream::Spill).is_some_and(is_due) { 1 } else { block_bytes };
         self.write_block(Stream::Spill, least);
 
         let spill = &mut self.cold.spill;
         spill.has_work.set(goes_on || spill.compacts || spill.admission.is_some());
-        spill.next_slice = spill.capacity.max(self.store.cold_usage().cached_bytes) + block_bytes as u64 / 4;
+        spill.next_slice =
+            spill.capacity.max(self.cx.store.cold_usage().cached_bytes) + block_bytes as u64 / 4;
         if wanted > 0 && (self.has_margin(wanted) || !self.can_spill()) {
             self.cold.spill.wanted.set(0);
-            self.pacing.unthrottle();
+            self.cx.pacing.unthrottle();
             self.continue_copy_in();
         }
     }
 
     /// The bytes that the clock hand should free now.
     fn spillable_excess(&self) -> u64 {
-        let (files, cached) = (&self.cold.files, self.store.cold_usage().cached_bytes);
+        let (files, cached) = (&self.cold.files, self.cx.store.cold_usage().cached_bytes);
         // The rows of a dropped table are still counted, but the hand cannot find them.
-        let is_paused = !files.takes_rows(Stream::Spill, self.now)
+        let is_paused = !files.takes_rows(Stream::Spill, self.cx.now)
             || self.yields_to_compaction()
-            || !self.store.has_disk_tables();
+            || !self.cx.store.has_disk_tables();
         if is_paused { 0 } else { cached.saturating_sub(self.cold.spill.capacity + files.spilling_bytes()) }
     }
 }

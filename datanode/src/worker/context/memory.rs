@@ -1,6 +1,7 @@
 //! Accounts for the memory of in-flight writes and statements.
 
 use twofold_proto::{
+    config::ClusterConfig,
     error::{Error, ErrorCode},
     ids::Endpoint,
     limits::TRANSACTION_BYTES_MAX,
@@ -20,32 +21,97 @@ pub(in crate::worker) const COMPACTION_PERCENT: u64 = 91;
 /// A transaction waits this far below the limit of writes, because its rows can be larger than its operations.
 const MARGIN_PERCENT: u64 = 2;
 
+/// The bytes that in-flight work holds. Whoever adds some removes the same number; `Worker::check` recounts them.
+#[derive(Debug)]
+pub(in crate::worker) struct Memory {
+    /// Of all pending versions and batched writes.
+    pending_bytes: usize,
+    /// Of those that may need more `data_memory` than the rows that they replace.
+    reserved_bytes: usize,
+    /// Held for statements under way: for those that wait here, what they have yet to run and have found; the results of
+    /// those of which the worker is the TC.
+    statement_bytes: usize,
+    /// This worker's share of `transaction_memory`.
+    transaction_share: usize,
+}
+
+impl Memory {
+    pub fn new(config: &ClusterConfig) -> Memory {
+        let transaction_share = config.transaction_memory as usize;
+        Memory { pending_bytes: 0, reserved_bytes: 0, statement_bytes: 0, transaction_share }
+    }
+
+    #[inline]
+    pub fn add_pending(&mut self, bytes: usize, reserved: usize) {
+        self.pending_bytes += bytes;
+        self.reserved_bytes += reserved;
+    }
+
+    #[inline]
+    pub fn remove_pending(&mut self, bytes: usize, reserved: usize) {
+        self.pending_bytes -= bytes;
+        self.reserved_bytes -= reserved;
+    }
+
+    #[inline]
+    pub fn hold_for_statement(&mut self, bytes: usize) {
+        self.statement_bytes += bytes;
+    }
+
+    #[inline]
+    pub fn release_from_statement(&mut self, bytes: usize) {
+        self.statement_bytes -= bytes;
+    }
+
+    #[inline]
+    pub fn pending_bytes(&self) -> usize {
+        self.pending_bytes
+    }
+
+    #[inline]
+    pub fn reserved_bytes(&self) -> usize {
+        self.reserved_bytes
+    }
+
+    #[inline]
+    pub fn statement_bytes(&self) -> usize {
+        self.statement_bytes
+    }
+
+    #[inline]
+    pub fn transaction_share(&self) -> usize {
+        self.transaction_share
+    }
+}
+
 impl Worker {
     /// Derives this worker's shares from the settings of the node.
     pub(in crate::worker) fn divide_memory(&mut self) {
-        let workers = u64::from(self.view.member(self.own.node).map_or(1, |member| member.workers.max(1)));
-        let whole = self.config.transaction_memory;
-        self.transaction_memory = (whole / workers).max(whole.min(SHARE_MIN)) as usize;
-        self.store.versions_mut().set_limit((self.config.snapshot_memory / workers) as usize);
+        let workers = u64::from(
+            self.cx.membership.view().member(self.cx.own.node).map_or(1, |member| member.workers.max(1)),
+        );
+        let whole = self.cx.config.transaction_memory;
+        self.cx.memory.transaction_share = (whole / workers).max(whole.min(SHARE_MIN)) as usize;
+        self.cx.store.versions_mut().set_limit((self.cx.config.snapshot_memory / workers) as usize);
     }
 
     pub(in crate::worker) fn memory_share(&self, percent: u64) -> u64 {
-        self.store.data_memory() / 100 * percent
+        self.cx.store.data_memory() / 100 * percent
     }
 
     /// The memory that the pending writes and another of this size may need, including those of the buddies.
     pub(in crate::worker) fn demand(&self, bytes: usize) -> u64 {
-        (self.reserved_bytes + bytes) as u64 * u64::from(self.config.replicas)
+        (self.cx.memory.reserved_bytes() + bytes) as u64 * u64::from(self.cx.config.replicas)
     }
 
     pub(in crate::worker) fn has_margin(&self, bytes: usize) -> bool {
-        self.store.has_room((self.demand(bytes) + self.memory_share(MARGIN_PERCENT)) as usize)
+        self.cx.store.has_room((self.demand(bytes) + self.memory_share(MARGIN_PERCENT)) as usize)
     }
 
     /// Whether memory should be compacted for a write of this size.
     pub(in crate::worker) fn is_fragmented(&self, bytes: usize) -> bool {
-        self.store.used_bytes() + self.demand(bytes) > self.memory_share(COMPACTION_PERCENT)
-            && self.store.reclaimable_bytes() > self.memory_share(MARGIN_PERCENT)
+        self.cx.store.used_bytes() + self.demand(bytes) > self.memory_share(COMPACTION_PERCENT)
+            && self.cx.store.reclaimable_bytes() > self.memory_share(MARGIN_PERCENT)
     }
 }
 

@@ -1,64 +1,176 @@
-//! What all parts of a worker share.
+//! What all parts of a worker share, and borrow for the time of a call.
+//!
+//! Nothing here calls a part. Work for another part is left as a [`Task`].
 
+mod epochs;
 mod memory;
 mod pacing;
 mod peers;
 mod waits;
 
+#[cfg(feature = "mutations")]
+use std::collections::BTreeMap;
+use std::{collections::VecDeque, sync::Arc};
+
+#[cfg(feature = "mutations")]
+use twofold_proto::ids::{PartitionId, ViewNumber};
 use twofold_proto::{
-    ids::{Epoch, TransactionId},
-    links::{LinkEffect, LinkId},
-    message::{Coordinator, Kind, put_control},
+    config::ClusterConfig,
+    format::ClusterVersion,
+    ids::{Endpoint, Epoch, Incarnation, TransactionId},
+    links::{LinkEffect, LinkId, Links},
+    message::{Coordinator, Kind, Life, put_control},
+    time::{ClusterTime, Time},
 };
+use twofold_storage::store::Store;
 
 pub use self::pacing::Pace;
+use self::{epochs::OpenEpochs, memory::Memory, pacing::Pacing, peers::Peers, waits::Waits};
 pub(super) use self::{
     memory::{COMPACTION_PERCENT, TARGET_PERCENT, check_statement_bytes},
-    pacing::{BYTES_PER_UNIT, Job, LOCK_WORK, PARTITION_WORK, Pacing, ROW_WORK},
-    peers::{ClientPeer, DataPeer, Peer, Said},
-    waits::{Action, Waits, outstanding},
+    pacing::{BYTES_PER_UNIT, Job, LOCK_WORK, PARTITION_WORK, ROW_WORK},
+    peers::{ClientPeer, Peer, Said},
+    waits::{Action, outstanding},
 };
-use super::{Effect, Worker};
+#[cfg(feature = "mutations")]
+use super::observe::Observed;
+use super::{
+    Effect, Worker,
+    cold::SpillLimits,
+    metrics::Counters,
+    replica::{Membership, Outcomes, Partitions},
+    tasks::Task,
+    upkeep::Tables,
+};
 use crate::local::{FromWorker, Word};
+
+/// The surroundings of a worker's parts: plain values, and services that keep their own fields private.
+#[derive(Debug)]
+pub(super) struct Context {
+    pub config: Arc<ClusterConfig>,
+    pub spill_limits: SpillLimits,
+    pub own: Endpoint,
+    pub life: Life,
+    /// The highest cluster version that the node knows.
+    pub version: ClusterVersion,
+
+    /// The clocks, which never go back. `complete` is the newest epoch known to be complete, and is never after `epoch`.
+    pub now: Time,
+    pub time: ClusterTime,
+    pub epoch: Epoch,
+    pub complete: Epoch,
+
+    pub store: Store,
+    pub links: Links,
+    /// Empty between steps.
+    pub tasks: VecDeque<Task>,
+    pub effects: Vec<Effect>,
+    pub counters: Counters,
+    /// A buffer whose contents mean nothing between calls.
+    pub scratch: Vec<u8>,
+
+    pub membership: Membership,
+    pub partitions: Partitions,
+    pub peers: Peers,
+    pub tables: Tables,
+    pub outcomes: Outcomes,
+    pub epochs: OpenEpochs,
+    pub memory: Memory,
+    pub pacing: Pacing,
+    pub waits: Waits,
+
+    next_ticket: u64,
+    /// How many transactions the worker has begun that no client has asked for.
+    own_transactions: u64,
+    #[cfg(feature = "mutations")]
+    pub observed: Observed,
+    /// For the simulator: how many write sets it has confirmed; by partition, the last one's number, and under which view.
+    #[cfg(feature = "mutations")]
+    pub confirmed: (u64, BTreeMap<PartitionId, (u64, ViewNumber)>),
+    #[cfg(feature = "mutations")]
+    pub mutation: Option<crate::mutation::Mutation>,
+}
+
+impl Context {
+    pub fn new(
+        config: Arc<ClusterConfig>,
+        own: Endpoint,
+        incarnation: Incarnation,
+        data_memory: u64,
+    ) -> Context {
+        Context {
+            spill_limits: SpillLimits::default(),
+            own,
+            life: Life { node: own.node, incarnation },
+            version: ClusterVersion::default(),
+            now: Time::default(),
+            time: ClusterTime::default(),
+            epoch: Epoch::default(),
+            complete: Epoch::default(),
+            store: Store::new(config.partitions, data_memory),
+            links: Links::new(own, incarnation, &config.name),
+            tasks: VecDeque::new(),
+            effects: Vec::new(),
+            counters: Counters::default(),
+            scratch: Vec::new(),
+            membership: Membership::new(&config),
+            partitions: Partitions::new(config.partitions),
+            peers: Peers::default(),
+            tables: Tables::default(),
+            outcomes: Outcomes::default(),
+            epochs: OpenEpochs::default(),
+            memory: Memory::new(&config),
+            pacing: Pacing::default(),
+            waits: Waits::default(),
+            next_ticket: 1,
+            own_transactions: 0,
+            #[cfg(feature = "mutations")]
+            observed: Observed::default(),
+            #[cfg(feature = "mutations")]
+            confirmed: Default::default(),
+            #[cfg(feature = "mutations")]
+            mutation: None,
+            config,
+        }
+    }
+
+    /// A new number for something that waits. All parts draw from one series, so a ticket names its owner.
+    pub fn ticket(&mut self) -> u64 {
+        self.next_ticket += 1;
+        self.next_ticket - 1
+    }
+}
 
 impl Worker {
     /// Whether a deliberate fault is at work.
     #[cfg(feature = "mutations")]
     pub(super) fn mutated(&self, mutation: crate::mutation::Mutation) -> bool {
-        self.mutation == Some(mutation)
+        self.cx.mutation == Some(mutation)
     }
 
     pub(super) fn tell_node(&mut self, word: Word) {
-        self.effects.push(Effect::Node(FromWorker { worker: self.own.worker, word }));
+        self.cx.effects.push(Effect::Node(FromWorker { worker: self.cx.own.worker, word }));
     }
 
     pub(super) fn link_effect(&mut self, effect: LinkEffect) {
-        self.effects.push(Effect::Link(effect));
+        self.cx.effects.push(Effect::Link(effect));
     }
 
     /// Sends a control message to an endpoint of the view; to itself it is a task.
     pub(super) fn send_control<T: serde::Serialize>(&mut self, link: LinkId, kind: Kind, value: &T) {
-        if let Some(link) = self.links.get_mut(link) {
+        if let Some(link) = self.cx.links.get_mut(link) {
             link.send(kind as u8, 0, |out| put_control(out, value));
         }
     }
 
     pub(super) fn coordinator_here(&self) -> Coordinator {
-        Coordinator { endpoint: self.own, incarnation: self.life.incarnation }
+        Coordinator { endpoint: self.cx.own, incarnation: self.cx.life.incarnation }
     }
 
     /// The id of a transaction that no client has asked for. All workers of a node share a session.
     pub(super) fn own_transaction(&mut self) -> TransactionId {
-        self.own_transactions += 1;
-        let number = u64::from(self.own.worker.0) << 48 | self.own_transactions;
-        TransactionId { session: self.life.incarnation, number }
-    }
-
-    pub(super) fn less_open(&mut self, epoch: Epoch) {
-        match self.open_epochs.get_mut(&epoch) {
-            Some(1) => _ = self.open_epochs.remove(&epoch),
-            Some(open) => *open -= 1,
-            None => panic!("nothing of {epoch:?} is open: {:?}", self.open_epochs),
-        }
+        self.cx.own_transactions += 1;
+        let number = u64::from(self.cx.own.worker.0) << 48 | self.cx.own_transactions;
+        TransactionId { session: self.cx.life.incarnation, number }
     }
 }

@@ -13,10 +13,7 @@ use twofold_proto::{
     time::{Duration, Time},
 };
 
-use super::{
-    peers::Peer,
-    waits::{Action, outstanding},
-};
+use super::waits::{Action, outstanding};
 use crate::worker::Worker;
 
 /// The work of running an operation, or of changing a row or one of its index entries.
@@ -74,15 +71,15 @@ pub(in crate::worker) enum Job {
 
 #[derive(Debug, Default)]
 pub(in crate::worker) struct Pacing {
-    pub pace: Pace,
+    pace: Pace,
     /// This iteration's work on requests and jobs, on applying write sets, and on releasing locks.
     used: u64,
-    pub applied: u64,
-    pub released: u64,
+    applied: u64,
+    released: u64,
     /// Bytes that Redis commands have processed in this iteration. A command cannot be divided into slices.
-    pub commands: u64,
+    commands: u64,
     /// Bytes of checkpoints and redo that this iteration has loaded.
-    pub loaded: usize,
+    loaded: usize,
     jobs: VecDeque<Job>,
     /// Jobs that wait for the replicas to acknowledge their last slice, by number.
     paused: BTreeMap<u64, Job>,
@@ -90,9 +87,8 @@ pub(in crate::worker) struct Pacing {
     /// Jobs that wait for the redo to be flushed or for evictions, but no longer than until the next tick.
     throttled: Vec<Job>,
     /// Whether a takeover has been postponed.
-    pub has_takeovers: bool,
-    /// How many more slices of [`Worker::maintain`] may run before the next tick.
-    pub maintenance_slices: u8,
+    has_takeovers: bool,
+
     /// Since when clients have not been told of the commit in progress.
     busy_since: Option<Time>,
 }
@@ -151,8 +147,9 @@ impl Pacing {
         self.jobs.extend(self.throttled.drain(..));
     }
 
-    pub fn has_jobs(&self) -> bool {
-        !self.jobs.is_empty()
+    /// Whether a job or a takeover can be continued at once.
+    pub fn has_work(&self) -> bool {
+        !self.jobs.is_empty() || self.has_takeovers
     }
 
     /// The next job, unless this iteration has used up a slice.
@@ -176,6 +173,48 @@ impl Pacing {
         }
         std::mem::take(&mut self.has_takeovers)
     }
+
+    pub fn postpone_takeovers(&mut self) {
+        self.has_takeovers = true;
+    }
+
+    #[inline]
+    pub fn pace(&self) -> Pace {
+        self.pace
+    }
+
+    /// Whether this iteration has time left for applying write sets.
+    pub fn may_apply(&self) -> bool {
+        self.applied < self.pace.slice
+    }
+
+    pub fn charge_applying(&mut self, work: u64) {
+        self.applied += work;
+    }
+
+    /// Whether this iteration has time for so much more work on releasing locks.
+    #[inline]
+    pub fn may_release(&self, work: u64) -> bool {
+        self.released + work <= self.pace.slice
+    }
+
+    #[inline]
+    pub fn charge_releasing(&mut self, work: u64) {
+        self.released += work;
+    }
+
+    #[inline]
+    pub fn charge_commands(&mut self, bytes: u64) {
+        self.commands += bytes;
+    }
+
+    pub fn loaded_bytes(&self) -> usize {
+        self.loaded
+    }
+
+    pub fn charge_loading(&mut self, bytes: usize) {
+        self.loaded += bytes;
+    }
 }
 
 impl Worker {
@@ -185,42 +224,46 @@ impl Worker {
         if self.mutated(crate::mutation::Mutation::SkipPacing) {
             return;
         }
-        self.pacing.pace = pace;
+        self.cx.pacing.pace = pace;
     }
 
     pub(in crate::worker) fn postpone(&mut self, job: Job) {
-        self.counters.postponed += 1;
-        self.pacing.jobs.push_back(job);
+        self.cx.counters.postponed += 1;
+        self.cx.pacing.jobs.push_back(job);
     }
 
     /// Continues a job once the replicas have processed everything sent so far. They handle a whole frame in one step, so they
     /// rely on the primary to pace them.
     pub(in crate::worker) fn postpone_for_replicas(&mut self, job: Job) {
-        self.counters.postponed += 1;
-        self.pacing.next_pause += 1;
-        let number = self.pacing.next_pause;
-        self.pacing.paused.insert(number, job);
+        self.cx.counters.postponed += 1;
+        self.cx.pacing.next_pause += 1;
+        let number = self.cx.pacing.next_pause;
+        self.cx.pacing.paused.insert(number, job);
         let is_replica = |node| {
-            self.view.counts(node)
-                && self.view.replica_peers(&self.config, self.own.node).any(|peer| peer == node)
+            self.cx.membership.view().counts(node)
+                && self
+                    .cx
+                    .membership
+                    .view()
+                    .replica_peers(&self.cx.config, self.cx.own.node)
+                    .any(|peer| peer == node)
         };
-        let links = self.data_links.iter().filter(|(endpoint, _)| is_replica(endpoint.node));
-        let positions: Vec<_> = links.filter_map(|(_, &link)| outstanding(&self.links, link)).collect();
+        let links = self.cx.peers.data_links().iter().filter(|(endpoint, _)| is_replica(endpoint.node));
+        let positions: Vec<_> = links.filter_map(|(_, &link)| outstanding(&self.cx.links, link)).collect();
         for &(link, _) in &positions {
-            self.links.get_mut(link).into_iter().for_each(|link| link.want_acknowledgement());
+            self.cx.links.get_mut(link).into_iter().for_each(|link| link.want_acknowledgement());
         }
-        self.waits.add(positions.into_iter(), Action::Continue(number), &mut self.tasks);
+        self.cx.waits.add(positions.into_iter(), Action::Continue(number), &mut self.cx.tasks);
     }
 
     /// Keeps clients from timing out behind a commit that takes seconds.
-    pub(in crate::worker) fn announce_busy(&mut self) {
-        let is_committing = !self.unapplied.is_empty() || !self.pacing.is_idle();
-        if !is_committing || self.version < ClusterVersion::V6 {
-            self.pacing.busy_since = None;
-        } else if self.now.since(*self.pacing.busy_since.get_or_insert(self.now)) >= BUSY_EVERY {
-            self.pacing.busy_since = Some(self.now);
-            let clients = self.peers.iter().filter(|(_, peer)| matches!(peer, Peer::Client(_)));
-            for client in clients.map(|(link, _)| *link).collect::<Vec<_>>() {
+    pub(in crate::worker) fn announce_busy(&mut self, is_applying: bool) {
+        let is_committing = is_applying || !self.cx.pacing.is_idle();
+        if !is_committing || self.cx.version < ClusterVersion::V6 {
+            self.cx.pacing.busy_since = None;
+        } else if self.cx.now.since(*self.cx.pacing.busy_since.get_or_insert(self.cx.now)) >= BUSY_EVERY {
+            self.cx.pacing.busy_since = Some(self.cx.now);
+            for client in self.cx.peers.clients().map(|(link, _)| link).collect::<Vec<_>>() {
                 self.client_link(client)
                     .into_iter()
                     .for_each(|link| link.send(Kind::BusyOrd as u8, 0, |_| ()));

@@ -1,5 +1,7 @@
 //! The other ends of the links: workers and clients.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use twofold_proto::{
     error::Error,
     ids::{Endpoint, Epoch, Incarnation, ViewNumber},
@@ -53,60 +55,157 @@ pub(in crate::worker) struct ClientPeer {
     pub time_due: Time,
 }
 
+/// The peers of all links. A worker has a link to each other worker of each member of its view, and to no other worker.
+#[derive(Debug, Default)]
+pub(in crate::worker) struct Peers {
+    all: BTreeMap<LinkId, Peer>,
+    /// The links of the [`Peer::Data`] among them.
+    data_links: BTreeMap<Endpoint, LinkId>,
+    /// Clients that have too much to read; they go at the end of the step.
+    unread: BTreeSet<LinkId>,
+}
+
+impl Peers {
+    #[inline]
+    pub fn get(&self, link: LinkId) -> Option<&Peer> {
+        self.all.get(&link)
+    }
+
+    #[inline]
+    pub fn client(&self, link: LinkId) -> Option<&ClientPeer> {
+        if let Some(Peer::Client(client)) = self.all.get(&link) { Some(client) } else { None }
+    }
+
+    #[inline]
+    fn client_mut(&mut self, link: LinkId) -> Option<&mut ClientPeer> {
+        if let Some(Peer::Client(client)) = self.all.get_mut(&link) { Some(client) } else { None }
+    }
+
+    pub fn clients(&self) -> impl Iterator<Item = (LinkId, &ClientPeer)> {
+        self.all.iter().filter_map(
+            |(&link, peer)| if let Peer::Client(client) = peer { Some((link, client)) } else { None },
+        )
+    }
+
+    #[inline]
+    pub fn data_links(&self) -> &BTreeMap<Endpoint, LinkId> {
+        &self.data_links
+    }
+
+    pub fn add_worker(&mut self, link: LinkId, life: Life, endpoint: Endpoint) {
+        self.data_links.insert(endpoint, link);
+        self.all.insert(link, Peer::Data(DataPeer { life, endpoint, view: ViewNumber::default() }));
+    }
+
+    pub fn remove_worker(&mut self, endpoint: Endpoint) -> Option<LinkId> {
+        self.data_links.remove(&endpoint).inspect(|link| _ = self.all.remove(link))
+    }
+
+    /// A worker has announced a view on its link.
+    pub fn note_view(&mut self, link: LinkId, view: ViewNumber) {
+        if let Some(Peer::Data(peer)) = self.all.get_mut(&link) {
+            peer.view = peer.view.max(view);
+        }
+    }
+
+    pub fn add_client(&mut self, link: LinkId, session: Incarnation, now: Time) {
+        let client = ClientPeer { session, wanted: Epoch::default(), open: 0, lost: None, time_due: now };
+        self.all.insert(link, Peer::Client(client));
+    }
+
+    pub fn remove_client(&mut self, link: LinkId) -> Option<ClientPeer> {
+        if let Some(Peer::Client(client)) = self.all.remove(&link) { Some(client) } else { None }
+    }
+
+    /// Records since when a client has no connection, or that it has one.
+    pub fn set_lost(&mut self, link: LinkId, since: Option<Time>) {
+        if let Some(client) = self.client_mut(link) {
+            client.lost = since;
+        }
+    }
+
+    /// So many more requests or transactions of a client are open.
+    #[inline]
+    pub fn opened(&mut self, link: LinkId, count: usize) {
+        if let Some(client) = self.client_mut(link) {
+            client.open += count;
+        }
+    }
+
+    /// So many have ended. Those of a client that is gone are not counted any more.
+    #[inline]
+    pub fn ended(&mut self, link: LinkId, count: usize) {
+        if let Some(client) = self.client_mut(link) {
+            client.open -= count;
+        }
+    }
+
+    /// Notes that a client waits for an epoch to be durable. Returns false if it is gone.
+    pub fn await_durable(&mut self, link: LinkId, epoch: Epoch) -> bool {
+        self.client_mut(link).map(|client| client.wanted = client.wanted.max(epoch)).is_some()
+    }
+
+    /// The clients that wait for any epoch to be durable. Those that waited for this one at most stop waiting.
+    pub fn note_durable(&mut self, durable: Epoch) -> Vec<LinkId> {
+        let mut waiting = Vec::new();
+        for (&link, peer) in &mut self.all {
+            if let Peer::Client(client) = peer
+                && client.wanted > Epoch::default()
+            {
+                waiting.push(link);
+                if client.wanted <= durable {
+                    client.wanted = Epoch::default();
+                }
+            }
+        }
+        waiting
+    }
+
+    /// A client that must be disconnected because it does not read its responses.
+    #[inline]
+    pub fn pop_unread(&mut self) -> Option<LinkId> {
+        self.unread.pop_first()
+    }
+}
+
 impl Worker {
     /// The used link of a client that starts from the beginning. A client forgets its link when a view removes this node, and
     /// that view can be lost with the management nodes' data.
     pub(in crate::worker) fn abandoned_link(&self, hello: &Hello) -> Option<LinkId> {
-        let id = self.links.to(hello.from, hello.incarnation).filter(|_| hello.received == 0)?;
-        let is_used = self.links.get(id).is_some_and(|link| link.received() > 0 || link.acknowledged() > 0);
-        (is_used && matches!(self.peers.get(&id), Some(Peer::Client(_)))).then_some(id)
+        let id = self.cx.links.to(hello.from, hello.incarnation).filter(|_| hello.received == 0)?;
+        let is_used =
+            self.cx.links.get(id).is_some_and(|link| link.received() > 0 || link.acknowledged() > 0);
+        (is_used && self.cx.peers.client(id).is_some()).then_some(id)
     }
 
     /// Sends cluster time to the clients that are due for it. They count relative expiry times from it.
     pub(in crate::worker) fn announce_time(&mut self) {
-        if self.time == ClusterTime::default() {
+        if self.cx.time == ClusterTime::default() {
             return;
         }
-        for (&link, peer) in &mut self.peers {
+        for (&link, peer) in &mut self.cx.peers.all {
             if let Peer::Client(client) = peer
-                && client.time_due <= self.now
+                && client.time_due <= self.cx.now
                 && client.lost.is_none()
-                && let Some(link) = self.links.get_mut(link)
+                && let Some(link) = self.cx.links.get_mut(link)
                 && link.kept_bytes() <= CLIENT_LINK_BYTES_MAX
             {
-                client.time_due = self.now + ANNOUNCE_TIME_EVERY;
-                link.send(Kind::TimeOrd as u8, 0, |out| out.put_u64(self.time.0));
+                client.time_due = self.cx.now + ANNOUNCE_TIME_EVERY;
+                link.send(Kind::TimeOrd as u8, 0, |out| out.put_u64(self.cx.time.0));
             }
         }
     }
 
     pub(in crate::worker) fn session(&self, client: LinkId) -> Incarnation {
-        match self.peers.get(&client) {
-            Some(Peer::Client(client)) => client.session,
-            _ => Incarnation::default(),
-        }
-    }
-
-    /// Something of a client is open from now on.
-    pub(in crate::worker) fn opened(&mut self, client: LinkId) {
-        if let Some(Peer::Client(peer)) = self.peers.get_mut(&client) {
-            peer.open += 1;
-        }
-    }
-
-    /// Something of a client has ended. One that is gone is not counted any more.
-    pub(in crate::worker) fn ended(&mut self, client: LinkId) {
-        if let Some(Peer::Client(peer)) = self.peers.get_mut(&client) {
-            peer.open -= 1;
-        }
+        self.cx.peers.client(client).map_or(Incarnation::default(), |client| client.session)
     }
 
     /// The link to a client, for another message. A client that has far too much to read goes instead.
     #[inline]
     pub(in crate::worker) fn client_link(&mut self, client: LinkId) -> Option<&mut Link> {
-        let link = self.links.get_mut(client)?;
+        let link = self.cx.links.get_mut(client)?;
         if link.kept_bytes() > 2 * CLIENT_LINK_BYTES_MAX {
-            self.unread.insert(client);
+            self.cx.peers.unread.insert(client);
             return None;
         }
         Some(link)
@@ -145,9 +244,9 @@ impl Worker {
     }
 
     pub(in crate::worker) fn announce_view(&mut self, link: LinkId) {
-        let view = self.view.clone();
+        let view = self.cx.membership.view().clone();
         if view.number.0 > 0
-            && let Some(link) = self.links.get_mut(link)
+            && let Some(link) = self.cx.links.get_mut(link)
         {
             link.send(Kind::ViewOrd as u8, 0, |out| view.put(out));
         }

@@ -132,9 +132,9 @@ pub(in crate::worker) fn outstanding(links: &Links, link: LinkId) -> Option<(Lin
 impl Worker {
     /// `action`, once all replicas but those that are still being copied to have what was sent to them so far.
     pub(in crate::worker) fn when_replicated(&mut self, partition: PartitionId, action: Action) {
-        let links = &self.links;
-        let replicas = self.partitions[usize::from(partition.0)].replicas(Part::Included);
+        let links = &self.cx.links;
+        let replicas = self.cx.partitions[partition].replicas(Part::Included);
         let outstanding = replicas.filter_map(|link| outstanding(links, link));
-        self.waits.add(outstanding, action, &mut self.tasks);
+        self.cx.waits.add(outstanding, action, &mut self.cx.tasks);
     }
 }

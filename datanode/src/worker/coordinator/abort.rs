@@ -20,7 +20,7 @@ impl Worker {
 
     /// Ends a transaction that is not in Prepare, and tells its client at once if it waits, else with its next request.
     pub(in crate::worker) fn fail_coordinated(&mut self, id: TransactionId, error: Error) {
-        let Some(coordinated) = self.coordinated.get(&id) else { return };
+        let Some(coordinated) = self.coordinator.coordinated.get(&id) else { return };
         if coordinated.stage != Stage::Executing {
             // The participant refuses Prepare, or has been told the decision.
             return;
@@ -29,20 +29,20 @@ impl Worker {
         if let Some(statement) = self.abandon(id) {
             self.refuse_statement_of(client, &statement, TransactionState::Aborted, None, error);
         } else {
-            self.failed.insert(id, (self.now, error));
+            self.coordinator.failed.insert(id, (self.cx.now, error));
         }
     }
 
     /// Ends a transaction that is not in Prepare; the statement that it was in.
     pub(super) fn abandon(&mut self, id: TransactionId) -> Option<Statement> {
-        if self.coordinated.get(&id)?.stage != Stage::Executing {
+        if self.coordinator.coordinated.get(&id)?.stage != Stage::Executing {
             return None;
         }
-        self.counters.aborts += 1;
-        self.entering.decided(id, Outcome::Aborted);
-        let coordinated = self.coordinated.remove(&id).expect("just seen");
-        self.statement_bytes -= coordinated.statement.as_ref().map_or(0, Statement::held);
-        self.ended(coordinated.client);
+        self.cx.counters.aborts += 1;
+        self.coordinator.entering.decided(id, Outcome::Aborted);
+        let coordinated = self.coordinator.coordinated.remove(&id).expect("just seen");
+        self.cx.memory.release_from_statement(coordinated.statement.as_ref().map_or(0, Statement::held));
+        self.cx.peers.ended(coordinated.client, 1);
         for worker in coordinated.workers {
             self.tell_worker(worker, Kind::EndOrd, &id, Task::End(self.coordinator_here(), id));
         }
@@ -53,7 +53,8 @@ impl Worker {
     pub(in crate::worker) fn abort_session(&mut self, session: Incarnation) {
         let first = TransactionId { session, number: 0 };
         let last = TransactionId { session, number: u64::MAX };
-        let open: Vec<TransactionId> = self.coordinated.range(first..=last).map(|(id, _)| *id).collect();
+        let open: Vec<TransactionId> =
+            self.coordinator.coordinated.range(first..=last).map(|(id, _)| *id).collect();
         for id in open {
             self.abandon(id);
         }
@@ -69,10 +70,10 @@ impl Worker {
         let holds_on = !self.mutated(crate::mutation::Mutation::LoseRangeLocks);
         #[cfg(not(feature = "mutations"))]
         let holds_on = true;
-        let ids: Vec<TransactionId> = self.coordinated.keys().copied().collect();
+        let ids: Vec<TransactionId> = self.coordinator.coordinated.keys().copied().collect();
         for id in ids {
-            let coordinated = self.coordinated.get_mut(&id).expect("listed");
-            let map = &self.map;
+            let coordinated = self.coordinator.coordinated.get_mut(&id).expect("listed");
+            let map = self.cx.membership.map();
             let mut moved = BTreeSet::new();
             for (&partition, part) in &mut coordinated.parts {
                 let Some(primary) = map.primary(partition) else { continue };
@@ -107,9 +108,10 @@ impl Worker {
 
     /// Ends transactions that their clients have forgotten.
     pub(in crate::worker) fn end_idle_transactions(&mut self) {
-        let limit = Duration::from_millis(self.config.idle_transaction_ms.into());
-        let now = self.now;
+        let limit = Duration::from_millis(self.cx.config.idle_transaction_ms.into());
+        let now = self.cx.now;
         let idle: Vec<TransactionId> = self
+            .coordinator
             .coordinated
             .iter()
             .filter(|(_, transaction)| {
@@ -120,9 +122,9 @@ impl Worker {
             .collect();
         for id in idle {
             let text =
-                format!("the transaction was idle for more than {} ms", self.config.idle_transaction_ms);
+                format!("the transaction was idle for more than {} ms", self.cx.config.idle_transaction_ms);
             self.fail_coordinated(id, Error::new(ErrorCode::NoSuchTransaction, text));
         }
-        self.failed.retain(|_, (since, _)| now.since(*since) <= limit);
+        self.coordinator.failed.retain(|_, (since, _)| now.since(*since) <= limit);
     }
 }

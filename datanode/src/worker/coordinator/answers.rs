@@ -10,7 +10,7 @@ use twofold_proto::{
 };
 
 use super::{Committing, Stage, Statement};
-use crate::worker::{Worker, context::Peer};
+use crate::worker::Worker;
 
 /// The reply to a commit, for a client that does not receive the TC's answer.
 #[derive(Debug, Default)]
@@ -48,7 +48,7 @@ impl Committing {
 impl Worker {
     /// The reply of a transaction that this TC has committed and not yet finished; empty for any other.
     pub(in crate::worker) fn committed_reply(&self, id: TransactionId) -> &[u8] {
-        match self.coordinated.get(&id) {
+        match self.coordinator.coordinated.get(&id) {
             Some(known) if matches!(known.stage, Stage::Decided(Outcome::Committed(_))) => &known.reply.bytes,
             _ => &[],
         }
@@ -93,7 +93,7 @@ impl Worker {
         error: Error,
     ) {
         let refusal = TransactionRef { request, state, operation, error };
-        if matches!(self.peers.get(&client), Some(Peer::Client(_)))
+        if self.cx.peers.client(client).is_some()
             && let Some(link) = self.client_link(client)
         {
             link.send(Kind::TransactionRef as u8, 0, |out| put_control(out, &refusal));

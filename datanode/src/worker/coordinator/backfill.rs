@@ -106,7 +106,7 @@ impl Worker {
     /// The tables have changed, or the state of the copies.
     pub(in crate::worker) fn find_unentered(&mut self) {
         let mut indexes = BTreeMap::new();
-        for schema in self.tables.schemas().filter(|schema| schema.has_unique()) {
+        for schema in self.cx.tables.schemas().filter(|schema| schema.has_unique()) {
             let is_building = |index: &&Index| matches!(index.state, IndexState::Building { .. });
             let unique = schema.indexes.iter().filter(|index| index.is_unique());
             let building: Vec<IndexId> = unique.filter(is_building).map(|index| index.id).collect();
@@ -114,13 +114,13 @@ impl Worker {
                 indexes.insert(schema.id, building);
             }
         }
-        let state = self.steps.copies;
-        let copies = self.tables.schemas().filter_map(|schema| match (state, schema.copies?) {
+        let state = self.cx.membership.copy_state();
+        let copies = self.cx.tables.schemas().filter_map(|schema| match (state, schema.copies?) {
             (CopyState::Clearing, copies) => Some((copies, state)),
-            (CopyState::Filling, _) if self.groups.are_several() => Some((schema.id, state)),
+            (CopyState::Filling, _) if self.cx.membership.groups().are_several() => Some((schema.id, state)),
             _ => None,
         });
-        let entering = &mut self.entering;
+        let entering = &mut self.coordinator.entering;
         let earlier_copies = std::mem::replace(&mut entering.copies, copies.collect());
         entering.copies.keys().for_each(|&table| _ = indexes.entry(table).or_default());
         entering.left.retain(|(table, _), _| indexes.contains_key(table));
@@ -131,8 +131,8 @@ impl Worker {
             if building.iter().any(|index| known.is_none_or(|known| !known.contains(index)))
                 || entering.copies.contains_key(&table) && !earlier_copies.contains_key(&table)
             {
-                let served = (0..self.config.partitions).map(PartitionId);
-                let served = served.filter(|partition| self.partitions[usize::from(partition.0)].serving);
+                let served = (0..self.cx.config.partitions).map(PartitionId);
+                let served = served.filter(|partition| self.cx.partitions.serves(*partition));
                 entering.begin(table, served);
             }
         }
@@ -142,15 +142,15 @@ impl Worker {
 
     /// Goes on with the rows that unique indexes lack.
     pub(in crate::worker) fn enter_rows(&mut self) {
-        let entering = &self.entering;
+        let entering = &self.coordinator.entering;
         if entering.indexes.is_empty() || !entering.unbuildable.is_empty() || !self.has_lease() {
             return;
         }
         if !self.are_earlier_open() && self.check_writes().is_ok() {
-            for row in std::mem::take(&mut self.entering.again) {
+            for row in std::mem::take(&mut self.coordinator.entering.again) {
                 // Who serves it now, or again, begins anew.
-                let is_served = self.partitions[usize::from(row.partition.0)].serving;
-                if is_served && self.entering.indexes.contains_key(&row.table) {
+                let is_served = self.cx.partitions.serves(row.partition);
+                if is_served && self.coordinator.entering.indexes.contains_key(&row.table) {
                     self.enter_row(row);
                 }
             }
@@ -161,34 +161,34 @@ impl Worker {
     }
 
     fn are_earlier_open(&mut self) -> bool {
-        let (locks, indexes) = (&self.locks, &self.entering.indexes);
-        let earlier = self.entering.earlier.get_or_insert_with(|| {
-            let locals = self.locals.iter().filter(|(_, local)| {
+        let (locks, indexes) = (self.participant.locks(), &self.coordinator.entering.indexes);
+        let earlier = self.coordinator.entering.earlier.get_or_insert_with(|| {
+            let locals = self.participant.locals().iter().filter(|(_, local)| {
                 local.locks().any(|lock| {
                     locks.exclusive(lock).is_some() && indexes.contains_key(&locks.key(lock).table)
                 })
             });
             locals.map(|(slot, local)| (slot, local.id)).collect()
         });
-        earlier.retain(|&(slot, id)| self.locals.get(slot).is_some_and(|local| local.id == id));
+        earlier.retain(|&(slot, id)| self.participant.locals().get(slot).is_some_and(|local| local.id == id));
         !earlier.is_empty()
     }
 
     fn look_for_rows(&mut self) {
         let mut visited = 0;
-        while let Some((&(table, partition), &tag)) = self.entering.left.first_key_value() {
-            let concerns_copies = self.entering.copies.contains_key(&table);
+        while let Some((&(table, partition), &tag)) = self.coordinator.entering.left.first_key_value() {
+            let concerns_copies = self.coordinator.entering.copies.contains_key(&table);
             let most =
                 if concerns_copies && self.yields_to_requests() { UNDER_WAY_BUSY_MAX } else { UNDER_WAY_MAX };
-            let room = most.saturating_sub(self.entering.under_way.len());
+            let room = most.saturating_sub(self.coordinator.entering.under_way.len());
             if room == 0 || visited >= VISITED_MAX {
                 return;
             }
             visited += 1;
-            let schema = self.tables[table].clone();
+            let schema = self.cx.tables[table].clone();
             let (mut rows, mut fault, mut next) = (Vec::new(), None, None);
-            if self.partitions[usize::from(partition.0)].serving {
-                let (stored, behind) = self.store.rows_from(table, partition, tag, room);
+            if self.cx.partitions.serves(partition) {
+                let (stored, behind) = self.cx.store.rows_from(table, partition, tag, room);
                 next = behind;
                 visited += stored.len();
                 let mut skeleton = Vec::new();
@@ -214,8 +214,8 @@ impl Worker {
                 return self.note_unbuildable(table, None, error);
             }
             match next {
-                Some(tag) => _ = self.entering.left.insert((table, partition), tag),
-                None => _ = self.entering.left.remove(&(table, partition)),
+                Some(tag) => _ = self.coordinator.entering.left.insert((table, partition), tag),
+                None => _ = self.coordinator.entering.left.remove(&(table, partition)),
             }
             rows.into_iter().for_each(|row| self.enter_row(row));
         }
@@ -228,15 +228,15 @@ impl Worker {
             return;
         }
         let id = self.own_transaction();
-        let deletes = self.entering.clears(row.table);
+        let deletes = self.coordinator.entering.clears(row.table);
         let kind = if deletes { OperationKind::Delete } else { OperationKind::Read };
-        let operation = Operation::new(kind, &self.tables[row.table], row.key.clone());
+        let operation = Operation::new(kind, &self.cx.tables[row.table], row.key.clone());
         let mut operation = operation.expect("stored rows have keys of their tables");
         match deletes {
             true => operation.hash = operation.hash.moved(row.partition),
             false => operation.lock = LockMode::Shared,
         }
-        self.entering.under_way.insert(id, row);
+        self.coordinator.entering.under_way.insert(id, row);
         // As the youngest it makes way for everybody.
         let write = IndependentWrite { request: 0, number: id.number, timestamp: u64::MAX, commit_number: 0 };
         self.coordinate_write(LinkId::NONE, id, &write, &operation.to_bytes(), Default::default())
@@ -247,33 +247,40 @@ impl Worker {
     /// other indexes may want it.
     pub(super) fn cannot_enter(&mut self, id: TransactionId, index: Option<IndexId>, error: &Error) {
         let is_final = error.code.class() == ErrorClass::Permanent || error.code.is_out_of_space();
-        if is_final && let Some(row) = self.entering.under_way.get(&id) {
+        if is_final && let Some(row) = self.coordinator.entering.under_way.get(&id) {
             self.note_unbuildable(row.table, index, error.clone());
         }
     }
 
     /// An index of the table cannot be built: this one, if it is known which.
     fn note_unbuildable(&mut self, table: TableId, index: Option<IndexId>, error: Error) {
-        let Some(building) = self.entering.indexes.get(&table).filter(|building| !building.is_empty()) else {
+        let Some(building) =
+            self.coordinator.entering.indexes.get(&table).filter(|building| !building.is_empty())
+        else {
             return;
         };
         let index = index.filter(|index| building.contains(index)).unwrap_or(building[0]);
-        self.entering.unbuildable.entry(index).or_insert(error);
+        self.coordinator.entering.unbuildable.entry(index).or_insert(error);
         self.tell_unbuildable();
     }
 
     fn tell_unbuildable(&mut self) {
-        let first = self.entering.unbuildable.first_key_value().map(|(&index, error)| (index, error.clone()));
+        let first = self
+            .coordinator
+            .entering
+            .unbuildable
+            .first_key_value()
+            .map(|(&index, error)| (index, error.clone()));
         let index = first.as_ref().map(|(index, _)| *index);
-        if std::mem::replace(&mut self.entering.told_unbuildable, index) != index {
+        if std::mem::replace(&mut self.coordinator.entering.told_unbuildable, index) != index {
             self.tell_node(Word::Unbuildable(first));
         }
     }
 
     /// Tells the node once no row of this worker lacks an entry, and none will after a restart of the cluster.
     fn tell_entered(&mut self) {
-        let is_taking_over = !self.serves_all();
-        let entering = &mut self.entering;
+        let is_taking_over = !self.cx.partitions.serves_all(self.cx.own);
+        let entering = &mut self.coordinator.entering;
         let is_open = !entering.left.is_empty()
             || !entering.under_way.is_empty()
             || !entering.again.is_empty()
@@ -282,9 +289,9 @@ impl Worker {
             entering.done = None;
             return;
         }
-        let done = *entering.done.get_or_insert(self.epoch);
-        let told = (self.view.number, self.tables.catalog_version());
-        if self.redo.durable >= done && std::mem::replace(&mut entering.told, told) != told {
+        let done = *entering.done.get_or_insert(self.cx.epoch);
+        let told = (self.cx.membership.view().number, self.cx.tables.catalog_version());
+        if self.redo.durable() >= done && std::mem::replace(&mut entering.told, told) != told {
             self.tell_node(Word::Entered(told.0, told.1));
         }
     }

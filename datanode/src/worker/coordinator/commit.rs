@@ -18,11 +18,13 @@ use crate::worker::{Worker, participant::Origin, tasks::Task};
 impl Worker {
     /// The partition of an independent write that is prepared is handed over: from here on this worker is its TC as
     /// that of any other transaction, and asks the new primary.
-    pub(in crate::worker) fn coordinate_independent(&mut self, local: u32, header: &WriteSetHeader) {
-        let local = self.locals.get_mut(local).expect("it is prepared");
-        let (client, committing) = match local.origin {
+    pub(in crate::worker) fn coordinate_independent(
+        &mut self,
+        (origin, timestamp, result): (Origin, u64, Vec<u8>),
+        header: &WriteSetHeader,
+    ) {
+        let (client, committing) = match origin {
             Origin::Independent { client, request, .. } => {
-                let result = std::mem::take(&mut local.result);
                 (client, Some(Committing::Operation { request, result }))
             }
             _ => (LinkId::NONE, None),
@@ -30,11 +32,11 @@ impl Worker {
         // The write set already carries the reply to the new primary.
         let reply =
             Reply { partition: None, bytes: committing.as_ref().map(Committing::reply).unwrap_or_default() };
-        self.statement_bytes += reply.bytes.len();
-        let part = Part { operations: 1, endpoint: self.own, stamp: None, knows: false };
+        self.cx.memory.hold_for_statement(reply.bytes.len());
+        let part = Part { operations: 1, endpoint: self.cx.own, stamp: None, knows: false };
         let coordinated = Coordinated {
             client,
-            timestamp: local.age().0,
+            timestamp,
             serializable: false,
             stage: Stage::Preparing,
             parts: BTreeMap::from([(header.partition, part)]),
@@ -49,33 +51,33 @@ impl Worker {
             reply,
             commit_number: header.commit_number,
             prepared: header.prepared,
-            began: self.now,
-            last_used: self.now,
+            began: self.cx.now,
+            last_used: self.cx.now,
         };
-        *self.open_epochs.entry(header.prepared).or_default() += 1;
-        self.opened(client);
-        self.coordinated.insert(header.transaction, coordinated);
+        self.cx.epochs.open(header.prepared);
+        self.cx.peers.opened(client, 1);
+        self.coordinator.coordinated.insert(header.transaction, coordinated);
     }
 
     /// Asks all participants to prepare.
     pub(super) fn prepare_all(&mut self, id: TransactionId) {
-        let coordinated = self.coordinated.get_mut(&id).expect("it commits");
+        let coordinated = self.coordinator.coordinated.get_mut(&id).expect("it commits");
         (coordinated.stage, coordinated.unconfirmed) = (Stage::Preparing, coordinated.parts.len());
-        coordinated.prepared = self.epoch;
+        coordinated.prepared = self.cx.epoch;
         if let Some(committing) = coordinated.committing.as_ref().filter(|_| coordinated.wrote) {
             coordinated.reply.bytes = committing.reply();
-            self.statement_bytes += coordinated.reply.bytes.len();
+            self.cx.memory.hold_for_statement(coordinated.reply.bytes.len());
         }
-        *self.open_epochs.entry(self.epoch).or_default() += 1;
+        self.cx.epochs.open(self.cx.epoch);
         if coordinated.parts.is_empty() {
-            return self.conclude(id, Outcome::Committed(self.epoch));
+            return self.conclude(id, Outcome::Committed(self.cx.epoch));
         }
         let partitions = coordinated.parts.keys().copied().collect();
         self.send_prepare(id, partitions);
     }
 
     pub(super) fn send_prepare(&mut self, id: TransactionId, partitions: BTreeSet<PartitionId>) {
-        let coordinated = &self.coordinated[&id];
+        let coordinated = &self.coordinator.coordinated[&id];
         let participants: Vec<Participant> = coordinated
             .parts
             .iter()
@@ -93,9 +95,10 @@ impl Worker {
                 participants: participants.clone(),
                 partitions,
             };
-            if worker == self.own {
-                self.tasks.push_back(Task::Prepare(request, reply.into()));
-            } else if let Some(link) = self.data_links.get(&worker).and_then(|&link| self.links.get_mut(link))
+            if worker == self.cx.own {
+                self.cx.tasks.push_back(Task::Prepare(request, reply.into()));
+            } else if let Some(link) =
+                self.cx.peers.data_links().get(&worker).and_then(|&link| self.cx.links.get_mut(link))
             {
                 link.send(Kind::PrepareReq as u8, 0, |out| {
                     put_control(out, &request);
@@ -110,7 +113,7 @@ impl Worker {
         id: TransactionId,
         partitions: BTreeSet<PartitionId>,
     ) -> BTreeMap<Endpoint, Vec<PartitionId>> {
-        let parts = &self.coordinated[&id].parts;
+        let parts = &self.coordinator.coordinated[&id].parts;
         let mut workers: BTreeMap<Endpoint, Vec<PartitionId>> = BTreeMap::new();
         for partition in partitions {
             workers.entry(parts[&partition].endpoint).or_default().push(partition);
@@ -120,8 +123,8 @@ impl Worker {
 
     /// A participant is prepared (`PrepareConf`). `sender`: `None` is this worker.
     pub(in crate::worker) fn on_prepare_conf(&mut self, sender: Option<Endpoint>, conf: PrepareConf) {
-        let sender = sender.unwrap_or(self.own);
-        let Some(coordinated) = self.coordinated.get_mut(&conf.transaction) else { return };
+        let sender = sender.unwrap_or(self.cx.own);
+        let Some(coordinated) = self.coordinator.coordinated.get_mut(&conf.transaction) else { return };
         let Some(part) = coordinated.parts.get_mut(&conf.partition) else { return };
         // A primary that the newest view deposed does not count.
         if coordinated.stage != Stage::Preparing || part.endpoint != sender {
@@ -129,7 +132,7 @@ impl Worker {
         }
         coordinated.unconfirmed -= usize::from(part.stamp.replace(conf.stamp).is_none());
         #[cfg(feature = "mutations")]
-        if self.mutation == Some(crate::mutation::Mutation::CommitOnFirstConfirmation) {
+        if self.cx.mutation == Some(crate::mutation::Mutation::CommitOnFirstConfirmation) {
             return self.conclude(conf.transaction, Outcome::Committed(conf.stamp));
         }
         if coordinated.unconfirmed == 0
@@ -141,9 +144,9 @@ impl Worker {
 
     /// A participant refuses (`PrepareRef`).
     pub(in crate::worker) fn on_prepare_ref(&mut self, sender: Option<Endpoint>, refusal: PrepareRef) {
-        let sender = sender.unwrap_or(self.own);
+        let sender = sender.unwrap_or(self.cx.own);
         let id = refusal.transaction;
-        let Some(coordinated) = self.coordinated.get_mut(&id) else { return };
+        let Some(coordinated) = self.coordinator.coordinated.get_mut(&id) else { return };
         let part = coordinated.parts.get(&refusal.partition);
         if coordinated.stage != Stage::Preparing || part.is_none_or(|part| part.endpoint != sender) {
             return;
@@ -151,7 +154,7 @@ impl Worker {
         let client = coordinated.client;
         match coordinated.committing.take() {
             Some(Committing::Transaction { request, held, .. }) => {
-                self.statement_bytes -= held;
+                self.cx.memory.release_from_statement(held);
                 self.refuse_transaction(client, request, TransactionState::Aborted, None, refusal.error);
             }
             Some(Committing::Operation { request, .. }) => {
@@ -164,19 +167,19 @@ impl Worker {
 
     /// The outcome is known: tells the client, then the participants.
     fn conclude(&mut self, id: TransactionId, outcome: Outcome) {
-        let coordinated = self.coordinated.get_mut(&id).expect("it was prepared");
+        let coordinated = self.coordinator.coordinated.get_mut(&id).expect("it was prepared");
         (coordinated.stage, coordinated.unconfirmed) = (Stage::Decided(outcome), coordinated.parts.len());
         let (client, committing) = (coordinated.client, coordinated.committing.take());
         let commit_number = coordinated.commit_number;
-        self.counters.rows_entered += u64::from(self.entering.decided(id, outcome));
+        self.cx.counters.rows_entered += u64::from(self.coordinator.entering.decided(id, outcome));
         let (read_only, parts) =
             (!coordinated.wrote, coordinated.parts.keys().copied().collect::<BTreeSet<_>>());
         match outcome {
             Outcome::Committed(epoch) => {
-                self.counters.commits += 1;
+                self.cx.counters.commits += 1;
                 match committing {
                     Some(Committing::Transaction { request, results, held }) => {
-                        self.statement_bytes -= held;
+                        self.cx.memory.release_from_statement(held);
                         let state = TransactionState::Committed;
                         let conf = TransactionConf { request, state, epoch, results: results.len() as u16 };
                         self.answer_transaction(client, &conf, &results);
@@ -188,11 +191,11 @@ impl Worker {
                 }
                 if read_only {
                     // Participants let go when they confirmed, and keep nothing that could be asked for.
-                    self.outcomes.keep_read(id, commit_number, epoch);
+                    self.cx.outcomes.keep_read(id, commit_number, epoch);
                     return self.finish(id);
                 }
             }
-            Outcome::Aborted => self.counters.aborts += 1,
+            Outcome::Aborted => self.cx.counters.aborts += 1,
         }
         self.send_decision(id, outcome, parts);
     }
@@ -205,9 +208,9 @@ impl Worker {
     ) {
         for (worker, partitions) in self.by_worker(id, partitions) {
             let request = DecideReq { transaction: id, outcome, partitions };
-            if worker == self.own {
-                self.tasks.push_back(Task::Decide(request));
-            } else if let Some(&link) = self.data_links.get(&worker) {
+            if worker == self.cx.own {
+                self.cx.tasks.push_back(Task::Decide(request));
+            } else if let Some(&link) = self.cx.peers.data_links().get(&worker) {
                 self.send_control(link, Kind::DecideReq, &request);
             }
         }
@@ -215,8 +218,8 @@ impl Worker {
 
     /// A participant and its replicas know the decision (`DecideConf`). `sender`: `None` is this worker.
     pub(in crate::worker) fn on_decide_conf(&mut self, sender: Option<Endpoint>, conf: DecideConf) {
-        let sender = sender.unwrap_or(self.own);
-        let Some(coordinated) = self.coordinated.get_mut(&conf.transaction) else { return };
+        let sender = sender.unwrap_or(self.cx.own);
+        let Some(coordinated) = self.coordinator.coordinated.get_mut(&conf.transaction) else { return };
         if !matches!(coordinated.stage, Stage::Decided(_)) {
             return;
         }
@@ -232,15 +235,15 @@ impl Worker {
 
     /// Everybody knows: forgets the transaction.
     fn finish(&mut self, id: TransactionId) {
-        let coordinated = self.coordinated.remove(&id).expect("it was decided");
-        self.statement_bytes -= coordinated.reply.bytes.len();
-        self.ended(coordinated.client);
-        self.less_open(coordinated.prepared);
+        let coordinated = self.coordinator.coordinated.remove(&id).expect("it was decided");
+        self.cx.memory.release_from_statement(coordinated.reply.bytes.len());
+        self.cx.peers.ended(coordinated.client, 1);
+        self.cx.epochs.close(coordinated.prepared);
     }
 
     /// What was decided, of a transaction that is not forgotten yet.
     pub(in crate::worker) fn coordinated_outcome(&self, id: TransactionId) -> Option<Outcome> {
-        match self.coordinated.get(&id)?.stage {
+        match self.coordinator.coordinated.get(&id)?.stage {
             Stage::Decided(outcome) => Some(outcome),
             _ => None,
         }

@@ -75,7 +75,7 @@ struct Asked {
 
 /// What a statement does to entries of unique indexes, and to copies.
 #[derive(Debug, Default)]
-pub(in crate::worker) struct Entries {
+pub(super) struct Entries {
     /// Of each: how often it comes more than it goes, and the last operation that has to do with it. A row that a statement changes
     /// twice may come to where it was.
     changes: BTreeMap<Entry, (i32, u16)>,
@@ -310,10 +310,10 @@ pub(super) fn nearest<'a>(
 impl Worker {
     /// Has the entries and copies changed that a statement concerns, whose operations have run.
     pub(super) fn change_entries(&mut self, id: TransactionId, mut statement: Statement) {
-        match statement.entries.operations(&self.tables, &self.groups) {
+        match statement.entries.operations(&self.cx.tables, self.cx.membership.groups()) {
             Ok((count, operations)) => {
                 if statement.entries.asked.iter().any(|asked| asked.entry.is_copy()) {
-                    self.coordinated.get_mut(&id).expect("it has a statement").uses_copies = true;
+                    self.coordinator.coordinated.get_mut(&id).expect("it has a statement").uses_copies = true;
                 }
                 statement.first = 0;
                 let sent = self.send_operations(id, statement, count, &operations);

@@ -137,7 +137,7 @@ impl Step {
 
 /// The work of one statement.
 #[derive(Debug, Default)]
-pub(in crate::worker) struct ForeignKeys {
+pub(super) struct ForeignKeys {
     reported: Vec<Reported>,
     /// The reads that lock parents, by table and key, so that all statements lock them in the same order.
     parents: BTreeMap<(TableId, Vec<u8>), (Step, Operation)>,

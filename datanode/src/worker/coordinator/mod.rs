@@ -1,4 +1,14 @@
-//! The TC: drives transactions that clients began here. Statements go to the primaries, then Prepare, then the decision.
+//! The coordinator (TC): drives transactions that clients began here. Statements go to the primaries, then Prepare, then the decision.
+//!
+//! It reaches the participant of its own worker only through tasks, as it reaches others through messages.
+//!
+//! | module | responsibility |
+//! |---|---|
+//! | `requests`, `answers` | what clients ask, and are told |
+//! | `statement`, `rounds`, `segments` | sending operations, in one round or several |
+//! | `entries`, `foreign_keys` | the follow-ups that primaries report |
+//! | `commit`, `abort` | the end of a transaction |
+//! | `backfill` | the worker's own transactions that give existing rows their entries and copies |
 
 mod abort;
 mod answers;
@@ -11,20 +21,24 @@ mod rounds;
 mod segments;
 mod statement;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+};
 
 use twofold_proto::{
+    error::Error,
     ids::{Endpoint, Epoch, PartitionId, TransactionId},
     links::LinkId,
     message::{
-        ExecuteRef, Kind, LockOptions, Outcome, TABLE_LOCK_TIMESTAMP, TransactionReport, TransactionStage,
+        ExecuteRef, Kind, LockOptions, Outcome, Report, Subject, TABLE_LOCK_TIMESTAMP, TransactionReport,
+        TransactionStage,
     },
     partition_set::PartitionSet,
     time::Time,
 };
 
-pub(super) use self::backfill::Entering;
-use self::{answers::Reply, entries::Entries, rounds::Round, segments::Segments};
+use self::{answers::Reply, backfill::Entering, entries::Entries, rounds::Round, segments::Segments};
 use super::{Worker, tasks::Task};
 
 /// A participant, as its TC sees it.
@@ -52,10 +66,10 @@ enum Stage {
 
 /// A statement under way.
 #[derive(Debug)]
-pub(super) struct Statement {
+struct Statement {
     /// The client's request.
     request: u32,
-    pub number: u32,
+    number: u32,
     commit: bool,
     begins: bool,
     /// Workers that have not answered.
@@ -63,14 +77,14 @@ pub(super) struct Statement {
     /// By operation; none once it has failed.
     results: Vec<Option<Vec<u8>>>,
     result_bytes: usize,
-    pub failure: Option<ExecuteRef>,
+    failure: Option<ExecuteRef>,
     /// It is an independent write, and answered as such.
     alone: bool,
-    pub entries: Entries,
+    entries: Entries,
     options: LockOptions,
     round: Option<Box<Round>>,
     /// The position of the first of the operations that are being sent.
-    pub first: u16,
+    first: u16,
     segments: Option<Box<Segments>>,
 }
 
@@ -89,7 +103,7 @@ impl Statement {
     }
 
     /// Fails: its results are needed no more. Returns the bytes that were held for them.
-    pub fn fail(&mut self, failure: ExecuteRef) -> usize {
+    fn fail(&mut self, failure: ExecuteRef) -> usize {
         let held = self.held();
         (self.results, self.result_bytes, self.round, self.failure) = (Vec::new(), 0, None, Some(failure));
         self.segments = None;
@@ -112,8 +126,8 @@ enum Committing {
 
 /// A transaction that is coordinated here.
 #[derive(Debug)]
-pub(super) struct Coordinated {
-    pub client: LinkId,
+struct Coordinated {
+    client: LinkId,
     timestamp: u64,
     serializable: bool,
     stage: Stage,
@@ -123,34 +137,34 @@ pub(super) struct Coordinated {
     unconfirmed: usize,
     /// Workers that ran something for it, locks or not.
     workers: BTreeSet<Endpoint>,
-    pub statement: Option<Statement>,
+    statement: Option<Statement>,
     wrote: bool,
     /// It has only asked for locks on tables, so nothing has checked yet whether the cluster accepts writes.
     is_unchecked: bool,
     /// It has locked rows of all partitions, under the view of then.
     everywhere: bool,
     /// It has read or written copies of a fully replicated table.
-    pub uses_copies: bool,
+    uses_copies: bool,
     /// The request that asked for the commit, not answered yet.
     committing: Option<Committing>,
     reply: Reply,
     commit_number: u64,
     /// The epoch in which Prepare was sent.
     prepared: Epoch,
-    pub began: Time,
+    began: Time,
     last_used: Time,
 }
 
 impl Coordinated {
     /// Whether a switch of the `moving` partitions would abort it, and it began by `since` or holds table locks.
-    pub fn deserves_grace(&self, moving: &PartitionSet, since: Time) -> bool {
+    fn deserves_grace(&self, moving: &PartitionSet, since: Time) -> bool {
         self.stage == Stage::Executing
             && (self.began <= since || self.timestamp == TABLE_LOCK_TIMESTAMP)
             && (self.everywhere || self.parts.keys().any(|&partition| moving.contains(partition)))
     }
 
     /// What there is to tell of it.
-    pub fn report(&self, transaction: TransactionId, client: Endpoint, now: Time) -> TransactionReport {
+    fn report(&self, transaction: TransactionId, client: Endpoint, now: Time) -> TransactionReport {
         let stage = match (self.stage, &self.statement) {
             (Stage::Executing, None) => TransactionStage::Idle,
             (Stage::Executing, Some(_)) => TransactionStage::Executing,
@@ -169,11 +183,68 @@ impl Coordinated {
     }
 }
 
+/// The transactions that this worker coordinates.
+///
+/// Each counts as an open request of its client. From Prepare until all participants know the decision, it holds its epoch open.
+#[derive(Debug, Default)]
+pub(super) struct CoordinatorState {
+    coordinated: BTreeMap<TransactionId, Coordinated>,
+    /// Transactions that ended without their client's wish; it hears why with its next request.
+    failed: BTreeMap<TransactionId, (Time, Error)>,
+    /// Whether all workers can yield locks, so that statements can take theirs in [order](rounds).
+    orders_locks: bool,
+    entering: Entering,
+}
+
+impl CoordinatorState {
+    #[inline]
+    pub fn len(&self) -> usize {
+        self.coordinated.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.coordinated.is_empty()
+    }
+
+    pub fn contains(&self, id: TransactionId) -> bool {
+        self.coordinated.contains_key(&id)
+    }
+
+    pub fn order_locks(&mut self) {
+        self.orders_locks = true;
+    }
+
+    pub fn entering(&self) -> &Entering {
+        &self.entering
+    }
+
+    /// See [`Entering::serves`].
+    pub fn restart_backfill(&mut self, partition: PartitionId) {
+        self.entering.serves(partition);
+    }
+
+    /// When the oldest transaction began.
+    pub fn oldest(&self) -> Option<Time> {
+        self.coordinated.values().map(|transaction| transaction.began).min()
+    }
+
+    /// Whether any transaction [deserves grace](Coordinated::deserves_grace).
+    pub fn deserves_grace(&self, moving: &PartitionSet, since: Time) -> bool {
+        self.coordinated.values().any(|open| open.deserves_grace(moving, since))
+    }
+
+    /// The transactions that began by this time and have used copies of fully replicated tables.
+    pub fn users_of_copies(&self, since: Time) -> Vec<TransactionId> {
+        let users = self.coordinated.iter().filter(|(_, open)| open.uses_copies && open.began <= since);
+        users.map(|(id, _)| *id).collect()
+    }
+}
+
 impl Worker {
     fn tell_worker<T: serde::Serialize>(&mut self, worker: Endpoint, kind: Kind, value: &T, task: Task) {
-        if worker == self.own {
-            self.tasks.push_back(task);
-        } else if let Some(&link) = self.data_links.get(&worker) {
+        if worker == self.cx.own {
+            self.cx.tasks.push_back(task);
+        } else if let Some(&link) = self.cx.peers.data_links().get(&worker) {
             self.send_control(link, kind, value);
         }
     }
@@ -189,6 +260,26 @@ impl Worker {
                 + committing
                 + coordinated.reply.bytes.len()
         };
-        self.coordinated.values().map(of).sum()
+        self.coordinator.coordinated.values().map(of).sum()
+    }
+
+    /// Reports at most `limit` transactions. Returns where to continue.
+    pub(super) fn report_transactions(
+        &self,
+        from: TransactionId,
+        limit: usize,
+        report: &mut Report,
+    ) -> Option<Subject> {
+        for (&id, coordinated) in
+            self.coordinator.coordinated.range((Bound::Included(from), Bound::Unbounded))
+        {
+            if report.transactions.len() >= limit {
+                return Some(Subject::Transactions(id));
+            }
+            // Without a client it is the worker's own.
+            let client = self.cx.links.get(coordinated.client).map_or(self.cx.own, |link| link.peer());
+            report.transactions.push(coordinated.report(id, client, self.cx.now));
+        }
+        None
     }
 }

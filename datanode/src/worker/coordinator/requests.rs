@@ -42,9 +42,12 @@ impl Worker {
         let request = TransactionReq::parse(&mut reader)?;
         let operations = reader.rest();
         let id = TransactionId { session: self.session(client), number: request.number };
-        self.counters.statements += 1;
-        let now = self.now;
-        if request.has(BEGIN) && !self.coordinated.contains_key(&id) && !self.disowned.contains(id) {
+        self.cx.counters.statements += 1;
+        let now = self.cx.now;
+        if request.has(BEGIN)
+            && !self.coordinator.coordinated.contains_key(&id)
+            && !self.disowned.contains(id)
+        {
             // Reads and DROP TABLE must stay possible while writes are refused.
             let is_unchecked = locks_only_tables(&request, operations);
             let checked = self.check_statement(client);
@@ -55,10 +58,10 @@ impl Worker {
             }
             self.coordinate(client, id, &request).is_unchecked = is_unchecked;
         }
-        let Some(coordinated) = self.coordinated.get_mut(&id) else {
+        let Some(coordinated) = self.coordinator.coordinated.get_mut(&id) else {
             let unknown =
                 || Error::new(ErrorCode::NoSuchTransaction, format!("transaction {} is not open", id.number));
-            let error = self.failed.remove(&id).map_or_else(unknown, |(_, error)| error);
+            let error = self.coordinator.failed.remove(&id).map_or_else(unknown, |(_, error)| error);
             self.refuse_transaction(client, request.request, TransactionState::Aborted, None, error);
             return Ok(());
         };
@@ -79,14 +82,14 @@ impl Worker {
             let conf = TransactionConf {
                 request: request.request,
                 state: TransactionState::Aborted,
-                epoch: self.epoch,
+                epoch: self.cx.epoch,
                 results: 0,
             };
             self.answer_transaction(client, &conf, &[]);
             return Ok(());
         }
         if request.has(UNDO) {
-            let workers = self.coordinated[&id].workers.clone();
+            let workers = self.coordinator.coordinated[&id].workers.clone();
             let undo = UndoOrd { transaction: id, statement: request.statement };
             for worker in workers {
                 self.tell_worker(worker, Kind::UndoOrd, &undo, Task::Undo(self.coordinator_here(), undo));
@@ -100,7 +103,7 @@ impl Worker {
             return Ok(());
         }
         if request.has(COMMIT) {
-            let coordinated = self.coordinated.get_mut(&id).expect("checked above");
+            let coordinated = self.coordinator.coordinated.get_mut(&id).expect("checked above");
             coordinated.commit_number = request.commit_number;
         }
         self.begin_statement(id, &request, operations, false, options)
@@ -129,11 +132,11 @@ impl Worker {
             reply: Reply::default(),
             commit_number: 0,
             prepared: Epoch::default(),
-            began: self.now,
-            last_used: self.now,
+            began: self.cx.now,
+            last_used: self.cx.now,
         };
-        self.opened(client);
-        self.coordinated.entry(id).insert_entry(coordinated).into_mut()
+        self.cx.peers.opened(client, 1);
+        self.coordinator.coordinated.entry(id).insert_entry(coordinated).into_mut()
     }
 
     /// An independent write that has to change entries of unique indexes, or copies: a transaction of several participants, answered
@@ -146,7 +149,7 @@ impl Worker {
         operation: &[u8],
         options: LockOptions,
     ) -> Result<(), Malformed> {
-        if self.coordinated.contains_key(&id) {
+        if self.coordinator.coordinated.contains_key(&id) {
             return Err(Malformed("WriteReq: the transaction is already in progress"));
         }
         let &IndependentWrite { request, number, timestamp, commit_number } = write;
@@ -171,8 +174,8 @@ impl Worker {
             return Err(Malformed("TransactionReq: too large"));
         }
         let may_split =
-            self.tables.has_foreign_keys() && request.operations > 1 && !options.skips_foreign_keys;
-        let split = || Segments::split(operations, request.operations, request.has(COMMIT), &self.tables);
+            self.cx.tables.has_foreign_keys() && request.operations > 1 && !options.skips_foreign_keys;
+        let split = || Segments::split(operations, request.operations, request.has(COMMIT), &self.cx.tables);
         let statement = Statement {
             request: request.request,
             number: request.statement,

@@ -68,10 +68,10 @@ impl Worker {
         }
         let selection = match (round.blocked, round.next) {
             (Some((index, blocker)), _) => {
-                self.counters.ordered_waits += 1;
+                self.cx.counters.ordered_waits += 1;
                 for &worker in &round.workers {
                     // A deadlock probe could overtake the order, and find the transaction waiting with a lock that it has given up.
-                    let confirm = (worker != blocker && worker != self.own).then_some(statement.number);
+                    let confirm = (worker != blocker && worker != self.cx.own).then_some(statement.number);
                     statement.waits.extend(confirm.map(|_| worker));
                     // An operation that locks a range everywhere takes the workers in ascending order. One that is about to
                     // fail keeps nothing.
@@ -87,8 +87,9 @@ impl Worker {
                 let next = Some(Selection::Only(index, blocker));
                 statement.round =
                     Some(Box::new(Round { next, blocked: None, entries: Vec::new(), ..*round }));
-                self.statement_bytes += statement.held();
-                self.coordinated.get_mut(&id).expect("it has a statement").statement = Some(statement);
+                self.cx.memory.hold_for_statement(statement.held());
+                self.coordinator.coordinated.get_mut(&id).expect("it has a statement").statement =
+                    Some(statement);
                 self.statement_answered(id);
                 return None;
             }
@@ -102,7 +103,8 @@ impl Worker {
 
     /// The workers that a transaction's statement waits for.
     pub(in crate::worker) fn workers_of_statement(&self, id: TransactionId) -> Vec<Endpoint> {
-        let statement = self.coordinated.get(&id).and_then(|coordinated| coordinated.statement.as_ref());
+        let statement =
+            self.coordinator.coordinated.get(&id).and_then(|coordinated| coordinated.statement.as_ref());
         statement.map(|statement| statement.waits.iter().copied().collect()).unwrap_or_default()
     }
 }

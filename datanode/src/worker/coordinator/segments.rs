@@ -105,7 +105,7 @@ impl Worker {
         id: TransactionId,
         mut statement: Statement,
     ) -> Option<Statement> {
-        match statement.entries.foreign_keys.as_mut().map_or(Ok(()), |work| work.end_round(&self.tables)) {
+        match statement.entries.foreign_keys.as_mut().map_or(Ok(()), |work| work.end_round(&self.cx.tables)) {
             Ok(()) => return Some(statement),
             Err((operation, error)) => self.fail_statement(id, statement, Some(operation), error),
         }
@@ -122,14 +122,14 @@ impl Worker {
             return Some(statement);
         }
         statement.entries.end_round();
-        let coordinated = self.coordinated.get_mut(&id).expect("it has a statement");
+        let coordinated = self.coordinator.coordinated.get_mut(&id).expect("it has a statement");
         let mut round = None;
         if let Some(work) = &mut statement.entries.foreign_keys {
             #[cfg(feature = "mutations")]
             {
-                work.skips_parent_locks = self.mutation == Some(crate::mutation::Mutation::SkipParentLock);
+                work.skips_parent_locks = self.cx.mutation == Some(crate::mutation::Mutation::SkipParentLock);
             }
-            match work.next_round(&self.tables, &self.spread, statement.entries.binding) {
+            match work.next_round(&self.cx.tables, self.cx.membership.spread(), statement.entries.binding) {
                 Ok(next) => round = next.map(|(count, operations)| (0, count, operations)),
                 Err((operation, error)) => {
                     self.fail_statement(id, statement, Some(operation), error);
@@ -144,12 +144,12 @@ impl Worker {
             }
             return Some(statement);
         };
-        if self.now.since(coordinated.last_used) >= BUSY_EVERY {
-            coordinated.last_used = self.now;
+        if self.cx.now.since(coordinated.last_used) >= BUSY_EVERY {
+            coordinated.last_used = self.cx.now;
             let client = coordinated.client;
             self.client_link(client).into_iter().for_each(|link| link.send(Kind::BusyOrd as u8, 0, |_| ()));
         }
-        self.pacing.charge(u64::from(end - first) * ROW_WORK);
+        self.cx.pacing.charge(u64::from(end - first) * ROW_WORK);
         statement.first = first;
         self.send_operations(id, statement, end, &operations).expect("they were encoded or checked here");
         None
@@ -171,7 +171,7 @@ impl Worker {
             open: true,
             error,
         });
-        self.coordinated.get_mut(&id).expect("it has a statement").statement = Some(statement);
+        self.coordinator.coordinated.get_mut(&id).expect("it has a statement").statement = Some(statement);
         self.statement_answered(id);
     }
 }

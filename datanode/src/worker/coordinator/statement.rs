@@ -56,41 +56,49 @@ impl Worker {
         let (mut locking, mut locks_at_several, mut next) = (None, false, None);
         let mut parts: BTreeMap<Endpoint, (u16, Vec<u8>)> = BTreeMap::new();
         let mut reader = Reader::new(operations, "operations");
-        let reads_copies = self.steps.copies == CopyState::Readable;
+        let reads_copies = self.cx.membership.copy_state() == CopyState::Readable;
         #[cfg(feature = "mutations")]
         let reads_copies = reads_copies || self.mutated(crate::mutation::Mutation::ReadUnfilledCopies);
-        let coordinated = self.coordinated.get_mut(&id).expect("it has a statement");
+        let coordinated = self.coordinator.coordinated.get_mut(&id).expect("it has a statement");
         let (mut lost, mut at_rows) = (None, Vec::new());
         for index in statement.first..count {
             let before = reader.rest();
             let operation = OperationRef::parse(&mut reader)?;
             let bytes = &before[..before.len() - reader.rest().len()];
             let is_locked = lock_mode(&operation, coordinated.serializable).is_some();
-            let copy = self.group.filter(|_| reads_copies).and_then(|group| {
-                nearest(&operation, is_locked, &self.tables, &self.groups, group, &mut at_rows)
+            let copy = self.cx.membership.group().filter(|_| reads_copies).and_then(|group| {
+                nearest(
+                    &operation,
+                    is_locked,
+                    &self.cx.tables,
+                    self.cx.membership.groups(),
+                    group,
+                    &mut at_rows,
+                )
             });
             if !selection.has_operation(index) {
                 continue;
             }
-            self.counters.copies_read += u64::from(copy.is_some());
+            self.cx.counters.copies_read += u64::from(copy.is_some());
             coordinated.uses_copies |= copy.is_some();
             let operation = copy.unwrap_or(operation);
-            let own = operation.hash.partition(self.config.partitions);
+            let own = operation.hash.partition(self.cx.config.partitions);
             if statement.alone {
                 coordinated.reply.partition.get_or_insert(own);
             }
             let everywhere =
                 operation.kind == OperationKind::LockRange && LockedRange::of(&operation)?.everywhere;
             coordinated.everywhere |= everywhere;
-            if self.tables.has_foreign_keys() && statement.entries.binding.is_none() {
+            if self.cx.tables.has_foreign_keys() && statement.entries.binding.is_none() {
                 statement.entries.binding = Binding::split(operation.body).0;
             }
             next = matches!(selection, Selection::Only(..))
                 .then_some(Selection::From(index + u16::from(!everywhere)));
             // What all workers are to lock counts as an operation of one partition of each.
-            let partitions = if everywhere { &self.spread[..] } else { std::slice::from_ref(&own) };
+            let partitions =
+                if everywhere { self.cx.membership.spread() } else { std::slice::from_ref(&own) };
             for &partition in partitions {
-                let Some(primary) = self.map.primary(partition) else {
+                let Some(primary) = self.cx.membership.map().primary(partition) else {
                     lost = Some(partition);
                     continue;
                 };
@@ -143,8 +151,8 @@ impl Worker {
         }
         let is_tentative = locks_at_several
             && match options.when_locked {
-                WhenLocked::Wait => self.locks.is_in_arrival_order(),
-                WhenLocked::Fail => self.version >= ClusterVersion::V14,
+                WhenLocked::Wait => self.coordinator.orders_locks,
+                WhenLocked::Fail => self.cx.version >= ClusterVersion::V14,
                 WhenLocked::Skip => false,
             };
         if is_tentative || next.is_some() {
@@ -154,18 +162,19 @@ impl Worker {
         let flags = flag(coordinated.serializable, SERIALIZABLE)
             | flag(is_tentative, TENTATIVE)
             | flag(statement.alone || of_entries, ALONE)
-            | flag(!of_entries && self.entering.is_under_way(id), ENTER);
+            | flag(!of_entries && self.coordinator.entering.is_under_way(id), ENTER);
         let (timestamp, number) = (coordinated.timestamp, statement.number);
         let paced = flag(statement.is_stepwise(), PACED);
-        self.statement_bytes += statement.held();
+        self.cx.memory.hold_for_statement(statement.held());
         coordinated.statement = Some(statement);
         for (worker, (count, operations)) in parts {
             let request =
                 ExecuteReq { transaction: id, timestamp, statement: number, flags, operations: count };
-            if worker == self.own {
+            if worker == self.cx.own {
                 let request = ExecuteReq { flags: flags | paced, ..request };
-                self.tasks.push_back(Task::Execute { request, operations, options });
-            } else if let Some(link) = self.data_links.get(&worker).and_then(|&link| self.links.get_mut(link))
+                self.cx.tasks.push_back(Task::Execute { request, operations, options });
+            } else if let Some(link) =
+                self.cx.peers.data_links().get(&worker).and_then(|&link| self.cx.links.get_mut(link))
             {
                 link.send_locking(Kind::ExecuteReq, options, |out| {
                     request.encode(out);
@@ -200,7 +209,7 @@ impl Worker {
         entries: &[u8],
         blocked: Option<u16>,
     ) -> Result<(), Malformed> {
-        let Some(coordinated) = self.coordinated.get_mut(&id) else { return Ok(()) };
+        let Some(coordinated) = self.coordinator.coordinated.get_mut(&id) else { return Ok(()) };
         let Some(statement) = coordinated.statement.as_mut().filter(|statement| statement.number == number)
         else {
             return Ok(());
@@ -212,14 +221,14 @@ impl Worker {
         if statement.entries.under_way() {
             let entries = &mut statement.entries;
             let changed = |(place, result): (u16, Vec<u8>)| {
-                entries.changed(place, &result, &self.tables, self.steps.copies)
+                entries.changed(place, &result, &self.cx.tables, self.cx.membership.copy_state())
             };
             if let Err((operation, error)) = results.into_iter().try_for_each(changed)
                 && statement.failure.is_none()
             {
                 let (operation, open) = (Some(operation), true);
                 let failure = ExecuteRef { transaction: id, statement: number, operation, open, error };
-                self.statement_bytes -= statement.fail(failure);
+                self.cx.memory.release_from_statement(statement.fail(failure));
             }
             statement.waits.remove(&sender);
             self.statement_answered(id);
@@ -238,23 +247,23 @@ impl Worker {
             }
             let bytes = entries.len() + results.iter().map(|(_, result)| result.len()).sum::<usize>();
             statement.result_bytes += bytes;
-            self.statement_bytes += bytes;
+            self.cx.memory.hold_for_statement(bytes);
             for (index, result) in results {
                 if let Some(place) = statement.results.get_mut(usize::from(index)) {
                     let replaced = place.replace(result).map_or(0, |earlier| earlier.len());
                     statement.result_bytes -= replaced;
-                    self.statement_bytes -= replaced;
+                    self.cx.memory.release_from_statement(replaced);
                 }
             }
             let error = if statement.result_bytes > TRANSACTION_BYTES_MAX {
                 Some(results_too_large())
             } else {
-                check_statement_bytes(self.own, self.statement_bytes).err()
+                check_statement_bytes(self.cx.own, self.cx.memory.statement_bytes()).err()
             };
             if let Some(error) = error {
                 let (operation, open) = (None, true);
                 let failure = ExecuteRef { transaction: id, statement: number, operation, open, error };
-                self.statement_bytes -= statement.fail(failure);
+                self.cx.memory.release_from_statement(statement.fail(failure));
             }
         }
         statement.waits.remove(&sender);
@@ -265,14 +274,14 @@ impl Worker {
     /// A worker could not run its part (`ExecuteRef`).
     pub(in crate::worker) fn on_execute_ref(&mut self, sender: Endpoint, mut failure: ExecuteRef) {
         let id = failure.transaction;
-        let Some(coordinated) = self.coordinated.get_mut(&id) else { return };
+        let Some(coordinated) = self.coordinator.coordinated.get_mut(&id) else { return };
         let statement =
             coordinated.statement.as_mut().filter(|statement| statement.number == failure.statement);
         let Some(statement) = statement else { return };
-        statement.entries.explain(&mut failure, &self.tables);
+        statement.entries.explain(&mut failure, &self.cx.tables);
         // The failure that ends the transaction counts most, then the first.
         if statement.failure.as_ref().is_none_or(|other| other.open && !failure.open) {
-            self.statement_bytes -= statement.fail(failure);
+            self.cx.memory.release_from_statement(statement.fail(failure));
         }
         statement.waits.remove(&sender);
         self.statement_answered(id);
@@ -280,12 +289,12 @@ impl Worker {
 
     /// Goes on if all workers have answered.
     pub(super) fn statement_answered(&mut self, id: TransactionId) {
-        let coordinated = self.coordinated.get_mut(&id).expect("it has a statement");
+        let coordinated = self.coordinator.coordinated.get_mut(&id).expect("it has a statement");
         let Some(mut statement) = coordinated.statement.take_if(|statement| statement.waits.is_empty())
         else {
             return;
         };
-        self.statement_bytes -= statement.held();
+        self.cx.memory.release_from_statement(statement.held());
         let client = coordinated.client;
         if let Some(failure) = statement.failure.take() {
             let whole = !failure.open || (statement.begins && statement.commit);
@@ -309,7 +318,7 @@ impl Worker {
         {
             if result.first() == Some(&(ResultCode::NotFound as u8)) {
                 // A row that has gone needs no entries.
-                self.entering.end(id);
+                self.coordinator.entering.end(id);
             }
             self.abandon(id);
             return self.answer_operation(client, statement.request, result);
@@ -319,8 +328,8 @@ impl Worker {
         }
         let Some(statement) = self.continue_statement(id, statement) else { return };
         let (held, coordinated) =
-            (statement.held(), self.coordinated.get_mut(&id).expect("it has a statement"));
-        if !statement.entries.have_changed && self.entering.end_unless_deleting(id) {
+            (statement.held(), self.coordinator.coordinated.get_mut(&id).expect("it has a statement"));
+        if !statement.entries.have_changed && self.coordinator.entering.end_unless_deleting(id) {
             self.abandon(id);
             return;
         }
@@ -328,7 +337,7 @@ impl Worker {
             let Statement { request, mut results, alone, .. } = statement;
             coordinated.committing = Some(match alone {
                 false => {
-                    self.statement_bytes += held;
+                    self.cx.memory.hold_for_statement(held);
                     Committing::Transaction { request, results, held }
                 }
                 true => {
@@ -341,7 +350,7 @@ impl Worker {
         let conf = TransactionConf {
             request: statement.request,
             state: TransactionState::Open,
-            epoch: self.epoch,
+            epoch: self.cx.epoch,
             results: statement.results.len() as u16,
         };
         self.answer_transaction(client, &conf, &statement.results);
@@ -349,6 +358,6 @@ impl Worker {
 
     /// Whether a statement of a transaction that is coordinated here is under way.
     pub(in crate::worker) fn is_in_statement(&self, id: TransactionId) -> bool {
-        self.coordinated.get(&id).is_some_and(|coordinated| coordinated.statement.is_some())
+        self.coordinator.coordinated.get(&id).is_some_and(|coordinated| coordinated.statement.is_some())
     }
 }

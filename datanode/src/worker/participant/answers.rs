@@ -19,7 +19,7 @@ impl Worker {
     ) {
         let conf = PrepareConf { transaction, partition, stamp };
         match self.link_to_coordinator(&coordinator) {
-            None => self.tasks.push_back(Task::Prepared(conf)),
+            None => self.cx.tasks.push_back(Task::Prepared(conf)),
             Some(link) => self.send_control(link, Kind::PrepareConf, &conf),
         }
     }
@@ -33,17 +33,17 @@ impl Worker {
     ) {
         let conf = DecideConf { transaction, partition };
         match self.link_to_coordinator(&coordinator) {
-            None => self.tasks.push_back(Task::DecideConfirmed(conf)),
+            None => self.cx.tasks.push_back(Task::DecideConfirmed(conf)),
             Some(link) => self.send_control(link, Kind::DecideConf, &conf),
         }
     }
 
     /// `None`: this worker itself. A coordinator that is gone has a link that is gone.
     fn link_to_coordinator(&self, coordinator: &Coordinator) -> Option<LinkId> {
-        if coordinator.endpoint == self.own && coordinator.incarnation == self.life.incarnation {
+        if coordinator.endpoint == self.cx.own && coordinator.incarnation == self.cx.life.incarnation {
             return None;
         }
-        Some(self.links.to(coordinator.endpoint, coordinator.incarnation).unwrap_or(LinkId::NONE))
+        Some(self.cx.links.to(coordinator.endpoint, coordinator.incarnation).unwrap_or(LinkId::NONE))
     }
 
     /// Refuses Prepare, once the replicas have dropped what this primary may lack of the transaction: else one of them
@@ -54,8 +54,8 @@ impl Worker {
         transaction: TransactionId,
         partition: PartitionId,
     ) {
-        for link in self.partitions[usize::from(partition.0)].replicas(Part::Included) {
-            if let Some(link) = self.links.get_mut(link) {
+        for link in self.cx.partitions[partition].replicas(Part::Included) {
+            if let Some(link) = self.cx.links.get_mut(link) {
                 link.want_acknowledgement();
             }
         }
@@ -69,14 +69,16 @@ impl Worker {
         partition: PartitionId,
     ) {
         let lacks = || {
-            let text =
-                format!("node {} has lost its lease, or some of the transaction's operations", self.own.node);
+            let text = format!(
+                "node {} has lost its lease, or some of the transaction's operations",
+                self.cx.own.node
+            );
             Error::new(ErrorCode::PrimaryChanged, text)
         };
-        let error = self.refused.get(&transaction).map_or_else(lacks, |(_, error)| error.clone());
+        let error = self.participant.refused.get(&transaction).map_or_else(lacks, |(_, error)| error.clone());
         let refusal = PrepareRef { transaction, partition, error };
         match self.link_to_coordinator(&coordinator) {
-            None => self.tasks.push_back(Task::PrepareRefused(refusal)),
+            None => self.cx.tasks.push_back(Task::PrepareRefused(refusal)),
             Some(link) => self.send_control(link, Kind::PrepareRef, &refusal),
         }
     }

@@ -156,11 +156,11 @@ impl Worker {
             Ok::<_, Malformed>((range, Reader::new(operation.key, "search").u16()?))
         };
         let ((id, range), limit) = parse().map_err(|malformed| (true, malformed.into()))?;
-        if !self.serves_all() {
-            let text = format!("node {} is taking over partitions", self.own.node);
+        if !self.cx.partitions.serves_all(self.cx.own) {
+            let text = format!("node {} is taking over partitions", self.cx.own.node);
             return Err((false, Error::new(ErrorCode::NotServing, text)));
         }
-        let Some(index) = schema.index(id).filter(|_| self.store.index_reader(schema.id, id).is_some())
+        let Some(index) = schema.index(id).filter(|_| self.cx.store.index_reader(schema.id, id).is_some())
         else {
             let text = format!("index number {id} of table `{}` is not available on this node", schema.name);
             return Err((true, Error::new(ErrorCode::StaleSchema, text)));
@@ -171,12 +171,13 @@ impl Worker {
                 && local.writes > 0
                 && local.tables.contains(&schema.id)
         };
-        let writers: Vec<u32> = self.locals.iter().filter(is_writer).map(|(slot, _)| slot).collect();
-        let start = self.pacing.start();
+        let writers: Vec<u32> =
+            self.participant.locals.iter().filter(is_writer).map(|(slot, _)| slot).collect();
+        let start = self.cx.pacing.start();
         if !writers.iter().all(|&writer| self.index_pending(writer, schema, index, start)) {
             return Ok(Progress::Waits(Wait::Turn));
         }
-        self.pacing.charge((self.locals.len() + self.write_sets.len()) as u64);
+        self.cx.pacing.charge((self.participant.locals.len() + self.write_sets.len()) as u64);
         let blockers =
             self.putting_into(writers.into_iter().filter(|writer| *writer != slot), schema, index, &range);
         #[cfg(feature = "mutations")]
@@ -186,8 +187,15 @@ impl Worker {
             return Ok(Progress::Waits(self.await_end(slot, blockers)));
         }
         let found = self.candidates(slot, schema, id, range, limit.into());
-        let results =
-            &mut self.locals.get_mut(slot).expect("it runs").statement.as_mut().expect("it runs").results;
+        let results = &mut self
+            .participant
+            .locals
+            .get_mut(slot)
+            .expect("it runs")
+            .statement
+            .as_mut()
+            .expect("it runs")
+            .results;
         results.put_u16(position);
         put_block_with(results, |out| found.encode(out));
         Ok(Progress::Done)
@@ -195,7 +203,7 @@ impl Worker {
 
     /// Brings a transaction's [`PendingIndex`] up to date. Returns false if the slice that began at `start` ends first.
     pub(super) fn index_pending(&mut self, slot: u32, schema: &Schema, index: &Index, start: u64) -> bool {
-        let local = self.locals.get_mut(slot).expect("it has written");
+        let local = self.participant.locals.get_mut(slot).expect("it has written");
         let pending = local.extra.get_or_insert_default().pending_indexes.entry(index.id).or_default();
         if pending.complete_at == Some(local.writes) {
             return true;
@@ -203,16 +211,16 @@ impl Worker {
         for here in local.partitions.iter().filter(|here| !here.writes.is_empty()) {
             let entered = pending.entered.entry(here.partition).or_default();
             while let Some(write) = here.writes.get(*entered) {
-                if self.pacing.is_over(start) {
+                if self.cx.pacing.is_over(start) {
                     return false;
                 }
                 let entry = entry_of(schema, index, &here.image(write));
-                self.pacing.charge(if entry.is_some() { ROW_WORK } else { 1 });
+                self.cx.pacing.charge(if entry.is_some() { ROW_WORK } else { 1 });
                 pending.entries.extend(entry.map(|entry| ((entry, *entered as u32), here.partition)));
                 *entered += 1;
             }
         }
-        self.pacing.charge(local.partitions.iter().len() as u64);
+        self.cx.pacing.charge(local.partitions.iter().len() as u64);
         pending.complete_at = Some(local.writes);
         true
     }
@@ -225,14 +233,18 @@ impl Worker {
         index: &Index,
         range: &EntryRange,
     ) -> Vec<Blocker> {
-        let blocker =
-            |slot| Some(Blocker::Lock(self.locals.get(slot)?.pending_in(index.id, range).next()?.lock, slot));
+        let blocker = |slot| {
+            Some(Blocker::Lock(
+                self.participant.locals.get(slot)?.pending_in(index.id, range).next()?.lock,
+                slot,
+            ))
+        };
         let mut blockers: Vec<Blocker> = open.filter_map(blocker).collect();
         let mut examined = 0;
         let prepared = self.write_sets.iter().find(|(_, write_set)| {
             let is_in_range =
                 |image| entry_of(schema, index, &image).is_some_and(|entry| range.contains(&entry));
-            if !self.serves(write_set.header.partition) || !write_set.may_write(schema.id) {
+            if !self.cx.partitions.serves(write_set.header.partition) || !write_set.may_write(schema.id) {
                 return false;
             }
             examined += write_set.header.images;
@@ -241,7 +253,7 @@ impl Worker {
                 || write_set.images().any(is_in_range)
         });
         blockers.extend(prepared.map(|(number, _)| Blocker::WriteSet(number)));
-        self.pacing.charge(u64::from(examined.min(IMAGES_EXAMINED_MAX)) * LOCK_WORK);
+        self.cx.pacing.charge(u64::from(examined.min(IMAGES_EXAMINED_MAX)) * LOCK_WORK);
         blockers
     }
 
@@ -253,7 +265,7 @@ impl Worker {
         range: EntryRange,
         limit: usize,
     ) -> Found {
-        let local = self.locals.get(slot).expect("it runs");
+        let local = self.participant.locals.get(slot).expect("it runs");
         let free = REQUEST_BYTES.saturating_sub(local.statement.as_ref().expect("it runs").results.len());
         let (mut found, mut work) = (Found::default(), 0);
         // The committed and the pending rows each get the whole allowance, so that both advance.
@@ -271,15 +283,15 @@ impl Worker {
             true
         };
         let (mut committed, mut pending) = ((0, 0), (0, 0));
-        let mut reader = self.store.index_reader(schema.id, index).expect("the caller has checked");
+        let mut reader = self.cx.store.index_reader(schema.id, index).expect("the caller has checked");
         reader.visit(&range.from, range.to.as_deref(), |entry, partition, row| {
-            visit(&mut committed, entry, self.serves(partition).then(|| row.key()))
+            visit(&mut committed, entry, self.cx.partitions.serves(partition).then(|| row.key()))
         });
         let own = local.pending_in(index, &range);
         #[cfg(feature = "mutations")]
-        let own = own.filter(|_| self.mutation != Some(crate::mutation::Mutation::ForgetOwnChildren));
+        let own = own.filter(|_| self.cx.mutation != Some(crate::mutation::Mutation::ForgetOwnChildren));
         { own }.all(|row| visit(&mut pending, row.entry, Some(row.image.key)));
-        self.pacing.charge(work);
+        self.cx.pacing.charge(work);
         found
     }
 }

@@ -25,23 +25,24 @@ const PROBES_REMEMBERED: usize = 4;
 impl Worker {
     /// Starts a search for a cycle through a waiting transaction.
     pub(super) fn search_deadlock(&mut self, slot: u32) {
-        let Some(local) = self.locals.get(slot) else { return };
+        let Some(local) = self.participant.locals.get(slot) else { return };
         let Some(waiting) = local.waiting() else { return };
         // It holds no lock. A cycle through its place in the queue is found by a later waiter.
         if local.is_independent() && matches!(waiting.wait, Wait::Lock(_)) {
             return;
         }
-        self.lock_waits.probes.push_back((self.now + PROBE_EVERY, slot, waiting.number));
-        if self.locks.is_in_arrival_order() {
-            self.next_ticket += 1;
-            self.follow(self.next_ticket - 1, &mut Vec::new(), slot);
+        self.participant.lock_waits.probes.push_back((self.cx.now + PROBE_EVERY, slot, waiting.number));
+        if self.participant.locks.is_in_arrival_order() {
+            let number = self.cx.ticket();
+            self.follow(number, &mut Vec::new(), slot);
         }
     }
 
     pub(in crate::worker) fn repeat_deadlock_searches(&mut self) {
-        let (now, mut searches) = (self.now, 0);
+        let (now, mut searches) = (self.cx.now, 0);
         while searches < PROBES_PER_TICK
-            && let Some((_, slot, number)) = self.lock_waits.probes.pop_front_if(|(due, ..)| *due <= now)
+            && let Some((_, slot, number)) =
+                self.participant.lock_waits.probes.pop_front_if(|(due, ..)| *due <= now)
         {
             if self.lock_wait(slot).is_some_and(|wait| wait.number == number) {
                 searches += 1;
@@ -51,22 +52,22 @@ impl Worker {
     }
 
     pub(in crate::worker) fn lock_wait(&self, slot: u32) -> Option<LockWait> {
-        let local = self.locals.get(slot)?;
+        let local = self.participant.locals.get(slot)?;
         let number = local
             .waiting()
             .filter(|waiting| !matches!(waiting.wait, Wait::Turn | Wait::Memory | Wait::Rows(_)))?
             .number;
         // The client retries an independent write unnoticed, which makes it the best victim.
         let timestamp = if local.is_independent() { u64::MAX } else { local.timestamp };
-        Some(LockWait { transaction: local.id, timestamp, worker: self.own, number })
+        Some(LockWait { transaction: local.id, timestamp, worker: self.cx.own, number })
     }
 
     /// The edges of a waiter. One that is compatible with the holders has an edge to the head of the queue instead, because
     /// aborting that transaction also breaks the cycle.
     pub(in crate::worker) fn awaited(&self, slot: u32) -> SmallVec<[u32; 4]> {
         if let Some(Wait::Lock(lock)) =
-            self.locals.get(slot).and_then(Local::waiting).map(|waiting| waiting.wait)
-            && let Some(first) = self.locks.queued_behind(lock, slot)
+            self.participant.locals.get(slot).and_then(Local::waiting).map(|waiting| waiting.wait)
+            && let Some(first) = self.participant.locks.queued_behind(lock, slot)
         {
             return smallvec![first];
         }
@@ -74,7 +75,11 @@ impl Worker {
     }
 
     fn waiting_slot(&self, id: TransactionId) -> Option<u32> {
-        self.local_ids.get(&id).or_else(|| self.lock_waits.independent.get(&id)).copied()
+        self.participant
+            .local_ids
+            .get(&id)
+            .or_else(|| self.participant.lock_waits.independent.get(&id))
+            .copied()
     }
 
     /// Extends a probe's path by the wait of a local transaction, and visits its blockers.
@@ -82,7 +87,7 @@ impl Worker {
         let Some(wait) = self.lock_wait(slot) else { return };
         #[cfg(feature = "mutations")]
         if self.mutated(crate::mutation::Mutation::IgnoreRangeWaits)
-            && self.lock_waits.barred.contains_key(&slot)
+            && self.participant.lock_waits.barred.contains_key(&slot)
         {
             return;
         }
@@ -90,7 +95,7 @@ impl Worker {
             return;
         }
         let probe = (path.first().unwrap_or(&wait).worker, number);
-        let statement = self.locals.get_mut(slot).and_then(|local| local.statement.as_mut());
+        let statement = self.participant.locals.get_mut(slot).and_then(|local| local.statement.as_mut());
         let probes = &mut statement.and_then(|statement| statement.waits.as_mut()).expect("it waits").probes;
         if probes.contains(&probe) {
             return;
@@ -99,8 +104,9 @@ impl Worker {
         probes.insert(0, probe);
         path.push(wait);
         for blocker in self.awaited(slot) {
-            self.pacing.charge(LOCK_WORK);
-            let Some(local) = self.locals.get(blocker).filter(|local| !local.prepared && !local.has_ended)
+            self.cx.pacing.charge(LOCK_WORK);
+            let Some(local) =
+                self.participant.locals.get(blocker).filter(|local| !local.prepared && !local.has_ended)
             else {
                 continue;
             };
@@ -109,7 +115,7 @@ impl Worker {
                 let youngest =
                     (0..cycle.len()).max_by_key(|&at| (cycle[at].timestamp, cycle[at].transaction));
                 cycle.rotate_left(youngest.map_or(0, |at| at + 1));
-                self.tasks.push_back(Task::Cycle(CycleOrd { cycle, confirmed: 0 }));
+                self.cx.tasks.push_back(Task::Cycle(CycleOrd { cycle, confirmed: 0 }));
             } else if self.lock_wait(blocker).is_some() {
                 self.follow(number, path, blocker);
             } else if let Origin::Coordinated(coordinator) = local.origin {
@@ -121,9 +127,9 @@ impl Worker {
     }
 
     fn send_probe(&mut self, worker: Endpoint, probe: ProbeOrd) {
-        if worker == self.own {
-            self.tasks.push_back(Task::Probe(probe));
-        } else if let Some(&link) = self.data_links.get(&worker) {
+        if worker == self.cx.own {
+            self.cx.tasks.push_back(Task::Probe(probe));
+        } else if let Some(&link) = self.cx.peers.data_links().get(&worker) {
             self.send_control(link, Kind::ProbeOrd, &probe);
         }
     }
@@ -147,8 +153,8 @@ impl Worker {
             }
         }
         while let Some(&wait) = order.cycle.get(order.confirmed) {
-            if wait.worker != self.own {
-                if let Some(&link) = self.data_links.get(&wait.worker) {
+            if wait.worker != self.cx.own {
+                if let Some(&link) = self.cx.peers.data_links().get(&wait.worker) {
                     self.send_control(link, Kind::CycleOrd, &order);
                 }
                 return;
@@ -156,15 +162,18 @@ impl Worker {
             order.confirmed += 1;
             let next = order.cycle[order.confirmed % order.cycle.len()].transaction;
             let is_next = |blocker: &u32| {
-                self.locals.get(*blocker).is_some_and(|local| local.id == next && !local.has_ended)
+                self.participant
+                    .locals
+                    .get(*blocker)
+                    .is_some_and(|local| local.id == next && !local.has_ended)
             };
             let still_waits =
                 |slot: &u32| self.lock_wait(*slot) == Some(wait) && self.awaited(*slot).iter().any(is_next);
             let Some(slot) = self.waiting_slot(wait.transaction).filter(still_waits) else { return };
             if order.confirmed == order.cycle.len() {
-                self.counters.deadlocks += 1;
+                self.cx.counters.deadlocks += 1;
                 #[cfg(feature = "mutations")]
-                self.observed.cycles.push(order.cycle.clone());
+                self.cx.observed.cycles.push(order.cycle.clone());
                 let text = format!(
                     "deadlock of {} transactions while waiting for {}",
                     order.cycle.len(),

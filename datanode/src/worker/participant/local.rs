@@ -81,13 +81,13 @@ impl LocalPartition {
 
 /// The partitions of a transaction at this worker, in no order.
 #[derive(Debug, Default)]
-pub(in crate::worker) struct Partitions {
+pub(in crate::worker) struct LocalPartitions {
     list: SmallVec<[LocalPartition; 1]>,
     /// By partition, its position in a long list. An entry is valid only if the list has that partition there.
     places: Option<Box<[u16; PARTITIONS as usize]>>,
 }
 
-impl Partitions {
+impl LocalPartitions {
     #[inline]
     fn place(&self, partition: PartitionId) -> Option<usize> {
         let Some(places) = &self.places else {
@@ -297,7 +297,7 @@ pub(in crate::worker) struct Local {
     pub id: TransactionId,
     pub timestamp: u64,
     pub origin: Origin,
-    pub partitions: Partitions,
+    pub partitions: LocalPartitions,
     /// Memory of its locks and pending versions, as `transaction_memory` counts it.
     pub bytes: usize,
     /// The number of its pending versions, with those that are prepared.

@@ -17,7 +17,6 @@ use super::{
 use crate::worker::{
     Worker,
     context::{Job, check_statement_bytes},
-    read::Observer,
 };
 
 /// How much longer a statement waits at a time for rows of a commit that is being applied.
@@ -38,11 +37,19 @@ pub(in crate::worker) enum Blocker {
 
 /// The transaction behind a [`Blocker`]. Slots and lock IDs are reused, so a blocker counts only while its owner is the same.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::worker) struct Owner {
+struct Owner {
     slot: u32,
     transaction: TransactionId,
     /// The tag of the locked key, or 0.
     tag: u32,
+}
+
+/// A statement that waits until the first of its blockers has gone. That one has its ticket.
+#[derive(Debug)]
+pub(super) struct Blocked {
+    pub slot: u32,
+    pub transaction: TransactionId,
+    blockers: Vec<(Blocker, Option<Owner>)>,
 }
 
 #[derive(Debug, Default)]
@@ -50,11 +57,13 @@ pub(in crate::worker) struct LockWaits {
     /// The slots of waiting transactions, by the time at which they give up.
     deadlines: BTreeSet<(Time, u32)>,
     /// Those that are independent writes, so that they can be found by their ID.
-    pub independent: BTreeMap<TransactionId, u32>,
+    pub(super) independent: BTreeMap<TransactionId, u32>,
     /// The writes that wait for range locks, by slot.
-    pub barred: BTreeMap<u32, Barred>,
+    pub(super) barred: BTreeMap<u32, Barred>,
     /// When to search for a deadlock again: the slot and the number of its wait.
-    pub probes: VecDeque<(Time, u32, u64)>,
+    pub(super) probes: VecDeque<(Time, u32, u64)>,
+    /// The statements that wait for other transactions outside the queue of a lock, by ticket.
+    pub(super) blocked: BTreeMap<u64, Blocked>,
 }
 
 impl LockWaits {
@@ -67,37 +76,56 @@ impl LockWaits {
     pub fn next_deadline(&self) -> Option<Time> {
         self.deadlines.first().map(|(deadline, _)| *deadline)
     }
+
+    #[inline]
+    pub fn blocked_statements(&self) -> usize {
+        self.blocked.len()
+    }
+
+    /// The slot of an independent write that waits.
+    pub fn independent_slot(&self, id: TransactionId) -> Option<u32> {
+        self.independent.get(&id).copied()
+    }
 }
 
 impl Worker {
     /// Makes a statement wait until the first of these has gone.
     pub(in crate::worker) fn await_end(&mut self, slot: u32, blockers: Vec<Blocker>) -> Wait {
-        let (transaction, first) = (self.locals.get(slot).expect("it runs").id, blockers[0]);
+        let (transaction, first) = (self.participant.locals.get(slot).expect("it runs").id, blockers[0]);
         let blockers = blockers.into_iter().map(|blocker| (blocker, self.owner(blocker))).collect();
-        let ticket = self.observe(Observer::Statement { slot, transaction, blockers });
+        let ticket = self.cx.ticket();
+        self.participant.lock_waits.blocked.insert(ticket, Blocked { slot, transaction, blockers });
         match first {
-            Blocker::Lock(lock, _) => self.locks.observe(lock, ticket),
-            Blocker::Range(range) => self.ranges.observe(range, ticket),
-            Blocker::Transaction(other) => self.metadata.observe(other, ticket),
+            Blocker::Lock(lock, _) => self.participant.locks.observe(lock, ticket),
+            Blocker::Range(range) => self.participant.ranges.observe(range, ticket),
+            Blocker::Transaction(other) => self.participant.metadata.observe(other, ticket),
             Blocker::Writer(writer) => {
-                self.lock_waits.barred.get_mut(&writer).expect("it is barred").observers.insert(ticket);
+                self.participant
+                    .lock_waits
+                    .barred
+                    .get_mut(&writer)
+                    .expect("it is barred")
+                    .observers
+                    .insert(ticket);
             }
-            Blocker::WriteSet(write_set) => {
-                let write_set = self.write_sets.get_mut(write_set).expect("it is open");
-                write_set.interest().observers.insert(ticket);
-            }
+            Blocker::WriteSet(write_set) => self.write_sets.observe(write_set, ticket),
         }
         Wait::Decision(ticket)
     }
 
+    /// Ends the wait that has this ticket, if it is a statement's. Returns the slot and the ID of its transaction.
+    pub(in crate::worker) fn unblock(&mut self, ticket: u64) -> Option<(u32, TransactionId)> {
+        self.participant.lock_waits.blocked.remove(&ticket).map(|blocked| (blocked.slot, blocked.transaction))
+    }
+
     /// Suspends a statement with the operations that it has left.
     pub(super) fn suspend(&mut self, slot: u32, wait: Wait, operations: &[u8]) {
-        let local = self.locals.get_mut(slot).expect("it waits");
-        let timeout =
-            Some(local.options().timeout_ms).filter(|ms| *ms > 0).unwrap_or(self.config.lock_wait_timeout_ms);
-        let (transaction, deadline) = (local.id, self.now + Duration::from_millis(timeout.into()));
-        self.next_ticket += 1;
-        let number = self.next_ticket - 1;
+        let local = self.participant.locals.get_mut(slot).expect("it waits");
+        let timeout = Some(local.options().timeout_ms)
+            .filter(|ms| *ms > 0)
+            .unwrap_or(self.cx.config.lock_wait_timeout_ms);
+        let (transaction, deadline) = (local.id, self.cx.now + Duration::from_millis(timeout.into()));
+        let number = self.cx.ticket();
         let statement = local.statement.as_mut().expect("it waits");
         statement.waits = Some(Box::new(Waiting {
             wait,
@@ -106,24 +134,24 @@ impl Worker {
             operations: operations.to_vec(),
             probes: SmallVec::new(),
         }));
-        self.statement_bytes += statement.held();
-        if let Err(error) = check_statement_bytes(self.own, self.statement_bytes) {
+        self.cx.memory.hold_for_statement(statement.held());
+        if let Err(error) = check_statement_bytes(self.cx.own, self.cx.memory.statement_bytes()) {
             return self.statement_failed(slot, None, true, error);
         }
         if wait == Wait::Turn {
             return self.postpone(Job::Statement { slot, transaction });
         }
         if local.is_independent() {
-            self.lock_waits.independent.insert(transaction, slot);
+            self.participant.lock_waits.independent.insert(transaction, slot);
         }
         if let Wait::Rows(_) = wait {
             return;
         }
         if wait == Wait::Memory {
-            return self.pacing.throttle(Job::Write { slot, transaction });
+            return self.cx.pacing.throttle(Job::Write { slot, transaction });
         }
-        self.counters.lock_waits += 1;
-        self.lock_waits.deadlines.insert((deadline, slot));
+        self.cx.counters.lock_waits += 1;
+        self.participant.lock_waits.deadlines.insert((deadline, slot));
 
         self.search_deadlock(slot);
     }
@@ -131,13 +159,13 @@ impl Worker {
     /// Ends the wait of a statement, if it waits.
     #[inline]
     pub(super) fn take_wait(&mut self, slot: u32) -> Option<Box<Waiting>> {
-        let local = self.locals.get_mut(slot)?;
+        let local = self.participant.locals.get_mut(slot)?;
         let statement = local.statement.as_mut()?;
-        self.statement_bytes -= statement.held();
+        self.cx.memory.release_from_statement(statement.held());
         let waiting = statement.waits.take()?;
-        self.lock_waits.deadlines.remove(&(waiting.deadline, slot));
-        if self.lock_waits.independent.get(&local.id) == Some(&slot) {
-            self.lock_waits.independent.remove(&local.id);
+        self.participant.lock_waits.deadlines.remove(&(waiting.deadline, slot));
+        if self.participant.lock_waits.independent.get(&local.id) == Some(&slot) {
+            self.participant.lock_waits.independent.remove(&local.id);
         }
         Some(waiting)
     }
@@ -145,29 +173,33 @@ impl Worker {
     /// Ends a statement before it is done, and withdraws its requests for locks. Others may have to be [woken](Self::wake).
     #[inline]
     pub(super) fn end_statement(&mut self, slot: u32) -> Option<Statement> {
-        self.locals.get(slot)?.statement.as_ref()?;
-        self.ranges.cancel(slot, &mut self.woken);
+        self.participant.locals.get(slot)?.statement.as_ref()?;
+        self.participant.ranges.cancel(slot, &mut self.participant.woken);
         self.unbar(slot);
         match self.take_wait(slot).map(|waiting| waiting.wait) {
-            Some(Wait::Lock(lock)) => self.locks.cancel(lock, slot, &mut self.woken),
+            Some(Wait::Lock(lock)) => self.participant.locks.cancel(lock, slot, &mut self.participant.woken),
             Some(Wait::Decision(ticket)) => self.stop_observing(ticket),
             Some(Wait::Turn | Wait::Memory | Wait::Rows(_)) | None => {}
         }
-        self.locals.get_mut(slot)?.statement.take()
+        self.participant.locals.get_mut(slot)?.statement.take()
     }
 
     fn stop_observing(&mut self, ticket: u64) {
-        let Some(Observer::Statement { blockers, .. }) = self.observers.remove(&ticket) else { return };
+        let Some(Blocked { blockers, .. }) = self.participant.lock_waits.blocked.remove(&ticket) else {
+            return;
+        };
         match blockers[0].0 {
-            Blocker::Lock(lock, _) => self.locks.forget(lock, ticket),
-            Blocker::Range(range) => self.ranges.forget(range, ticket),
-            Blocker::Transaction(other) => self.metadata.forget(other, ticket),
+            Blocker::Lock(lock, _) => self.participant.locks.forget(lock, ticket),
+            Blocker::Range(range) => self.participant.ranges.forget(range, ticket),
+            Blocker::Transaction(other) => self.participant.metadata.forget(other, ticket),
             Blocker::Writer(writer) => {
-                self.lock_waits.barred.get_mut(&writer).map(|barred| barred.observers.remove(&ticket));
+                self.participant
+                    .lock_waits
+                    .barred
+                    .get_mut(&writer)
+                    .map(|barred| barred.observers.remove(&ticket));
             }
-            Blocker::WriteSet(slot) => {
-                self.write_sets.get_mut(slot).into_iter().for_each(|set| set.forget(ticket))
-            }
+            Blocker::WriteSet(slot) => self.write_sets.forget(slot, ticket),
         }
     }
 
@@ -175,12 +207,13 @@ impl Worker {
     ///
     /// Earlier waiters for a key are left out. A transaction waits for one lock at a time, so they wait only for the holders too.
     pub(super) fn blockers(&self, slot: u32) -> SmallVec<[u32; 4]> {
-        match self.locals.get(slot).and_then(|local| local.waiting()).map(|waiting| waiting.wait) {
-            Some(Wait::Lock(lock)) if self.locks.is_waiting(lock, slot) => {
-                self.locks.holders(lock).filter(|holder| *holder != slot).collect()
+        match self.participant.locals.get(slot).and_then(|local| local.waiting()).map(|waiting| waiting.wait)
+        {
+            Some(Wait::Lock(lock)) if self.participant.locks.is_waiting(lock, slot) => {
+                self.participant.locks.holders(lock).filter(|holder| *holder != slot).collect()
             }
             Some(Wait::Decision(ticket)) => {
-                let Some(Observer::Statement { blockers, .. }) = self.observers.get(&ticket) else {
+                let Some(Blocked { blockers, .. }) = self.participant.lock_waits.blocked.get(&ticket) else {
                     return SmallVec::new();
                 };
                 let current = blockers.iter().filter(|(blocker, owner)| self.owner(*blocker) == *owner);
@@ -192,36 +225,40 @@ impl Worker {
 
     fn owner(&self, blocker: Blocker) -> Option<Owner> {
         let (slot, tag) = match blocker {
-            Blocker::Lock(lock, holder) if self.locks.is_exclusive_to(lock, holder) => {
-                (holder, self.locks.key(lock).tag)
+            Blocker::Lock(lock, holder) if self.participant.locks.is_exclusive_to(lock, holder) => {
+                (holder, self.participant.locks.key(lock).tag)
             }
-            Blocker::Range(range) => (self.ranges.get(range)?.owner, 0),
-            Blocker::Writer(writer) if self.lock_waits.barred.contains_key(&writer) => (writer, 0),
+            Blocker::Range(range) => (self.participant.ranges.get(range)?.owner, 0),
+            Blocker::Writer(writer) if self.participant.lock_waits.barred.contains_key(&writer) => {
+                (writer, 0)
+            }
             Blocker::Transaction(other) => (other, 0),
             Blocker::Lock(..) | Blocker::Writer(_) | Blocker::WriteSet(_) => return None,
         };
-        Some(Owner { slot, transaction: self.locals.get(slot)?.id, tag })
+        Some(Owner { slot, transaction: self.participant.locals.get(slot)?.id, tag })
     }
 
     /// Fails the statements that have waited for too long.
     pub(in crate::worker) fn time_out_lock_waits(&mut self) {
-        while let Some(&(deadline, slot)) = self.lock_waits.deadlines.first()
-            && deadline <= self.now
+        while let Some(&(deadline, slot)) = self.participant.lock_waits.deadlines.first()
+            && deadline <= self.cx.now
         {
             // Its client knows that the holder has committed, and does not expect to wait for it at all.
-            let is_prepared = |holder: &u32| self.locals.get(*holder).is_some_and(|local| local.prepared);
-            let is_applying = !self.unapplied.is_empty() && self.blockers(slot).iter().all(is_prepared);
-            let statement = self.locals.get_mut(slot).and_then(|local| local.statement.as_mut());
+            let is_prepared =
+                |holder: &u32| self.participant.locals.get(*holder).is_some_and(|local| local.prepared);
+            let is_applying =
+                !self.write_sets.unapplied().is_empty() && self.blockers(slot).iter().all(is_prepared);
+            let statement = self.participant.locals.get_mut(slot).and_then(|local| local.statement.as_mut());
             let waiting = statement
                 .and_then(|statement| statement.waits.as_mut())
                 .expect("a deadline ends with its wait");
             if is_applying {
-                waiting.deadline = self.now + APPLY_GRACE;
-                self.lock_waits.deadlines.pop_first();
-                self.lock_waits.deadlines.insert((waiting.deadline, slot));
+                waiting.deadline = self.cx.now + APPLY_GRACE;
+                self.participant.lock_waits.deadlines.pop_first();
+                self.participant.lock_waits.deadlines.insert((waiting.deadline, slot));
                 continue;
             }
-            self.counters.lock_timeouts += 1;
+            self.cx.counters.lock_timeouts += 1;
             let text = format!("timed out waiting for {}", self.wait_text(slot));
             self.statement_failed(slot, None, true, Error::new(ErrorCode::LockWaitTimeout, text));
         }
@@ -229,8 +266,11 @@ impl Worker {
 
     /// What a transaction waits for, for an error message.
     pub(super) fn wait_text(&self, slot: u32) -> String {
-        match self.locals.get(slot).and_then(|local| local.waiting()).map(|waiting| waiting.wait) {
-            Some(Wait::Lock(lock)) => format!("the lock on {}", self.row_text(&self.locks.key(lock))),
+        match self.participant.locals.get(slot).and_then(|local| local.waiting()).map(|waiting| waiting.wait)
+        {
+            Some(Wait::Lock(lock)) => {
+                format!("the lock on {}", self.row_text(&self.participant.locks.key(lock)))
+            }
             _ => "another transaction that writes or has read the same rows".into(),
         }
     }

@@ -25,9 +25,9 @@ impl Worker {
         mode: Mode,
     ) -> Result<Result<LockId, Progress>, Error> {
         self.promote_key(key);
-        let local = self.locals.get(slot).expect("it runs");
+        let local = self.participant.locals.get(slot).expect("it runs");
         if let Err(error) = self.check_transaction_memory(local, LOCKED_KEY_BYTES)
-            && self.locks.find(key).is_none()
+            && self.participant.locks.find(key).is_none()
         {
             return Err(error);
         }
@@ -36,17 +36,17 @@ impl Worker {
         let mut held = None;
         if is_tentative || local.options().when_locked != WhenLocked::Wait {
             let is_free;
-            (is_free, held) = self.locks.peek(key, slot, mode);
+            (is_free, held) = self.participant.locks.peek(key, slot, mode);
             // The client of a prepared holder may know that it has committed, so its lock must not count as taken.
-            if !is_free && (is_tentative || !self.locks.is_ending(key, slot)) {
+            if !is_free && (is_tentative || !self.participant.locks.is_ending(key, slot)) {
                 return Ok(Err(Progress::Conflict));
             }
         }
         loop {
-            match self.locks.acquire(key, slot, mode, age) {
+            match self.participant.locks.acquire(key, slot, mode, age) {
                 Acquired::Granted(lock) => {
-                    let local = self.locals.get_mut(slot).expect("it runs");
-                    local.hold(slot, lock, &mut self.locks);
+                    let local = self.participant.locals.get_mut(slot).expect("it runs");
+                    local.hold(slot, lock, &mut self.participant.locks);
                     if is_tentative {
                         local.record_step(index, key.partition, Taken::Key(lock, held));
                     }
@@ -69,36 +69,36 @@ impl Worker {
 
     /// Takes all its locks from a younger transaction, for good: an older one needs `what`, which goes with this partition.
     pub(super) fn wound(&mut self, slot: u32, partition: PartitionId, what: &str) {
-        self.counters.wounds += 1;
+        self.cx.counters.wounds += 1;
         let text = format!("an older transaction needs {what}");
         self.take_locks(slot, partition, Error::new(ErrorCode::Deadlock, text));
     }
 
     /// Takes all its locks from a transaction that is not prepared in this partition, for good.
     pub(in crate::worker) fn take_locks(&mut self, slot: u32, partition: PartitionId, error: Error) {
-        let local = self.locals.get(slot).expect("holders exist");
+        let local = self.participant.locals.get(slot).expect("holders exist");
         if !local.prepared {
             return self.fail_local(slot, error);
         }
         // In another partition of this worker only: here it will refuse.
         if let Origin::Coordinated(coordinator) = local.origin {
-            self.refused.insert(local.id, (coordinator, error));
+            self.participant.refused.insert(local.id, (coordinator, error));
         }
         self.release_partition(slot, partition);
     }
 
     /// Ends a local transaction that is not prepared, and tells its TC; whatever else comes of it is refused.
-    pub(in crate::worker) fn fail_local(&mut self, slot: u32, error: Error) {
-        let local = self.locals.get(slot).expect("it is to fail");
+    pub(super) fn fail_local(&mut self, slot: u32, error: Error) {
+        let local = self.participant.locals.get(slot).expect("it is to fail");
         assert!(!local.prepared, "a prepared transaction fails only by decision: {local:?}");
         let (id, origin) = (local.id, local.origin);
         match origin {
             Origin::Coordinated(coordinator) => {
-                self.refused.insert(id, (coordinator, error.clone()));
+                self.participant.refused.insert(id, (coordinator, error.clone()));
                 let wound = WoundOrd { transaction: id, error };
-                if coordinator.endpoint == self.own {
-                    self.tasks.push_back(Task::Wounded(wound));
-                } else if let Some(&link) = self.data_links.get(&coordinator.endpoint) {
+                if coordinator.endpoint == self.cx.own {
+                    self.cx.tasks.push_back(Task::Wounded(wound));
+                } else if let Some(&link) = self.cx.peers.data_links().get(&coordinator.endpoint) {
                     self.send_control(link, Kind::WoundOrd, &wound);
                 }
             }
@@ -114,9 +114,9 @@ impl Worker {
         if self.mutated(crate::mutation::Mutation::ReadThroughPrepared) {
             return None;
         }
-        let lock = self.locks.find(key)?;
-        let (owner, prepared) = self.locks.exclusive(lock)?;
-        let local = self.locals.get(owner).filter(|_| prepared)?;
+        let lock = self.participant.locks.find(key)?;
+        let (owner, prepared) = self.participant.locks.exclusive(lock)?;
+        let local = self.participant.locals.get(owner).filter(|_| prepared)?;
         let here = local.partitions.get(key.partition)?;
         here.write_set.filter(|&slot| self.may_be_committed(slot)).map(|_| (lock, owner))
     }

@@ -16,13 +16,19 @@ impl Worker {
     /// The buffer of a running statement's results.
     #[inline]
     pub(in crate::worker) fn results_mut(&mut self, slot: u32) -> &mut Vec<u8> {
-        &mut self.locals.get_mut(slot).and_then(|local| local.statement.as_mut()).expect("it runs").results
+        &mut self
+            .participant
+            .locals
+            .get_mut(slot)
+            .and_then(|local| local.statement.as_mut())
+            .expect("it runs")
+            .results
     }
 
     /// Records that a transaction has locked a key of this table exclusively.
     #[inline]
     pub(in crate::worker) fn note_exclusive(&mut self, slot: u32, table: TableId) {
-        let local = self.locals.get_mut(slot).expect("it runs");
+        let local = self.participant.locals.get_mut(slot).expect("it runs");
         if !local.is_independent() && !local.tables.contains(&table) {
             local.tables.push(table);
         }
@@ -30,14 +36,19 @@ impl Worker {
 
     /// Adds encoded changes of other rows, which the coordinator makes after the statement's operations.
     pub(in crate::worker) fn add_follow_ups(&mut self, slot: u32, changes: Vec<u8>) {
-        let statement =
-            self.locals.get_mut(slot).and_then(|local| local.statement.as_mut()).expect("it runs");
+        let statement = self
+            .participant
+            .locals
+            .get_mut(slot)
+            .and_then(|local| local.statement.as_mut())
+            .expect("it runs");
         statement.entries.get_or_insert_default().0.extend(changes);
     }
 
     /// Sets the latest time at which a transaction can be prepared, unless it has one.
     pub(in crate::worker) fn set_commit_deadline(&mut self, slot: u32, deadline: ClusterTime) {
-        self.locals
+        self.participant
+            .locals
             .get_mut(slot)
             .expect("it runs")
             .extra
@@ -56,11 +67,11 @@ impl Worker {
         notes: Notes<'_>,
         (bytes, grows): (usize, bool),
     ) {
-        let key = self.locks.key(lock);
-        let local = self.locals.get_mut(slot).expect("it runs");
+        let key = self.participant.locks.key(lock);
+        let local = self.participant.locals.get_mut(slot).expect("it runs");
         let here = local.partitions.get_mut(key.partition).expect("it has the lock");
         if here.images.capacity() == 0 {
-            here.images = self.spare_images.take();
+            here.images = self.participant.spare_images.take();
         }
         // The reply is appended to this buffer at Prepare, which should not copy a large row again. Growing by a quarter
         // keeps the real memory of a large transaction close to what is counted.
@@ -74,16 +85,15 @@ impl Worker {
         let reserved = if grows { bytes } else { 0 };
         (here.bytes, here.reserved) = (here.bytes + bytes, here.reserved + reserved);
         (local.bytes, local.writes) = (local.bytes + bytes as usize, local.writes + 1);
-        self.pending_bytes += bytes as usize;
-        self.reserved_bytes += reserved as usize;
+        self.cx.memory.add_pending(bytes as usize, reserved as usize);
         let statement = local.statement.as_ref().map_or(0, |statement| statement.number);
         here.writes.push(PendingWrite {
             statement,
             lock,
             from,
-            previous: self.locks.pending(lock),
+            previous: self.participant.locks.pending(lock),
             reserves: grows,
         });
-        self.locks.set_pending(lock, Some(here.writes.len() as u32 - 1));
+        self.participant.locks.set_pending(lock, Some(here.writes.len() as u32 - 1));
     }
 }

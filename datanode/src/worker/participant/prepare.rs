@@ -34,15 +34,15 @@ impl Worker {
         mut request: PrepareReq,
         reply: &[u8],
     ) {
-        if let Some(&slot) = self.local_ids.get(&request.transaction) {
+        if let Some(&slot) = self.participant.local_ids.get(&request.transaction) {
             if !self.continue_undo(slot) {
                 return self.postpone(Job::Prepare(coordinator, request, reply.to_vec()));
             }
             self.refuse_old_stamps(slot);
         }
-        let start = self.pacing.start();
+        let start = self.cx.pacing.start();
         for place in 0..request.partitions.len() {
-            if self.pacing.is_over(start) {
+            if self.cx.pacing.is_over(start) {
                 request.partitions.drain(..place);
                 return self.postpone_for_replicas(Job::Prepare(coordinator, request, Vec::new()));
             }
@@ -55,16 +55,16 @@ impl Worker {
                 // The TC has yet to learn of the view; it will ask the new primary.
                 continue;
             }
-            self.pacing.charge(PARTITION_WORK);
+            self.cx.pacing.charge(PARTITION_WORK);
             let participants = listed_by(partition, &request.participants);
-            if !self.partition(partition).serving {
+            if !self.cx.partitions.serves(partition) {
                 let request = PrepareReq {
                     partitions: vec![partition],
                     participants: participants.into_owned(),
                     ..request
                 };
                 let parked = Parked::Prepare(coordinator, request, reply.to_vec());
-                self.partition(partition).handover.parked.push(parked);
+                self.cx.partitions.park(partition, parked);
                 continue;
             }
             self.prepare(coordinator, &request, partition, reply, &participants);
@@ -81,31 +81,26 @@ impl Worker {
     ) {
         let id = request.transaction;
         if let Some(slot) = self.find_write_set(partition, id) {
-            let write_set = self.write_sets.get_mut(slot).expect("just found");
-            if write_set.header.refusal {
+            if self.write_sets.get(slot).expect("just found").header.refusal {
                 return self.refuse_prepare(coordinator, id, partition);
             }
-            write_set.answer_coordinator = true;
-            if write_set.confirmed {
-                self.confirm_to_coordinator(slot);
-            }
-            return;
+            return self.confirm_again(slot);
         }
         let expected = participants.iter().find(|participant| participant.partition == partition);
-        let slot = self.local_ids.get(&id).copied();
-        let local = slot.and_then(|slot| self.locals.get(slot));
+        let slot = self.participant.local_ids.get(&id).copied();
+        let local = slot.and_then(|slot| self.participant.locals.get(slot));
         let can_prepare = match (local, expected) {
             (Some(local), Some(expected)) => {
-                !self.refused.contains_key(&id)
+                !self.participant.refused.contains_key(&id)
                     && self.has_lease()
                     && self.has_all_operations(local, expected)
             }
             _ => false,
         };
         if !can_prepare {
-            self.pacing.charge(self.outcomes.search_work());
+            self.cx.pacing.charge(self.cx.outcomes.search_work());
             // A TC that asks again, after a change of the primary, may be late.
-            if let Some(Outcome::Committed(stamp)) = self.outcomes.find(partition, id) {
+            if let Some(Outcome::Committed(stamp)) = self.cx.outcomes.find(partition, id) {
                 return self.send_prepare_conf(coordinator, id, partition, stamp);
             }
             return self.refuse_prepare(coordinator, id, partition);
@@ -113,7 +108,7 @@ impl Worker {
         let slot = slot.expect("it can prepare");
         if request.read_only {
             self.release_partition(slot, partition);
-            let stamp = self.epoch;
+            let stamp = self.cx.epoch;
             return self.send_prepare_conf(coordinator, id, partition, stamp);
         }
         self.prepare_partition(
@@ -147,46 +142,47 @@ impl Worker {
         prepared: Epoch,
         participants: &[Participant],
     ) {
-        let local = self.locals.get_mut(slot).expect("it has run");
+        let local = self.participant.locals.get_mut(slot).expect("it has run");
         local.prepared = true;
         let here = local.partitions.entry(partition);
         for &lock in &here.locks {
-            self.locks.set_prepared(lock, slot);
+            self.participant.locks.set_prepared(lock, slot);
         }
-        self.pacing.charge(here.locks.len() as u64 * LOCK_WORK + (here.images.len() / BYTES_PER_UNIT) as u64);
+        self.cx
+            .pacing
+            .charge(here.locks.len() as u64 * LOCK_WORK + (here.images.len() / BYTES_PER_UNIT) as u64);
         let (writes, mut images) = (std::mem::take(&mut here.writes), std::mem::take(&mut here.images));
         let mut count = writes.len();
         if writes.iter().any(|write| write.previous.is_some()) {
             let (mut newest, ends) =
-                (self.spare_images.take(), writes.iter().skip(1).map(|next| next.from as usize));
+                (self.participant.spare_images.take(), writes.iter().skip(1).map(|next| next.from as usize));
             for ((write, to), place) in writes.iter().zip(ends.chain([images.len()])).zip(0..) {
-                match self.locks.pending(write.lock) == Some(place) {
+                match self.participant.locks.pending(write.lock) == Some(place) {
                     true => newest.extend_from_slice(&images[write.from as usize..to]),
                     false => count -= 1,
                 }
             }
-            self.spare_images.give(std::mem::replace(&mut images, newest));
+            self.participant.spare_images.give(std::mem::replace(&mut images, newest));
         }
-        let state = &mut self.partitions[usize::from(partition.0)];
-        state.number += 1;
+        let number = self.cx.partitions.next_number(partition);
         let header = WriteSetHeader {
             partition,
-            number: state.number,
+            number,
             transaction: local.id,
             commit_number,
             coordinator,
             prepared,
-            stamp: self.epoch,
+            stamp: self.cx.epoch,
             refusal: false,
             participants: participants.len() as u16,
             images: count as u32,
         };
         let mut write_set = self.write_sets.recycled();
-        self.spare_images.give(std::mem::take(&mut write_set.images));
+        self.participant.spare_images.give(std::mem::take(&mut write_set.images));
         write_set.reset(header, Some(slot), participants);
         write_set.answer_coordinator = matches!(local.origin, Origin::Coordinated(_));
         for write in &writes {
-            let LockKey { table, tag, .. } = self.locks.key(write.lock);
+            let LockKey { table, tag, .. } = self.participant.locks.key(write.lock);
             write_set.place.get_or_insert(Place { table, partition, tag });
             write_set.tables.insert(table);
         }
@@ -198,22 +194,29 @@ impl Worker {
         }
         write_set.reply_length = (write_set.images.len() - reply_start) as u16;
         let write_set = self.open_write_set(write_set);
-        let here = self.locals.get_mut(slot).and_then(|local| local.partitions.get_mut(partition));
-        here.expect("it is prepared").write_set = Some(write_set);
+        self.note_write_set(slot, partition, write_set);
         self.replicate(write_set);
+    }
+
+    /// Records the write set by which a transaction is prepared in a partition.
+    #[inline]
+    pub(in crate::worker) fn note_write_set(&mut self, slot: u32, partition: PartitionId, write_set: u32) {
+        let here =
+            self.participant.locals.get_mut(slot).and_then(|local| local.partitions.get_mut(partition));
+        here.expect("it is prepared").write_set = Some(write_set);
     }
 
     /// The TC has decided (`DecideReq`).
     pub(in crate::worker) fn on_decide(&mut self, coordinator: Coordinator, mut request: DecideReq) {
         let id = request.transaction;
-        self.pacing.drop_prepare(id);
-        let start = self.pacing.start();
+        self.cx.pacing.drop_prepare(id);
+        let start = self.cx.pacing.start();
         for place in 0..request.partitions.len() {
-            if self.pacing.is_over(start) {
+            if self.cx.pacing.is_over(start) {
                 request.partitions.drain(..place);
                 return self.postpone_for_replicas(Job::Decide(coordinator, request));
             }
-            self.pacing.charge(PARTITION_WORK);
+            self.cx.pacing.charge(PARTITION_WORK);
             if place.is_multiple_of(WIDE_GROUP) {
                 self.prefetch_participants(id, &request.partitions[place..]);
             }
@@ -221,9 +224,9 @@ impl Worker {
             if !self.is_primary(partition) {
                 continue;
             }
-            if !self.partition(partition).serving {
+            if !self.cx.partitions.serves(partition) {
                 let request = DecideReq { partitions: vec![partition], ..request };
-                self.partition(partition).handover.parked.push(Parked::Decide(coordinator, request));
+                self.cx.partitions.park(partition, Parked::Decide(coordinator, request));
                 continue;
             }
             if let Some(slot) = self.find_write_set(partition, id) {
@@ -234,14 +237,14 @@ impl Worker {
             // Also for a decision that is old news here: the other replicas must have it before the TC may forget.
             self.when_replicated(partition, Action::Decided { coordinator, transaction: id, partition });
         }
-        self.refused.remove(&id);
+        self.participant.refused.remove(&id);
     }
 
     /// The TC has aborted a transaction that refused Prepare in this partition.
     fn abandon_unprepared(&mut self, id: TransactionId, partition: PartitionId) {
-        let Some(&slot) = self.local_ids.get(&id) else { return };
+        let Some(&slot) = self.participant.local_ids.get(&id) else { return };
         // A repeated decision can find the write set committed but not applied. It must keep its locks.
-        let here = self.locals.get(slot).and_then(|local| local.partitions.get(partition));
+        let here = self.participant.locals.get(slot).and_then(|local| local.partitions.get(partition));
         if here.is_none_or(|here| here.write_set.is_none()) {
             self.release_partition(slot, partition);
         }
@@ -249,16 +252,18 @@ impl Worker {
 
     /// Refuses a transaction whose stamps are so old that another site could purge a later tombstone before they arrive.
     fn refuse_old_stamps(&mut self, slot: u32) {
-        if let Some(local) = self.locals.get(slot)
+        if let Some(local) = self.participant.locals.get(slot)
             && local
                 .extra
                 .as_ref()
                 .and_then(|extra| extra.commit_by)
-                .is_some_and(|deadline| self.time > deadline)
+                .is_some_and(|deadline| self.cx.time > deadline)
             && let Origin::Coordinated(coordinator) = local.origin
         {
             let text = "the transaction stayed open too long after it wrote to an active-active table";
-            self.refused.insert(local.id, (coordinator, Error::new(ErrorCode::TransactionFailed, text)));
+            self.participant
+                .refused
+                .insert(local.id, (coordinator, Error::new(ErrorCode::TransactionFailed, text)));
         }
     }
 }

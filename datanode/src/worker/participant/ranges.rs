@@ -36,7 +36,7 @@ const COPIES_EXAMINED_MAX: u32 = 64;
 
 /// A write that waits for range locks. Ranges that are requested later wait for it in turn, so that it cannot starve.
 #[derive(Debug)]
-pub(in crate::worker) struct Barred {
+pub(super) struct Barred {
     /// The number of the first such range.
     since: u64,
     place: Place,
@@ -63,40 +63,50 @@ impl Worker {
         {
             return Ok(self.release_key((slot, index), schema, operation, release));
         }
-        let partition = operation.hash.partition(self.config.partitions);
+        let partition = operation.hash.partition(self.cx.config.partitions);
         let (wanted, gate) =
             LockedRange::with_gate(operation).map_err(|malformed| (true, malformed.into()))?;
-        if wanted.everywhere && !self.serves_all() {
-            let text = format!("node {} is taking over partitions", self.own.node);
+        if wanted.everywhere && !self.cx.partitions.serves_all(self.cx.own) {
+            let text = format!("node {} is taking over partitions", self.cx.own.node);
             return Err((false, Error::new(ErrorCode::NotServing, text)));
         }
-        let local = self.locals.get(slot).expect("it runs");
+        let local = self.participant.locals.get(slot).expect("it runs");
         let (age, options) = (local.age(), local.options());
         let is_tentative = local.statement.as_ref().is_some_and(|statement| statement.tentative);
         if let Some(timestamp) = gate {
-            if let Some(id) =
-                self.ranges.add_gate(schema.id, (slot, age), partition, timestamp).filter(|_| is_tentative)
+            if let Some(id) = self
+                .participant
+                .ranges
+                .add_gate(schema.id, (slot, age), partition, timestamp)
+                .filter(|_| is_tentative)
             {
-                self.locals.get_mut(slot).expect("it runs").record_step(index, partition, Taken::Range(id));
+                self.participant.locals.get_mut(slot).expect("it runs").record_step(
+                    index,
+                    partition,
+                    Taken::Range(id),
+                );
             }
             return Ok(self.plain_result(slot, index, ResultCode::Ok));
         }
         let rows = Rows { partition: (!wanted.everywhere).then_some(partition), of_index: wanted.of_index };
         let for_update = operation.lock == LockMode::Exclusive
-            && self.locks.is_in_arrival_order()
+            && self.participant.locks.is_in_arrival_order()
             && options.table_locks == 0;
         #[cfg(feature = "mutations")]
         let for_update = for_update && !self.mutated(crate::mutation::Mutation::ShareRanges);
-        let (id, had) = self.ranges.request_with(schema.id, (slot, age), partition, rows, for_update);
+        let (id, had) =
+            self.participant.ranges.request_with(schema.id, (slot, age), partition, rows, for_update);
         if had {
             return Ok(self.plain_result(slot, index, ResultCode::Ok));
         }
         let is_sql = local.held_tables.iter().any(|held| held.table == schema.id && held.is_bound);
         // A range that is only requested must not hold up a transaction whose rows it may be waiting for.
         let may_wait_for_it = |rival| {
-            local.tables.contains(&schema.id) && self.ranges.get(rival).is_some_and(|lock| !lock.is_granted())
+            local.tables.contains(&schema.id)
+                && self.participant.ranges.get(rival).is_some_and(|lock| !lock.is_granted())
         };
         let mut blockers: Vec<Blocker> = self
+            .participant
             .ranges
             .rivals(id)
             .filter(|rival| !is_sql || !may_wait_for_it(*rival) && self.share_a_row(id, *rival))
@@ -105,19 +115,23 @@ impl Worker {
         // InnoDB's gap locks do not queue behind an insert that waits.
         let passes_inserts = binding.is_some_and(|binding| binding.waits_to_read);
         blockers.extend(self.writers_among(slot, schema, id, passes_inserts));
-        if !self.locks.is_in_arrival_order() {
+        if !self.participant.locks.is_in_arrival_order() {
             self.wound_writers(slot, schema, &mut blockers);
         }
         if blockers.is_empty() {
-            self.ranges.grant(id);
+            self.participant.ranges.grant(id);
             if is_tentative {
-                self.locals.get_mut(slot).expect("it runs").record_step(index, partition, Taken::Range(id));
+                self.participant.locals.get_mut(slot).expect("it runs").record_step(
+                    index,
+                    partition,
+                    Taken::Range(id),
+                );
             }
             return Ok(self.plain_result(slot, index, ResultCode::Ok));
         }
         let are_prepared = matches!(blockers[0], Blocker::WriteSet(_));
         if is_tentative || (options.when_locked != WhenLocked::Wait && !are_prepared) {
-            self.ranges.release_one(id, &mut self.woken);
+            self.participant.ranges.release_one(id, &mut self.participant.woken);
             self.wake();
             return Ok(Progress::Conflict);
         }
@@ -129,16 +143,16 @@ impl Worker {
     fn share_a_row(&self, own: RangeId, rival: RangeId) -> bool {
         // LOCK TABLES excludes every range.
         let of_index = |id| {
-            let lock = self.ranges.get(id).filter(|lock| lock.age.0 != TABLE_LOCK_TIMESTAMP)?;
+            let lock = self.participant.ranges.get(id).filter(|lock| lock.age.0 != TABLE_LOCK_TIMESTAMP)?;
             Some(lock.rows.of_index.as_ref())
         };
         let (Some(a), Some(b)) = (of_index(own), of_index(rival)) else { return true };
         let (Some((index, a)), Some((_, b))) = (a.or(b), b.or(a)) else { return true };
-        let Some(mut reader) = self.store.index_reader(own.0, *index) else { return true };
+        let Some(mut reader) = self.cx.store.index_reader(own.0, *index) else { return true };
         let (to, mut has_row, mut copies) = (a.to.iter().chain(&b.to).min(), false, 0);
         reader.visit((&a.from).max(&b.from), to.map(Vec::as_slice), |_, partition, _| {
             copies += 1;
-            has_row = self.serves(partition) || copies > COPIES_EXAMINED_MAX;
+            has_row = self.cx.partitions.serves(partition) || copies > COPIES_EXAMINED_MAX;
             !has_row
         });
         has_row
@@ -146,12 +160,13 @@ impl Worker {
 
     /// Under wound-wait, removes the younger writers from these blockers.
     fn wound_writers(&mut self, slot: u32, schema: &Schema, blockers: &mut Vec<Blocker>) {
-        let age = self.locals.get(slot).expect("it runs").age();
+        let age = self.participant.locals.get(slot).expect("it runs").age();
         blockers.retain(|blocker| {
             let Blocker::Lock(lock, other) = *blocker else { return true };
-            let partition = self.locks.key(lock).partition;
+            let partition = self.participant.locks.key(lock).partition;
             // With one of its writes a transaction loses the others, too.
-            let Some(local) = self.locals.get(other).filter(|local| local.is_open(partition)) else {
+            let Some(local) = self.participant.locals.get(other).filter(|local| local.is_open(partition))
+            else {
                 return false;
             };
             let is_older = local.age() < age;
@@ -176,8 +191,8 @@ impl Worker {
         id: RangeId,
         passes_inserts: bool,
     ) -> Vec<Blocker> {
-        self.promote_tables([schema.id].into_iter().collect(), self.epoch);
-        let range = self.ranges.get(id).expect("just asked for");
+        self.promote_tables([schema.id].into_iter().collect(), self.cx.epoch);
+        let range = self.participant.ranges.get(id).expect("just asked for");
         let (rows, is_table_lock) = (&range.rows, range.is_table_lock());
         let is_in_range = |partition| rows.partition.is_none_or(|own| own == partition);
         let examined = Cell::new(0);
@@ -188,17 +203,17 @@ impl Worker {
             }
             let version = image.schema_version.into();
             let comes = image.row.map(|(_, body)| RowRef::new(schema, version, image.key, body));
-            let goes = self.store.row(image.table, partition, image.tag, image.key);
+            let goes = self.cx.store.row(image.table, partition, image.tag, image.key);
             let mut skeleton = Vec::new();
             let goes = goes.map(|row| CurrentRow::stored(schema, row.indexed(&mut skeleton)).row);
             // What cannot be read may be anywhere.
             comes.is_some_and(|row| row.map_or(true, |row| rows.have(schema, partition, &row)))
                 || goes.is_some_and(|row| rows.have(schema, partition, &row))
         };
-        let (mut writers, counts_locks) = (Vec::new(), self.locks.is_in_arrival_order());
+        let (mut writers, counts_locks) = (Vec::new(), self.participant.locks.is_in_arrival_order());
         let may_have_written = |local: &Local| local.is_independent() || local.tables.contains(&schema.id);
         for (other, local) in
-            self.locals.iter().filter(|(other, local)| *other != slot && may_have_written(local))
+            self.participant.locals.iter().filter(|(other, local)| *other != slot && may_have_written(local))
         {
             for here in local.partitions.iter().filter(|here| is_in_range(here.partition)) {
                 let is_large = local.writes > WRITES_EXAMINED_MAX;
@@ -206,9 +221,9 @@ impl Worker {
                     here.writes.iter().find(|write| is_large || is_among(here.partition, &here.image(write)));
                 let is_about_to_write = |lock: &LockId| {
                     examined.set(examined.get() + 1);
-                    let LockKey { table, partition, tag, key } = self.locks.key(*lock);
+                    let LockKey { table, partition, tag, key } = self.participant.locks.key(*lock);
                     let locked = Image { table, schema_version: 0, tag, key, row: None };
-                    self.locks.exclusive(*lock).is_some_and(|(holder, _)| holder == other)
+                    self.participant.locks.exclusive(*lock).is_some_and(|(holder, _)| holder == other)
                         && match is_table_lock {
                             true => examined.get() > WRITES_EXAMINED_MAX || table == schema.id,
                             false => is_among(partition, &locked),
@@ -232,10 +247,12 @@ impl Worker {
             }
         }
         // A write that waits for one of this transaction's ranges must not be waited for.
-        if !self.ranges.holds_any(slot, schema.id)
-            && self.locals.get(slot).expect("it runs").options().table_locks == 0
+        if !self.participant.ranges.holds_any(slot, schema.id)
+            && self.participant.locals.get(slot).expect("it runs").options().table_locks == 0
         {
-            for (&other, barred) in self.lock_waits.barred.iter().filter(|(_, barred)| barred.since <= id.1) {
+            for (&other, barred) in
+                self.participant.lock_waits.barred.iter().filter(|(_, barred)| barred.since <= id.1)
+            {
                 let (Place { table, partition, tag }, key) = (barred.place, &barred.key[..]);
                 let schema_version = barred.row.as_ref().map_or(0, |(version, _)| *version);
                 let row = barred
@@ -252,15 +269,16 @@ impl Worker {
             let partition = write_set.header.partition;
             let is_large = examined.get() + write_set.header.images > WRITES_EXAMINED_MAX
                 || write_set.applying().is_some();
-            self.serves(partition)
+            self.cx.partitions.serves(partition)
                 && is_in_range(partition)
                 && write_set.may_write(schema.id)
                 && (is_large || write_set.images().any(|image| is_among(partition, &image)))
         });
         // The last one usually ends last, which saves looking again after each.
         writers.extend(prepared.last().map(|(number, _)| Blocker::WriteSet(number)));
-        self.pacing.charge(
-            u64::from(examined.get()) * LOCK_WORK + (self.locals.len() + self.write_sets.len()) as u64,
+        self.cx.pacing.charge(
+            u64::from(examined.get()) * LOCK_WORK
+                + (self.participant.locals.len() + self.write_sets.len()) as u64,
         );
         writers
     }
@@ -268,15 +286,15 @@ impl Worker {
     /// Whether a range of this table is locked or requested, or a write still waits for one.
     #[inline]
     pub(in crate::worker) fn has_range_locks(&self, table: TableId) -> bool {
-        !self.ranges.is_empty() && self.ranges.of_table(table).next().is_some()
-            || !self.lock_waits.barred.is_empty()
-                && self.lock_waits.barred.values().any(|barred| barred.place.table == table)
+        !self.participant.ranges.is_empty() && self.participant.ranges.of_table(table).next().is_some()
+            || !self.participant.lock_waits.barred.is_empty()
+                && self.participant.lock_waits.barred.values().any(|barred| barred.place.table == table)
     }
 
     /// Like [`Worker::has_range_locks`], for any table.
     #[inline]
     pub(in crate::worker) fn has_any_range_locks(&self) -> bool {
-        !self.ranges.is_empty() || !self.lock_waits.barred.is_empty()
+        !self.participant.ranges.is_empty() || !self.participant.lock_waits.barred.is_empty()
     }
 
     /// The ranges of others that keep a transaction from changing a row. `versions` are the row as it was and as it becomes.
@@ -287,16 +305,17 @@ impl Worker {
         partition: PartitionId,
         versions: &[RowRef<'_>],
     ) -> Vec<RangeId> {
-        let local = self.locals.get(slot).expect("it runs");
-        if !self.locks.is_in_arrival_order() {
-            return self.ranges.barring(schema, (slot, local.age()), partition, versions);
+        let local = self.participant.locals.get(slot).expect("it runs");
+        if !self.participant.locks.is_in_arrival_order() {
+            return self.participant.ranges.barring(schema, (slot, local.age()), partition, versions);
         }
         let holder = self.table_lock_holder(local);
         // A requested range that may be waiting for this transaction must not hold it up.
-        let may_pass =
-            holder.is_some() || local.tables.contains(&schema.id) || self.ranges.holds_any(slot, schema.id);
-        let since = self.lock_waits.barred.get(&slot).map_or(u64::MAX, |barred| barred.since);
-        self.ranges.containing(schema, partition, versions, |id, lock| {
+        let may_pass = holder.is_some()
+            || local.tables.contains(&schema.id)
+            || self.participant.ranges.holds_any(slot, schema.id);
+        let since = self.participant.lock_waits.barred.get(&slot).map_or(u64::MAX, |barred| barred.since);
+        self.participant.ranges.containing(schema, partition, versions, |id, lock| {
             lock.owner != slot
                 && Some(lock.owner) != holder
                 && match lock.gate {
@@ -315,26 +334,28 @@ impl Worker {
         barring: &[RangeId],
         (lock, body): (LockId, Option<&[u8]>),
     ) -> Option<Progress> {
-        let since = self.unbar(slot).unwrap_or(self.ranges.next_number());
+        let since = self.unbar(slot).unwrap_or(self.participant.ranges.next_number());
         self.wake();
-        let local = self.locals.get(slot).expect("it runs");
+        let local = self.participant.locals.get(slot).expect("it runs");
         let is_tentative = local.statement.as_ref().is_some_and(|statement| statement.tentative);
         if !barring.is_empty() && (is_tentative || local.options().when_locked != WhenLocked::Wait) {
             // A tentative statement gives up the key when it yields.
             if !is_tentative {
-                self.release_if_new(slot, lock, self.locks.key(lock).partition);
+                self.release_if_new(slot, lock, self.participant.locks.key(lock).partition);
             }
             return Some(Progress::Conflict);
         }
         let (age, mut blockers) = (local.age(), Vec::new());
         for &id in barring {
             // With one range that its owner loses the others may have gone.
-            let Some((owner, partition)) = self.ranges.get(id).map(|lock| (lock.owner, lock.partition))
+            let Some((owner, partition)) =
+                self.participant.ranges.get(id).map(|lock| (lock.owner, lock.partition))
             else {
                 continue;
             };
-            let local = self.locals.get(owner).expect("who holds locks is here");
-            if !self.locks.is_in_arrival_order() && age < local.age() && local.is_open(partition) {
+            let local = self.participant.locals.get(owner).expect("who holds locks is here");
+            if !self.participant.locks.is_in_arrival_order() && age < local.age() && local.is_open(partition)
+            {
                 let text = format!("rows of table `{}` that this transaction has read", schema.name);
                 self.wound(owner, partition, &text);
             } else {
@@ -344,11 +365,12 @@ impl Worker {
         if blockers.is_empty() {
             return None;
         }
-        if self.locks.is_in_arrival_order() {
-            let LockKey { table, partition, tag, key } = self.locks.key(lock);
+        if self.participant.locks.is_in_arrival_order() {
+            let LockKey { table, partition, tag, key } = self.participant.locks.key(lock);
             let (place, key) = (Place { table, partition, tag }, key.to_vec());
             let row = body.map(|body| (schema.version as u16, body.to_vec()));
-            self.lock_waits
+            self.participant
+                .lock_waits
                 .barred
                 .insert(slot, Barred { since, place, key, row, observers: BTreeSet::new() });
             self.release_if_new(slot, lock, partition);
@@ -363,7 +385,7 @@ impl Worker {
         if self.mutated(crate::mutation::Mutation::KeepBarredKey) {
             return;
         }
-        let local = self.locals.get_mut(slot).expect("it runs");
+        let local = self.participant.locals.get_mut(slot).expect("it runs");
         if std::mem::take(&mut local.statement.as_mut().expect("it runs").has_new_lock) {
             let here = local.partitions.get_mut(partition).expect("it has the lock");
             // After a wait for the row's stamp, that lock is the newest, and both are kept.
@@ -372,30 +394,40 @@ impl Worker {
             }
             here.locks.pop();
             local.bytes -= LOCKED_KEY_BYTES;
-            self.locks.release(lock, slot, &mut self.woken);
+            self.participant.locks.release(lock, slot, &mut self.participant.woken);
             self.wake();
         }
     }
 
     /// Ends a write's wait for ranges, and returns its [`Barred::since`]. Others may have to be [woken](Self::wake).
     pub(in crate::worker) fn unbar(&mut self, slot: u32) -> Option<u64> {
-        let barred = self.lock_waits.barred.remove(&slot)?;
-        self.woken.observers.extend(barred.observers);
+        let barred = self.participant.lock_waits.barred.remove(&slot)?;
+        self.participant.woken.observers.extend(barred.observers);
         Some(barred.since)
     }
 
     /// The slot of the transaction that holds table locks for this one.
     pub(super) fn table_lock_holder(&self, local: &Local) -> Option<u32> {
         let number = Some(local.options().table_locks).filter(|number| *number != 0)?;
-        self.local_ids.get(&TransactionId { session: local.id.session, number }).copied()
+        self.participant.local_ids.get(&TransactionId { session: local.id.session, number }).copied()
     }
 
     pub(super) fn check_table_locks(&self, slot: u32) -> Result<(), Error> {
-        let local = self.locals.get(slot).expect("it runs");
+        let local = self.participant.locals.get(slot).expect("it runs");
         if local.options().table_locks == 0 || self.table_lock_holder(local).is_some() {
             return Ok(());
         }
-        let text = format!("the session's table locks on node {} were lost", self.own.node);
+        let text = format!("the session's table locks on node {} were lost", self.cx.own.node);
         Err(Error::new(ErrorCode::TransactionFailed, text))
+    }
+
+    /// Moves the table locks and gates of a dropped table to its successor, if it has one.
+    pub(in crate::worker) fn pass_on_table_locks(&mut self, dropped: TableId, successor: Option<TableId>) {
+        let is_holder = |slot| {
+            self.participant.locals.get(slot).is_some_and(|local| local.timestamp == TABLE_LOCK_TIMESTAMP)
+        };
+        self.participant.ranges.pass_on(dropped, successor, is_holder, &mut self.participant.woken);
+        self.participant.metadata.pass_on(dropped, successor);
+        self.wake();
     }
 }

@@ -78,16 +78,16 @@ impl Worker {
         options: LockOptions,
     ) {
         let id = request.transaction;
-        if self.refused.contains_key(&id) {
+        if self.participant.refused.contains_key(&id) {
             let error =
                 Error::new(ErrorCode::TransactionFailed, format!("transaction {id:?} has lost its locks"));
             return self.refuse_statement(coordinator, id, request.statement, None, false, error);
         }
-        let slot = match self.local_ids.get(&id) {
+        let slot = match self.participant.local_ids.get(&id) {
             Some(&slot) => slot,
             None => self.begin_local(id, request.timestamp, Origin::Coordinated(coordinator)),
         };
-        let local = self.locals.get_mut(slot).expect("indexed locals exist");
+        let local = self.participant.locals.get_mut(slot).expect("indexed locals exist");
         if local.origin != Origin::Coordinated(coordinator) {
             let text = format!(
                 "transaction {id:?} already has another coordinator: a client reused a transaction number"
@@ -105,7 +105,7 @@ impl Worker {
         // All are counted before any runs: what the TC counted when it sent them.
         while let Ok((_, operation)) = parse_operation(&mut reader) {
             if lock_mode(&operation, serializable).is_some() {
-                local.count_operation(operation.hash.partition(self.config.partitions));
+                local.count_operation(operation.hash.partition(self.cx.config.partitions));
             }
         }
         local.set_options(options);
@@ -118,7 +118,7 @@ impl Worker {
             left: request.operations,
             ..Statement::default()
         });
-        if has(PACED) && self.pacing.is_spent() {
+        if has(PACED) && self.cx.pacing.is_spent() {
             return self.suspend(slot, Wait::Turn, operations);
         }
         self.run_statement(slot, operations);
@@ -129,7 +129,7 @@ impl Worker {
         let waits = |local: &&Local| {
             local.id == transaction && local.waiting().is_some_and(|waiting| waiting.wait == wait)
         };
-        let Some(local) = self.locals.get(slot).filter(waits) else { return };
+        let Some(local) = self.participant.locals.get(slot).filter(waits) else { return };
         let (origin, timestamp, options) = (local.origin, local.timestamp, local.options());
         let Some(waiting) = self.take_wait(slot) else { return };
         let operation = OperationRef::parse(&mut Reader::new(&waiting.operations, "operations"));
@@ -160,7 +160,7 @@ impl Worker {
     }
 
     fn run_operations<'a>(&mut self, slot: u32, reader: &mut Reader<'a>) -> Ran<'a> {
-        if self.locals.get(slot).is_some_and(|local| local.extra.is_some()) {
+        if self.participant.locals.get(slot).is_some_and(|local| local.extra.is_some()) {
             if let Err(error) = self.check_table_locks(slot) {
                 return Ran::Failed { operation: 0, open: false, error };
             }
@@ -168,9 +168,9 @@ impl Worker {
                 return Ran::Waits { wait: Wait::Turn, operations: reader.rest() };
             }
         }
-        let start = self.pacing.start();
+        let start = self.cx.pacing.start();
         loop {
-            let local = self.locals.get_mut(slot).expect("the statement's transaction is here");
+            let local = self.participant.locals.get_mut(slot).expect("the statement's transaction is here");
             let independent = local.is_independent();
             let statement = local.statement.as_mut().expect("a statement runs");
             if statement.left == 0 {
@@ -178,7 +178,7 @@ impl Worker {
             }
             let (before, begins_group) =
                 (reader.rest(), statement.left > 1 && usize::from(statement.done).is_multiple_of(WIDE_GROUP));
-            if self.pacing.is_over(start) {
+            if self.cx.pacing.is_over(start) {
                 return Ran::Waits { wait: Wait::Turn, operations: before };
             }
             if begins_group {
@@ -199,14 +199,14 @@ impl Worker {
             if !independent && self.awaits_eviction(&operation) {
                 return Ran::Waits { wait: Wait::Memory, operations: before };
             }
-            if self.store.has_disk_tables() {
+            if self.cx.store.has_disk_tables() {
                 match self.await_operation(slot, &operation, reader.rest()) {
                     Ok(None) => {}
                     Ok(Some(wait)) => return Ran::Waits { wait, operations: before },
                     Err(error) => return Ran::Failed { operation: index, open: true, error },
                 }
             }
-            self.pacing.charge(ROW_WORK + (operation.body.len() / BYTES_PER_UNIT) as u64);
+            self.cx.pacing.charge(ROW_WORK + (operation.body.len() / BYTES_PER_UNIT) as u64);
             let progress = match self.run_operation(slot, index, &operation, binding) {
                 Ok(Progress::Conflict) => self.on_conflict(slot, index, &operation),
                 progress => progress,
@@ -214,7 +214,7 @@ impl Worker {
             match progress {
                 Ok(Progress::Conflict) => return Ran::Blocked(index),
                 Ok(Progress::Done) => {
-                    let local = self.locals.get_mut(slot).expect("it goes on");
+                    let local = self.participant.locals.get_mut(slot).expect("it goes on");
                     let statement = local.statement.as_mut().expect("it goes on");
                     statement.left -= 1;
                     statement.done += 1;
@@ -236,7 +236,7 @@ impl Worker {
         index: u16,
         operation: &OperationRef<'_>,
     ) -> Result<Progress, (bool, Error)> {
-        let local = self.locals.get(slot).expect("it runs");
+        let local = self.participant.locals.get(slot).expect("it runs");
         match local.options().when_locked {
             WhenLocked::Wait => Ok(Progress::Conflict),
             _ if local.statement.as_ref().is_some_and(|statement| statement.tentative) => {
@@ -246,7 +246,7 @@ impl Worker {
                 Ok(self.plain_result(slot, index, ResultCode::NotFound))
             }
             WhenLocked::Skip | WhenLocked::Fail => {
-                let name = self.tables.get(operation.table).map_or("", |schema| &schema.name);
+                let name = self.cx.tables.get(operation.table).map_or("", |schema| &schema.name);
                 let text = format!("another transaction has locked rows of table `{name}`");
                 Err((true, Error::new(ErrorCode::LockWaitTimeout, text)))
             }
@@ -255,23 +255,30 @@ impl Worker {
 
     /// Finishes an operation with a result that has no row.
     pub(super) fn plain_result(&mut self, slot: u32, index: u16, code: ResultCode) -> Progress {
-        let results =
-            &mut self.locals.get_mut(slot).expect("it runs").statement.as_mut().expect("it runs").results;
+        let results = &mut self
+            .participant
+            .locals
+            .get_mut(slot)
+            .expect("it runs")
+            .statement
+            .as_mut()
+            .expect("it runs")
+            .results;
         results.put_u16(index);
         put_block_with(results, |out| ResultHead::new(code).encode(out));
         Progress::Done
     }
 
     fn statement_done(&mut self, slot: u32, blocked: Option<u16>) {
-        let local = self.locals.get_mut(slot).expect("its statement is done");
+        let local = self.participant.locals.get_mut(slot).expect("its statement is done");
         let statement = local.statement.take().expect("it is done");
         let (id, origin) = (local.id, local.origin);
         match origin {
-            Origin::Coordinated(coordinator) if coordinator.endpoint == self.own => {
+            Origin::Coordinated(coordinator) if coordinator.endpoint == self.cx.own => {
                 let results = split_results(&statement.results);
                 let entries = statement.entries.unwrap_or_default().0;
                 self.forget_if_unlocked(slot);
-                self.tasks.push_back(Task::Executed {
+                self.cx.tasks.push_back(Task::Executed {
                     transaction: id,
                     statement: statement.number,
                     results,
@@ -281,8 +288,8 @@ impl Worker {
             }
             Origin::Coordinated(coordinator) => {
                 self.forget_if_unlocked(slot);
-                let Some(&link) = self.data_links.get(&coordinator.endpoint) else { return };
-                let Some(link) = self.links.get_mut(link) else { return };
+                let Some(&link) = self.cx.peers.data_links().get(&coordinator.endpoint) else { return };
+                let Some(link) = self.cx.links.get_mut(link) else { return };
                 let conf =
                     ExecuteConf { transaction: id, statement: statement.number, results: statement.done };
                 let kind = if blocked.is_some() { Kind::BlockedConf } else { Kind::ExecuteConf };
@@ -304,7 +311,7 @@ impl Worker {
 
     /// A transaction that only read without locks leaves no trace.
     pub(super) fn forget_if_unlocked(&mut self, slot: u32) {
-        if self.locals.get(slot).is_some_and(|local| local.partitions.is_empty()) {
+        if self.participant.locals.get(slot).is_some_and(|local| local.partitions.is_empty()) {
             self.end_local(slot);
         }
     }
@@ -318,7 +325,7 @@ impl Worker {
         error: Error,
     ) {
         let statement = self.end_statement(slot).expect("it failed");
-        let &Local { id, origin, .. } = self.locals.get(slot).expect("its statement failed");
+        let &Local { id, origin, .. } = self.participant.locals.get(slot).expect("its statement failed");
         self.wake();
         match origin {
             Origin::Coordinated(coordinator) => {
@@ -344,9 +351,9 @@ impl Worker {
         error: Error,
     ) {
         let refusal = ExecuteRef { transaction, statement, operation, open, error };
-        if coordinator.endpoint == self.own {
-            self.tasks.push_back(Task::ExecuteFailed(refusal));
-        } else if let Some(&link) = self.data_links.get(&coordinator.endpoint) {
+        if coordinator.endpoint == self.cx.own {
+            self.cx.tasks.push_back(Task::ExecuteFailed(refusal));
+        } else if let Some(&link) = self.cx.peers.data_links().get(&coordinator.endpoint) {
             self.send_control(link, Kind::ExecuteRef, &refusal);
         }
     }

@@ -22,49 +22,50 @@ const RELEASED_TOGETHER: usize = 256;
 impl Worker {
     /// Forgets a local transaction: its request for a lock, its pending versions and the locks it still holds. Its slot stays
     /// taken until all of them are released.
-    pub(in crate::worker) fn end_local(&mut self, slot: u32) {
+    pub(super) fn end_local(&mut self, slot: u32) {
         self.end_statement(slot);
-        let Some(local) = self.locals.get_mut(slot) else { return };
+        let Some(local) = self.participant.locals.get_mut(slot) else { return };
         let (id, origin) = (local.id, std::mem::take(&mut local.origin));
         (local.has_ended, local.extra) = (true, None);
         match origin {
-            Origin::Independent { client, .. } => self.ended(client),
-            Origin::Coordinated(_) => _ = self.local_ids.remove(&id),
+            Origin::Independent { client, .. } => self.cx.peers.ended(client, 1),
+            Origin::Coordinated(_) => _ = self.participant.local_ids.remove(&id),
             Origin::Housekeeping => {}
         }
-        while let Some(here) = self.locals.get_mut(slot).and_then(|local| local.partitions.pop()) {
+        while let Some(here) = self.participant.locals.get_mut(slot).and_then(|local| local.partitions.pop())
+        {
             self.release(slot, here);
         }
-        self.ranges.release(slot, None, &mut self.woken);
-        self.metadata.release(slot, &mut self.woken);
+        self.participant.ranges.release(slot, None, &mut self.participant.woken);
+        self.participant.metadata.release(slot, &mut self.participant.woken);
         self.free_if_released(slot);
         self.wake();
     }
 
     /// Gives up the locks in one partition.
     pub(in crate::worker) fn release_partition(&mut self, slot: u32, partition: PartitionId) {
-        let Some(local) = self.locals.get_mut(slot) else { return };
+        let Some(local) = self.participant.locals.get_mut(slot) else { return };
         if local.partitions.iter().all(|here| here.partition == partition) {
             return self.end_local(slot);
         }
         if let Some(here) = local.partitions.remove(partition) {
             self.release(slot, here);
         }
-        self.ranges.release(slot, Some(partition), &mut self.woken);
+        self.participant.ranges.release(slot, Some(partition), &mut self.participant.woken);
         self.wake();
     }
 
     #[inline]
     fn release(&mut self, slot: u32, mut here: LocalPartition) {
-        let local = self.locals.get_mut(slot).expect("it holds locks");
-        let (pace, work) = (self.pacing.pace, here.locks.len() as u64 * LOCK_WORK);
+        let local = self.participant.locals.get_mut(slot).expect("it holds locks");
+        let (pace, work) = (self.cx.pacing.pace(), here.locks.len() as u64 * LOCK_WORK);
         let is_small = here.locks.len() <= 1 || (local.bytes / BYTES_PER_UNIT) as u64 <= pace.least;
-        if is_small || self.pacing.released + work <= pace.slice {
+        if is_small || self.cx.pacing.may_release(work) {
             self.release_some(slot, &mut here, usize::MAX);
         } else {
             local.releasing += 1;
-            self.counters.postponed += 1;
-            self.releasing.push_back((slot, here));
+            self.cx.counters.postponed += 1;
+            self.participant.releasing.push_back((slot, here));
         }
     }
 
@@ -74,38 +75,40 @@ impl Worker {
         let left = here.locks.len().saturating_sub(locks);
         let (released, bytes) = (here.locks.len() - left, std::mem::take(&mut here.bytes) as usize);
         if released > 4 {
-            self.locks.prefetch(here.locks[left..].iter().copied().take(RELEASED_TOGETHER));
+            self.participant.locks.prefetch(here.locks[left..].iter().copied().take(RELEASED_TOGETHER));
         }
         for &lock in &here.locks[left..] {
-            self.locks.release(lock, slot, &mut self.woken);
+            self.participant.locks.release(lock, slot, &mut self.participant.woken);
         }
         here.locks.truncate(left);
-        self.pacing.released += released as u64 * LOCK_WORK + (here.images.len() / BYTES_PER_UNIT / 4) as u64;
-        self.spare_images.give(std::mem::take(&mut here.images));
-        self.pending_bytes -= bytes;
-        self.reserved_bytes -= std::mem::take(&mut here.reserved) as usize;
-        self.locals.get_mut(slot).expect("it holds locks").bytes -= bytes + released * LOCKED_KEY_BYTES;
+        self.cx
+            .pacing
+            .charge_releasing(released as u64 * LOCK_WORK + (here.images.len() / BYTES_PER_UNIT / 4) as u64);
+        self.participant.spare_images.give(std::mem::take(&mut here.images));
+        self.cx.memory.remove_pending(bytes, std::mem::take(&mut here.reserved) as usize);
+        self.participant.locals.get_mut(slot).expect("it holds locks").bytes -=
+            bytes + released * LOCKED_KEY_BYTES;
     }
 
     #[inline]
     fn free_if_released(&mut self, slot: u32) {
-        if self.locals.get(slot).is_some_and(|local| local.has_ended && local.releasing == 0) {
-            let mut local = self.locals.remove(slot).expect("just seen");
+        if self.participant.locals.get(slot).is_some_and(|local| local.has_ended && local.releasing == 0) {
+            let mut local = self.participant.locals.remove(slot).expect("just seen");
             spare(&mut local.result);
             local.partitions.shrink();
-            self.locals.recycle(local);
+            self.participant.locals.recycle(local);
         }
     }
 
     pub(in crate::worker) fn release_slice(&mut self) {
-        while self.pacing.released < self.pacing.pace.slice
-            && let Some((slot, mut here)) = self.releasing.pop_front()
+        while self.cx.pacing.may_release(1)
+            && let Some((slot, mut here)) = self.participant.releasing.pop_front()
         {
-            let locks = RELEASED_TOGETHER.min(self.pacing.pace.slice.div_ceil(LOCK_WORK) as usize);
+            let locks = RELEASED_TOGETHER.min(self.cx.pacing.pace().slice.div_ceil(LOCK_WORK) as usize);
             self.release_some(slot, &mut here, locks);
             match here.locks.is_empty() {
                 true => self.released(slot),
-                false => self.releasing.push_front((slot, here)),
+                false => self.participant.releasing.push_front((slot, here)),
             }
         }
         self.wake();
@@ -114,8 +117,10 @@ impl Worker {
     /// Releases now the locks in a partition that wait for that. Returns whether there were any.
     pub(in crate::worker) fn finish_releases(&mut self, partition: PartitionId) -> bool {
         let mut found = false;
-        while let Some(at) = self.releasing.iter().position(|(_, here)| here.partition == partition) {
-            let (slot, mut here) = self.releasing.remove(at).expect("just found");
+        while let Some(at) =
+            self.participant.releasing.iter().position(|(_, here)| here.partition == partition)
+        {
+            let (slot, mut here) = self.participant.releasing.remove(at).expect("just found");
             self.release_some(slot, &mut here, usize::MAX);
             self.released(slot);
             self.wake();
@@ -125,33 +130,35 @@ impl Worker {
     }
 
     fn released(&mut self, slot: u32) {
-        self.locals.get_mut(slot).expect("its slot is kept").releasing -= 1;
+        self.participant.locals.get_mut(slot).expect("its slot is kept").releasing -= 1;
         self.free_if_released(slot);
     }
 
     /// Turns what the lock table let through into tasks.
     #[inline]
     pub(in crate::worker) fn wake(&mut self) {
-        if !self.woken.granted.is_empty() || !self.woken.observers.is_empty() {
+        if !self.participant.woken.granted.is_empty() || !self.participant.woken.observers.is_empty() {
             self.queue_woken();
         }
     }
 
     fn queue_woken(&mut self) {
-        for (lock, slot) in self.woken.granted.drain(..) {
-            let local = self.locals.get_mut(slot).expect("who has ended waits for no lock");
+        for (lock, slot) in self.participant.woken.granted.drain(..) {
+            let local = self.participant.locals.get_mut(slot).expect("who has ended waits for no lock");
             // From now on it has the lock to release, whatever comes before it goes on.
-            local.hold(slot, lock, &mut self.locks);
-            self.tasks.push_back(Task::Resume { slot, transaction: local.id, lock });
+            local.hold(slot, lock, &mut self.participant.locks);
+            self.cx.tasks.push_back(Task::Resume { slot, transaction: local.id, lock });
         }
-        self.tasks.extend(self.woken.observers.drain(..).map(Task::Observer));
+        self.cx.tasks.extend(self.participant.woken.observers.drain(..).map(Task::Observer));
     }
 
     /// Takes back the pending versions of all statements from this one on. The locks stay, except those of new keys.
     pub(super) fn undo_from(&mut self, slot: u32, statement: u32) {
-        let local = self.locals.get_mut(slot).expect("it is undone");
-        let newest =
-            local.partitions.iter().filter_map(|here| self.locks.held_since(*here.locks.last()?, slot));
+        let local = self.participant.locals.get_mut(slot).expect("it is undone");
+        let newest = local
+            .partitions
+            .iter()
+            .filter_map(|here| self.participant.locks.held_since(*here.locks.last()?, slot));
         let rewinds = newest.max().is_some_and(|since| since > local.position(statement) + FOR_INSERT);
         let (transaction, extra) = (local.id, local.extra.get_or_insert_default());
         extra.rewinds += u32::from(rewinds);
@@ -165,37 +172,43 @@ impl Worker {
     /// Returns whether no undo is left. Until then, the transaction's later requests must wait.
     #[inline]
     pub(in crate::worker) fn continue_undo(&mut self, slot: u32) -> bool {
-        let local = self.locals.get(slot).expect("it is here");
+        let local = self.participant.locals.get(slot).expect("it is here");
         let Some(from) = local.extra.as_ref().and_then(|extra| extra.undo_from) else { return true };
-        let start = self.pacing.start();
+        let start = self.cx.pacing.start();
         let is_undone =
             |here: &LocalPartition| here.writes.last().is_some_and(|write| write.statement >= from);
         let partitions: Vec<_> =
             local.partitions.iter().filter(|here| is_undone(here)).map(|here| here.partition).collect();
         for partition in partitions {
             while self
+                .participant
                 .locals
                 .get(slot)
                 .and_then(|local| local.partitions.get(partition))
                 .is_some_and(is_undone)
             {
-                if self.pacing.is_over(start) {
+                if self.cx.pacing.is_over(start) {
                     return false;
                 }
                 let scans = self.scans_awaiting(slot, partition);
                 let write = self.pop_write(slot, partition);
                 self.release_undone(slot, partition, write);
-                if self.locks.is_exclusive_to(write.lock, slot) {
+                if self.participant.locks.is_exclusive_to(write.lock, slot) {
                     self.dismiss(scans);
                 }
             }
         }
-        self.locals.get_mut(slot).and_then(|local| local.extra.as_mut()).expect("just seen").undo_from = None;
+        self.participant
+            .locals
+            .get_mut(slot)
+            .and_then(|local| local.extra.as_mut())
+            .expect("just seen")
+            .undo_from = None;
         true
     }
 
     fn pop_write(&mut self, slot: u32, partition: PartitionId) -> PendingWrite {
-        let local = self.locals.get_mut(slot).expect("it is undone");
+        let local = self.participant.locals.get_mut(slot).expect("it is undone");
         let here = local.partitions.get_mut(partition).expect("it has written there");
         let write = here.writes.pop().expect("it has written there");
         let bytes = here.images.len() as u32 - write.from;
@@ -206,17 +219,20 @@ impl Worker {
         let reserved = if write.reserves { bytes } else { 0 };
         (here.bytes, here.reserved) = (here.bytes - bytes, here.reserved - reserved);
         (local.bytes, local.writes) = (local.bytes - bytes as usize, local.writes - 1);
-        self.pending_bytes -= bytes as usize;
-        self.reserved_bytes -= reserved as usize;
-        self.locks.set_pending(write.lock, write.previous);
-        self.pacing.charge(LOCK_WORK);
+        self.cx.memory.remove_pending(bytes as usize, reserved as usize);
+        self.participant.locks.set_pending(write.lock, write.previous);
+        self.cx.pacing.charge(LOCK_WORK);
         write
     }
 
     /// What a TC's transaction has here. One of another TC with its id is a client's mistake, and not for this one to end.
     fn local_of(&self, coordinator: Coordinator, id: TransactionId) -> Option<u32> {
-        let slot = *self.local_ids.get(&id)?;
-        self.locals.get(slot).filter(|local| local.origin == Origin::Coordinated(coordinator)).map(|_| slot)
+        let slot = *self.participant.local_ids.get(&id)?;
+        self.participant
+            .locals
+            .get(slot)
+            .filter(|local| local.origin == Origin::Coordinated(coordinator))
+            .map(|_| slot)
     }
 
     /// The TC undoes statements (`UndoOrd`).
@@ -234,14 +250,15 @@ impl Worker {
 
     /// The TC must wait for an earlier operation, and must not hold the locks of later ones meanwhile (`YieldOrd`).
     pub(in crate::worker) fn on_yield(&mut self, coordinator: Coordinator, order: YieldOrd) {
-        if let Some((statement, link)) = order.confirm.zip(self.data_links.get(&coordinator.endpoint))
-            && let Some(link) = self.links.get_mut(*link)
+        if let Some((statement, link)) =
+            order.confirm.zip(self.cx.peers.data_links().get(&coordinator.endpoint))
+            && let Some(link) = self.cx.links.get_mut(*link)
         {
             let conf = ExecuteConf { transaction: order.transaction, statement, results: 0 };
             link.send(Kind::ExecuteConf as u8, 0, |out| conf.encode(out));
         }
         let Some(slot) = self.local_of(coordinator, order.transaction) else { return };
-        let extra = self.locals.get_mut(slot).and_then(|local| local.extra.as_mut());
+        let extra = self.participant.locals.get_mut(slot).and_then(|local| local.extra.as_mut());
         let steps = extra.map(|extra| std::mem::take(&mut extra.steps)).unwrap_or_default();
         #[cfg(feature = "mutations")]
         if self.mutated(crate::mutation::Mutation::SkipYield) {
@@ -250,6 +267,7 @@ impl Worker {
         for step in steps.into_iter().rev().take_while(|step| step.index >= order.from) {
             let has_later = |here: &LocalPartition| here.writes.len() > step.writes;
             while self
+                .participant
                 .locals
                 .get(slot)
                 .and_then(|local| local.partitions.get(step.partition))
@@ -257,17 +275,21 @@ impl Worker {
             {
                 self.pop_write(slot, step.partition);
             }
-            let local = self.locals.get_mut(slot).expect("indexed locals exist");
+            let local = self.participant.locals.get_mut(slot).expect("indexed locals exist");
             let Some(here) = local.partitions.get_mut(step.partition) else { continue };
             match step.taken {
                 Taken::Key(lock, None) => {
                     assert_eq!(here.locks.pop(), Some(lock), "locks are yielded in reverse order");
                     local.bytes -= LOCKED_KEY_BYTES;
-                    self.locks.release(lock, slot, &mut self.woken);
+                    self.participant.locks.release(lock, slot, &mut self.participant.woken);
                 }
-                Taken::Key(lock, Some(Mode::Shared)) => self.locks.downgrade(lock, &mut self.woken),
+                Taken::Key(lock, Some(Mode::Shared)) => {
+                    self.participant.locks.downgrade(lock, &mut self.participant.woken)
+                }
                 Taken::Key(_, Some(Mode::Exclusive)) => {}
-                Taken::Range(range) => self.ranges.release_one(range, &mut self.woken),
+                Taken::Range(range) => {
+                    self.participant.ranges.release_one(range, &mut self.participant.woken)
+                }
             }
         }
         self.wake();
@@ -277,7 +299,8 @@ impl Worker {
     #[cfg(feature = "mutations")]
     fn yield_writes_only(&mut self, slot: u32, steps: &[Step], from: u16) {
         for step in steps.iter().rev().take_while(|step| step.index >= from) {
-            let here = self.locals.get(slot).and_then(|local| local.partitions.get(step.partition));
+            let here =
+                self.participant.locals.get(slot).and_then(|local| local.partitions.get(step.partition));
             for _ in step.writes..here.map_or(0, |here| here.writes.len()) {
                 self.pop_write(slot, step.partition);
             }
@@ -286,11 +309,11 @@ impl Worker {
 
     /// The TC has ended a transaction that it has not prepared (`EndOrd`).
     pub(in crate::worker) fn on_end(&mut self, coordinator: Coordinator, transaction: TransactionId) {
-        if self.refused.get(&transaction).is_some_and(|(other, _)| *other == coordinator) {
-            self.refused.remove(&transaction);
+        if self.participant.refused.get(&transaction).is_some_and(|(other, _)| *other == coordinator) {
+            self.participant.refused.remove(&transaction);
         }
         if let Some(slot) = self.local_of(coordinator, transaction) {
-            let local = self.locals.get(slot).expect("indexed locals exist");
+            let local = self.participant.locals.get(slot).expect("indexed locals exist");
             assert!(!local.prepared, "EndOrd after Prepare: {local:?}");
             self.end_local(slot);
         }

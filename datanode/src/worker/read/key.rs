@@ -43,22 +43,27 @@ impl Worker {
         (operation, binding): (&OperationRef<'_>, Option<Binding>),
         body: &[u8],
     ) -> Result<(), Error> {
-        let partition = operation.hash.partition(self.config.partitions);
+        let partition = operation.hash.partition(self.cx.config.partitions);
         self.check_serving(partition)?;
         self.check_load(client)?;
         let schema = self.schema(operation.table, operation.schema_version)?;
-        self.metadata.check_independent(self.tables.changes(), &schema, operation, binding)?;
+        self.participant.metadata().check_independent(
+            self.cx.tables.changes(),
+            &schema,
+            operation,
+            binding,
+        )?;
         let tag = row_tag(&schema, &operation.hash, operation.key);
         let key = LockKey { table: operation.table, partition, tag, key: operation.key };
         if let Some((lock, _)) = self.undecided(&key) {
-            let ticket = self.observe(Observer::Request {
+            let ticket = self.observe(Observer {
                 client,
                 kind: Kind::ReadReq,
                 pin: None,
                 body: body.to_vec(),
                 left: 1,
             });
-            self.locks.observe(lock, ticket);
+            self.participant.observe_lock(lock, ticket);
             return Ok(());
         }
         self.answer_read(
@@ -82,7 +87,7 @@ impl Worker {
         schema: &Schema,
     ) {
         if self.is_cold(place, operation.key) {
-            self.store.require(place, operation.key);
+            self.cx.store.require(place, operation.key);
         } else {
             self.answer_from_memory(client, request, operation, place, schema);
         }
@@ -100,14 +105,14 @@ impl Worker {
         Place { table, partition, tag }: Place,
         schema: &Schema,
     ) {
-        self.counters.reads += 1;
+        self.cx.counters.reads += 1;
         if is_command(operation) {
             return self.answer_command(client, request, operation, Place { table, partition, tag });
         }
-        let row = self.store.read(table, partition, tag, operation.key);
-        let current = row.map(|row| CurrentRow::stored(schema, self.store.or_fetched(row)));
-        let Some(link) = self.links.get_mut(client) else { return };
-        let (time, scratch) = (self.time, &mut self.scratch);
+        let row = self.cx.store.read(table, partition, tag, operation.key);
+        let current = row.map(|row| CurrentRow::stored(schema, self.cx.store.or_fetched(row)));
+        let Some(link) = self.cx.links.get_mut(client) else { return };
+        let (time, scratch) = (self.cx.time, &mut self.cx.scratch);
         link.send(Kind::OperationConf as u8, 0, |out| {
             out.put_u32(request);
             if !current.as_ref().is_some_and(|current| append_whole_row(operation, current, out)) {

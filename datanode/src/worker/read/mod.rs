@@ -1,4 +1,4 @@
-//! Reads that take no locks.
+//! Reads that take no locks: of keys, by scans, in snapshots, and for the change stream.
 
 mod key;
 mod observers;
@@ -8,5 +8,8 @@ mod snapshot;
 mod stream;
 
 pub(super) use self::{
-    observers::Observer, query_scan::QueryScans, snapshot::Snapshots, stream::CatalogMarks,
+    observers::{Observer, Observers},
+    query_scan::QueryScans,
+    snapshot::Snapshots,
+    stream::CatalogMarks,
 };

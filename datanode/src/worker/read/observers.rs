@@ -1,65 +1,46 @@
 //! Clients' requests that wait for the decision on write sets.
 
-use twofold_proto::{ids::TransactionId, links::LinkId, message::Kind};
+use std::collections::BTreeMap;
 
-use crate::worker::{
-    Worker,
-    participant::{Blocker, Owner, Wait},
-};
+use twofold_proto::{links::LinkId, message::Kind};
 
-/// What waits for write sets of transactions that may be committed already.
+use crate::worker::Worker;
+
+/// A client's read or step of a scan that waits for write sets which may be committed already.
 #[derive(Debug)]
-pub(in crate::worker) enum Observer {
-    /// A client's read or step of a scan, until so many write sets are decided.
-    /// `pin` is the snapshot of a step of a query scan.
-    Request { client: LinkId, kind: Kind, pin: Option<u64>, body: Vec<u8>, left: usize },
-    /// A statement, until the first of its blockers has gone. That one has the ticket.
-    Statement { slot: u32, transaction: TransactionId, blockers: Vec<(Blocker, Option<Owner>)> },
+pub(in crate::worker) struct Observer {
+    pub client: LinkId,
+    pub kind: Kind,
+    /// The snapshot of a step of a query scan.
+    pub pin: Option<u64>,
+    pub body: Vec<u8>,
+    /// How many of them are undecided.
+    pub left: usize,
 }
 
-impl Observer {
-    /// The client that waits.
-    fn client(&self) -> Option<LinkId> {
-        match self {
-            Observer::Request { client, .. } => Some(*client),
-            Observer::Statement { .. } => None,
-        }
+/// By ticket. Each counts as an open request of its client.
+#[derive(Debug, Default)]
+pub(in crate::worker) struct Observers {
+    waiting: BTreeMap<u64, Observer>,
+}
+
+impl Observers {
+    #[inline]
+    pub fn len(&self) -> usize {
+        self.waiting.len()
+    }
+
+    pub fn bodies_of(&self, kind: Kind) -> impl Iterator<Item = &[u8]> {
+        self.waiting.values().filter(move |observer| observer.kind == kind).map(|observer| &observer.body[..])
     }
 }
 
 impl Worker {
-    pub(in crate::worker) fn observe(&mut self, observer: Observer) -> u64 {
-        let ticket = self.next_ticket;
-        self.next_ticket += 1;
-        if let Some(client) = observer.client() {
-            self.opened(client);
-        }
-        self.observers.insert(ticket, observer);
+    pub(super) fn observe(&mut self, observer: Observer) -> u64 {
+        let ticket = self.cx.ticket();
+        self.cx.peers.opened(observer.client, 1);
+        self.observers.waiting.insert(ticket, observer);
         ticket
-    }
-
-    /// What an observer waited for has happened, once.
-    pub(in crate::worker) fn on_observed(&mut self, ticket: u64) {
-        match self.observers.get_mut(&ticket) {
-            None => return,
-            Some(Observer::Request { left, .. }) if *left > 1 => return *left -= 1,
-            Some(_) => {}
-        }
-        let observer = self.observers.remove(&ticket).expect("just seen");
-        if let Some(client) = observer.client() {
-            self.ended(client);
-        }
-        match observer {
-            Observer::Statement { slot, transaction, .. } => {
-                self.resume(slot, transaction, Wait::Decision(ticket));
-            }
-            Observer::Request { client, kind: Kind::QueryReq, pin, body, .. } => {
-                self.query_scans.resume(client, pin, body)
-            }
-            Observer::Request { client, kind, pin, body, .. } => {
-                self.repeat_request(client, kind, pin, &body)
-            }
-        }
     }
 
     /// Handles a request when these write sets are decided.
@@ -71,15 +52,22 @@ impl Worker {
         body: &[u8],
         write_sets: Vec<u32>,
     ) {
-        let ticket = self.observe(Observer::Request {
-            client,
-            kind,
-            pin,
-            body: body.to_vec(),
-            left: write_sets.len(),
-        });
+        let ticket =
+            self.observe(Observer { client, kind, pin, body: body.to_vec(), left: write_sets.len() });
         for slot in write_sets {
-            self.write_sets.get_mut(slot).expect("open").interest().observers.insert(ticket);
+            self.write_sets.observe(slot, ticket);
         }
+    }
+
+    /// Notes that one of an observer's write sets is decided. Returns the observer if that was its last.
+    pub(in crate::worker) fn count_down(&mut self, ticket: u64) -> Option<Observer> {
+        let left = &mut self.observers.waiting.get_mut(&ticket)?.left;
+        if *left > 1 {
+            *left -= 1;
+            return None;
+        }
+        let observer = self.observers.waiting.remove(&ticket)?;
+        self.cx.peers.ended(observer.client, 1);
+        Some(observer)
     }
 }

@@ -14,7 +14,7 @@ use twofold_proto::{
 use twofold_storage::store::{RangeStep, ScanLimit, ScanStep};
 
 use super::snapshot::{Moment, as_of};
-use crate::worker::Worker;
+use crate::worker::{Worker, replica::Partitions};
 
 /// Rows that a step of a scan looks at, so that a filter that lets nothing through does not hold the worker up.
 const SCAN_VISITED_MAX: u32 = 4096;
@@ -67,43 +67,43 @@ impl Worker {
         scan: &ScanReq<'_>,
         moment: Option<Moment>,
     ) -> Result<(), Error> {
-        self.counters.scans += 1;
-        let mut rows = std::mem::take(&mut self.scratch);
+        self.cx.counters.scans += 1;
+        let mut rows = std::mem::take(&mut self.cx.scratch);
         rows.clear();
         let &ScanReq { request, schema_version, partition, cursor, program, .. } = scan;
         let step = ScanStep { schema_version, partition, cursor, program, limit: limit(scan.rows) };
         let (as_of, time) =
-            (as_of(&self.store, schema.id, moment), moment.map_or(self.time, |moment| moment.time));
-        let scanned = self.store.scan_as_of(as_of, schema, &step, time, &mut rows);
-        if self.store.has_missed() {
-            self.scratch = rows;
+            (as_of(&self.cx.store, schema.id, moment), moment.map_or(self.cx.time, |moment| moment.time));
+        let scanned = self.cx.store.scan_as_of(as_of, schema, &step, time, &mut rows);
+        if self.cx.store.has_missed() {
+            self.cx.scratch = rows;
             return Ok(());
         }
-        if let (Ok((cursor, count)), Some(link)) = (scanned, self.links.get_mut(client)) {
-            self.counters.scanned_rows += u64::from(count);
+        if let (Ok((cursor, count)), Some(link)) = (scanned, self.cx.links.get_mut(client)) {
+            self.cx.counters.scanned_rows += u64::from(count);
             link.send(Kind::ScanConf as u8, 0, |out| {
                 ScanConf { request, cursor, rows: count }.encode(out);
                 out.put(&rows);
             });
         }
-        self.scratch = rows;
+        self.cx.scratch = rows;
         scanned.map(drop).map_err(|refusal| in_program(&refusal))
     }
 
     /// Runs a step of a scan for the keys of a partition that have changed after an epoch.
     pub(super) fn answer_changes(&mut self, client: LinkId, scan: &ScanReq<'_>, since: Epoch) {
-        self.counters.scans += 1;
+        self.cx.counters.scans += 1;
         let &ScanReq { request, table, schema_version, partition, cursor, program, .. } = scan;
         let step = ScanStep { schema_version, partition, cursor, program, limit: limit(scan.rows) };
         #[cfg(feature = "mutations")]
         let since =
             if self.mutated(crate::mutation::Mutation::SkipFirstChanges) { since.next() } else { since };
-        self.scratch.clear();
-        let (cursor, rows) = self.store.scan_changes(table, since, &step, &mut self.scratch);
-        if let Some(link) = self.links.get_mut(client) {
+        self.cx.scratch.clear();
+        let (cursor, rows) = self.cx.store.scan_changes(table, since, &step, &mut self.cx.scratch);
+        if let Some(link) = self.cx.links.get_mut(client) {
             link.send(Kind::ScanConf as u8, 0, |out| {
                 ScanConf { request, cursor, rows }.encode(out);
-                out.put(&self.scratch);
+                out.put(&self.cx.scratch);
             });
         }
     }
@@ -134,12 +134,16 @@ impl Worker {
         if self.mutated(crate::mutation::Mutation::ScanUnderAnyView) {
             return Ok(());
         }
-        if view != self.view.number {
-            let text = format!("node {} is in view {}, not {view}", self.own.node, self.view.number);
+        if view != self.cx.membership.view().number {
+            let text = format!(
+                "node {} is in view {}, not {view}",
+                self.cx.own.node,
+                self.cx.membership.view().number
+            );
             return Err(Error::new(ErrorCode::PrimaryChanged, text));
         }
-        if !self.serves_all() {
-            let text = format!("node {} is taking over partitions", self.own.node);
+        if !self.cx.partitions.serves_all(self.cx.own) {
+            let text = format!("node {} is taking over partitions", self.cx.own.node);
             return Err(Error::new(ErrorCode::NotServing, text));
         }
         Ok(())
@@ -153,9 +157,9 @@ impl Worker {
             return Ok(());
         }
         let answered = self.range_rows(client, &range);
-        if let Err(error) = answered.and(
-            self.finish_read(client, (Kind::RangeReq, None, body), |worker| worker.store.is_step_short()),
-        ) {
+        if let Err(error) = answered
+            .and(self.finish_read(client, (Kind::RangeReq, None, body), |store| store.is_step_short()))
+        {
             self.refuse_operation(client, range.request, &error);
         }
         Ok(())
@@ -165,8 +169,8 @@ impl Worker {
         self.check_range(range)?;
         self.check_load(client)?;
         let schema = self.schema(range.table, range.schema_version)?;
-        self.answer_range(client, &schema, range, None, |worker, partition| match range.view {
-            Some(_) => worker.serves(partition),
+        self.answer_range(client, &schema, range, None, |partitions, partition| match range.view {
+            Some(_) => partitions.serves(partition),
             None => partition == range.partition,
         })
     }
@@ -178,9 +182,9 @@ impl Worker {
         schema: &Schema,
         range: &RangeReq<'_>,
         moment: Option<Moment>,
-        is_read: impl Fn(&Worker, PartitionId) -> bool,
+        is_read: impl Fn(&Partitions, PartitionId) -> bool,
     ) -> Result<(), Error> {
-        self.counters.scans += 1;
+        self.cx.counters.scans += 1;
         let step = RangeStep {
             schema_version: range.schema_version,
             index: range.index,
@@ -189,24 +193,24 @@ impl Worker {
             program: range.program,
             limit: limit(range.rows),
         };
-        let mut rows = std::mem::take(&mut self.scratch);
+        let mut rows = std::mem::take(&mut self.cx.scratch);
         rows.clear();
         let scanned = match LockingProgram::parse(range.program).filter(|_| moment.is_none()) {
             Some(program) => self.scan_candidates(client, schema, (&step, &program), is_read, &mut rows),
-            None => self.store.scan_range_as_of(
-                as_of(&self.store, schema.id, moment),
+            None => self.cx.store.scan_range_as_of(
+                as_of(&self.cx.store, schema.id, moment),
                 schema,
                 &step,
-                |partition| is_read(self, partition),
-                moment.map_or(self.time, |moment| moment.time),
+                |partition| is_read(&self.cx.partitions, partition),
+                moment.map_or(self.cx.time, |moment| moment.time),
                 &mut rows,
             ),
         };
         let answered = match scanned {
-            _ if self.store.has_missed() => Ok(()),
+            _ if self.cx.store.has_missed() => Ok(()),
             Ok((rest, count)) => {
-                self.counters.scanned_rows += u64::from(count);
-                if let Some(link) = self.links.get_mut(client) {
+                self.cx.counters.scanned_rows += u64::from(count);
+                if let Some(link) = self.cx.links.get_mut(client) {
                     let conf = RangeConf { request: range.request, rest, rows: count };
                     link.send(Kind::RangeConf as u8, 0, |out| {
                         conf.encode(out);
@@ -228,7 +232,7 @@ impl Worker {
                 }
             }),
         };
-        self.scratch = rows;
+        self.cx.scratch = rows;
         answered
     }
 }

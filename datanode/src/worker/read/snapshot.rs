@@ -63,20 +63,20 @@ struct Snapshot {
     moment: Option<Moment>,
 }
 
+/// The open snapshots. Each holds a pin on the row versions of the store, which it gives up when it is removed.
 #[derive(Debug, Default)]
 pub(in crate::worker) struct Snapshots {
     /// By client and its number for the pin.
     open: BTreeMap<(LinkId, u64), Snapshot>,
-    /// No write set seen here has a later stamp or commit epoch.
-    pub newest: Epoch,
+
     /// By the ID of a table or index, the first catalog version whose snapshots can read it.
     readable_since: BTreeMap<u32, u64>,
     /// The tables that had hidden names in the last catalog.
     hidden: Vec<TableId>,
     /// By table, the table of its large values. A snapshot of the first includes the second.
-    pub parts: BTreeMap<TableId, TableId>,
+    parts: BTreeMap<TableId, TableId>,
     /// The newest epoch that the node is known to have seen.
-    pub node_epoch: Epoch,
+    node_epoch: Epoch,
 }
 
 impl Snapshots {
@@ -87,27 +87,36 @@ impl Snapshots {
     pub fn has_hidden_tables(&self) -> bool {
         !self.hidden.is_empty()
     }
+
+    /// Follows a new catalog's tables of large values.
+    pub fn set_parts(&mut self, parts: &BTreeMap<TableId, TableId>) {
+        self.parts.clone_from(parts);
+    }
+
+    pub fn note_node_epoch(&mut self, epoch: Epoch) {
+        self.node_epoch = self.node_epoch.max(epoch);
+    }
 }
 
 impl Worker {
     pub(in crate::worker) fn on_pin(&mut self, client: LinkId, request: PinReq) {
         let result = self.check_pin(&request).map(|()| {
-            let newest = self.snapshots.newest.max(self.redo.restored);
+            let newest = self.cx.epochs.newest_write().max(self.redo.restored());
             let owned = self.snapshots.parts.iter().filter(|(table, _)| request.tables.may_contain(**table));
             let tables = request.tables.union(owned.map(|(_, parts)| *parts).collect());
-            let pin = self.store.versions_mut().pin(tables, newest);
+            let pin = self.cx.store.versions_mut().pin(tables, newest);
             let snapshot = Snapshot {
                 pin,
                 view: request.view,
                 tables,
-                catalog: self.tables.catalog_version(),
+                catalog: self.cx.tables.catalog_version(),
                 client_catalog: request.catalog,
                 moment: None,
             };
             self.unpin(client, request.pin);
             self.snapshots.open.insert((client, request.pin), snapshot);
-            self.counters.pins += 1;
-            Pinned { newest, epoch: self.epoch, time: self.time }
+            self.cx.counters.pins += 1;
+            Pinned { newest, epoch: self.cx.epoch, time: self.cx.time }
         });
         if let Some(link) = self.client_link(client) {
             link.send_control(Kind::PinConf, &PinConf { pin: request.pin, result });
@@ -116,19 +125,19 @@ impl Worker {
 
     /// Under the same view and a lease, no commit can have been acknowledged that neither this worker nor another one asked has seen.
     fn check_pin(&self, request: &PinReq) -> Result<(), Error> {
-        let node = self.own.node;
-        let (code, text) = if request.view != self.view.number {
+        let node = self.cx.own.node;
+        let (code, text) = if request.view != self.cx.membership.view().number {
             (
                 ErrorCode::NotServing,
-                format!("node {node} is in view {}, not {}", self.view.number, request.view),
+                format!("node {node} is in view {}, not {}", self.cx.membership.view().number, request.view),
             )
-        } else if self.state != Some(MemberState::Up)
+        } else if self.cx.membership.state() != Some(MemberState::Up)
             || !self.has_lease()
-            || !self.redo.loaded
-            || self.version < ClusterVersion::V6
+            || !self.redo.is_loaded()
+            || self.cx.version < ClusterVersion::V6
         {
             (ErrorCode::NotServing, format!("node {node} is not serving"))
-        } else if self.tables.catalog_version() < request.catalog {
+        } else if self.cx.tables.catalog_version() < request.catalog {
             (ErrorCode::NotServing, format!("node {node} has not received the latest schema change"))
         } else if self.snapshots.open.len() >= SNAPSHOTS_MAX {
             (ErrorCode::TooMany, format!("{SNAPSHOTS_MAX} snapshots are already open on node {node}"))
@@ -142,14 +151,16 @@ impl Worker {
         let SealReq { pin, epoch, time, confirm } = seal;
         let snapshot =
             self.snapshots.open.get_mut(&(client, pin)).ok_or(Malformed("SealReq: unknown pin"))?;
-        if epoch.0 > self.epoch.0 + MAX_EPOCH_LEAD || !self.store.versions_mut().seal(snapshot.pin, epoch) {
+        if epoch.0 > self.cx.epoch.0 + MAX_EPOCH_LEAD
+            || !self.cx.store.versions_mut().seal(snapshot.pin, epoch)
+        {
             return Err(Malformed("SealReq: epoch"));
         }
         snapshot.moment = Some(Moment { epoch, time });
         #[cfg(feature = "mutations")]
         let epoch =
             if self.mutated(crate::mutation::Mutation::SealKeepsEpoch) { Epoch::default() } else { epoch };
-        self.epoch = self.epoch.max(epoch.next());
+        self.cx.epoch = self.cx.epoch.max(epoch.next());
         if let Some(link) = self.client_link(client).filter(|_| confirm) {
             link.send(Kind::SealConf as u8, 0, |out| out.put_u64(pin));
         }
@@ -164,21 +175,21 @@ impl Worker {
 
     pub(in crate::worker) fn unpin(&mut self, client: LinkId, pin: u64) {
         if let Some(snapshot) = self.snapshots.open.remove(&(client, pin)) {
-            self.store.versions_mut().unpin(snapshot.pin);
+            self.cx.store.versions_mut().unpin(snapshot.pin);
         }
     }
 
     pub(in crate::worker) fn unpin_all(&mut self, client: LinkId) {
         for (_, snapshot) in self.snapshots.open.extract_if((client, 0)..=(client, u64::MAX), |_, _| true) {
-            self.store.versions_mut().unpin(snapshot.pin);
+            self.cx.store.versions_mut().unpin(snapshot.pin);
         }
     }
 
     /// The earliest view in which a snapshot that can still be read was pinned, or else the current one.
     pub(in crate::worker) fn oldest_pin(&self) -> ViewNumber {
         let readable =
-            self.snapshots.open.values().filter(|snapshot| self.store.versions().is_pinned(snapshot.pin));
-        readable.map(|snapshot| snapshot.view).min().unwrap_or(self.view.number)
+            self.snapshots.open.values().filter(|snapshot| self.cx.store.versions().is_pinned(snapshot.pin));
+        readable.map(|snapshot| snapshot.view).min().unwrap_or(self.cx.membership.view().number)
     }
 
     pub(in crate::worker) fn drop_pins_before(&mut self, view: ViewNumber) {
@@ -188,7 +199,7 @@ impl Worker {
             .open
             .extract_if(.., |_, snapshot| snapshot.view < view && snapshot.moment.is_some())
         {
-            self.store.versions_mut().unpin(snapshot.pin);
+            self.cx.store.versions_mut().unpin(snapshot.pin);
         }
     }
 
@@ -199,29 +210,30 @@ impl Worker {
         if self.mutated(crate::mutation::Mutation::HideSealedEpochs) {
             return;
         }
-        if self.version >= ClusterVersion::V6 && self.epoch > self.snapshots.node_epoch {
-            self.snapshots.node_epoch = self.epoch;
-            self.tell_node(Word::Epoch(self.epoch));
+        if self.cx.version >= ClusterVersion::V6 && self.cx.epoch > self.snapshots.node_epoch {
+            self.snapshots.node_epoch = self.cx.epoch;
+            self.tell_node(Word::Epoch(self.cx.epoch));
         }
     }
 
     /// Notes which tables and indexes a new catalog has made readable.
     pub(in crate::worker) fn note_readable(&mut self) {
         // A table is loaded under a hidden name, so a snapshot from before its publication can lack some of its rows.
-        let hidden = self.tables.schemas().filter(|schema| is_hidden(&schema.name)).map(|schema| schema.id);
+        let hidden =
+            self.cx.tables.schemas().filter(|schema| is_hidden(&schema.name)).map(|schema| schema.id);
         for table in std::mem::replace(&mut self.snapshots.hidden, hidden.collect()) {
-            if let Some(published) = self.tables.get(table).filter(|schema| !is_hidden(&schema.name)) {
+            if let Some(published) = self.cx.tables.get(table).filter(|schema| !is_hidden(&schema.name)) {
                 let entries = published.indexes.iter().filter_map(|index| index.entries);
                 for id in entries.chain(published.copies).chain([table]) {
                     self.snapshots.readable_since.remove(&id.0);
                 }
             }
         }
-        let indexes = || self.tables.schemas().flat_map(|schema| &schema.indexes);
-        let ids = self.tables.ids().map(|table| table.0).chain(indexes().map(|index| index.id.0));
+        let indexes = || self.cx.tables.schemas().flat_map(|schema| &schema.indexes);
+        let ids = self.cx.tables.ids().map(|table| table.0).chain(indexes().map(|index| index.id.0));
         let known = &self.snapshots.readable_since;
         let mut since: BTreeMap<_, _> =
-            ids.map(|id| (id, known.get(&id).copied().unwrap_or(self.tables.catalog_version()))).collect();
+            ids.map(|id| (id, known.get(&id).copied().unwrap_or(self.cx.tables.catalog_version()))).collect();
         // Until a unique index is public, rows can lack their entries.
         for entries in indexes().filter(|index| !index.is_public()).filter_map(|index| index.entries) {
             since.remove(&entries.0);
@@ -231,9 +243,9 @@ impl Worker {
 
     /// The moment of a client's snapshot, if it can still be read here.
     pub(super) fn moment(&self, client: LinkId, pin: u64) -> Result<Moment, Error> {
-        let node = self.own.node;
+        let node = self.cx.own.node;
         let text = match self.snapshots.open.get(&(client, pin)) {
-            Some(Snapshot { pin, moment: Some(moment), .. }) if self.store.versions().is_pinned(*pin) => {
+            Some(Snapshot { pin, moment: Some(moment), .. }) if self.cx.store.versions().is_pinned(*pin) => {
                 return Ok(*moment);
             }
             #[cfg(feature = "mutations")]
@@ -261,7 +273,7 @@ impl Worker {
         index: Option<IndexId>,
     ) -> Result<(), Error> {
         let snapshot = &self.snapshots.open[&(client, pin)];
-        let name = || self.tables.get(table).map_or("", |schema| &schema.name);
+        let name = || self.cx.tables.get(table).map_or("", |schema| &schema.name);
         if !snapshot.tables.may_contain(table) {
             return Err(Error::new(
                 ErrorCode::Malformed,
@@ -269,8 +281,8 @@ impl Worker {
             ));
         }
         // A table that is still hidden here may have been published in the client's catalog.
-        if self.tables.catalog_version() < snapshot.client_catalog && !self.snapshots.hidden.is_empty() {
-            let text = format!("node {} has not received the latest schema change", self.own.node);
+        if self.cx.tables.catalog_version() < snapshot.client_catalog && !self.snapshots.hidden.is_empty() {
+            let text = format!("node {} has not received the latest schema change", self.cx.own.node);
             return Err(Error::new(ErrorCode::NotServing, text));
         }
         #[cfg(feature = "mutations")]
@@ -288,9 +300,9 @@ impl Worker {
 
     /// Checks that this worker knows every commit of the snapshot in a partition. A backup does once the epoch is complete.
     fn check_complete(&mut self, partition: PartitionId, moment: Moment) -> Result<(), Error> {
-        let exists = partition.0 < self.map.partitions();
+        let exists = partition.0 < self.cx.membership.map().partitions();
         match exists
-            && self.complete >= moment.epoch
+            && self.cx.complete >= moment.epoch
             && (self.is_replica(partition) || self.reclaim.holds(partition))
         {
             true => Ok(()),
@@ -304,7 +316,7 @@ impl Worker {
         moment: Moment,
     ) -> Result<(), Error> {
         let checked =
-            if partitions.first_outside(&self.query_scans.served).is_none() { 1 } else { usize::MAX };
+            if partitions.first_outside(self.cx.partitions.served()).is_none() { 1 } else { usize::MAX };
         partitions.iter().take(checked).try_for_each(|partition| self.check_complete(partition, moment))
     }
 
@@ -341,10 +353,10 @@ impl Worker {
             _ => return Err(Malformed("SnapshotReq: kind")),
         };
         let answered = self.read_snapshot(client, number, &read, &request, body);
-        let promotes = |worker: &Worker| match read {
+        let promotes = |store: &Store| match read {
             Read::Key(_) => true,
             Read::Scan(_) => false,
-            Read::Range(_) => worker.store.is_step_short(),
+            Read::Range(_) => store.is_step_short(),
         };
         if let Err(error) = answered.and(self.finish_read(client, (Kind::SnapshotReq, None, body), promotes))
         {
@@ -363,7 +375,7 @@ impl Worker {
     ) -> Result<(), Error> {
         let (table, version, index, partition) = match read {
             Read::Key(key) => {
-                (key.table, key.schema_version, None, key.hash.partition(self.config.partitions))
+                (key.table, key.schema_version, None, key.hash.partition(self.cx.config.partitions))
             }
             Read::Scan(scan) => (scan.table, scan.schema_version, None, scan.partition),
             Read::Range(range) => (range.table, range.schema_version, Some(range.index), range.partition),
@@ -408,12 +420,12 @@ impl Worker {
             })
             .collect();
         if !awaited.is_empty() {
-            self.counters.snapshot_waits += 1;
+            self.cx.counters.snapshot_waits += 1;
             self.observe_all(client, Kind::SnapshotReq, None, body, awaited);
             return Ok(());
         }
-        self.counters.backup_reads +=
-            u64::from(!self.partitions.get(usize::from(partition.0)).is_some_and(|state| state.serving));
+        self.cx.counters.backup_reads +=
+            u64::from(!self.cx.partitions.get(partition).is_some_and(|state| state.serving));
         let operation = match read {
             Read::Scan(scan) if through.is_some() => {
                 self.answer_changes(client, scan, since);
@@ -427,20 +439,20 @@ impl Worker {
         };
 
         let tag = row_tag(&schema, &operation.hash, operation.key);
-        let current = self.store.read(table, partition, tag, operation.key);
+        let current = self.cx.store.read(table, partition, tag, operation.key);
         let row =
-            self.store.versions().as_of(table, moment.epoch).row(partition, tag, operation.key, current);
-        let row = match row.filter(|_| self.store.is_disk_table(table)) {
+            self.cx.store.versions().as_of(table, moment.epoch).row(partition, tag, operation.key, current);
+        let row = match row.filter(|_| self.cx.store.is_disk_table(table)) {
             Some(stored) => {
-                let Some(whole) = self.store.whole(table, partition, stored) else { return Ok(()) };
+                let Some(whole) = self.cx.store.whole(table, partition, stored) else { return Ok(()) };
                 self.cold.count_lookup(stored.is_stub());
                 Some(whole)
             }
             None => row,
         };
-        self.counters.reads += 1;
-        let (row, scratch) = (row.map(|row| CurrentRow::stored(&schema, row)), &mut self.scratch);
-        if let Some(link) = self.links.get_mut(client) {
+        self.cx.counters.reads += 1;
+        let (row, scratch) = (row.map(|row| CurrentRow::stored(&schema, row)), &mut self.cx.scratch);
+        if let Some(link) = self.cx.links.get_mut(client) {
             link.send(Kind::OperationConf as u8, 0, |out| {
                 out.put_u32(number);
                 // A refusal is in the result.

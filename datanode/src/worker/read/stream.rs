@@ -37,24 +37,24 @@ pub(in crate::worker) struct CatalogMarks {
 impl Worker {
     /// Marks the adopted catalog, before this worker can stamp a write set under it.
     pub(in crate::worker) fn mark_catalog(&mut self) {
-        let version = self.tables.catalog_version();
+        let version = self.cx.tables.catalog_version();
         if self.marks.own >= version
-            || self.version < ClusterVersion::V10
+            || self.cx.version < ClusterVersion::V10
             || !self.has_lease()
-            || !self.redo.loaded
+            || !self.redo.is_loaded()
         {
             return;
         }
         if self.marks.highest < version {
             // The writes that came before the change stay in an earlier epoch.
-            self.epoch = self.epoch.next();
+            self.cx.epoch = self.cx.epoch.next();
         }
         self.marks.own = version;
-        self.publish_mark(self.epoch, version, true);
+        self.publish_mark(self.cx.epoch, version, true);
     }
 
     pub(in crate::worker) fn on_catalog_mark(&mut self, (epoch, version): (Epoch, u64)) {
-        if self.marks.recent.range(..=epoch).all(|(_, known)| *known < version) && epoch > self.complete {
+        if self.marks.recent.range(..=epoch).all(|(_, known)| *known < version) && epoch > self.cx.complete {
             // If the sender fails, this worker may pass its write sets to a replica that never got the mark.
             self.publish_mark(epoch, version, false);
         }
@@ -62,7 +62,7 @@ impl Worker {
 
     /// Logs a mark, and sends it to the workers of the buddies or of all nodes. An epoch is not complete before they have it.
     fn publish_mark(&mut self, epoch: Epoch, version: u64, to_all: bool) {
-        self.marks.recent.retain(|marked, _| *marked > self.complete);
+        self.marks.recent.retain(|marked, _| *marked > self.cx.complete);
         let known = self.marks.recent.entry(epoch).or_default();
         (*known, self.marks.highest) = (version.max(*known), version.max(self.marks.highest));
         self.log_catalog(epoch, version);
@@ -70,10 +70,10 @@ impl Worker {
         if self.mutated(crate::mutation::Mutation::KeepCatalogMarks) {
             return;
         }
-        for (to, &link) in &self.data_links {
-            let is_buddy =
-                to.node != self.own.node && self.view.group_of(&self.config, to.node) == self.group;
-            if let Some(link) = self.links.get_mut(link).filter(|_| to_all || is_buddy) {
+        for (to, &link) in self.cx.peers.data_links() {
+            let is_buddy = to.node != self.cx.own.node
+                && self.cx.membership.view().group_of(&self.cx.config, to.node) == self.cx.membership.group();
+            if let Some(link) = self.cx.links.get_mut(link).filter(|_| to_all || is_buddy) {
                 link.send_control(Kind::CatalogMarkOrd, &(epoch, version));
             }
         }
@@ -90,9 +90,9 @@ impl Worker {
                 awaited => awaited.and_then(|_| self.export(&export)),
             },
             (StreamRequest::Log(_, read), _) => {
-                self.steps.stream_read = Some(self.now);
-                let relayed = RelayedRead { worker: self.own.worker, client, request, read };
-                self.effects.push(Effect::Disk(ToDisk::ReadLog(Box::new(relayed))));
+                self.steps.note_stream_read(self.cx.now);
+                let relayed = RelayedRead { worker: self.cx.own.worker, client, request, read };
+                self.cx.effects.push(Effect::Disk(ToDisk::ReadLog(Box::new(relayed))));
                 return Ok(());
             }
         };
@@ -107,9 +107,13 @@ impl Worker {
     }
 
     fn stream_head(&self) -> StreamResult {
-        let (durable, catalog) = (self.redo.durable, self.tables.catalog_version().max(self.marks.highest));
-        if !self.has_lease() || durable.restart() != self.view.restart {
-            return Err(Error::new(ErrorCode::NotServing, format!("node {} is not serving", self.own.node)));
+        let (durable, catalog) =
+            (self.redo.durable(), self.cx.tables.catalog_version().max(self.marks.highest));
+        if !self.has_lease() || durable.restart() != self.cx.membership.view().restart {
+            return Err(Error::new(
+                ErrorCode::NotServing,
+                format!("node {} is not serving", self.cx.own.node),
+            ));
         }
         Ok((StreamReply::Head { durable, catalog }, Vec::new()))
     }
@@ -117,8 +121,8 @@ impl Worker {
     /// Fetches the cold rows of an export. Returns a ticket if the request has to wait for them.
     fn await_export(&mut self, client: LinkId, export: &Export, body: &[u8]) -> Result<Option<u64>, Error> {
         self.check_serving(export.partition)?;
-        if self.store.cold_usage().stubs > 0 {
-            self.store.require_rows(
+        if self.cx.store.cold_usage().stubs > 0 {
+            self.cx.store.require_rows(
                 export.partition,
                 export.cursor,
                 EXPORT_BYTES,
@@ -137,21 +141,21 @@ impl Worker {
     fn export(&mut self, export: &Export) -> StreamResult {
         let &Export { partition, unchanged_since, cursor, ref tables } = export;
 
-        if self.unapplied.has(partition) {
+        if self.write_sets.unapplied().has(partition) {
             return Err(Error::new(
                 ErrorCode::NotServing,
                 format!("partition {partition} is applying a large commit"),
             ));
         }
-        if tables.last().is_some_and(|table| table.0 >= self.tables.next_table()) {
+        if tables.last().is_some_and(|table| table.0 >= self.cx.tables.next_table()) {
             return Err(Error::new(
                 ErrorCode::StaleSchema,
-                format!("node {} has not received the latest schema change", self.own.node),
+                format!("node {} has not received the latest schema change", self.cx.own.node),
             ));
         }
         // By the ID of an active-active table or of its stamps, if those are wanted: both IDs.
         let mut stamped = BTreeMap::<TableId, (TableId, TableId)>::new();
-        for schema in self.tables.schemas() {
+        for schema in self.cx.tables.schemas() {
             if let Role::Active { stamps, .. } = schema.role()
                 && tables.contains(&stamps)
             {
@@ -159,7 +163,7 @@ impl Worker {
             }
         }
         let mut out = Vec::new();
-        let next = self.store.export(
+        let next = self.cx.store.export(
             partition,
             cursor,
             |id| tables.contains(&id),
@@ -169,8 +173,8 @@ impl Worker {
                     return;
                 }
                 let Some(&(table, stamps)) = stamped.get(&image.table) else { return image.encode(&mut out) };
-                let find = |table| self.store.row(table, partition, image.tag, image.key);
-                let stamp = find(stamps).map(|row| CurrentRow::stored(&self.tables[stamps], row).row);
+                let find = |table| self.cx.store.row(table, partition, image.tag, image.key);
+                let stamp = find(stamps).map(|row| CurrentRow::stored(&self.cx.tables[stamps], row).row);
                 let notes = Notes {
                     stamp: stamp.and_then(|row| Stamp::of(&row).ok()).unwrap_or_default(),
                     ..Notes::default()
@@ -191,6 +195,6 @@ impl Worker {
         if self.mutated(crate::mutation::Mutation::EndCopyEarly) {
             return Ok((StreamReply::Export { next, epoch: unchanged_since }, out));
         }
-        Ok((StreamReply::Export { next, epoch: self.epoch }, out))
+        Ok((StreamReply::Export { next, epoch: self.cx.epoch }, out))
     }
 }

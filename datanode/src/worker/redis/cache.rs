@@ -24,7 +24,8 @@ impl Worker {
     pub(in crate::worker) fn pages_of(&self, place: Place, body: &[u8]) -> Option<ValuePages> {
         let table = self.page_table(place.table)?;
         let head = Head::of_body(body).ok().filter(|head| head.generation != 0)?;
-        let all = self.store.unsorted_fragments(place.partition).find(|fragment| fragment.table == table)?;
+        let all =
+            self.cx.store.unsorted_fragments(place.partition).find(|fragment| fragment.table == table)?;
         let bytes = match head.kind {
             Type::String => head.len,
             _ => head.last_page.min(2 * head.len) * (all.bytes / all.rows.max(1)),

@@ -154,13 +154,19 @@ pub(super) struct Changes {
 
 impl Worker {
     pub(super) fn rows_of_transaction(&self, slot: Option<u32>, key: &LockKey<'_>) -> Rows<'_> {
-        let own = slot.and_then(|slot| Some((slot, self.locals.get(slot)?.partitions.get(key.partition)?)));
-        Rows { store: &self.store, locks: &self.locks, own: own.filter(|(_, here)| !here.writes.is_empty()) }
+        let own = slot.and_then(|slot| {
+            Some((slot, self.participant.locals().get(slot)?.partitions.get(key.partition)?))
+        });
+        Rows {
+            store: &self.cx.store,
+            locks: self.participant.locks(),
+            own: own.filter(|(_, here)| !here.writes.is_empty()),
+        }
     }
 
     /// The time by which a program's keys expire.
     pub(super) fn time_of(&self, program: &Program<'_>) -> u64 {
-        if program.is_time_fixed { program.now } else { program.now.max(self.time.0) }
+        if program.is_time_fixed { program.now } else { program.now.max(self.cx.time.0) }
     }
 
     /// Appends the result of [`Task::Fetch`](twofold_redis::operation::Task::Fetch).
@@ -173,9 +179,10 @@ impl Worker {
     ) -> Result<(), Error> {
         self.redis.database(key.table).ok_or_else(|| no_database(key.table))?;
         let stored = || {
-            self.store
+            self.cx
+                .store
                 .read(key.table, key.partition, key.tag, key.key)
-                .map(|row| (row.expiry(), self.store.or_fetched(row).body()))
+                .map(|row| (row.expiry(), self.cx.store.or_fetched(row).body()))
         };
         let head = self.rows_of_transaction(slot, key).pending(key).unwrap_or_else(stored);
         match head.filter(|(expiry, _)| expiry.0 == 0 || expiry.0 > self.time_of(program)) {
@@ -208,21 +215,22 @@ impl Worker {
             lookup: RefCell::new(None),
             cold: RefCell::default(),
         };
-        let stored = self.store.read(key.table, key.partition, key.tag, key.key);
+        let stored = self.cx.store.read(key.table, key.partition, key.tag, key.key);
         let mut value = Value::absent(now, seed, Limits::WORKER);
-        let head =
-            rows.pending(key).unwrap_or(stored.map(|row| (row.expiry(), self.store.or_fetched(row).body())));
+        let head = rows
+            .pending(key)
+            .unwrap_or(stored.map(|row| (row.expiry(), self.cx.store.or_fetched(row).body())));
         let modified = match head {
             Some((ClusterTime(expiry), head)) if expiry == 0 || expiry > now => {
                 value.open(head, (expiry != 0).then_some(expiry), Some(&pages));
-                stored.map_or(self.epoch, |row| row.version().epoch)
+                stored.map_or(self.cx.epoch, |row| row.version().epoch)
             }
             // It may have expired only just now.
             Some(_) => Epoch(u64::MAX),
-            None => self.store.latest_deletion(key.tag).max(self.redis.view_epoch),
+            None => self.cx.store.latest_deletion(key.tag).max(self.redis.view_epoch),
         };
         #[cfg(feature = "mutations")]
-        let modified = match (self.mutation, stored) {
+        let modified = match (self.cx.mutation, stored) {
             (Some(crate::mutation::Mutation::IgnoreDeletionEpochs), None)
             | (Some(crate::mutation::Mutation::IgnoreModificationEpochs), Some(_)) => Epoch(0),
             _ => modified,
@@ -231,15 +239,15 @@ impl Worker {
         let mut changes = None;
         let overflow = program.run(key.key, &mut value, &mut replies);
         let work = value.work() + ((program.commands.len() + replies.bytes.len()) * TEXT_WEIGHT) as u64;
-        if self.store.has_missed() {
+        if self.cx.store.has_missed() {
             pages.read_ahead(head.map_or(&[], |(_, body)| body));
-            self.pacing.charge(work / BYTES_PER_UNIT as u64);
+            self.cx.pacing.charge(work / BYTES_PER_UNIT as u64);
             return Ok(None);
         }
         let outcome = match overflow? {
             Some(fit) => Outcome::Overflow(fit),
             None if value.changes() == 0 => {
-                Outcome::Read { modified, complete: self.complete, replies: &replies.bytes }
+                Outcome::Read { modified, complete: self.cx.complete, replies: &replies.bytes }
             }
             None => {
                 let body = body.ok_or(Malformed("command operation: a read changes its key"))?;
@@ -257,8 +265,8 @@ impl Worker {
                 }
             }
         };
-        self.pacing.commands += work;
-        self.pacing.charge(work / BYTES_PER_UNIT as u64);
+        self.cx.pacing.charge_commands(work);
+        self.cx.pacing.charge(work / BYTES_PER_UNIT as u64);
         if program.must_fit && matches!(outcome, Outcome::Overflow(_)) {
             return Err(Error::new(
                 ErrorCode::TooLarge,

@@ -38,6 +38,7 @@ struct Database {
     pages: Arc<Schema>,
 }
 
+/// The Redis databases of the adopted catalog, their watched keys, and the sweeper of their pages.
 #[derive(Debug)]
 pub(super) struct Redis {
     databases: Vec<Database>,
@@ -95,11 +96,15 @@ fn no_database(table: TableId) -> Error {
 impl Worker {
     /// Finds the databases in a new catalog.
     pub(super) fn find_redis_databases(&mut self) {
-        let named = self.tables.schemas().filter(|schema| schema.name.starts_with("redis."));
+        let named = self.cx.tables.schemas().filter(|schema| schema.name.starts_with("redis."));
         let by_name: BTreeMap<&str, &Arc<Schema>> = named.map(|schema| (&schema.name[..], schema)).collect();
         let found = by_name.values().filter_map(|&heads| {
-            let number =
-                self.tables.plan(heads.id)?.redis_database.filter(|_| self.version >= ClusterVersion::V12)?;
+            let number = self
+                .cx
+                .tables
+                .plan(heads.id)?
+                .redis_database
+                .filter(|_| self.cx.version >= ClusterVersion::V12)?;
             let pages = *by_name.get(&layout::pages_name(number)[..])?;
             layout::check_tables(number, heads, pages).ok()?;
             Some(Database { number, heads: heads.clone(), pages: pages.clone() })
@@ -118,7 +123,7 @@ impl Worker {
 
     /// Forgets what only holds while this worker sees every write of its partitions.
     pub(super) fn reset_redis_history(&mut self) {
-        self.redis.view_epoch = self.epoch;
+        self.redis.view_epoch = self.cx.epoch;
         self.redis.watches.forget_absent_keys();
         self.release_waiters(true);
     }
@@ -126,7 +131,7 @@ impl Worker {
     /// Reacts to a write of a head row that is not committed yet. `body` is `None` for a deletion.
     pub(super) fn note_head_write(&mut self, place: Place, key: &[u8], body: Option<&[u8]>) {
         let Some(&Database { number, ref pages, .. }) = self.redis.database(place.table) else { return };
-        if self.store.rows_of(pages.id, place.partition) > 0 {
+        if self.cx.store.rows_of(pages.id, place.partition) > 0 {
             self.note_replaced_pages(number, place, key, body);
         }
         if body.is_some() {
@@ -152,7 +157,7 @@ impl Worker {
         let mut result = std::mem::take(&mut self.redis.result);
         result.clear();
         let done = self.redis.program(operation).and_then(|program| match program.task {
-            Task::Run if self.pacing.defers_commands() => {
+            Task::Run if self.cx.pacing.defers_commands() => {
                 Err(Error::new(ErrorCode::Overloaded, "the worker is busy with large Redis commands"))
             }
             Task::Run => self.evaluate_commands(&program, &key, None, None, &mut result).map(drop),

@@ -20,7 +20,7 @@ use twofold_storage::{
 };
 
 use super::Database;
-use crate::worker::{Worker, participant::Origin};
+use crate::worker::Worker;
 
 /// Pages that one slice examines, in a requested sweep and on patrol.
 const SLICE_PAGES: usize = 512;
@@ -71,7 +71,7 @@ impl Worker {
         key: &[u8],
         body: Option<&[u8]>,
     ) {
-        let old = generation_of(self.store.row(place.table, place.partition, place.tag, key));
+        let old = generation_of(self.cx.store.row(place.table, place.partition, place.tag, key));
         if old != 0 && old != body.map_or(0, Head::generation_of) {
             self.request_sweep((database, place.partition), [old]);
         }
@@ -84,8 +84,8 @@ impl Worker {
 
     /// Requests a sweep of a whole database.
     pub(super) fn sweep_all(&mut self, database: u8, pages: TableId) {
-        for partition in (0..self.config.partitions).map(PartitionId) {
-            if self.store.rows_of(pages, partition) > 0 {
+        for partition in (0..self.cx.config.partitions).map(PartitionId) {
+            if self.cx.store.rows_of(pages, partition) > 0 {
                 self.request_sweep((database, partition), []);
             }
         }
@@ -94,7 +94,7 @@ impl Worker {
     fn can_sweep(&self) -> bool {
         // Rows of an unknown table may be the heads of a database that was flushed in a newer catalog.
         !self.redis.databases.is_empty()
-            && !self.tables.has_unheard()
+            && !self.cx.tables.has_unheard()
             && self.has_lease()
             && self.takes_writes()
     }
@@ -113,10 +113,10 @@ impl Worker {
             }));
         }
         let (mut patrol, mut budget) = (std::mem::take(patrol), PATROL_PAGES);
-        for _ in 0..SLICE_TARGETS.min(self.partitions.len()) {
-            let swept = self.counters.pages_swept;
+        for _ in 0..SLICE_TARGETS.min(self.cx.partitions.len()) {
+            let swept = self.cx.counters.pages_swept;
             let is_finished = self.sweep(&mut patrol, &mut budget);
-            if !is_finished && self.counters.pages_swept == swept {
+            if !is_finished && self.cx.counters.pages_swept == swept {
                 break;
             }
             if !is_finished {
@@ -131,7 +131,7 @@ impl Worker {
         let numbers = self.redis.databases.iter().map(|database| database.number);
         match numbers.clone().filter(|&number| number > database).min() {
             Some(next) => (next, partition),
-            None => (numbers.min().unwrap_or(0), PartitionId((partition.0 + 1) % self.config.partitions)),
+            None => (numbers.min().unwrap_or(0), PartitionId((partition.0 + 1) % self.cx.config.partitions)),
         }
     }
 
@@ -155,27 +155,29 @@ impl Worker {
     fn sweep(&mut self, sweep: &mut Sweep, budget: &mut usize) -> bool {
         let (number, partition) = sweep.target;
         let database = self.redis.databases.iter().find(|database| database.number == number);
-        let Some(Database { heads, pages, .. }) = database.filter(|_| self.serves(partition)) else {
+        let Some(Database { heads, pages, .. }) = database.filter(|_| self.cx.partitions.serves(partition))
+        else {
             return true;
         };
         // A standby receives pages and heads in any order, and its source sweeps for it.
         if pages.role() != Role::Ordinary
             || pages.is_closed()
             || heads.is_closed()
-            || self.ranges.of_table(pages.id).next().is_some()
+            || self.participant.ranges().of_table(pages.id).next().is_some()
         {
             return true;
         }
-        let (rows, next) = self.store.rows_from(pages.id, partition, sweep.cursor, *budget);
+        let (rows, next) = self.cx.store.rows_from(pages.id, partition, sweep.cursor, *budget);
         *budget = budget.saturating_sub(rows.len());
         let (mut dead, mut undecided) = (Vec::new(), BTreeSet::new());
         for row in rows {
             let Ok((key, generation, _)) = layout::parse_page_key(row.key()) else { continue };
             let hash = KeyHash::of(&key);
             let head = LockKey { table: heads.id, partition, tag: row_tag(heads, &hash, &key), key: &key };
-            let current = generation_of(self.store.row(heads.id, partition, head.tag, &key));
+            let current = generation_of(self.cx.store.row(heads.id, partition, head.tag, &key));
             // The holder of the lock may be staging a new generation, or its write set may be half applied.
-            let is_locked = self.locks.find(&head).is_some() || self.unapplied.has(partition);
+            let is_locked =
+                self.participant.locks().find(&head).is_some() || self.write_sets.unapplied().has(partition);
             #[cfg(feature = "mutations")]
             let is_locked = is_locked && !self.mutated(crate::mutation::Mutation::SweepLockedKeys);
             let was_replaced = sweep.replaced.contains(&generation);
@@ -198,19 +200,18 @@ impl Worker {
         if pages.is_empty() {
             return;
         }
-        let id = self.own_transaction();
-        let slot = self.begin_local(id, u64::MAX, Origin::Housekeeping);
-        self.locals.get_mut(slot).expect("just begun").count_operation(partition);
+        let (slot, id) = self.begin_housekeeping(partition);
         let mut bytes = 0;
         for (tag, key) in pages {
             let key = LockKey { table, partition, tag: *tag, key };
             self.promote_key(&key);
-            if self.locks.find(&key).is_none()
+            if self.participant.locks().find(&key).is_none()
                 && let Ok(Ok(lock)) = self.lock(slot, 0, &key, Mode::Exclusive)
                 && self.pend(slot, lock, 1, None, Notes::default(), false).is_ok()
             {
-                self.counters.pages_swept += 1;
-                bytes += self.store.row(table, partition, *tag, key.key).map_or(0, |row| row.body_length());
+                self.cx.counters.pages_swept += 1;
+                bytes +=
+                    self.cx.store.row(table, partition, *tag, key.key).map_or(0, |row| row.body_length());
             }
         }
         self.expect_freed(slot, id, bytes as u64);

@@ -53,18 +53,18 @@ impl Worker {
     }
 
     fn live_head(&self, program: &Program<'_>, key: &LockKey<'_>) -> Option<StoredRow<'_>> {
-        let row = self.store.row(key.table, key.partition, key.tag, key.key)?;
+        let row = self.cx.store.row(key.table, key.partition, key.tag, key.key)?;
         (row.expiry().0 == 0 || row.expiry().0 > self.time_of(program)).then_some(row)
     }
 
     /// Whether a client's write of a key has been signalled, but is not visible yet.
     pub(super) fn is_being_written(&self, key: &LockKey<'_>) -> bool {
-        let is_pending = self.locks.find(key).is_some_and(|lock| {
-            let Some((owner, is_prepared)) = self.locks.exclusive(lock) else { return false };
-            let is_purge = self.locals.get(owner).is_some_and(|local| {
-                local.origin == Origin::Housekeeping && local.id.session == self.life.incarnation
+        let is_pending = self.participant.locks().find(key).is_some_and(|lock| {
+            let Some((owner, is_prepared)) = self.participant.locks().exclusive(lock) else { return false };
+            let is_purge = self.participant.locals().get(owner).is_some_and(|local| {
+                local.origin == Origin::Housekeeping && local.id.session == self.cx.life.incarnation
             });
-            !is_purge && (is_prepared || self.locks.pending(lock).is_some())
+            !is_purge && (is_prepared || self.participant.locks().pending(lock).is_some())
         });
         is_pending || self.batches.has(Place { table: key.table, partition: key.partition, tag: key.tag })
     }
@@ -104,7 +104,7 @@ impl Worker {
     ) -> Result<(), Error> {
         let id = self.key_id(key)?;
         let found = self.live_head(program, key).and_then(|row| {
-            Type::of_kind(layout::parse_head_body(self.store.or_fetched(row).body()).ok()?.0)
+            Type::of_kind(layout::parse_head_body(self.cx.store.or_fetched(row).body()).ok()?.0)
         });
         if found == Some(kind) || self.is_being_written(key) {
             self.answer_waiters([waiter], true);
@@ -112,7 +112,8 @@ impl Worker {
             self.redis.watches.waiting += 1;
             self.redis.watches.waiters.entry(id).or_default().push(waiter);
         } else {
-            let text = format!("{WAITERS_MAX} requests are waiting for Redis keys on node {}", self.own.node);
+            let text =
+                format!("{WAITERS_MAX} requests are waiting for Redis keys on node {}", self.cx.own.node);
             return Err(Error::new(ErrorCode::TooMany, text));
         }
         Ok(())
@@ -136,8 +137,8 @@ impl Worker {
     /// Answers all waiters, at once or if that is due. Their clients ask again.
     pub(in crate::worker) fn release_waiters(&mut self, at_once: bool) {
         let watches = &mut self.redis.watches;
-        if at_once || self.now.since(watches.released) >= RELEASE_EVERY {
-            (watches.released, watches.waiting) = (self.now, 0);
+        if at_once || self.cx.now.since(watches.released) >= RELEASE_EVERY {
+            (watches.released, watches.waiting) = (self.cx.now, 0);
             let waiters = std::mem::take(&mut watches.waiters);
             self.answer_waiters(waiters.into_values().flatten(), false);
         }

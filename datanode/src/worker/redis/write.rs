@@ -36,13 +36,14 @@ impl Worker {
         result: &mut Vec<u8>,
     ) -> Option<Action> {
         let program = self.redis.program(operation).ok().filter(|program| program.task == Task::Run)?;
-        let stored = self.store.row(key.table, key.partition, key.tag, key.key);
-        if self.pacing.defers_commands() || stored.is_some_and(|row| Head::generation_of(row.body()) != 0) {
+        let stored = self.cx.store.row(key.table, key.partition, key.tag, key.key);
+        if self.cx.pacing.defers_commands() || stored.is_some_and(|row| Head::generation_of(row.body()) != 0)
+        {
             return None;
         }
-        let mut body = std::mem::take(&mut self.scratch);
+        let mut body = std::mem::take(&mut self.cx.scratch);
         let changes = self.evaluate_commands(&program, key, None, Some(&mut body), result);
-        self.scratch = body;
+        self.cx.scratch = body;
         changes
             .ok()?
             .map_or(Some(Action::Nothing), |changes| changes.pages.is_empty().then_some(changes.head))
@@ -56,11 +57,11 @@ impl Worker {
         key: &LockKey<'_>,
         lock: Option<LockId>,
     ) -> Result<Progress, Error> {
-        if self.pacing.defers_commands() {
+        if self.cx.pacing.defers_commands() {
             return Ok(Progress::Waits(Wait::Turn));
         }
         let program = self.redis.program(operation)?;
-        let mut body = std::mem::take(&mut self.scratch);
+        let mut body = std::mem::take(&mut self.cx.scratch);
         body.clear();
         let mut results = std::mem::take(self.results_mut(slot));
         let start = results.len();
@@ -77,7 +78,7 @@ impl Worker {
             Task::Fetch => self.fetch_head(&program, key, Some(slot), out).map(|()| None),
             Task::Await(_) => Err(Malformed("command operation: a transaction cannot wait for a key").into()),
         });
-        let wait = if self.store.has_accesses() { self.await_statement_rows(slot)? } else { None };
+        let wait = if self.cx.store.has_accesses() { self.await_statement_rows(slot)? } else { None };
         let held_up = match changes?.zip(lock) {
             _ if wait.is_some() => wait.map(Progress::Waits),
             Some((changes, lock)) => {
@@ -92,7 +93,7 @@ impl Worker {
         if held_up.is_some() {
             results.truncate(start);
         }
-        (*self.results_mut(slot), self.scratch) = (results, body);
+        (*self.results_mut(slot), self.cx.scratch) = (results, body);
         Ok(held_up.unwrap_or(Progress::Done))
     }
 
@@ -144,7 +145,7 @@ impl Worker {
         // Removing elements must work when memory is full, although merging two pages makes one of them larger.
         let replaced = replaced.map(|(bytes, expiry)| (bytes + old_bytes, expiry));
         let grows = head.is_some_and(|(expiry, _)| may_grow((new_bytes, expiry), replaced));
-        self.pacing.charge(locks.len() as u64 * ROW_WORK + (new_bytes / BYTES_PER_UNIT) as u64);
+        self.cx.pacing.charge(locks.len() as u64 * ROW_WORK + (new_bytes / BYTES_PER_UNIT) as u64);
         self.pend(slot, lock, 1, head, Notes::default(), grows)?;
         for (lock, data) in locks.into_iter().zip(changes.pages.values()) {
             let row = page_row(data.as_deref(), &mut page_body).map(|body| (ClusterTime(0), body));
@@ -164,14 +165,14 @@ impl Worker {
     ) -> Result<Option<(usize, ClusterTime)>, Error> {
         let mut skeleton = Vec::new();
         let old = self.rows_of_transaction(Some(slot), key).replaced(key, &mut skeleton);
-        if old.is_none() && self.store.is_crowded(key.table, key.partition, key.tag) {
+        if old.is_none() && self.cx.store.is_crowded(key.table, key.partition, key.tag) {
             let text = format!(
                 "{}: limit reached: {TAG_ROWS_MAX} other keys have the same hash",
                 self.row_text(key)
             );
             return Err(Error::new(ErrorCode::TooMany, text));
         }
-        if !self.ranges.is_empty() && barring.is_empty() {
+        if !self.participant.ranges().is_empty() && barring.is_empty() {
             let bodies = old.map(|(.., body)| body).into_iter().chain(body);
             let versions: Result<SmallVec<[_; 2]>, _> =
                 bodies.map(|body| RowRef::new(schema, 1, key.key, body)).collect();

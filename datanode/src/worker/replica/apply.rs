@@ -59,8 +59,9 @@ impl Worker {
     #[inline]
     pub(super) fn applies_at_once(&self, header: &WriteSetHeader) -> bool {
         let rows = u64::from(header.images);
-        let is_small = rows <= 1 || rows * ROW_WORK <= self.pacing.pace.least;
-        let overtakes = self.unapplied.has(header.partition) && !self.serves(header.partition);
+        let is_small = rows <= 1 || rows * ROW_WORK <= self.cx.pacing.pace().least;
+        let overtakes =
+            self.write_sets.unapplied.has(header.partition) && !self.cx.partitions.serves(header.partition);
         #[cfg(feature = "mutations")]
         let overtakes = overtakes && !self.mutated(crate::mutation::Mutation::OvertakeUnapplied);
         rows == 0 || (is_small && !overtakes)
@@ -68,28 +69,28 @@ impl Worker {
 
     /// Queues a committed write set that is no longer open.
     pub(super) fn apply_later(&mut self, slot: u32, epoch: Epoch) {
-        let write_set = self.write_sets.get_mut(slot).expect("it was just decided");
+        let write_set = self.write_sets.slab.get_mut(slot).expect("it was just decided");
         let WriteSetHeader { partition, images, .. } = write_set.header;
         write_set.confirmed = true;
         let interest = write_set.interest();
         (interest.applying, interest.doubt) = (Some(Applying { epoch, offset: 0 }), None);
-        let queue = self.unapplied.queues.entry(partition).or_default();
+        let queue = self.write_sets.unapplied.queues.entry(partition).or_default();
         queue.push_back(slot);
         // Each small write set does its share, so that a queue shrinks however fast they arrive.
         let share = if queue.len() > 1 && images as usize <= GROUP_ROWS { 2 } else { 0 };
         for _ in 0..share {
             self.apply_group(partition);
         }
-        while self.pacing.applied < self.pacing.pace.slice && self.apply_group(partition) {}
-        self.counters.applied_later += u64::from(self.unapplied.has(partition));
+        while self.cx.pacing.may_apply() && self.apply_group(partition) {}
+        self.cx.counters.applied_later += u64::from(self.write_sets.unapplied.has(partition));
     }
 
     pub(in crate::worker) fn apply_slice(&mut self) {
-        while self.pacing.applied < self.pacing.pace.slice {
-            let Unapplied { queues, next } = &self.unapplied;
+        while self.cx.pacing.may_apply() {
+            let Unapplied { queues, next } = &self.write_sets.unapplied;
             let Some((&partition, _)) = queues.range(next..).chain(queues).next() else { return };
-            self.unapplied.next = PartitionId(partition.0 + 1);
-            while self.pacing.applied < self.pacing.pace.slice && self.apply_group(partition) {}
+            self.write_sets.unapplied.next = PartitionId(partition.0 + 1);
+            while self.cx.pacing.may_apply() && self.apply_group(partition) {}
         }
     }
 
@@ -100,8 +101,8 @@ impl Worker {
 
     /// Applies the next few rows of a partition. Returns false if there are none.
     fn apply_group(&mut self, partition: PartitionId) -> bool {
-        let Some(slot) = self.unapplied.of(partition).next() else { return false };
-        let write_set = self.write_sets.get_mut(slot).expect("queued write sets exist");
+        let Some(slot) = self.write_sets.unapplied.of(partition).next() else { return false };
+        let write_set = self.write_sets.slab.get_mut(slot).expect("queued write sets exist");
         let Applying { epoch, offset } = write_set.applying().expect("it is queued");
         let version = Version { epoch, number: write_set.header.number };
         let end = write_set.images.len() - usize::from(write_set.reply_length);
@@ -109,39 +110,39 @@ impl Worker {
 
         let mut reader = Reader::new(&bytes[offset..end], "images");
         let (mut group, mut work) = (SmallVec::<[Image<'_>; GROUP_ROWS]>::new(), 0);
-        while !reader.is_empty() && group.len() < GROUP_ROWS && work < self.pacing.pace.slice {
+        while !reader.is_empty() && group.len() < GROUP_ROWS && work < self.cx.pacing.pace().slice {
             let image = Image::parse(&mut reader).expect("it was checked");
-            let indexes = self.tables.get(image.table).map_or(0, |schema| schema.indexes.len());
-            let copies = 1 + u64::from(self.store.versions().pins() > 0);
+            let indexes = self.cx.tables.get(image.table).map_or(0, |schema| schema.indexes.len());
+            let copies = 1 + u64::from(self.cx.store.versions().pins() > 0);
             work += copies * (1 + indexes as u64) * ROW_WORK
                 + (image.row.map_or(0, |(_, body)| body.len()) / BYTES_PER_UNIT) as u64;
             group.push(image);
         }
         let places = || group.iter().map(|&Image { table, tag, .. }| Place { table, partition, tag });
-        self.store.prefetch_entries(places());
-        self.store.prefetch_rows(places());
+        self.cx.store.prefetch_entries(places());
+        self.cx.store.prefetch_rows(places());
         for image in group {
             if self.keeps(image.table, image.schema_version) {
-                self.store.apply(partition, version, &image);
+                self.cx.store.apply(partition, version, &image);
                 #[cfg(feature = "mutations")]
                 {
-                    self.observed.work += 1;
+                    self.cx.observed.work += 1;
                 }
             }
         }
-        self.pacing.applied += work;
+        self.cx.pacing.charge_applying(work);
         let offset = end - reader.rest().len();
 
-        let write_set = self.write_sets.get_mut(slot).expect("queued write sets exist");
+        let write_set = self.write_sets.slab.get_mut(slot).expect("queued write sets exist");
         write_set.images = bytes;
         write_set.interest().applying = Some(Applying { epoch, offset });
         if offset == end {
-            let queue = self.unapplied.queues.get_mut(&partition).expect("it is queued");
+            let queue = self.write_sets.unapplied.queues.get_mut(&partition).expect("it is queued");
             queue.pop_front();
             if queue.is_empty() {
-                self.unapplied.queues.remove(&partition);
+                self.write_sets.unapplied.queues.remove(&partition);
             }
-            let write_set = self.write_sets.remove(slot).expect("just seen");
+            let write_set = self.write_sets.slab.remove(slot).expect("just seen");
             self.finish_write_set(write_set, Outcome::Committed(epoch));
             self.resume_checkpoint();
         }

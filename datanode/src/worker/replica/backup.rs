@@ -49,12 +49,11 @@ impl Worker {
         let header = write_set.header;
         let listed = || self.find_numbered(header.partition, header.number);
         if !self.is_word_of_primary(header.partition, said) || listed().is_some() {
-            self.write_sets.recycle(write_set);
+            self.write_sets.slab.recycle(write_set);
             return Ok(());
         }
-        self.counters.replicated += 1;
-        let state = self.partition(header.partition);
-        state.number = state.number.max(header.number);
+        self.cx.counters.replicated += 1;
+        self.cx.partitions.raise_number(header.partition, header.number);
         self.open_write_set(write_set);
         Ok(())
     }
@@ -74,9 +73,9 @@ impl Worker {
                     .next_if(|message| (message.kind == Kind::CommitOrd as u8).then_some(message.body))
             {
                 let order = CommitOrd::parse(body)?;
-                if let Some(state) = self.partitions.get(usize::from(order.place.partition.0)) {
+                if let Some(state) = self.cx.partitions.get(order.place.partition) {
                     state.prefetch();
-                    self.store.prefetch_fragments(order.place.partition);
+                    self.cx.store.prefetch_fragments(order.place.partition);
                     run.push(order);
                 }
             }
@@ -93,9 +92,8 @@ impl Worker {
         if !self.is_word_of_primary(header.partition, said) {
             return;
         }
-        self.counters.replicated += 1;
-        let state = self.partition(header.partition);
-        state.number = state.number.max(header.number);
+        self.cx.counters.replicated += 1;
+        self.cx.partitions.raise_number(header.partition, header.number);
         let outcome = Outcome::Committed(header.stamp);
         if self.applies_at_once(header) {
             self.settle(header, order.body, order.reply_length.into(), outcome, true);

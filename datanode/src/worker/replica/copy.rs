@@ -35,9 +35,9 @@ const LOST_ROW_PAUSE: Duration = Duration::from_secs(1);
 
 /// A partition on its way to a joining node.
 #[derive(Debug)]
-pub(in crate::worker) struct CopyOut {
-    pub link: LinkId,
-    pub partition: PartitionId,
+struct CopyOut {
+    link: LinkId,
+    partition: PartitionId,
     /// Older rows the other has.
     since: Epoch,
     /// What is before is copied.
@@ -48,7 +48,7 @@ pub(in crate::worker) struct CopyOut {
 
 /// What a joining node has asked for and not got whole.
 #[derive(Debug, Default)]
-pub(in crate::worker) struct CopyIn {
+struct CopyIn {
     pulling: BTreeMap<PartitionId, Pull>,
     /// Partitions that hold rows which did not come from their primary's stream: some may be gone there.
     mixed: BTreeSet<PartitionId>,
@@ -69,17 +69,36 @@ struct Pull {
     told: BTreeSet<u64>,
 }
 
-impl CopyIn {
+/// The partitions that this worker is sending, and those that it is receiving.
+#[derive(Debug, Default)]
+pub(in crate::worker) struct Copies {
+    /// Only of partitions that it serves, to their other replicas.
+    outgoing: Vec<CopyOut>,
+    incoming: CopyIn,
+}
+
+impl Copies {
     pub fn is_idle(&self) -> bool {
-        self.pulling.is_empty()
+        self.outgoing.is_empty() && self.pulled() == 0
     }
 
-    pub fn in_flight(&self) -> usize {
-        self.pulling.len()
+    /// The number of partitions that are being received.
+    pub fn pulled(&self) -> usize {
+        self.incoming.pulling.len()
     }
 
-    pub fn cancel(&mut self, partition: PartitionId) {
-        self.pulling.remove(&partition);
+    pub fn stop_pulling(&mut self, partition: PartitionId) {
+        self.incoming.pulling.remove(&partition);
+    }
+
+    /// The links over which partitions are being sent.
+    pub fn links(&self) -> BTreeSet<LinkId> {
+        self.outgoing.iter().map(|copy| copy.link).collect()
+    }
+
+    /// Stops sending all other partitions.
+    pub fn retain(&mut self, goes_on: impl Fn(LinkId, PartitionId) -> bool) {
+        self.outgoing.retain(|copy| goes_on(copy.link, copy.partition));
     }
 }
 
@@ -87,10 +106,10 @@ impl Worker {
     /// A joining node wants a partition (`CopyReq`).
     pub(in crate::worker) fn on_copy_req(&mut self, link: LinkId, body: &[u8]) -> Result<(), Malformed> {
         let mut reader = Reader::new(body, "CopyReq");
-        let partition = partition_of(&mut reader, self.partitions.len())?;
+        let partition = partition_of(&mut reader, self.cx.partitions.len())?;
         let since = Epoch(reader.u64()?);
-        let own = self.own;
-        let state = self.partition(partition);
+        let own = self.cx.own;
+        let state = self.cx.partitions.get_mut(partition);
         if state.serving {
             self.begin_copy(link, partition, since);
         } else if state.primary == Some(own) {
@@ -101,12 +120,12 @@ impl Worker {
     }
 
     pub(super) fn begin_copy(&mut self, link: LinkId, partition: PartitionId, since: Epoch) {
-        let outcomes = self.outcomes.kept(partition);
-        let state = &self.partitions[usize::from(partition.0)];
+        let outcomes = self.cx.outcomes.kept(partition);
+        let state = &self.cx.partitions[partition];
         // The request may belong to a move that was cancelled.
-        let Some(out) = self.links.get_mut(link).filter(|_| state.has_replica(link)) else { return };
-        let (number, forgotten) = (state.number, self.outcomes.forgotten());
-        let mut marks = self.outcomes.marks();
+        let Some(out) = self.cx.links.get_mut(link).filter(|_| state.has_replica(link)) else { return };
+        let (number, forgotten) = (state.number, self.cx.outcomes.forgotten());
+        let mut marks = self.cx.outcomes.marks();
         let mut left = &outcomes[..];
         loop {
             let mut bytes = 0;
@@ -131,14 +150,14 @@ impl Worker {
             let write_set = self.write_sets.get(slot).expect("open");
             out.send(Kind::WriteSetReq as u8, 0, |out| write_set.encode(out));
         }
-        self.copies.push(CopyOut {
+        self.copies.outgoing.push(CopyOut {
             link,
             partition,
             since,
             cursor: CopyCursor::default(),
             paused_until: Time(0),
         });
-        for (other, part) in &mut self.partition(partition).replicas {
+        for (other, part) in &mut self.cx.partitions.get_mut(partition).replicas {
             if *other == link {
                 *part = (*part).max(Part::Gets);
             }
@@ -149,21 +168,21 @@ impl Worker {
     /// Tells a joining node that it has been sent all copies that it needs from this worker, if so, and waits for it from
     /// here on.
     fn include(&mut self, link: LinkId) {
-        if self.copies.iter().any(|copy| copy.link == link) {
+        if self.copies.outgoing.iter().any(|copy| copy.link == link) {
             return;
         }
-        let own = Some(self.own);
-        let led = || self.partitions.iter().filter(|partition| partition.primary == own);
+        let own = Some(self.cx.own);
+        let led = || self.cx.partitions.iter().filter(|partition| partition.primary == own);
         let mut parts = led().flat_map(|partition| &partition.replicas).filter(|(other, _)| *other == link);
         if !parts.all(|(_, part)| *part > Part::None) {
             return;
         }
-        for partition in self.partitions.iter_mut().filter(|partition| partition.primary == own) {
+        for partition in self.cx.partitions.iter_mut().filter(|partition| partition.primary == own) {
             for (_, part) in partition.replicas.iter_mut().filter(|(other, _)| *other == link) {
                 *part = (*part).max(Part::Included);
             }
         }
-        if let Some(link) = self.links.get_mut(link) {
+        if let Some(link) = self.cx.links.get_mut(link) {
             link.send(Kind::IncludeOrd as u8, 0, |_| ());
         }
     }
@@ -178,15 +197,19 @@ impl Worker {
     /// Sends more of what is copied over the link, as long as its peer keeps up; so many messages in any case.
     pub(in crate::worker) fn continue_copies(&mut self, link: LinkId, least: usize) {
         let mut sent = 0;
-        while let Some(place) = self.copies.iter().position(|copy| copy.link == link) {
-            let is_move = self.moves.is_copying(self.copies[place].partition);
+        while let Some(place) = self.copies.outgoing.iter().position(|copy| copy.link == link) {
+            let is_move = self.moves.is_copying(self.copies.outgoing[place].partition);
             let disks_lag = is_move && self.disks_lag();
-            let Some(out) = self.links.get_mut(link) else { return };
-            let copy = &mut self.copies[place];
+            let Some(out) = self.cx.links.get_mut(link) else { return };
+            let copy = &mut self.copies.outgoing[place];
             let is_full = disks_lag
                 || out.kept_bytes()
-                    > if is_move && self.moves.is_busy(self.now) { MOVE_WINDOW_BYTES } else { WINDOW_BYTES };
-            let is_throttled = is_move && self.moves.allowance <= 0;
+                    > if is_move && self.moves.is_busy(self.cx.now) {
+                        MOVE_WINDOW_BYTES
+                    } else {
+                        WINDOW_BYTES
+                    };
+            let is_throttled = is_move && self.moves.is_throttled();
             // Within a tag it goes on at once: the tag's rows may have changed when it comes back.
             if (is_throttled || sent >= least && is_full) && copy.cursor.skip == 0 {
                 // A move has asked with each message, and would otherwise poll while it is throttled.
@@ -198,15 +221,17 @@ impl Worker {
             sent += 1;
             let partition = copy.partition;
             // Its rows lack commits that the joining node will not get otherwise. The next tick tries again.
-            let is_behind = self.unapplied.has(partition);
+            let is_behind = self.write_sets.unapplied().has(partition);
             #[cfg(feature = "mutations")]
-            let is_behind = is_behind && self.mutation != Some(crate::mutation::Mutation::CopyUnapplied);
+            let is_behind = is_behind && self.cx.mutation != Some(crate::mutation::Mutation::CopyUnapplied);
             if is_behind {
                 return;
             }
             let Some(chunk_bytes) = self.prepare_chunk(place) else { return };
-            let (Some(out), copy) = (self.links.get_mut(link), &mut self.copies[place]) else { return };
-            let (store, mut kept) = (&self.store, Vec::new());
+            let (Some(out), copy) = (self.cx.links.get_mut(link), &mut self.copies.outgoing[place]) else {
+                return;
+            };
+            let (store, mut kept) = (&self.cx.store, Vec::new());
             let limits = (chunk_bytes, MESSAGE_BYTES_MAX / 2);
             let (mut next, mut copied, mut bytes) = (None, 0, 0);
             out.send(Kind::CopyRowsOrd as u8, 0, |out| {
@@ -223,17 +248,17 @@ impl Worker {
             });
             out.want_acknowledgement();
             if is_move {
-                self.counters.rows_moved += copied;
-                self.moves.allowance -= bytes as i64;
+                self.cx.counters.rows_moved += copied;
+                self.moves.note_sent(bytes);
             } else {
-                self.counters.rows_copied += copied;
+                self.cx.counters.rows_copied += copied;
             }
-            self.counters.rows_kept += kept.len() as u64;
+            self.cx.counters.rows_kept += kept.len() as u64;
             match next {
                 Some(cursor) => copy.cursor = cursor,
                 None => {
                     out.send(Kind::CopyEndOrd as u8, 0, |out| out.put_u16(partition.0));
-                    self.copies.remove(place);
+                    self.copies.outgoing.remove(place);
                     if !is_move {
                         self.include(link);
                     }
@@ -245,106 +270,116 @@ impl Worker {
     /// The size of a copy's next chunk, or `None` if its cold rows must be fetched first. The chunk is built only in the step
     /// that sends it, so a deletion cannot overtake it.
     fn prepare_chunk(&mut self, place: usize) -> Option<usize> {
-        let CopyOut { link, partition, since, cursor, paused_until } = self.copies[place];
-        if self.store.cold_usage().stubs == 0 {
+        let CopyOut { link, partition, since, cursor, paused_until } = self.copies.outgoing[place];
+        if self.cx.store.cold_usage().stubs == 0 {
             return Some(CHUNK_BYTES);
         }
         // The rest of the tag was fetched with its first rows.
         if cursor.skip > 0 {
             return Some(1);
         }
-        if self.now < paused_until {
+        if self.cx.now < paused_until {
             return None;
         }
-        let bytes = self.cold.limits.step_bytes;
-        self.store.require_rows(
+        let bytes = self.cx.spill_limits.step_bytes;
+        self.cx.store.require_rows(
             partition,
             (cursor.table, cursor.tag),
             bytes,
             |_| true,
             |version| version.epoch > since,
         );
-        self.copies[place].paused_until = match self.await_rows(false, || Waiter::Copy(link)) {
+        self.copies.outgoing[place].paused_until = match self.await_rows(false, || Waiter::Copy(link)) {
             Ok(None) => return Some(bytes),
             Ok(Some(_)) => Time(u64::MAX),
-            Err(_) => self.now + LOST_ROW_PAUSE,
+            Err(_) => self.cx.now + LOST_ROW_PAUSE,
         };
         None
     }
 
     /// The cold rows of a link's next chunk have been fetched.
     pub(in crate::worker) fn resume_copies(&mut self, link: LinkId) {
-        self.copies.iter_mut().filter(|copy| copy.link == link).for_each(|copy| copy.paused_until = Time(0));
+        self.copies
+            .outgoing
+            .iter_mut()
+            .filter(|copy| copy.link == link)
+            .for_each(|copy| copy.paused_until = Time(0));
         self.continue_copies(link, 1);
     }
 
     /// Syncing: what this node has of the partition may lack the end of the old primary's stream. It is compared with
     /// what the new one has.
     pub(super) fn renew_copy(&mut self, partition: PartitionId) {
-        let state = &mut self.partitions[usize::from(partition.0)];
+        let state = self.cx.partitions.get_mut(partition);
         state.handover.copied_from = None;
         for slot in std::mem::take(&mut state.open) {
-            self.write_sets.remove(slot);
+            self.write_sets.slab.remove(slot);
         }
-        self.copy_in.pulling.remove(&partition);
-        if !self.store.is_empty(partition) {
-            self.copy_in.mixed.insert(partition);
+        self.copies.incoming.pulling.remove(&partition);
+        if !self.cx.store.is_empty(partition) {
+            self.copies.incoming.mixed.insert(partition);
         }
     }
 
     /// Asks for more partitions, or reports that all are there.
     pub(in crate::worker) fn continue_copy_in(&mut self) {
-        if self.state != Some(MemberState::Syncing) || !self.redo.loaded {
+        if self.cx.membership.state() != Some(MemberState::Syncing) || !self.redo.is_loaded() {
             return self.pull_arriving();
         }
         let (mut left, mut primaries) = (false, BTreeSet::new());
-        for number in 0..self.map.partitions() {
+        for number in 0..self.cx.membership.map().partitions() {
             let partition = PartitionId(number);
             if !self.is_replica(partition) {
                 continue;
             }
-            let state = &self.partitions[usize::from(number)];
+            let state = &self.cx.partitions[partition];
             let Some(primary) = state.primary else { continue };
             primaries.insert(primary);
             if state.handover.copied_from.is_some() {
                 continue;
             }
             left = true;
-            if self.copy_in.pulling.len() >= PULLED_AT_ONCE || !self.disk_keeps_up() {
+            if self.copies.incoming.pulling.len() >= PULLED_AT_ONCE || !self.disk_keeps_up() {
                 return;
             }
-            if !self.copy_in.pulling.contains_key(&partition) {
-                let restored = self.redo.restored;
-                let since = if self.copy_in.holed.contains(&partition) { Epoch(0) } else { restored };
+            if !self.copies.incoming.pulling.contains_key(&partition) {
+                let restored = self.redo.restored();
+                let since = if self.copies.incoming.holed.contains(&partition) { Epoch(0) } else { restored };
                 self.request_copy(
                     partition,
                     since,
-                    restored > Epoch(0) || self.copy_in.mixed.contains(&partition),
+                    restored > Epoch(0) || self.copies.incoming.mixed.contains(&partition),
                 );
             }
         }
-        let view = Some(&self.view.number);
-        if !left && primaries.iter().all(|primary| self.copy_in.included.get(primary) == view) {
+        let view = Some(&self.cx.membership.view().number);
+        if !left && primaries.iter().all(|primary| self.copies.incoming.included.get(primary) == view) {
             self.all_copied();
         }
     }
 
     /// Asks a partition's primary for the rows that are newer than `since`. `mixed` says whether other rows may be here.
     pub(in crate::worker) fn request_copy(&mut self, partition: PartitionId, since: Epoch, mixed: bool) {
-        let link = self.map.primary(partition).and_then(|primary| self.data_links.get(&primary));
-        let Some(link) = link.and_then(|&link| self.links.get_mut(link)) else { return };
+        let link = self
+            .cx
+            .membership
+            .map()
+            .primary(partition)
+            .and_then(|primary| self.cx.peers.data_links().get(&primary));
+        let Some(link) = link.and_then(|&link| self.cx.links.get_mut(link)) else { return };
         link.send(Kind::CopyReq as u8, 0, |out| {
             out.put_u16(partition.0);
             out.put_u64(since.0);
         });
-        self.copy_in
+        self.copies
+            .incoming
             .pulling
             .insert(partition, Pull { mixed, from: CopyCursor::default(), told: BTreeSet::new() });
     }
 
     /// A primary has sent all its copies, and waits for this worker from here on (`IncludeOrd`).
     pub(in crate::worker) fn on_include(&mut self, said: Said) {
-        self.copy_in.included.insert(said.sender, said.under);
+        self.copies.incoming.included.insert(said.sender, said.under);
         self.continue_copy_in();
     }
 
@@ -353,14 +388,13 @@ impl Worker {
         let (begin, replies) = control_with_tail::<CopyBeginOrd>(body)?;
         let mut replies = Reader::new(replies, "CopyBeginOrd");
         if self.is_word_of_primary(begin.partition, said) {
-            let state = self.partition(begin.partition);
-            state.number = state.number.max(begin.number);
-            self.outcomes.forget_to(begin.forgotten);
+            self.cx.partitions.raise_number(begin.partition, begin.number);
+            self.cx.outcomes.forget_to(begin.forgotten);
             for (session, mark) in begin.marks {
-                self.outcomes.learn_mark(session, mark, self.now);
+                self.cx.outcomes.learn_mark(session, mark, self.cx.now);
             }
             for outcome in &begin.outcomes {
-                self.outcomes.keep(begin.partition, outcome, replies.block()?);
+                self.cx.outcomes.keep(begin.partition, outcome, replies.block()?);
             }
         }
         Ok(())
@@ -369,14 +403,14 @@ impl Worker {
     /// Rows of a partition (`CopyRowsOrd`).
     pub(in crate::worker) fn on_copy_rows(&mut self, said: Said, body: &[u8]) -> Result<(), Malformed> {
         let mut reader = Reader::new(body, "CopyRowsOrd");
-        let partition = partition_of(&mut reader, self.partitions.len())?;
+        let partition = partition_of(&mut reader, self.cx.partitions.len())?;
         if !self.is_word_of_primary(partition, said) {
             return Ok(());
         }
         self.apply_all(partition);
         let rows = reader.block()?;
         let to = CopyCursor { table: TableId(reader.u32()?), tag: reader.u64()?, skip: 0 };
-        let Some(mut pull) = self.copy_in.pulling.remove(&partition) else { return Ok(()) };
+        let Some(mut pull) = self.copies.incoming.pulling.remove(&partition) else { return Ok(()) };
         while !reader.is_empty() {
             pull.told.insert(reader.u64()?);
         }
@@ -385,7 +419,7 @@ impl Worker {
             let row = CopyRow::parse(&mut copied)?;
             let version = Version { epoch: row.epoch, number: u64::from(row.number) };
             if self.keeps(row.table, row.schema_version) {
-                self.store.apply(partition, version, &row.image());
+                self.cx.store.apply(partition, version, &row.image());
                 if pull.mixed {
                     pull.told.insert(fingerprint(row.table, row.key, version));
                 }
@@ -395,48 +429,54 @@ impl Worker {
         if pull.mixed {
             self.remove_strays(partition, &mut pull, to);
         }
-        self.copy_in.pulling.insert(partition, pull);
+        self.copies.incoming.pulling.insert(partition, pull);
         Ok(())
     }
 
     /// All rows before this are told. What else is here is gone at the primary; it was deleted while this node was away.
     fn remove_strays(&mut self, partition: PartitionId, pull: &mut Pull, to: CopyCursor) {
         let from = std::mem::replace(&mut pull.from, to);
-        let strays = self.store.strays(partition, from, to, &mut pull.told);
+        let strays = self.cx.store.strays(partition, from, to, &mut pull.told);
         #[cfg(feature = "mutations")]
         let strays = match self.mutated(crate::mutation::Mutation::KeepStrays) {
             true => Vec::new(),
             false => strays,
         };
-        self.counters.strays += strays.len() as u64;
+        self.cx.counters.strays += strays.len() as u64;
         for stray in strays {
             // Newer than the row, and not newer than what deleted it.
             let version = Version { epoch: stray.version.epoch, number: stray.version.number + 1 };
             let Stray { table, tag, key, .. } = &stray;
             let image = Image { table: *table, schema_version: 0, tag: *tag, key, row: None };
-            self.store.apply(partition, version, &image);
+            self.cx.store.apply(partition, version, &image);
             self.log_image(partition, version, &image);
         }
     }
 
     /// The partition is whole (`CopyEndOrd`).
     pub(in crate::worker) fn on_copy_end(&mut self, said: Said, body: &[u8]) -> Result<(), Malformed> {
-        let partition = partition_of(&mut Reader::new(body, "CopyEndOrd"), self.partitions.len())?;
+        let partition = partition_of(&mut Reader::new(body, "CopyEndOrd"), self.cx.partitions.len())?;
         if !self.is_word_of_primary(partition, said) {
             return Ok(());
         }
-        let Some(pull) = self.copy_in.pulling.remove(&partition) else { return Ok(()) };
+        let Some(pull) = self.copies.incoming.pulling.remove(&partition) else { return Ok(()) };
         if !pull.told.is_empty() {
-            self.counters.holes += 1;
-            self.copy_in.holed.insert(partition);
+            self.cx.counters.holes += 1;
+            self.copies.incoming.holed.insert(partition);
             self.continue_copy_in();
             return Ok(());
         }
-        self.copy_in.mixed.remove(&partition);
-        self.copy_in.holed.remove(&partition);
-        let incarnation =
-            self.view.member(said.sender.node).map(|member| member.incarnation).unwrap_or_default();
-        self.partition(partition).handover.copied_from = Some(Life { node: said.sender.node, incarnation });
+        self.copies.incoming.mixed.remove(&partition);
+        self.copies.incoming.holed.remove(&partition);
+        let incarnation = self
+            .cx
+            .membership
+            .view()
+            .member(said.sender.node)
+            .map(|member| member.incarnation)
+            .unwrap_or_default();
+        self.cx.partitions.get_mut(partition).handover.copied_from =
+            Some(Life { node: said.sender.node, incarnation });
         self.continue_copy_in();
         self.report_step();
         Ok(())

@@ -25,8 +25,8 @@ pub(in crate::worker) struct Doubt {
 impl Worker {
     /// Asks other participants about a prepared transaction whose TC is gone.
     pub(super) fn doubt(&mut self, slot: u32) {
-        self.counters.in_doubt += 1;
-        let write_set = self.write_sets.get_mut(slot).expect("it is open");
+        self.cx.counters.in_doubt += 1;
+        let write_set = self.write_sets.slab.get_mut(slot).expect("it is open");
         let (first, rest) = write_set.participants().split_first().expect("it is one itself");
         let asked = if write_set.leads() { rest } else { std::slice::from_ref(first) };
         let others: Vec<PartitionId> = asked.iter().map(|other| other.partition).collect();
@@ -51,12 +51,12 @@ impl Worker {
             asked,
             asking: header.partition,
         };
-        match self.map.primary(asked) {
-            Some(primary) if primary == self.own => {
-                self.tasks.push_back(Task::Outcome { link: None, request })
+        match self.cx.membership.map().primary(asked) {
+            Some(primary) if primary == self.cx.own => {
+                self.cx.tasks.push_back(Task::Outcome { link: None, request })
             }
             Some(primary) => {
-                if let Some(&link) = self.data_links.get(&primary) {
+                if let Some(&link) = self.cx.peers.data_links().get(&primary) {
                     self.send_control(link, Kind::OutcomeReq, &request);
                 }
             }
@@ -81,12 +81,12 @@ impl Worker {
     /// Another participant is in doubt (`OutcomeReq`); `link`: `None` if it is a partition of this worker.
     pub(in crate::worker) fn on_outcome_req(&mut self, link: Option<LinkId>, request: OutcomeReq) {
         let partition = request.asked;
-        let state = &mut self.partitions[usize::from(partition.0)];
-        if state.primary != Some(self.own) {
+        let state = self.cx.partitions.get_mut(partition);
+        if state.primary != Some(self.cx.own) {
             // The asker has yet to learn of the view; it will ask the new primary.
             return;
         }
-        if request.prepared <= self.complete {
+        if request.prepared <= self.cx.complete {
             // A question put twice: nobody is in doubt in a complete epoch.
             return;
         }
@@ -95,18 +95,18 @@ impl Worker {
             return;
         }
         if let Some(slot) = self.find_write_set(partition, request.transaction) {
-            let write_set = self.write_sets.get_mut(slot).expect("just found");
+            let write_set = self.write_sets.slab.get_mut(slot).expect("just found");
             write_set.interest().askers.push((link, request.asking));
             if write_set.confirmed {
                 self.answer_leader(slot);
             }
             return;
         }
-        if self.pacing.is_spent() {
+        if self.cx.pacing.is_spent() {
             return self.postpone(Job::Outcome(link, request));
         }
-        self.pacing.charge(PARTITION_WORK + self.outcomes.search_work());
-        if let Some(outcome) = self.outcomes.find(partition, request.transaction) {
+        self.cx.pacing.charge(PARTITION_WORK + self.cx.outcomes.search_work());
+        if let Some(outcome) = self.cx.outcomes.find(partition, request.transaction) {
             let known = Known::Decided(outcome);
             let conf = OutcomeConf {
                 transaction: request.transaction,
@@ -134,7 +134,7 @@ impl Worker {
             request.coordinator,
             request.prepared,
         );
-        if let Some(write_set) = slot.and_then(|slot| self.write_sets.get_mut(slot)) {
+        if let Some(write_set) = slot.and_then(|slot| self.write_sets.slab.get_mut(slot)) {
             write_set.interest().askers.push((link, request.asking));
         }
     }
@@ -148,17 +148,16 @@ impl Worker {
         coordinator: Coordinator,
         prepared: Epoch,
     ) -> Option<u32> {
-        self.counters.planted += 1;
-        let state = &mut self.partitions[usize::from(partition.0)];
-        state.number += 1;
+        self.cx.counters.planted += 1;
+        let number = self.cx.partitions.next_number(partition);
         let header = WriteSetHeader {
             partition,
-            number: state.number,
+            number,
             transaction,
             commit_number,
             coordinator,
             prepared,
-            stamp: self.epoch,
+            stamp: self.cx.epoch,
             refusal: true,
             participants: 1,
             images: 0,
@@ -172,7 +171,7 @@ impl Worker {
 
     /// The write set is confirmed: tells the transaction's first participant, if it has asked. Those who ask that one hear what it decides.
     pub(super) fn answer_leader(&mut self, slot: u32) {
-        let write_set = self.write_sets.get_mut(slot).expect("confirmed");
+        let write_set = self.write_sets.slab.get_mut(slot).expect("confirmed");
         if write_set.leads() {
             return;
         }
@@ -187,7 +186,7 @@ impl Worker {
 
     /// The write set is decided: tells those who asked and were not answered.
     pub(super) fn answer_decided(&mut self, slot: u32, outcome: Outcome) {
-        let write_set = self.write_sets.get_mut(slot).expect("it is open");
+        let write_set = self.write_sets.slab.get_mut(slot).expect("it is open");
         let (header, askers) = (write_set.header, write_set.take_askers());
         for (link, asking) in askers {
             let known = Known::Decided(outcome);
@@ -199,7 +198,7 @@ impl Worker {
 
     fn answer_outcome(&mut self, link: Option<LinkId>, conf: OutcomeConf) {
         match link {
-            None => self.tasks.push_back(Task::OutcomeKnown(conf)),
+            None => self.cx.tasks.push_back(Task::OutcomeKnown(conf)),
             Some(link) => self.send_control(link, Kind::OutcomeConf, &conf),
         }
     }
@@ -207,7 +206,8 @@ impl Worker {
     /// An answer to a question of ours (`OutcomeConf`). It is binding, whoever is primary by now.
     pub(in crate::worker) fn on_outcome_conf(&mut self, conf: OutcomeConf) {
         let Some(slot) = self.find_write_set(conf.asking, conf.transaction) else { return };
-        let Some(write_set) = self.write_sets.get_mut(slot).filter(|write_set| write_set.doubt().is_some())
+        let Some(write_set) =
+            self.write_sets.slab.get_mut(slot).filter(|write_set| write_set.doubt().is_some())
         else {
             return;
         };
@@ -233,11 +233,11 @@ impl Worker {
             }
         }
         let Some(outcome) = decided.or(all.then_some(Outcome::Committed(stamp))) else { return };
-        if self.pacing.is_spent() {
+        if self.cx.pacing.is_spent() {
             let WriteSetHeader { partition, transaction, .. } = write_set.header;
             return self.postpone(Job::Resolve(partition, transaction));
         }
-        self.pacing.charge(PARTITION_WORK);
+        self.cx.pacing.charge(PARTITION_WORK);
         self.decide(slot, outcome);
     }
 }

@@ -1,4 +1,15 @@
 //! The partitions of a worker, as their primary or backup.
+//!
+//! | module | responsibility |
+//! |---|---|
+//! | `membership`, `partition` | the adopted view, and the worker's role in each partition |
+//! | `view`, `takeover` | a new view, and the change of primaries |
+//! | `write_sets` | prepared writes |
+//! | `replication`, `backup` | sending them and their decisions, and receiving them |
+//! | `settle`, `apply` | committing them, at once or in slices |
+//! | `outcomes`, `doubt`, `status` | what became of transactions, for participants and clients that ask |
+//! | `copy` | partitions that are copied to a joining node or to another group |
+//! | `redo` | the log, checkpoints and loading |
 
 mod apply;
 mod backup;
@@ -16,12 +27,14 @@ mod view;
 mod write_sets;
 
 pub(super) use self::{
-    apply::Unapplied,
-    copy::{CopyIn, CopyOut},
-    outcomes::{OUTCOMES_IN_MESSAGE, Outcomes},
-    partition::{Parked, Part, Partition},
+    copy::Copies,
+    membership::Membership,
+    outcomes::Outcomes,
+    partition::{Parked, Part, Partitions},
     redo::Redo,
     status::Disowned,
-    takeover::split_words,
-    write_sets::WriteSet,
+    takeover::Takeover,
+    write_sets::{WriteSet, WriteSets},
 };
+#[cfg(test)]
+pub(super) use self::{outcomes::OUTCOMES_IN_MESSAGE, takeover::split_words};

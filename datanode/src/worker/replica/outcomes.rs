@@ -340,15 +340,15 @@ impl Outcomes {
 impl Worker {
     /// Whether the outcomes of more commits can be kept.
     pub(super) fn check_outcomes(&self) -> Result<(), Error> {
-        let kept = self.outcomes.len();
+        let kept = self.cx.outcomes.len();
         if kept < OUTCOMES_MAX {
             return Ok(());
         }
         let text = format!(
             "node {} is retaining {kept} transaction outcomes: epoch {} is not complete, or sessions are \
              not acknowledging them",
-            self.own.node,
-            self.complete.next()
+            self.cx.own.node,
+            self.cx.complete.next()
         );
         Err(Error::new(ErrorCode::Overloaded, text))
     }

@@ -94,54 +94,153 @@ pub(in crate::worker) enum Parked {
     Copy(LinkId, Epoch),
 }
 
+/// All partitions of the cluster, by number. Everybody reads them; only the replica's modules can borrow one mutably.
+#[derive(Debug)]
+pub(in crate::worker) struct Partitions {
+    list: Vec<Partition>,
+    /// Those whose `serving` flag is set.
+    served: PartitionSet,
+    /// Whether the worker serves each partition of which it is the primary, if that was asked since it changed.
+    all_served: Option<bool>,
+}
+
+impl Partitions {
+    pub fn new(count: u16) -> Partitions {
+        let list = (0..count).map(|_| Partition::default()).collect();
+        Partitions { list, served: PartitionSet::default(), all_served: None }
+    }
+
+    #[inline]
+    pub fn len(&self) -> usize {
+        self.list.len()
+    }
+
+    #[inline]
+    pub fn get(&self, partition: PartitionId) -> Option<&Partition> {
+        self.list.get(usize::from(partition.0))
+    }
+
+    pub fn iter(&self) -> std::slice::Iter<'_, Partition> {
+        self.list.iter()
+    }
+
+    #[inline]
+    pub(super) fn get_mut(&mut self, partition: PartitionId) -> &mut Partition {
+        &mut self.list[usize::from(partition.0)]
+    }
+
+    pub(super) fn iter_mut(&mut self) -> std::slice::IterMut<'_, Partition> {
+        self.list.iter_mut()
+    }
+
+    #[inline]
+    pub fn prefetch(&self, partition: PartitionId) {
+        prefetch::element(&self.list, partition.0.into());
+    }
+
+    /// Whether the worker serves a partition as its primary, but for the lease.
+    #[inline]
+    pub fn serves(&self, partition: PartitionId) -> bool {
+        self[partition].serving
+    }
+
+    #[inline]
+    pub fn served(&self) -> &PartitionSet {
+        &self.served
+    }
+
+    /// Whether the worker `own` serves each partition of which it is the primary.
+    pub fn serves_all(&mut self, own: Endpoint) -> bool {
+        let is_settled = |partition: &Partition| partition.serving || partition.primary != Some(own);
+        *self.all_served.get_or_insert_with(|| self.list.iter().all(is_settled))
+    }
+
+    pub(super) fn begin_serving(&mut self, partition: PartitionId) {
+        self.get_mut(partition).serving = true;
+        self.served.insert(partition);
+        self.all_served = None;
+    }
+
+    /// Must follow any change of a partition's primary.
+    pub(super) fn note_new_primaries(&mut self) {
+        self.all_served = None;
+    }
+
+    /// Must follow the clearing of any `serving` flag.
+    pub(super) fn update_served(&mut self) {
+        self.served = self.flagged();
+    }
+
+    fn flagged(&self) -> PartitionSet {
+        let served = self.list.iter().zip(0..).filter(|(partition, _)| partition.serving);
+        served.map(|(_, number)| PartitionId(number)).collect()
+    }
+
+    /// At the primary: the number for a new write set.
+    #[inline]
+    pub fn next_number(&mut self, partition: PartitionId) -> u64 {
+        let state = self.get_mut(partition);
+        state.number += 1;
+        state.number
+    }
+
+    /// Makes later write sets follow this number.
+    #[inline]
+    pub fn raise_number(&mut self, partition: PartitionId, number: u64) {
+        let state = self.get_mut(partition);
+        state.number = state.number.max(number);
+    }
+
+    /// Keeps a message until the partition is served.
+    pub fn park(&mut self, partition: PartitionId, message: Parked) {
+        self.get_mut(partition).handover.parked.push(message);
+    }
+
+    pub fn check(&self) {
+        assert_eq!(self.served, self.flagged(), "the set of served partitions");
+    }
+}
+
+impl std::ops::Index<PartitionId> for Partitions {
+    type Output = Partition;
+
+    #[inline]
+    fn index(&self, partition: PartitionId) -> &Partition {
+        &self.list[usize::from(partition.0)]
+    }
+}
+
 impl Worker {
     /// Whether what a replica hears of the partition counts: its primary says it, and as such. What it said before it
     /// lost the partition and got it back does not.
     pub(super) fn is_word_of_primary(&self, partition: PartitionId, said: Said) -> bool {
-        let state = self.partitions.get(usize::from(partition.0));
+        let state = self.cx.partitions.get(partition);
         state.is_some_and(|state| state.primary == Some(said.sender) && said.under >= state.changed)
     }
 
     /// Whether this worker is the partition's primary under the newest view.
     pub(in crate::worker) fn is_primary(&self, partition: PartitionId) -> bool {
-        self.partitions.get(usize::from(partition.0)).is_some_and(|state| state.primary == Some(self.own))
-    }
-
-    pub(in crate::worker) fn partition(&mut self, partition: PartitionId) -> &mut Partition {
-        &mut self.partitions[usize::from(partition.0)]
+        self.cx.partitions.get(partition).is_some_and(|state| state.primary == Some(self.cx.own))
     }
 
     /// Whether operations on the partition may be served now, or why not.
     pub(in crate::worker) fn check_serving(&mut self, partition: PartitionId) -> Result<(), Error> {
-        let serving = self.partitions.get(usize::from(partition.0)).is_some_and(|state| state.serving);
+        let serving = self.cx.partitions.get(partition).is_some_and(|state| state.serving);
         if serving && self.has_lease() {
             return Ok(());
         }
-        self.counters.not_serving += 1;
-        let text = match self.map.primary(partition) {
-            Some(primary) if primary != self.own => {
+        self.cx.counters.not_serving += 1;
+        let text = match self.cx.membership.map().primary(partition) {
+            Some(primary) if primary != self.cx.own => {
                 format!(
                     "partition {partition} is served by node {}, not by node {}",
-                    primary.node, self.own.node
+                    primary.node, self.cx.own.node
                 )
             }
-            Some(_) if serving => format!("node {} has no lease", self.own.node),
-            Some(_) => format!("node {} is taking over partition {partition}", self.own.node),
+            Some(_) if serving => format!("node {} has no lease", self.cx.own.node),
+            Some(_) => format!("node {} is taking over partition {partition}", self.cx.own.node),
             None => format!("no node is serving partition {partition}"),
         };
         Err(Error::new(ErrorCode::NotServing, text))
-    }
-
-    /// Whether it serves each partition of which it is the primary.
-    pub(in crate::worker) fn serves_all(&mut self) -> bool {
-        let (own, partitions) = (Some(self.own), &self.partitions);
-        *self.all_served.get_or_insert_with(|| {
-            partitions.iter().all(|partition| partition.serving || partition.primary != own)
-        })
-    }
-
-    pub(in crate::worker) fn served_partitions(&self) -> PartitionSet {
-        let served = self.partitions.iter().zip(0..).filter(|(partition, _)| partition.serving);
-        served.map(|(_, number)| PartitionId(number)).collect()
     }
 }

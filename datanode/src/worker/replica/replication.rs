@@ -19,52 +19,52 @@ impl Worker {
     /// With a single participant and a single other replica it is committed as soon as it is there, whoever lives on: so that
     /// replica is told at once.
     pub(in crate::worker) fn replicate(&mut self, slot: u32) {
-        let write_set = self.write_sets.get_mut(slot).expect("it was just opened");
+        let write_set = self.write_sets.slab.get_mut(slot).expect("it was just opened");
         let header = write_set.header;
-        *self.open_epochs.entry(header.prepared).or_default() += 1;
-        let replicas = &self.partitions[usize::from(header.partition.0)].replicas;
+        self.cx.epochs.open(header.prepared);
+        let replicas = &self.cx.partitions[header.partition].replicas;
         let mut kind = Kind::WriteSetReq;
         let is_alone = header.participants == 1 && !header.refusal;
         if is_alone && let [(link, Part::Counts)] = replicas[..] {
             (kind, write_set.commits_at) = (Kind::CommitOrd, Some(link));
         }
         #[cfg(feature = "mutations")]
-        if is_alone && self.mutation == Some(crate::mutation::Mutation::CommitAtFirstReplica) {
+        if is_alone && self.cx.mutation == Some(crate::mutation::Mutation::CommitAtFirstReplica) {
             kind = Kind::CommitOrd;
         }
         for &(link, part) in replicas {
-            let Some(link) = self.links.get_mut(link).filter(|_| part >= Part::Gets) else { continue };
+            let Some(link) = self.cx.links.get_mut(link).filter(|_| part >= Part::Gets) else { continue };
             link.send(kind as u8, 0, |out| write_set.encode(out));
             if part == Part::Counts {
                 link.want_acknowledgement();
             }
         }
-        self.counters.write_sets += 1;
+        self.cx.counters.write_sets += 1;
         self.await_confirmation(slot);
     }
 
     /// The write set is confirmed when all replicas that count have what was sent to them so far.
     pub(in crate::worker) fn await_confirmation(&mut self, slot: u32) {
-        let write_set = self.write_sets.get_mut(slot).expect("it is open");
+        let write_set = self.write_sets.slab.get_mut(slot).expect("it is open");
         write_set.confirmed = false;
-        write_set.awaits = self.view.number;
+        write_set.awaits = self.cx.membership.view().number;
         let header = &write_set.header;
         let (partition, number) = (header.partition, header.number);
-        let action = Action::Confirm { slot, partition, number, view: self.view.number };
-        let links = &self.links;
-        let counted = self.partitions[usize::from(partition.0)].replicas(Part::Counts);
+        let action = Action::Confirm { slot, partition, number, view: self.cx.membership.view().number };
+        let links = &self.cx.links;
+        let counted = self.cx.partitions[partition].replicas(Part::Counts);
         #[cfg(feature = "mutations")]
         let counted =
-            counted.filter(|_| self.mutation != Some(crate::mutation::Mutation::CommitWithoutReplicas));
+            counted.filter(|_| self.cx.mutation != Some(crate::mutation::Mutation::CommitWithoutReplicas));
         let outstanding = counted.filter_map(|link| outstanding(links, link));
-        self.waits.add(outstanding, action, &mut self.tasks);
+        self.cx.waits.add(outstanding, action, &mut self.cx.tasks);
     }
 
     /// The disk knows the views up to this one.
     pub(in crate::worker) fn on_remembered(&mut self, view: ViewNumber) {
-        self.remembered = self.remembered.max(view);
+        self.write_sets.remembered = self.write_sets.remembered.max(view);
         if !self.is_unheard_of() {
-            self.tasks.extend(self.unremembered.drain(..).map(Task::Done));
+            self.cx.tasks.extend(self.write_sets.unremembered.drain(..).map(Task::Done));
         }
     }
 
@@ -75,7 +75,7 @@ impl Worker {
         if self.mutated(crate::mutation::Mutation::CommitUnheardOf) {
             return false;
         }
-        self.remembered < self.bereaved
+        self.write_sets.remembered < self.write_sets.bereaved
     }
 
     /// The replicas that `view` counts have acknowledged the write set that was in this slot.
@@ -86,27 +86,30 @@ impl Worker {
         number: u64,
         view: ViewNumber,
     ) {
+        if self.is_unheard_of() {
+            return self.write_sets.unremembered.push(Action::Confirm { slot, partition, number, view });
+        }
         // Under a newer view it was put to wait again, or is another primary's.
         // A slot is used again; a number names a write set of its partition alone.
         let waits = |set: &&WriteSet| set.header.number == number && !set.confirmed && set.awaits == view;
         let Some(write_set) = self.write_sets.get(slot).filter(waits) else { return };
         if write_set.header.partition != partition {
-            self.counters.strayed += 1;
+            self.cx.counters.strayed += 1;
             #[cfg(feature = "mutations")]
             if self.mutated(crate::mutation::Mutation::ConfirmBySlotAlone) {
                 return self.confirmed(slot);
             }
             return;
         }
-        let state = &self.partitions[usize::from(write_set.header.partition.0)];
-        if state.primary == Some(self.own) && state.serving {
+        let state = &self.cx.partitions[write_set.header.partition];
+        if state.primary == Some(self.cx.own) && state.serving {
             self.confirmed(slot);
         }
     }
 
     /// The write set is on all replicas that count.
     fn confirmed(&mut self, slot: u32) {
-        let write_set = self.write_sets.get_mut(slot).expect("it is open");
+        let write_set = self.write_sets.slab.get_mut(slot).expect("it is open");
         write_set.confirmed = true;
         let (header, local) = (write_set.header, write_set.local);
         #[cfg(feature = "mutations")]
@@ -115,7 +118,7 @@ impl Worker {
             return self.decide(slot, Outcome::Aborted);
         }
         let alone = header.participants == 1;
-        let local = local.and_then(|local| self.locals.get(local));
+        let local = local.and_then(|local| self.participant.locals().get(local));
         let independent = local.is_some_and(|local| !matches!(local.origin, Origin::Coordinated(_)));
         if independent {
             return self.decide(slot, Outcome::Committed(header.stamp));
@@ -141,22 +144,32 @@ impl Worker {
             transaction: header.transaction,
             outcome,
         };
-        for link in self.partitions[usize::from(header.partition.0)].replicas(Part::Gets) {
-            if let Some(link) = self.links.get_mut(link).filter(|_| commits_at != Some(link)) {
+        for link in self.cx.partitions[header.partition].replicas(Part::Gets) {
+            if let Some(link) = self.cx.links.get_mut(link).filter(|_| commits_at != Some(link)) {
                 link.send_later(Kind::DecideOrd as u8, 0, |out| order.encode(out));
             }
         }
-        self.less_open(header.prepared);
+        self.cx.epochs.close(header.prepared);
         self.answer_decided(slot, outcome);
         self.close(slot, outcome);
     }
 
     /// The write set is confirmed: tells whoever waits for that.
-    pub(in crate::worker) fn confirm_to_coordinator(&mut self, slot: u32) {
-        let WriteSet { header, answer_coordinator, .. } = self.write_sets.get_mut(slot).expect("confirmed");
+    fn confirm_to_coordinator(&mut self, slot: u32) {
+        let WriteSet { header, answer_coordinator, .. } =
+            self.write_sets.slab.get_mut(slot).expect("confirmed");
         if std::mem::take(answer_coordinator) {
             let header = *header;
             self.send_prepare_conf(header.coordinator, header.transaction, header.partition, header.stamp);
+        }
+    }
+
+    /// The TC has repeated its Prepare: answers it as soon as the write set is confirmed.
+    pub(in crate::worker) fn confirm_again(&mut self, slot: u32) {
+        let write_set = self.write_sets.slab.get_mut(slot).expect("it is open");
+        write_set.answer_coordinator = true;
+        if write_set.confirmed {
+            self.confirm_to_coordinator(slot);
         }
     }
 }

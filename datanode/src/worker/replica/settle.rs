@@ -17,21 +17,21 @@ impl Worker {
     /// Takes a write set out of the open ones, at primary and replica alike: keeps the outcome, and applies it now or later if
     /// it is committed.
     pub(super) fn close(&mut self, slot: u32, outcome: Outcome) {
-        let write_set = self.write_sets.get_mut(slot).expect("it is open");
+        let write_set = self.write_sets.slab.get_mut(slot).expect("it is open");
         let (header, reply_length) = (write_set.header, write_set.reply_length.into());
         let body = std::mem::take(&mut write_set.images);
-        let open = &mut self.partitions[usize::from(header.partition.0)].open;
+        let open = &mut self.cx.partitions.get_mut(header.partition).open;
         let place = open.iter().position(|&other| other == slot).expect("open write sets are listed");
         open.remove(place);
         let at_once = self.applies_at_once(&header);
         let rows = if at_once { u64::from(header.images) } else { 0 };
-        self.pacing.charge(rows * ROW_WORK + (body.len() / BYTES_PER_UNIT) as u64);
+        self.cx.pacing.charge(rows * ROW_WORK + (body.len() / BYTES_PER_UNIT) as u64);
         self.settle(&header, &body, reply_length, outcome, at_once);
-        self.write_sets.get_mut(slot).expect("it is open").images = body;
+        self.write_sets.slab.get_mut(slot).expect("it is open").images = body;
         match outcome {
             Outcome::Committed(epoch) if !at_once => self.apply_later(slot, epoch),
             _ => {
-                let write_set = self.write_sets.remove(slot).expect("it is open");
+                let write_set = self.write_sets.slab.remove(slot).expect("it is open");
                 self.finish_write_set(write_set, outcome);
             }
         }
@@ -40,12 +40,12 @@ impl Worker {
     /// Ends a write set that is applied or aborted: wakes its observers and, at the primary, frees its locks.
     pub(super) fn finish_write_set(&mut self, mut write_set: Box<WriteSet>, outcome: Outcome) {
         if let Some(interest) = write_set.interest.take() {
-            self.tasks.extend(interest.observers.into_iter().map(Task::Observer));
+            self.cx.tasks.extend(interest.observers.into_iter().map(Task::Observer));
         }
         let (local, partition) = (write_set.local, write_set.header.partition);
         spare(&mut write_set.images);
         spare_list(&mut write_set.participants);
-        self.write_sets.recycle(write_set);
+        self.write_sets.slab.recycle(write_set);
         if let Some(local) = local {
             self.independent_decided(local, outcome);
             self.release_partition(local, partition);
@@ -65,14 +65,14 @@ impl Worker {
     ) {
         let (encoded, reply) = body.split_at(body.len() - reply_length);
         if let Outcome::Committed(epoch) = outcome {
-            self.snapshots.newest = self.snapshots.newest.max(epoch);
+            self.cx.epochs.note_write(epoch);
             let version = Version { epoch, number: header.number };
             for image in images(header, encoded).take_while(|_| applies) {
                 if self.keeps(image.table, image.schema_version) {
-                    self.store.apply(header.partition, version, &image);
+                    self.cx.store.apply(header.partition, version, &image);
                     #[cfg(feature = "mutations")]
                     {
-                        self.observed.work += 1;
+                        self.cx.observed.work += 1;
                     }
                 }
             }
@@ -83,11 +83,11 @@ impl Worker {
             return;
         }
         #[cfg(feature = "mutations")]
-        let reply: &[u8] = match self.mutation.filter(|_| !self.is_primary(header.partition)) {
+        let reply: &[u8] = match self.cx.mutation.filter(|_| !self.is_primary(header.partition)) {
             Some(crate::mutation::Mutation::ForgetReplies) => &[],
             Some(crate::mutation::Mutation::GuessReplies) if reply.len() == 2 => &[0, 2],
             _ => reply,
         };
-        self.outcomes.record(header, outcome, reply);
+        self.cx.outcomes.record(header, outcome, reply);
     }
 }

@@ -40,7 +40,7 @@ impl Disowned {
         self.ids.retain(|id, _| id.session != session);
     }
 
-    fn forget_old(&mut self, now: Time) {
+    pub fn forget_old(&mut self, now: Time) {
         while let Some(&(since, id)) = self.order.front()
             && now.since(since) >= DISOWNED_TIMEOUT
         {
@@ -53,22 +53,18 @@ impl Disowned {
 }
 
 impl Worker {
-    pub(in crate::worker) fn forget_old_disowned(&mut self) {
-        self.disowned.forget_old(self.now);
-    }
-
     /// A client asks what became of a transaction (`StatusReq`).
     pub(in crate::worker) fn on_status(
         &mut self,
         client: LinkId,
         request: &StatusReq,
     ) -> Result<(), Malformed> {
-        if usize::from(request.partition.0) >= self.partitions.len() {
+        if usize::from(request.partition.0) >= self.cx.partitions.len() {
             return Err(Malformed("StatusReq"));
         }
         let id = request.transaction;
         self.promote_all();
-        let (status, reply) = match self.outcomes.find_with_reply(request.partition, id) {
+        let (status, reply) = match self.cx.outcomes.find_with_reply(request.partition, id) {
             Some((outcome, reply)) => (Status::Decided(outcome), reply),
             None => (self.status(client, request), self.committed_reply(id)),
         };
@@ -91,11 +87,10 @@ impl Worker {
             if request.coordinator != self.coordinator_here() {
                 return Status::AskElsewhere;
             }
-            let open =
-                self.coordinated.contains_key(&id) || self.find_write_set(request.partition, id).is_some();
-            let waiting = || self.locals.iter().any(|(_, local)| local.id == id);
-            let read = || self.outcomes.find_read(id, request.commit_number).map(Outcome::Committed);
-            let may_have_read = self.outcomes.may_have_read(id.session, request.commit_number);
+            let open = self.coordinator.contains(id) || self.find_write_set(request.partition, id).is_some();
+            let waiting = || self.participant.locals().iter().any(|(_, local)| local.id == id);
+            let read = || self.cx.outcomes.find_read(id, request.commit_number).map(Outcome::Committed);
+            let may_have_read = self.cx.outcomes.may_have_read(id.session, request.commit_number);
             return match self.coordinated_outcome(id).or_else(read) {
                 Some(outcome) => Status::Decided(outcome),
                 None if open || waiting() => Status::Pending,
@@ -109,13 +104,13 @@ impl Worker {
                     Status::Decided(Outcome::Aborted)
                 }
                 None => {
-                    self.disowned.insert(id, self.now);
+                    self.disowned.insert(id, self.cx.now);
                     Status::Disowned
                 }
             };
         }
-        let state = &self.partitions[usize::from(request.partition.0)];
-        if state.primary != Some(self.own) {
+        let state = &self.cx.partitions[request.partition];
+        if state.primary != Some(self.cx.own) {
             return Status::AskElsewhere;
         }
         if !state.serving || !self.has_lease() || self.find_write_set(request.partition, id).is_some() {
@@ -131,14 +126,14 @@ impl Worker {
         // The client hears of the refusal when it asks again, once all replicas have it. It need not be kept longer than
         // others may be in doubt: who asks late gets another. What the question says of itself is not to be relied on.
         if self.check_outcomes().is_ok() {
-            self.plant_refusal(request.partition, id, 0, request.coordinator, self.epoch);
+            self.plant_refusal(request.partition, id, 0, request.coordinator, self.cx.epoch);
         }
         Status::Pending
     }
 
     fn was_confirmed(&self, request: &StatusReq) -> bool {
-        self.outcomes.has_confirmed(request.transaction.session, request.commit_number)
-            || self.outcomes.may_have_forgotten(request.epoch)
-            || (request.epoch <= self.complete && !self.outcomes.knows(request.transaction.session))
+        self.cx.outcomes.has_confirmed(request.transaction.session, request.commit_number)
+            || self.cx.outcomes.may_have_forgotten(request.epoch)
+            || (request.epoch <= self.cx.complete && !self.cx.outcomes.knows(request.transaction.session))
     }
 }

@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use twofold_proto::{
-    error::{Error, ErrorCode},
-    ids::{Endpoint, NodeId, PartitionId, TransactionId, ViewNumber},
+    ids::{Endpoint, Incarnation, NodeId, PartitionId, TransactionId, ViewNumber},
     links::LinkId,
     message::{DecideOrd, Kind, Life, Outcome, ReplicaState, ReplicaStateOrd},
     partition_set::PartitionSet,
@@ -16,33 +15,48 @@ use super::{
     outcomes::OUTCOMES_IN_MESSAGE,
     partition::{Parked, Part},
 };
-use crate::worker::{
-    Worker,
-    participant::{Local, Origin},
-    tasks::Task,
-};
+use crate::worker::{Worker, participant::Origin, tasks::Task};
+
+/// What a worker must know of other incarnations before it takes a partition over.
+#[derive(Debug, Default)]
+pub(in crate::worker) struct Takeover {
+    /// Lives that a view has dropped from the group and that may still hold a lease. No partition is taken over while there are any.
+    unfenced: BTreeSet<Life>,
+    /// Those that hold none.
+    fenced: BTreeSet<Life>,
+    /// The lives of the view that the partitions' primaries were chosen by.
+    known_lives: BTreeMap<NodeId, Incarnation>,
+}
 
 impl Worker {
     /// Members of the group that the view dropped may hold a lease until the node says that they are fenced. And what is committed
     /// without one that was counted may be committed here alone.
     pub(super) fn remember_unfenced(&mut self, before: &View) {
-        let buddies: BTreeSet<NodeId> = before.replica_peers(&self.config, self.own.node).collect();
+        let buddies: BTreeSet<NodeId> = before.replica_peers(&self.cx.config, self.cx.own.node).collect();
         for member in &before.members {
             let life = Life { node: member.node, incarnation: member.incarnation };
-            let dropped = !self.view.contains(member.node, member.incarnation);
+            let dropped = !self.cx.membership.view().contains(member.node, member.incarnation);
             if !dropped || !buddies.contains(&member.node) {
                 continue;
             }
-            if !self.fenced.contains(&life) {
-                self.unfenced.insert(life);
+            if !self.takeover.fenced.contains(&life) {
+                self.takeover.unfenced.insert(life);
             }
             if member.state >= MemberState::Ready {
-                self.bereaved = self.view.number;
+                self.write_sets.bereaved = self.cx.membership.view().number;
             }
         }
         #[cfg(feature = "mutations")]
         if self.mutated(crate::mutation::Mutation::SkipFence) {
-            self.unfenced.clear();
+            self.takeover.unfenced.clear();
+        }
+    }
+
+    /// A life holds no lease any more.
+    pub(in crate::worker) fn on_fenced(&mut self, life: Life) {
+        self.takeover.fenced.insert(life);
+        if self.takeover.unfenced.remove(&life) {
+            self.try_serve_all();
         }
     }
 
@@ -55,13 +69,14 @@ impl Worker {
     ) -> BTreeSet<PartitionId> {
         let mut changed = BTreeSet::new();
         let mut words = BTreeMap::new();
-        let mut recent = self.outcomes.recent();
-        for number in 0..self.map.partitions() {
+        let mut recent = self.cx.outcomes.recent();
+        for number in 0..self.cx.membership.map().partitions() {
             let partition = PartitionId(number);
-            let primary = self.map.primary(partition);
-            let before = std::mem::replace(&mut self.partition(partition).primary, primary);
+            let primary = self.cx.membership.map().primary(partition);
+            let before = std::mem::replace(&mut self.cx.partitions.get_mut(partition).primary, primary);
             // The life counts too: a primary that came back under its id is another.
-            let same_life = before.is_none_or(|before| before == self.own || self.is_same_life(before.node));
+            let same_life =
+                before.is_none_or(|before| before == self.cx.own || self.is_same_life(before.node));
             let moved = before != primary || !same_life;
             if moved {
                 changed.insert(partition);
@@ -73,22 +88,29 @@ impl Worker {
                 continue;
             }
             if !held.contains(partition) {
-                self.partition(partition).changed = self.view.number;
+                self.cx.partitions.get_mut(partition).changed = self.cx.membership.view().number;
             }
             self.update_replicas(partition, moved);
             if moved {
                 let decided = recent.remove(&partition).unwrap_or_default();
                 self.primary_changed(partition, before, primary, decided, &mut words);
-            } else if primary == Some(self.own) {
+            } else if primary == Some(self.cx.own) {
                 self.replicas_changed(partition);
             }
         }
-        self.copies.retain(|copy| self.partitions[usize::from(copy.partition.0)].has_replica(copy.link));
+        self.copies.retain(|link, partition| self.cx.partitions[partition].has_replica(link));
         // While this node loads nothing may be written over what it has.
-        if self.redo.loaded {
+        if self.redo.is_loaded() {
             self.send_replica_states(words);
         }
-        self.known_lives = self.view.members.iter().map(|member| (member.node, member.incarnation)).collect();
+        self.takeover.known_lives = self
+            .cx
+            .membership
+            .view()
+            .members
+            .iter()
+            .map(|member| (member.node, member.incarnation))
+            .collect();
         changed
     }
 
@@ -97,23 +119,23 @@ impl Worker {
         words: BTreeMap<Endpoint, Vec<(PartitionId, ReplicaState)>>,
     ) {
         for (primary, word) in words {
-            let Some(&link) = self.data_links.get(&primary) else { continue };
-            for order in split_words(self.view.number, word) {
+            let Some(&link) = self.cx.peers.data_links().get(&primary) else { continue };
+            for order in split_words(self.cx.membership.view().number, word) {
                 self.send_control(link, Kind::ReplicaStateOrd, &order);
             }
         }
     }
 
     fn is_same_life(&self, node: NodeId) -> bool {
-        let now = self.view.member(node).map(|member| member.incarnation);
-        self.known_lives.get(&node).copied() == now
+        let now = self.cx.membership.view().member(node).map(|member| member.incarnation);
+        self.takeover.known_lives.get(&node).copied() == now
     }
 
     fn update_replicas(&mut self, partition: PartitionId, moved: bool) {
-        let state = &mut self.partitions[usize::from(partition.0)];
+        let state = self.cx.partitions.get_mut(partition);
         let before = std::mem::take(&mut state.replicas);
-        for replica in self.map.replicas(partition) {
-            let Some(&link) = self.data_links.get(&replica.endpoint) else { continue };
+        for replica in self.cx.membership.map().replicas(partition) {
+            let Some(&link) = self.cx.peers.data_links().get(&replica.endpoint) else { continue };
             // Who joins copies anew from a new primary, and goes on with one that stays.
             let kept = before.iter().find(|(other, _)| *other == link && !moved);
             let part = match replica.state {
@@ -132,27 +154,29 @@ impl Worker {
         decided: Vec<(u64, TransactionId, Outcome)>,
         words: &mut BTreeMap<Endpoint, Vec<(PartitionId, ReplicaState)>>,
     ) {
-        let view = self.view.number;
-        if before == Some(self.own) {
+        let view = self.cx.membership.view().number;
+        if before == Some(self.cx.own) {
             self.step_down(partition);
         }
-        let state = self.partition(partition);
+        let state = self.cx.partitions.get_mut(partition);
         (state.serving, state.changed) = (false, view);
-        self.all_served = None;
-        if primary == Some(self.own) {
+        self.cx.partitions.note_new_primaries();
+        if primary == Some(self.cx.own) {
             let others: Vec<NodeId> = self
-                .map
+                .cx
+                .membership
+                .map()
                 .replicas(partition)
                 .iter()
-                .filter(|replica| replica.endpoint != self.own && replica.state >= MemberState::Ready)
+                .filter(|replica| replica.endpoint != self.cx.own && replica.state >= MemberState::Ready)
                 .map(|replica| replica.endpoint.node)
                 .collect();
-            let state = self.partition(partition);
+            let state = self.cx.partitions.get_mut(partition);
             state.handover.since = view;
             state.handover.missing = others;
             self.take_early_states(partition);
-        } else if self.state >= Some(MemberState::Ready) {
-            let open = self.partitions[usize::from(partition.0)]
+        } else if self.cx.membership.state() >= Some(MemberState::Ready) {
+            let open = self.cx.partitions[partition]
                 .open
                 .iter()
                 .map(|&slot| self.write_sets.get(slot).expect("open").header)
@@ -170,53 +194,40 @@ impl Worker {
     /// Serves the partition no more: transactions that are not prepared lose, the others become what they are at
     /// any replica.
     fn step_down(&mut self, partition: PartitionId) {
-        self.partition(partition).handover.parked.clear();
-        if !self.partition(partition).serving {
+        self.cx.partitions.get_mut(partition).handover.parked.clear();
+        if !self.cx.partitions.serves(partition) {
             return;
         }
-        let open = self.partition(partition).open.clone();
+        let open = self.cx.partitions[partition].open.clone();
         for slot in open {
-            let write_set = self.write_sets.get_mut(slot).expect("open");
+            let write_set = self.write_sets.slab.get_mut(slot).expect("open");
             let local = write_set.step_down();
             let header = write_set.header;
-            self.less_open(header.prepared);
+            self.cx.epochs.close(header.prepared);
             let independent = |local: &u32| {
-                let local = self.locals.get(*local).expect("it is prepared");
+                let local = self.participant.locals().get(*local).expect("it is prepared");
                 !matches!(local.origin, Origin::Coordinated(_))
             };
             if let Some(local) = local.filter(independent) {
-                self.coordinate_independent(local, &header);
+                let handed = self.hand_over_independent(local);
+                self.coordinate_independent(handed, &header);
             }
         }
-        for slot in self.unapplied.of(partition) {
-            self.write_sets.get_mut(slot).expect("queued write sets exist").step_down();
+        for slot in self.write_sets.unapplied.of(partition) {
+            self.write_sets.slab.get_mut(slot).expect("queued write sets exist").step_down();
         }
-        let here = |local: &Local| local.partitions.get(partition).is_some();
-        let here: Vec<u32> =
-            self.locals.iter().filter(|(_, local)| here(local)).map(|(slot, _)| slot).collect();
-        for slot in here {
-            let Some(local) = self.locals.get(slot) else { continue };
-            let prepared = local.partitions.get(partition).is_some_and(|here| here.write_set.is_some());
-            if prepared || local.prepared {
-                // What is prepared is the new primary's. What else a transaction in Prepare has, it refuses.
-                self.release_partition(slot, partition);
-            } else {
-                let text = format!("node {} is handing over partition {partition}", self.own.node);
-                self.fail_local(slot, Error::new(ErrorCode::PrimaryChanged, text));
-            }
-        }
-        self.lose_ranges(partition);
-        self.copies.retain(|copy| copy.partition != partition);
+        self.lose_partition(partition);
+        self.copies.retain(|_, copied| copied != partition);
     }
 
     /// Still its primary, with other replicas: those that left are not waited for, and those that count now are.
     fn replicas_changed(&mut self, partition: PartitionId) {
-        let view = self.view.clone();
-        self.partition(partition).handover.missing.retain(|&node| view.counts(node));
-        if !self.partition(partition).serving {
+        let view = self.cx.membership.view().clone();
+        self.cx.partitions.get_mut(partition).handover.missing.retain(|&node| view.counts(node));
+        if !self.cx.partitions.serves(partition) {
             return;
         }
-        let open = self.partition(partition).open.clone();
+        let open = self.cx.partitions[partition].open.clone();
         for slot in open {
             if self.write_sets.get(slot).is_some_and(|write_set| !write_set.confirmed) {
                 self.await_confirmation(slot);
@@ -227,7 +238,10 @@ impl Worker {
     /// The word of another replica (`ReplicaStateOrd`).
     pub(in crate::worker) fn on_replica_state(&mut self, node: NodeId, order: ReplicaStateOrd) {
         for (partition, word) in order.partitions {
-            let Some(state) = self.partitions.get_mut(usize::from(partition.0)) else { continue };
+            if self.cx.partitions.get(partition).is_none() {
+                continue;
+            }
+            let state = self.cx.partitions.get_mut(partition);
             match state.handover.states.get_mut(&node) {
                 Some((view, before)) if *view == order.view && before.goes_on => {
                     before.open.extend(word.open);
@@ -243,7 +257,7 @@ impl Worker {
 
     /// Counts the words that came under a view at least as new as that which made this worker the primary.
     fn take_early_states(&mut self, partition: PartitionId) {
-        let state = &mut self.partitions[usize::from(partition.0)];
+        let state = self.cx.partitions.get_mut(partition);
         let since = state.handover.since;
         state.handover.states.retain(|_, (view, _)| *view >= since);
         let states = &state.handover.states;
@@ -251,46 +265,44 @@ impl Worker {
     }
 
     pub(in crate::worker) fn try_serve_all(&mut self) {
-        for partition in 0..self.map.partitions() {
+        for partition in 0..self.cx.membership.map().partitions() {
             self.try_serve(PartitionId(partition));
         }
     }
 
     /// Serves a partition if nothing is missing for it any more.
     fn try_serve(&mut self, partition: PartitionId) {
-        let state = &mut self.partitions[usize::from(partition.0)];
-        let may = self.redo.loaded && self.unfenced.is_empty();
-        if state.serving || state.primary != Some(self.own) || !may {
+        let may = self.redo.is_loaded() && self.takeover.unfenced.is_empty();
+        let state = self.cx.partitions.get_mut(partition);
+        if state.serving || state.primary != Some(self.cx.own) || !may {
             return;
         }
         #[cfg(feature = "mutations")]
-        if self.mutation == Some(crate::mutation::Mutation::ServeBeforeReconciling) {
+        if self.cx.mutation == Some(crate::mutation::Mutation::ServeBeforeReconciling) {
             state.handover.missing.clear();
         }
         if !state.handover.missing.is_empty() {
             return;
         }
         let has_work = !state.open.is_empty();
-        if has_work && self.pacing.is_spent() {
-            self.pacing.has_takeovers = true;
+        if has_work && self.cx.pacing.is_spent() {
+            self.cx.pacing.postpone_takeovers();
             return;
         }
         self.learn_decisions(partition);
         // Committed rows have no locks here, so they must all be in the store before anybody can read or change them.
-        if self.unapplied.has(partition) {
-            self.pacing.has_takeovers = true;
+        if self.write_sets.unapplied().has(partition) {
+            self.cx.pacing.postpone_takeovers();
             return;
         }
         self.finish_releases(partition);
-        self.counters.takeovers += 1;
+        self.cx.counters.takeovers += 1;
         self.succeed_source(partition);
         self.reconcile(partition);
         self.rebuild_locks(partition);
-        self.partition(partition).serving = true;
-        self.query_scans.served.insert(partition);
-        self.all_served = None;
-        self.entering.serves(partition);
-        let open = self.partition(partition).open.clone();
+        self.cx.partitions.begin_serving(partition);
+        self.coordinator.restart_backfill(partition);
+        let open = self.cx.partitions[partition].open.clone();
         for slot in open {
             self.await_confirmation(slot);
             let header = self.write_sets.get(slot).expect("open").header;
@@ -298,14 +310,14 @@ impl Worker {
                 self.doubt(slot);
             }
         }
-        for parked in std::mem::take(&mut self.partition(partition).handover.parked) {
+        for parked in std::mem::take(&mut self.cx.partitions.get_mut(partition).handover.parked) {
             match parked {
                 // What a TC said that has left the view meanwhile does not count.
                 Parked::Prepare(coordinator, ..) | Parked::Decide(coordinator, _)
                     if !self.is_coordinator_alive(&coordinator) => {}
                 Parked::Prepare(coordinator, request, reply) => self.on_prepare(coordinator, request, &reply),
                 Parked::Decide(coordinator, request) => self.on_decide(coordinator, request),
-                Parked::Outcome(link, request) => self.tasks.push_back(Task::Outcome { link, request }),
+                Parked::Outcome(link, request) => self.cx.tasks.push_back(Task::Outcome { link, request }),
                 Parked::Copy(link, since) => self.begin_copy(link, partition, since),
             }
         }
@@ -313,25 +325,25 @@ impl Worker {
 
     /// What other replicas know to be decided is decided here.
     fn learn_decisions(&mut self, partition: PartitionId) {
-        let states = std::mem::take(&mut self.partition(partition).handover.states);
+        let states = std::mem::take(&mut self.cx.partitions.get_mut(partition).handover.states);
         for &(number, transaction, outcome) in states.values().flat_map(|(_, state)| &state.decided) {
             let Some(slot) = self.find_numbered(partition, number) else { continue };
             if self.write_sets.get(slot).expect("open").header.transaction == transaction {
                 self.close(slot, outcome);
             }
         }
-        self.partition(partition).handover.states = states;
+        self.cx.partitions.get_mut(partition).handover.states = states;
     }
 
     /// Makes the replicas agree, after [`Worker::learn_decisions`]. This replica is the truth: what others have open and it does
     /// not is decided, or dropped; what it has open and they do not is sent.
     fn reconcile(&mut self, partition: PartitionId) {
-        let states = std::mem::take(&mut self.partition(partition).handover.states);
-        let replicas = self.map.replicas(partition).to_vec();
-        let open: Vec<u32> = self.partition(partition).open.iter().copied().collect();
+        let states = std::mem::take(&mut self.cx.partitions.get_mut(partition).handover.states);
+        let replicas = self.cx.membership.map().replicas(partition).to_vec();
+        let open: Vec<u32> = self.cx.partitions[partition].open.iter().copied().collect();
         // Who is joining gets a copy.
         for replica in replicas.into_iter().filter(|replica| replica.state >= MemberState::Ready) {
-            let Some(&link) = self.data_links.get(&replica.endpoint) else { continue };
+            let Some(&link) = self.cx.peers.data_links().get(&replica.endpoint) else { continue };
             let theirs = states.get(&replica.endpoint.node).map_or(&[][..], |(_, theirs)| &theirs.open);
             for &(number, transaction) in theirs {
                 self.tell_decision(link, partition, number, transaction);
@@ -342,17 +354,17 @@ impl Worker {
                 if theirs.contains(&(header.number, header.transaction)) {
                     continue;
                 }
-                if let Some(link) = self.links.get_mut(link) {
+                if let Some(link) = self.cx.links.get_mut(link) {
                     link.send(Kind::WriteSetReq as u8, 0, |out| write_set.encode(out));
                 }
             }
-            if let Some(link) = self.links.get_mut(link) {
+            if let Some(link) = self.cx.links.get_mut(link) {
                 link.want_acknowledgement();
             }
         }
         for slot in open {
             let prepared = self.write_sets.get(slot).expect("open").header.prepared;
-            *self.open_epochs.entry(prepared).or_default() += 1;
+            self.cx.epochs.open(prepared);
         }
     }
 
@@ -373,29 +385,29 @@ impl Worker {
             return;
         }
         // A write set that this replica lacks was never confirmed: to drop it is to refuse it.
-        let outcome = self.outcomes.find(partition, transaction).unwrap_or(Outcome::Aborted);
+        let outcome = self.cx.outcomes.find(partition, transaction).unwrap_or(Outcome::Aborted);
         let order = DecideOrd { partition, number, transaction, outcome };
-        if let Some(link) = self.links.get_mut(link) {
+        if let Some(link) = self.cx.links.get_mut(link) {
             link.send(Kind::DecideOrd as u8, 0, |out| order.encode(out));
         }
     }
 
     /// Stops replicating a partition whose move was completed or cancelled by the view that follows `before`.
     fn leave_partition(&mut self, partition: PartitionId, before: &View) {
-        let state = self.partition(partition);
+        let state = self.cx.partitions.get_mut(partition);
         // No message about it is accepted until it returns.
         state.changed = ViewNumber(u64::MAX);
         state.replicas.clear();
         *state.handover = Default::default();
         for slot in std::mem::take(&mut state.open) {
-            let write_set = self.write_sets.remove(slot).expect("it was open");
+            let write_set = self.write_sets.slab.remove(slot).expect("it was open");
             self.finish_write_set(write_set, Outcome::Aborted);
         }
-        self.copy_in.cancel(partition);
+        self.copies.stop_pulling(partition);
         let was_owner = before.batch().is_some_and(|batch| batch.phase == Phase::Switched);
         #[cfg(feature = "mutations")]
         let was_owner = was_owner && !self.mutated(crate::mutation::Mutation::FreePinnedPartitions);
-        self.reclaim.depart(partition, if was_owner { self.moves.switched } else { ViewNumber::default() });
+        self.reclaim.depart(partition, if was_owner { self.moves.switched() } else { ViewNumber::default() });
     }
 }
 

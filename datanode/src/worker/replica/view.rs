@@ -14,8 +14,7 @@ use crate::{
     local::Word,
     worker::{
         Worker,
-        context::{Action, DataPeer, Peer, outstanding},
-        participant::Origin,
+        context::{Action, outstanding},
     },
 };
 
@@ -25,12 +24,12 @@ impl Worker {
     /// A view that is left out could hide that a partition's primary was another for a while, and that a replica which
     /// knew has discarded what this one sent meanwhile.
     pub(in crate::worker) fn adopt_view(&mut self, view: Arc<View>) {
-        if view.number <= self.view.number {
+        if view.number <= self.cx.membership.view.number {
             return;
         }
         self.reset_redis_history();
-        let is_member = self.state.is_some();
-        let Some(missed) = view.since(self.view.number).filter(|_| is_member) else {
+        let is_member = self.cx.membership.state.is_some();
+        let Some(missed) = view.since(self.cx.membership.view.number).filter(|_| is_member) else {
             if is_member {
                 // Too many: what this life has cannot be told from what others have discarded.
                 self.tell_node(Word::Lost(view.number));
@@ -44,7 +43,7 @@ impl Worker {
     }
 
     fn adopt_next_view(&mut self, view: Arc<View>) {
-        self.counters.views += 1;
+        self.cx.counters.views += 1;
         #[cfg(feature = "mutations")]
         let promotes = !self.mutated(crate::mutation::Mutation::KeepBatchesAtView);
         #[cfg(not(feature = "mutations"))]
@@ -52,45 +51,42 @@ impl Worker {
         if promotes {
             self.promote_all();
         }
-        let before = std::mem::replace(&mut self.view, view.clone());
-        let was_member = self.state.is_some();
-        for &slot in self.local_ids.values() {
-            if let Some(local) = self.locals.get_mut(slot).filter(|local| local.writes > 0) {
-                local.extra.get_or_insert_default().spans_views = true;
-            }
-        }
-        self.group = view.group_of(&self.config, self.own.node);
-        self.state = view.state(self.own.node, self.life.incarnation);
+        let before = std::mem::replace(&mut self.cx.membership.view, view.clone());
+        let was_member = self.cx.membership.state.is_some();
+        self.note_new_view();
+        self.cx.membership.group = view.group_of(&self.cx.config, self.cx.own.node);
+        self.cx.membership.state = view.state(self.cx.own.node, self.cx.life.incarnation);
         let gone = self.update_links(&before);
-        for link in self.links.ids().collect::<Vec<_>>() {
+        for link in self.cx.links.ids().collect::<Vec<_>>() {
             self.announce_view(link);
         }
         self.tell_node(Word::View(view.clone()));
         self.marker.reset();
         // Rows that were copied or loaded came in no write set.
-        self.snapshots.newest = self.epoch;
+        self.cx.epochs.reset_newest(self.cx.epoch);
         self.divide_memory();
         // They are put to wait again.
-        self.unremembered.clear();
-        if self.state.is_none() {
+        self.write_sets.unremembered.clear();
+        if self.cx.membership.state.is_none() {
             // Out: serves nothing from here on; the node ends this life.
-            for partition in &mut self.partitions {
+            for partition in self.cx.partitions.iter_mut() {
                 (partition.serving, partition.primary) = (false, None);
             }
-            self.query_scans.served = self.served_partitions();
-            self.map = PartitionMap::default();
+            self.cx.partitions.update_served();
+            self.cx.membership.map = PartitionMap::default();
             return;
         }
-        let held = self.map.partitions_at(self.own).collect();
-        self.map = PartitionMap::new(&self.config, &view);
-        self.spread = self.map.spread();
+        let held = self.cx.membership.map.partitions_at(self.cx.own).collect();
+        self.cx.membership.map = PartitionMap::new(&self.cx.config, &view);
+        self.cx.membership.spread = self.cx.membership.map.spread();
         self.remember_unfenced(&before);
         self.adopt_batch(&before);
         let changed = self.update_partitions(&before, &held);
         self.adopt_step(was_member.then_some(&before));
-        self.all_served = None;
-        self.query_scans.served = self.served_partitions();
+        self.cx.partitions.note_new_primaries();
+        self.cx.partitions.update_served();
         self.drop_orphans();
+        self.doubt_orphans();
         self.redirect_coordinated(&changed, &gone);
         self.ask_again(&changed);
         self.await_counted();
@@ -104,7 +100,7 @@ impl Worker {
     /// Makes and ends links so that there is one to each other worker of each member, also of this node. Returns whose
     /// ended.
     fn update_links(&mut self, before: &View) -> BTreeSet<Endpoint> {
-        let view = self.view.clone();
+        let view = self.cx.membership.view.clone();
         let mut gone = BTreeSet::new();
         for member in &before.members {
             if view.contains(member.node, member.incarnation) {
@@ -113,29 +109,27 @@ impl Worker {
             for worker in 0..member.workers {
                 let endpoint = worker_of(Life { node: member.node, incarnation: member.incarnation }, worker);
                 gone.insert(endpoint);
-                if let Some(link) = self.data_links.remove(&endpoint) {
-                    self.peers.remove(&link);
-                    self.links.remove(link);
+                if let Some(link) = self.cx.peers.remove_worker(endpoint) {
+                    self.cx.links.remove(link);
                     self.link_effect(LinkEffect::Close { link });
-                    self.waits.link_gone(link, &mut self.tasks);
-                    self.copies.retain(|copy| copy.link != link);
+                    self.cx.waits.link_gone(link, &mut self.cx.tasks);
+                    self.copies.retain(|to, _| to != link);
                 }
             }
         }
-        if self.state.is_none() {
+        if self.cx.membership.state.is_none() {
             return gone;
         }
         for member in &view.members {
             let life = Life { node: member.node, incarnation: member.incarnation };
             for worker in 0..member.workers {
                 let endpoint = worker_of(life, worker);
-                if endpoint == self.own || self.data_links.contains_key(&endpoint) {
+                if endpoint == self.cx.own || self.cx.peers.data_links().contains_key(&endpoint) {
                     continue;
                 }
-                let link = self.links.add(endpoint, life.incarnation);
-                self.data_links.insert(endpoint, link);
-                self.peers.insert(link, Peer::Data(DataPeer { life, endpoint, view: ViewNumber::default() }));
-                if self.own > endpoint {
+                let link = self.cx.links.add(endpoint, life.incarnation);
+                self.cx.peers.add_worker(link, life, endpoint);
+                if self.cx.own > endpoint {
                     self.link_effect(LinkEffect::Connect { link, to: endpoint });
                 }
             }
@@ -143,29 +137,14 @@ impl Worker {
         gone
     }
 
-    /// Local transactions whose TC is gone: what is not prepared ends; what was refused for them may be forgotten.
-    fn drop_orphans(&mut self) {
-        let orphans: Vec<u32> = self
-            .locals
-            .iter()
-            .filter(|(_, local)| match &local.origin {
-                Origin::Coordinated(coordinator) => !self.is_coordinator_alive(coordinator),
-                _ => false,
-            })
-            .map(|(slot, _)| slot)
-            .collect();
-        for slot in orphans {
-            self.drop_unprepared(slot);
-        }
-        let view = self.view.clone();
-        self.refused
-            .retain(|_, (coordinator, _)| view.contains(coordinator.endpoint.node, coordinator.incarnation));
+    /// Starts the search for the outcomes of write sets whose TC is gone.
+    fn doubt_orphans(&mut self) {
         let in_doubt: Vec<u32> = self
             .write_sets
             .iter()
             .filter(|(_, set)| set.doubt().is_none() && !self.is_coordinator_alive(&set.header.coordinator))
             .filter(|(_, set)| !set.header.refusal && set.applying().is_none())
-            .filter(|(_, set)| self.partitions[usize::from(set.header.partition.0)].serving)
+            .filter(|(_, set)| self.cx.partitions.serves(set.header.partition))
             .map(|(slot, _)| slot)
             .collect();
         for slot in in_doubt {
@@ -175,32 +154,32 @@ impl Worker {
 
     /// Reports a buddy that became `ready` once it has all that was sent to it before.
     fn await_counted(&mut self) {
-        if self.state != Some(MemberState::Up) {
+        if self.cx.membership.state != Some(MemberState::Up) {
             return;
         }
-        let view = self.view.clone();
-        let buddies: BTreeSet<NodeId> = view.buddies(&self.config, self.own.node).collect();
+        let view = self.cx.membership.view.clone();
+        let buddies: BTreeSet<NodeId> = view.buddies(&self.cx.config, self.cx.own.node).collect();
         for member in &view.members {
             if member.state != MemberState::Ready || !buddies.contains(&member.node) {
                 continue;
             }
             let life = Life { node: member.node, incarnation: member.incarnation };
             let links = (0..member.workers).filter_map(|worker| {
-                outstanding(&self.links, *self.data_links.get(&worker_of(life, worker))?)
+                outstanding(&self.cx.links, *self.cx.peers.data_links().get(&worker_of(life, worker))?)
             });
             let positions: Vec<(LinkId, u64)> = links.collect();
             for &(link, _) in &positions {
-                if let Some(link) = self.links.get_mut(link) {
+                if let Some(link) = self.cx.links.get_mut(link) {
                     link.want_acknowledgement();
                 }
             }
             let action = Action::Counted { view: view.number, life };
-            self.waits.add(positions.into_iter(), action, &mut self.tasks);
+            self.cx.waits.add(positions.into_iter(), action, &mut self.cx.tasks);
         }
     }
 
     pub(in crate::worker) fn on_counted(&mut self, view: ViewNumber, life: Life) {
-        if view == self.view.number {
+        if view == self.cx.membership.view.number {
             self.tell_node(Word::Counts(view, life));
         }
     }

@@ -12,8 +12,11 @@ use twofold_proto::{
 };
 use twofold_storage::store::Place;
 
-use super::{apply::Applying, doubt::Doubt};
-use crate::worker::{Worker, ahead::IMAGE_BYTES_MAX};
+use super::{
+    apply::{Applying, Unapplied},
+    doubt::Doubt,
+};
+use crate::worker::{Worker, ahead::IMAGE_BYTES_MAX, context::Action, slab::Slab};
 
 /// A write set that is not decided, or not applied yet: the same at the primary and at replicas.
 ///
@@ -209,23 +212,86 @@ pub(super) fn images<'a>(header: &WriteSetHeader, images: &'a [u8]) -> impl Iter
     (0..header.images).map(move |_| Image::parse(&mut reader).expect("it was checked"))
 }
 
+/// The write sets of a worker, as primary or replica.
+///
+/// Each is listed exactly once: in its partition's `open` until it is decided, and then in `unapplied` if it is applied in slices.
+#[derive(Debug, Default)]
+pub(in crate::worker) struct WriteSets {
+    pub(super) slab: Slab<WriteSet>,
+    pub(super) unapplied: Unapplied,
+    /// Up to which view the disk knows them, and the newest one that has dropped a buddy whom commits counted.
+    pub(super) remembered: ViewNumber,
+    pub(super) bereaved: ViewNumber,
+    /// Write sets that all replicas have which this view counts, and that wait for the disk to know it.
+    pub(super) unremembered: Vec<Action>,
+}
+
+impl WriteSets {
+    #[inline]
+    pub fn get(&self, slot: u32) -> Option<&WriteSet> {
+        self.slab.get(slot)
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (u32, &WriteSet)> {
+        self.slab.iter()
+    }
+
+    pub fn len(&self) -> usize {
+        self.slab.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.slab.is_empty()
+    }
+
+    /// A write set for the caller to reset, fill and open.
+    #[inline]
+    pub fn recycled(&mut self) -> Box<WriteSet> {
+        self.slab.recycled()
+    }
+
+    /// Records which local transaction holds the locks of a write set that was taken over.
+    pub fn set_local(&mut self, slot: u32, local: u32) {
+        self.slab.get_mut(slot).expect("it is open").local = Some(local);
+    }
+
+    /// Has a [`Task::Observer`] with this ticket queued when the write set is applied or aborted.
+    pub fn observe(&mut self, slot: u32, ticket: u64) {
+        self.slab.get_mut(slot).expect("it is open").interest().observers.insert(ticket);
+    }
+
+    pub fn forget(&mut self, slot: u32, ticket: u64) {
+        self.slab.get_mut(slot).into_iter().for_each(|write_set| write_set.forget(ticket));
+    }
+
+    #[inline]
+    pub fn unapplied(&self) -> &Unapplied {
+        &self.unapplied
+    }
+
+    /// The newest view that the disk knows.
+    pub fn remembered(&self) -> ViewNumber {
+        self.remembered
+    }
+}
+
 impl Worker {
     /// Adds a write set to its partition's open ones.
     pub(in crate::worker) fn open_write_set(&mut self, write_set: Box<WriteSet>) -> u32 {
         let header = write_set.header;
-        self.snapshots.newest = self.snapshots.newest.max(header.stamp);
-        let slot = self.write_sets.insert(write_set);
-        self.partition(header.partition).open.push(slot);
+        self.cx.epochs.note_write(header.stamp);
+        let slot = self.write_sets.slab.insert(write_set);
+        self.cx.partitions.get_mut(header.partition).open.push(slot);
         slot
     }
 
     /// The write sets of a partition that are open, or committed and not applied yet.
     pub(in crate::worker) fn unapplied_in(&self, partition: PartitionId) -> impl Iterator<Item = u32> {
-        self.partitions[usize::from(partition.0)].open.iter().copied().chain(self.unapplied.of(partition))
+        self.cx.partitions[partition].open.iter().copied().chain(self.write_sets.unapplied.of(partition))
     }
 
     pub(in crate::worker) fn find_numbered(&self, partition: PartitionId, number: u64) -> Option<u32> {
-        let open = &self.partitions[usize::from(partition.0)].open;
+        let open = &self.cx.partitions[partition].open;
         let is = |slot: &u32| self.write_sets.get(*slot).is_some_and(|set| set.header.number == number);
         open.iter().copied().find(is)
     }
@@ -235,7 +301,7 @@ impl Worker {
         partition: PartitionId,
         transaction: TransactionId,
     ) -> Option<u32> {
-        let open = &self.partitions[usize::from(partition.0)].open;
+        let open = &self.cx.partitions[partition].open;
         let is =
             |slot: &u32| self.write_sets.get(*slot).is_some_and(|set| set.header.transaction == transaction);
         open.iter().copied().find(is)
@@ -259,10 +325,17 @@ impl Worker {
     /// The open write sets of all partitions served here that may be committed already and have rows of this table.
     pub(in crate::worker) fn uncertain_of(&self, table: TableId) -> Vec<u32> {
         let open = self.write_sets.iter().filter(|(slot, write_set)| {
-            self.partitions[usize::from(write_set.header.partition.0)].serving
+            self.cx.partitions.serves(write_set.header.partition)
                 && self.may_be_committed(*slot)
                 && write_set.may_write(table)
         });
         open.map(|(slot, _)| slot).collect()
+    }
+
+    pub(in crate::worker) fn check_write_sets(&self) {
+        for (slot, write_set) in self.write_sets.iter() {
+            let is_listed = self.unapplied_in(write_set.header.partition).any(|other| other == slot);
+            assert!(is_listed, "a write set is not in its partition's list: {write_set:?}");
+        }
     }
 }

@@ -15,7 +15,7 @@ fn an_uncontended_write_takes_no_lock_and_no_write_set() {
     let mut cluster = Cluster::new(2);
     let node = cluster.write(1, &write(5, 50));
     let worker = &cluster.nodes[node].worker;
-    assert!(worker.locks.is_empty() && worker.write_sets.is_empty() && !worker.is_idle());
+    assert!(worker.participant.locks().is_empty() && worker.write_sets.is_empty() && !worker.is_idle());
     assert_eq!(cluster.balance(5), None, "it is not committed before the backup has it");
     cluster.settle();
     assert_eq!(cluster.hear(node)[0].0, Kind::WriteConf);

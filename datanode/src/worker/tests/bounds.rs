@@ -117,7 +117,7 @@ fn what_a_worker_holds_for_statements_is_bounded() {
     for (request, name) in names.iter().enumerate() {
         cluster.put_blob(request as u32 + 1, name, MIB);
     }
-    let held = |cluster: &Cluster, node: usize| cluster.nodes[node].worker.statement_bytes;
+    let held = |cluster: &Cluster, node: usize| cluster.nodes[node].worker.cx.memory.statement_bytes();
     let locked = |name: &Vec<u8>| {
         let mut read = blob(OperationKind::Read, name, 0);
         read.lock = LockMode::Exclusive;
@@ -188,10 +188,13 @@ fn a_transaction_is_bounded_by_all_that_it_writes() {
     let (number, refusal) = refused.expect("2000 keys of 3000 bytes fit three times");
     assert_eq!((refusal.error.code, refusal.state), (ErrorCode::TooLarge, TransactionState::Open));
     assert_eq!(number, 3);
-    assert!(cluster.nodes[0].worker.pending_bytes < TRANSACTION_BYTES_MAX, "the statement was undone");
+    assert!(
+        cluster.nodes[0].worker.cx.memory.pending_bytes() < TRANSACTION_BYTES_MAX,
+        "the statement was undone"
+    );
     cluster.transaction(0, statement(1, 4, COMMIT), &[]);
     assert_eq!(kinds(&cluster.hear(0)), [Kind::TransactionConf]);
-    assert_eq!(cluster.nodes[0].worker.pending_bytes, 0);
+    assert_eq!(cluster.nodes[0].worker.cx.memory.pending_bytes(), 0);
 }
 
 #[test]
@@ -210,15 +213,15 @@ fn what_others_have_pending_counts_against_the_memory() {
         cluster.transaction(0, request(2, BEGIN), &writes(&names[4..]));
         cluster.settle();
         assert_eq!(cluster.refusal(0).error.code, ErrorCode::TableFull);
-        assert_eq!(cluster.nodes[0].worker.store.rows(), 0);
+        assert_eq!(cluster.nodes[0].worker.cx.store.rows(), 0);
         cluster.transaction(0, statement(1, 2, twofold_proto::message::ROLLBACK), &[]);
         cluster.settle();
         cluster.hear(0);
-        assert_eq!(cluster.nodes[0].worker.pending_bytes, 0);
+        assert_eq!(cluster.nodes[0].worker.cx.memory.pending_bytes(), 0);
         cluster.transaction(0, statement(2, 2, COMMIT), &writes(&names[4..]));
         cluster.settle();
         assert_eq!(kinds(&cluster.hear(0)), [Kind::TransactionConf]);
-        assert_eq!(cluster.nodes[0].worker.store.rows(), 4);
+        assert_eq!(cluster.nodes[0].worker.cx.store.rows(), 4);
     }
 }
 
@@ -251,11 +254,11 @@ fn a_client_that_does_not_read_goes() {
         cluster.transaction(0, request(number, BEGIN), std::slice::from_ref(&shared));
     }
     let at = cluster.link(0, Endpoint::new(NodeId(0), WorkerId(0))).unwrap();
-    let kept = |cluster: &Cluster| cluster.nodes[0].worker.links.get(at).map(|link| link.kept_bytes());
+    let kept = |cluster: &Cluster| cluster.nodes[0].worker.cx.links.get(at).map(|link| link.kept_bytes());
     assert!(kept(&cluster).unwrap() < 2 * MIB);
     cluster.transaction(0, statement(2, 2, COMMIT), &[]);
     assert_eq!(kept(&cluster), None);
-    assert_eq!(cluster.nodes[0].worker.counters.clients_dropped, 1);
+    assert_eq!(cluster.nodes[0].worker.cx.counters.clients_dropped, 1);
     assert!(cluster.nodes[0].worker.is_idle());
 }
 
@@ -361,7 +364,7 @@ fn keys_that_hash_alike_are_bounded() {
             row: Some((ClusterTime(0), &body)),
         };
         let version = Version { epoch: Epoch::new(1, 1), number: id };
-        cluster.nodes[0].worker.store.apply(partition, version, &image);
+        cluster.nodes[0].worker.cx.store.apply(partition, version, &image);
         if id == 2 {
             // It may come, and be changed later.
             cluster.write(1, &new);
@@ -394,7 +397,7 @@ fn views_of_another_config_are_refused() {
         put_control(&mut body, &view);
         cluster.send(0, Kind::ViewOrd, &body);
         assert_eq!(cluster.link(0, Endpoint::new(NodeId(0), WorkerId(0))), None);
-        assert_eq!(cluster.nodes[0].worker.view.number, ViewNumber(1));
+        assert_eq!(cluster.nodes[0].worker.view().number, ViewNumber(1));
     }
 }
 
@@ -405,7 +408,7 @@ fn a_client_may_be_the_first_to_tell_that_the_register_was_rebuilt() {
     let mut body = Vec::new();
     put_control(&mut body, &view);
     cluster.send(0, Kind::ViewOrd, &body);
-    assert_eq!(cluster.nodes[0].worker.view.number, view.number);
+    assert_eq!(cluster.nodes[0].worker.view().number, view.number);
 }
 
 #[test]
@@ -468,12 +471,12 @@ fn refusals_for_questions_about_nothing_do_not_pile_up() {
             assert_eq!(conf.status, expected);
         }
     }
-    assert_eq!(cluster.nodes[node].worker.outcomes.len(), 49);
+    assert_eq!(cluster.nodes[node].worker.cx.outcomes.len(), 49);
     for counter in 2..9 {
         cluster.epoch(counter);
         cluster.settle();
     }
-    assert!(cluster.nodes.iter().all(|node| node.worker.outcomes.len() == 0));
+    assert!(cluster.nodes.iter().all(|node| node.worker.cx.outcomes.len() == 0));
 }
 
 #[test]
@@ -497,8 +500,8 @@ fn rows_of_a_dropped_table_do_not_come_back_with_a_copy() {
     cluster.adopt(view);
     let moved = cluster.settle();
     assert!(moved.iter().any(|(_, to, kind)| (*to, *kind) == (0, Kind::CopyRowsOrd)), "{moved:?}");
-    assert_eq!(cluster.nodes[1].worker.store.rows(), 1);
-    assert_eq!(cluster.nodes[0].worker.store.rows(), 0);
+    assert_eq!(cluster.nodes[1].worker.cx.store.rows(), 1);
+    assert_eq!(cluster.nodes[0].worker.cx.store.rows(), 0);
 }
 
 fn words() -> impl Strategy<Value = Vec<(PartitionId, ReplicaState)>> {
@@ -552,6 +555,6 @@ fn a_message_for_an_unknown_partition_only_ends_the_session() {
         let mut body = vec![0; 128];
         body[..2].copy_from_slice(&cluster.config.partitions.to_le_bytes());
         cluster.send(0, kind, &body);
-        assert!(cluster.nodes[0].worker.peers.is_empty(), "{kind:?}");
+        assert!(cluster.nodes[0].worker.cx.peers.clients().next().is_none(), "{kind:?}");
     }
 }

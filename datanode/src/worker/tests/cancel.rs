@@ -28,7 +28,7 @@ fn a_transaction_given_up_in_a_statement_frees_its_locks_everywhere() {
     cluster.settle();
     assert_eq!(cluster.hear(0), []);
     cluster.cancel(0, 2);
-    assert_eq!((refusal(&cluster.hear(0)).request, cluster.nodes[0].worker.counters.cancelled), (2, 1));
+    assert_eq!((refusal(&cluster.hear(0)).request, cluster.nodes[0].worker.cx.counters.cancelled), (2, 1));
     cluster.settle();
     cluster.write(51, &write(keys[0], 5));
     cluster.settle();
@@ -65,5 +65,5 @@ fn a_write_that_waits_is_given_up_and_one_that_is_prepared_is_not() {
     cluster.cancel(0, 3);
     cluster.settle();
     assert_eq!(cluster.hear(0)[0].0, Kind::WriteConf);
-    assert_eq!((cluster.balance(id), cluster.nodes[0].worker.counters.cancelled), (Some(3), 1));
+    assert_eq!((cluster.balance(id), cluster.nodes[0].worker.cx.counters.cancelled), (Some(3), 1));
 }

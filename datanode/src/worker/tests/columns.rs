@@ -73,7 +73,7 @@ fn whoever_is_asked_by_the_next_version_has_it() {
     assert_eq!(cluster.change(7, &add_wide(old)), Some(6), "a row of before has the default");
     cluster.tell_table(0, 4, wider(2));
     assert_eq!(cluster.change(8, &add_wide(old)), Some(7));
-    cluster.nodes.iter().for_each(|node| node.worker.store.check_indexes());
+    cluster.nodes.iter().for_each(|node| node.worker.cx.store.check_indexes());
 }
 
 #[test]
@@ -87,5 +87,5 @@ fn a_replica_learns_of_it_by_rows_and_does_not_lose_them() {
     assert_eq!(cluster.primary(id), 1);
     cluster.change(2, &add(id, 1));
     assert_eq!(cluster.change(3, &add_wide(id)), Some(9));
-    cluster.nodes[1].worker.store.check_indexes();
+    cluster.nodes[1].worker.cx.store.check_indexes();
 }

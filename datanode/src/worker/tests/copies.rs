@@ -62,7 +62,7 @@ impl Cluster {
     /// How many rows and copies there are, in each group.
     fn rows_and_copies(&self) -> [(usize, usize); 2] {
         [0, 1].map(|node| {
-            let contents = |number| self.nodes[node].worker.store.contents(PartitionId(number));
+            let contents = |number| self.nodes[node].worker.cx.store.contents(PartitionId(number));
             let rows: Vec<TableId> = (0..4).flat_map(contents).map(|row| row.table).collect();
             let count = |table| rows.iter().filter(|&&other| other == table).count();
             (count(schema().id), count(COPIES))
@@ -97,7 +97,7 @@ fn copies_follow_their_rows() {
     cluster.settle();
     cluster.hear(0);
     assert_eq!(cluster.read_at(0, 12, &read(there)), (Some(5), 0));
-    assert!(cluster.nodes.iter().all(|node| node.worker.locks.is_empty()));
+    assert!(cluster.nodes.iter().all(|node| node.worker.participant.locks().is_empty()));
 }
 
 #[test]
@@ -210,7 +210,7 @@ fn large_rows_go_in_rounds_and_too_many_are_refused() {
         cluster.put_blob(request, name, (1 << 20) - 100);
     }
     let copies = |cluster: &Cluster| {
-        let contents = |number| cluster.nodes[0].worker.store.contents(PartitionId(number));
+        let contents = |number| cluster.nodes[0].worker.cx.store.contents(PartitionId(number));
         (0..4).flat_map(contents).filter(|row| row.table == COPIES).count()
     };
     assert_eq!(copies(&cluster), 25);

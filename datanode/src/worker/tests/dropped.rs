@@ -21,9 +21,9 @@ impl Cluster {
 
     fn is_empty(&self) -> bool {
         let is_empty = |worker: &Worker| {
-            worker.store.rows() == 0
-                && worker.locks.is_empty()
-                && worker.ranges.is_empty()
+            worker.cx.store.rows() == 0
+                && worker.participant.locks().is_empty()
+                && worker.participant.ranges().is_empty()
                 && worker.is_idle()
         };
         self.nodes.iter().all(|node| is_empty(&node.worker))
@@ -94,12 +94,12 @@ fn table_locks_pass_to_the_replacement_of_a_truncated_table() {
         (0..2).for_each(|node| cluster.tell(node, ToWorker::Catalog(catalog.clone())));
         cluster.settle();
         for node in &cluster.nodes {
-            assert_eq!(node.worker.ranges.of_table(new).count(), usize::from(is_truncated));
+            assert_eq!(node.worker.participant.ranges().of_table(new).count(), usize::from(is_truncated));
         }
         cluster.transaction(0, TransactionReq { statement: 2, ..holder(COMMIT) }, &[]);
         cluster.settle();
         assert_eq!(cluster.hear(0)[0].0, Kind::TransactionConf);
-        assert!(cluster.nodes.iter().all(|node| node.worker.ranges.is_empty()));
+        assert!(cluster.nodes.iter().all(|node| node.worker.participant.ranges().is_empty()));
     }
 }
 

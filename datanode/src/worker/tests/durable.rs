@@ -133,7 +133,7 @@ fn a_checkpoint_has_all_rows_of_a_tag_whatever_changes_meanwhile() {
     let image = |key, row| Image { table: TableId(1), schema_version: 1, tag: 5, key, row };
     // One record has no room for all.
     for key in [b"a", b"b", b"c"] {
-        worker.store.apply(PartitionId(0), version(1), &image(key, Some((ClusterTime(0), &body))));
+        worker.cx.store.apply(PartitionId(0), version(1), &image(key, Some((ClusterTime(0), &body))));
     }
     let mut written = Vec::new();
     for message in [FromDisk::Checkpoint, FromDisk::Budget(1), FromDisk::Budget(1 << 20)] {
@@ -145,7 +145,7 @@ fn a_checkpoint_has_all_rows_of_a_tag_whatever_changes_meanwhile() {
                 written.extend(rows.rows().map(|row| row.unwrap().key.to_vec()));
             }
         }
-        worker.store.apply(PartitionId(0), version(2), &image(b"a", None));
+        worker.cx.store.apply(PartitionId(0), version(2), &image(b"a", None));
     }
     assert!(written.contains(&b"c".to_vec()), "{written:?}");
 }

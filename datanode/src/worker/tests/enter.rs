@@ -46,7 +46,7 @@ impl Cluster {
     }
 
     fn entries_at(&self, node: usize) -> usize {
-        let store = &self.nodes[node].worker.store;
+        let store = &self.nodes[node].worker.cx.store;
         (0..4).map(|partition| store.rows_of(TableId(5), PartitionId(partition))).sum()
     }
 
@@ -98,7 +98,9 @@ fn rows_that_are_there_get_their_entries() {
     assert_eq!(cluster.done(15, &write(9, 10)), Kind::WriteConf);
     cluster.pass(12..14);
     assert_eq!(cluster.entries(), 7);
-    assert!(cluster.nodes.iter().all(|node| node.worker.is_idle() && node.worker.locks.is_empty()));
+    assert!(
+        cluster.nodes.iter().all(|node| node.worker.is_idle() && node.worker.participant.locks().is_empty())
+    );
 }
 
 #[test]

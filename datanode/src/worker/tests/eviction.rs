@@ -75,7 +75,7 @@ impl Pair {
     /// The IDs in a table, on which the replicas must agree.
     fn ids(&self, schema: &Schema) -> BTreeSet<u32> {
         let [one, other] = [0, 1].map(|node| {
-            let store = &self.cluster.nodes[node].worker.store;
+            let store = &self.cluster.nodes[node].worker.cx.store;
             store.check_fragments();
             assert!(store.used_bytes() <= MEMORY);
             (0..4).flat_map(|partition| store.contents(PartitionId(partition))).collect::<Vec<_>>()
@@ -99,14 +99,14 @@ fn the_least_recently_used_rows_go_first() {
     assert_eq!((kept.range(..100).count(), kept.range(5300..).count()), (100, 700));
     assert!(kept.range(100..3000).count() < 10 && kept.len() > 1300, "{kept:?}");
     assert_eq!(pair.ids(&blobs()).len(), 200);
-    let evicted: u64 = pair.cluster.nodes.iter().map(|node| node.worker.counters.evicted).sum();
+    let evicted: u64 = pair.cluster.nodes.iter().map(|node| node.worker.cx.counters.evicted).sum();
     assert_eq!(evicted as usize + kept.len(), 6000);
 }
 
 #[test]
 fn a_buddy_with_less_free_memory_keeps_its_share() {
     let mut pair = Pair::new();
-    pair.cluster.nodes[0].worker.store.set_data_memory(MEMORY / 100 * 97);
+    pair.cluster.nodes[0].worker.cx.store.set_data_memory(MEMORY / 100 * 97);
     pair.fill(&cache(), 0..1500, 12_000).unwrap();
     let kept = pair.ids(&cache());
     let own = kept.iter().filter(|&&id| pair.cluster.primary_of(&get(id, LockMode::None)) == 0).count();

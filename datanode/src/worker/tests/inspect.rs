@@ -108,7 +108,7 @@ fn reads_are_counted_on_when_an_index_is_dropped() {
     };
     let worker = &cluster.nodes[0].worker;
     for _ in 0..5 {
-        worker.store.scan_range(&schema(), &step, |_| true, ClusterTime(0), &mut Vec::new()).unwrap();
+        worker.cx.store.scan_range(&schema(), &step, |_| true, ClusterTime(0), &mut Vec::new()).unwrap();
     }
     assert_eq!(reads(&cluster), Some(5));
     indexes_are(&mut cluster, 3, vec![]);

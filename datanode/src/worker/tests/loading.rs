@@ -33,7 +33,7 @@ fn an_iteration_loads_one_large_block() {
     for blocks in 1..=4 {
         worker.end_turn(now, &mut effects);
         let acknowledged = effects.iter().filter(|effect| matches!(effect, Effect::Disk(ToDisk::Loaded(_))));
-        assert_eq!((worker.store.rows(), acknowledged.count() as u64), (blocks * ROWS, blocks));
+        assert_eq!((worker.cx.store.rows(), acknowledged.count() as u64), (blocks * ROWS, blocks));
         assert!(blocks == 4 || worker.next_timeout() == Some(now));
         worker.step(now, Input::Timer, &mut effects);
     }

@@ -89,7 +89,7 @@ impl Cluster {
     }
 
     fn is_locked(&self, id: u64) -> bool {
-        let locks = &self.nodes[0].worker.locks;
+        let locks = self.nodes[0].worker.participant.locks();
         (0..locks.slots()).flat_map(|slot| locks.claims(slot)).any(|(locked, ..)| locked.key == key(id))
     }
 }

@@ -58,7 +58,7 @@ fn rows_that_do_not_grow_can_be_written_when_memory_is_full() {
         for id in 0..rows.min(100) {
             assert_eq!(node.run(COMMIT, &[blob(id, bytes * id as usize / 100)]), Ok(()), "{bytes} bytes");
         }
-        let store = &node.0.nodes[0].worker.store;
+        let store = &node.0.nodes[0].worker.cx.store;
         assert!(store.used_bytes() <= store.data_memory(), "{bytes} bytes");
     }
 }

@@ -3,6 +3,7 @@
 use twofold_proto::{message::KeptOutcome, time::Duration};
 
 use super::*;
+use crate::worker::replica::Outcomes;
 
 impl Cluster {
     fn mark(&mut self, node: usize, mark: u64) {
@@ -85,7 +86,7 @@ fn what_one_session_reads_does_not_end_the_outcomes_of_others() {
     let other = Incarnation(78);
     let read = |number: u64| TransactionId { session: other, number };
     for number in 1..=1 + (1 << 16) {
-        cluster.nodes[0].worker.outcomes.keep_read(read(number), number, Epoch::new(1, 1));
+        cluster.nodes[0].worker.cx.outcomes.keep_read(read(number), number, Epoch::new(1, 1));
     }
     assert_eq!(cluster.status(0, 1, id), Status::Disowned, "it never came");
     assert_eq!(cluster.status_of(0, read(1), id), Status::Finished, "forgotten");
@@ -106,12 +107,13 @@ fn a_joining_node_receives_replies_and_frees_them_once_confirmed() {
         cluster.settle();
         cluster.rejoin();
         let transaction = TransactionId { session: SESSION, number: 1 };
-        let kept = cluster.nodes[0].worker.outcomes.find_with_reply(operation.hash.partition(4), transaction);
+        let kept =
+            cluster.nodes[0].worker.cx.outcomes.find_with_reply(operation.hash.partition(4), transaction);
         assert_eq!(kept.unwrap().1, &answer[12..]);
         cluster.epoch(9);
         cluster.connect_client_again(0);
         cluster.mark(0, 1);
-        assert_eq!(cluster.nodes[0].worker.outcomes.reply_bytes(), 0);
+        assert_eq!(cluster.nodes[0].worker.cx.outcomes.reply_bytes(), 0);
     }
 }
 
@@ -136,5 +138,5 @@ fn past_the_memory_bound_only_short_replies_are_kept() {
 fn the_largest_mark_is_accepted() {
     let mut cluster = Cluster::new(1);
     cluster.send(0, Kind::MarkOrd, &u64::MAX.to_le_bytes());
-    assert!(cluster.nodes[0].worker.outcomes.has_confirmed(SESSION, u64::MAX));
+    assert!(cluster.nodes[0].worker.cx.outcomes.has_confirmed(SESSION, u64::MAX));
 }

@@ -59,7 +59,7 @@ impl Cluster {
     fn first_step<'p>(&self, node: usize, program: &'p [u8]) -> QueryReq<'p> {
         QueryReq {
             request: 1,
-            partitions: self.nodes[node].worker.served_partitions(),
+            partitions: self.nodes[node].worker.cx.partitions.served().clone(),
             target: QueryTarget { table: schema().id, schema_version: 1, index: None },
             source: StepSource::Fragments(ALL_TAGS),
             cursor: &[],
@@ -140,7 +140,7 @@ fn expired_rows_are_invisible() {
     let step = cluster.first_step(0, &program);
     assert_eq!(values(&cluster.query(0, &step).unwrap()).len(), 10);
     // Only the clock moves, so the row is not purged yet.
-    cluster.nodes[0].worker.time = ClusterTime(1_000_040);
+    cluster.nodes[0].worker.cx.time = ClusterTime(1_000_040);
     assert_eq!(values(&cluster.query(0, &step).unwrap()).len(), 9);
 }
 

@@ -34,7 +34,7 @@ impl Cluster {
     fn has_no_locks(&mut self) -> bool {
         self.epoch(2);
         self.settle();
-        let free = |node: &Node| node.worker.ranges.is_empty() && node.worker.is_idle();
+        let free = |node: &Node| node.worker.participant.ranges().is_empty() && node.worker.is_idle();
         self.nodes.iter().all(free)
     }
 }
@@ -108,14 +108,14 @@ fn who_waits_for_a_range_no_more_leaves_nothing() {
     assert_eq!(cluster.say(1, BEGIN, &[lock(None)]), [Kind::TransactionConf]);
     assert_eq!(cluster.say(2, BEGIN, &[write(keys[0], 1)]), []);
     assert_eq!(cluster.put(3, keys[1]), []);
-    assert_eq!(cluster.nodes[0].worker.observers.len(), 2);
+    assert_eq!(cluster.nodes[0].worker.waiting_requests(), 2);
     assert_eq!(cluster.time_out(), [Kind::OperationRef, Kind::TransactionRef]);
-    assert_eq!(cluster.nodes[0].worker.observers.len(), 0);
+    assert_eq!(cluster.nodes[0].worker.waiting_requests(), 0);
     // One that ends while it waits.
     assert_eq!(cluster.put(4, keys[1]), []);
     cluster.send(0, Kind::CancelOrd, &4u64.to_le_bytes());
     assert_eq!(kinds(&cluster.hear(0)), [Kind::OperationRef]);
-    assert_eq!(cluster.nodes[0].worker.observers.len(), 0);
+    assert_eq!(cluster.nodes[0].worker.waiting_requests(), 0);
     assert_eq!(cluster.say(2, COMMIT, &[]), [Kind::TransactionConf]);
     assert_eq!(cluster.say(1, COMMIT, &[]), [Kind::TransactionConf]);
     assert!(cluster.has_no_locks());

@@ -52,11 +52,11 @@ fn expensive_commands_run_in_separate_iterations() {
     cluster.send(0, Kind::WriteReq, &command(1, 0, "setrange", &[b"17000000", b"x"]));
     assert_eq!(cluster.hear(0).len(), 1);
     let worker = &mut cluster.nodes[0].worker;
-    let client = *worker.peers.keys().next().unwrap();
+    let client = worker.cx.peers.clients().next().unwrap().0;
     for number in [2, 3] {
         worker.on_client_message(client, Kind::WriteReq, &command(number, 0, "bitcount", &[])).unwrap();
     }
-    assert_eq!((worker.counters().postponed, worker.locals.len()), (1, 1));
+    assert_eq!((worker.counters().postponed, worker.participant.locals().len()), (1, 1));
     cluster.step(0, Input::Timer);
     assert_eq!(cluster.hear(0).len(), 2);
 }

@@ -12,7 +12,7 @@ use super::*;
 #[test]
 fn a_snapshot_cannot_read_a_table_whose_publication_only_its_client_knows() {
     let mut cluster = Cluster::new(1);
-    cluster.nodes[0].worker.version = ClusterVersion::NEWEST;
+    cluster.nodes[0].worker.cx.version = ClusterVersion::NEWEST;
     let mut loading = Catalog { version: 2, ..catalog() };
     loading.tables[0].name = hidden_name(1, 1);
     cluster.tell(0, ToWorker::Catalog(Arc::new(loading)));

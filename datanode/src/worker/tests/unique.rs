@@ -59,7 +59,7 @@ impl Cluster {
     /// How many rows and entries there are.
     fn counts(&self) -> (usize, usize) {
         let rows = |table: TableId| {
-            let contents = |number| self.nodes[0].worker.store.contents(PartitionId(number));
+            let contents = |number| self.nodes[0].worker.cx.store.contents(PartitionId(number));
             (0..4).flat_map(contents).filter(|row| row.table == table).count()
         };
         (rows(TableId(3)), rows(TableId(5)))
@@ -91,7 +91,9 @@ fn a_second_row_with_the_same_value_is_refused() {
     cluster.epoch(2);
     cluster.settle();
     assert_eq!(cluster.counts(), (3, 1));
-    assert!(cluster.nodes.iter().all(|node| node.worker.is_idle() && node.worker.locks.is_empty()));
+    assert!(
+        cluster.nodes.iter().all(|node| node.worker.is_idle() && node.worker.participant.locks().is_empty())
+    );
 }
 
 #[test]

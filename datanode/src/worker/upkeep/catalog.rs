@@ -12,7 +12,7 @@ use twofold_proto::{
     error::{Error, ErrorCode},
     hidden::is_hidden,
     ids::{PartitionId, TableId},
-    message::{Catalog, TABLE_LOCK_TIMESTAMP},
+    message::Catalog,
     schema::Schema,
     stored_program::StoredProgram,
 };
@@ -29,16 +29,16 @@ use crate::{
 
 impl Worker {
     pub(in crate::worker) fn adopt_catalog(&mut self, catalog: &Catalog) {
-        if catalog.version <= self.tables.catalog_version {
+        if catalog.version <= self.cx.tables.catalog_version {
             return;
         }
-        self.tables.catalog_version = catalog.version;
-        self.counters.catalogs += 1;
+        self.cx.tables.catalog_version = catalog.version;
+        self.cx.counters.catalogs += 1;
         self.mark_catalog();
         self.promote_all();
-        self.tables.next_table = catalog.next_table;
+        self.cx.tables.next_table = catalog.next_table;
         let known: BTreeSet<TableId> = catalog.stored().map(|table| table.id).collect();
-        let dropped: Vec<_> = self.tables.ids().filter(|id| !known.contains(id)).collect();
+        let dropped: Vec<_> = self.cx.tables.ids().filter(|id| !known.contains(id)).collect();
         for &table in &dropped {
             self.keep_table_locks(table, catalog);
             self.fail_users_of(table, &known);
@@ -47,10 +47,10 @@ impl Worker {
         let copies: BTreeSet<TableId> = catalog.tables.iter().filter_map(|table| table.copies).collect();
         let mut resolved = twofold_proto::constraint::resolve(catalog);
 
-        self.tables.has_foreign_keys = resolved.values().any(|constraints| constraints.has_relations());
+        self.cx.tables.has_foreign_keys = resolved.values().any(|constraints| constraints.has_relations());
         for table in catalog.stored() {
             let constraints = resolved.remove(&table.id);
-            let (known, parts) = (self.tables.get(table.id), catalog.parts.get(&table.id).copied());
+            let (known, parts) = (self.cx.tables.get(table.id), catalog.parts.get(&table.id).copied());
             let (is_closed, role) = (catalog.closed.contains_key(&table.id), catalog.role(table.id));
             #[cfg(feature = "mutations")]
             let is_closed = is_closed && !self.mutated(crate::mutation::Mutation::WriteClosedTable);
@@ -70,26 +70,26 @@ impl Worker {
                     if copies.contains(&schema.id) { schema.of_copies() } else { schema.with_parts(parts) };
                 let next = schema.next().filter(|_| version > schema.version).cloned();
                 let schema = next.unwrap_or_else(|| Arc::new(schema));
-                if schema.is_on_disk() && !self.store.is_disk_table(schema.id) {
+                if schema.is_on_disk() && !self.cx.store.is_disk_table(schema.id) {
                     self.admit_all_rows();
                 }
                 self.define(schema, is_internal);
             }
         }
         for table in dropped {
-            self.tables.plans.remove(&table);
-            self.store.drop_table(table);
+            self.cx.tables.plans.remove(&table);
+            self.cx.store.drop_table(table);
         }
         // Some may have been made and dropped before this worker heard of them.
         let heard =
-            self.tables.unheard.extract_if(.., |table| table.0 < catalog.next_table).collect::<Vec<_>>();
-        for table in heard.into_iter().filter(|table| !self.tables.contains(*table)) {
-            self.store.drop_table(table);
+            self.cx.tables.unheard.extract_if(.., |table| table.0 < catalog.next_table).collect::<Vec<_>>();
+        for table in heard.into_iter().filter(|table| !self.cx.tables.contains(*table)) {
+            self.cx.store.drop_table(table);
         }
         self.find_unentered();
         self.find_redis_databases();
         self.find_caches();
-        self.snapshots.parts.clone_from(&catalog.parts);
+        self.snapshots.set_parts(&catalog.parts);
         self.note_readable();
         self.tell_node(Word::Catalog(catalog.version));
         // What there is to build is built at the ticks.
@@ -102,7 +102,7 @@ impl Worker {
         let is_of = |schema: &&Arc<Schema>| {
             schema.parts() == Some(table) || schema.indexes.iter().any(|index| index.entries == Some(table))
         };
-        let owner = self.tables.schemas().find(is_of).unwrap_or(&self.tables[table]);
+        let owner = self.cx.tables.schemas().find(is_of).unwrap_or(&self.cx.tables[table]);
         if known.contains(&owner.id) {
             return;
         }
@@ -110,17 +110,18 @@ impl Worker {
             "table `{}`, in which the transaction has locked rows, was dropped, truncated or rebuilt",
             owner.name
         );
-        let mut users: Vec<(u32, PartitionId)> = self.ranges.of_table(table).collect();
-        for (slot, local) in self.locals.iter() {
-            let has_table =
-                |here: &&LocalPartition| here.locks.iter().any(|&lock| self.locks.key(lock).table == table);
+        let mut users: Vec<(u32, PartitionId)> = self.participant.ranges().of_table(table).collect();
+        for (slot, local) in self.participant.locals().iter() {
+            let has_table = |here: &&LocalPartition| {
+                here.locks.iter().any(|&lock| self.participant.locks().key(lock).table == table)
+            };
             // One partition is enough to fail a transaction that is not prepared.
             let partitions =
                 local.partitions.iter().filter(has_table).take(if local.prepared { usize::MAX } else { 1 });
             users.extend(partitions.map(|here| (slot, here.partition)));
         }
         for (slot, partition) in users {
-            if self.locals.get(slot).is_some_and(|local| local.is_open(partition)) {
+            if self.participant.locals().get(slot).is_some_and(|local| local.is_open(partition)) {
                 self.take_locks(slot, partition, Error::new(ErrorCode::StaleSchema, text.clone()));
             }
         }
@@ -135,13 +136,13 @@ impl Worker {
                 by_name.entry(&activation.table).or_default().push(program.clone());
             }
         }
-        let changes = &mut self.tables.changes;
+        let changes = &mut self.cx.tables.changes;
         let (changed, triggers) =
             (std::mem::take(&mut changes.changed), std::mem::take(&mut changes.triggers));
         let mut redefined = BTreeSet::new();
         changes.withdrawn.clear();
         for new in &catalog.tables {
-            let (old, new_triggers) = (self.tables.plans.get(&new.id), by_name.remove(&*new.name));
+            let (old, new_triggers) = (self.cx.tables.plans.get(&new.id), by_name.remove(&*new.name));
             // The holders of a table that comes out of hiding have heard of that first, and are bound to its new definition.
             let old = old
                 .map(|plan| plan.schema.table())
@@ -164,7 +165,7 @@ impl Worker {
         }
         #[cfg(feature = "mutations")]
         if self.mutated(crate::mutation::Mutation::AcceptStaleBindings) {
-            self.tables.changes.changed.clear();
+            self.cx.tables.changes.changed.clear();
         } else if self.mutated(crate::mutation::Mutation::KeepHolders) {
             return;
         }
@@ -176,16 +177,18 @@ impl Worker {
     /// Normally these tables have no holders. But a failover can release the lock of a schema change, and native clients take none.
     fn fail_holders_of(&mut self, tables: &BTreeSet<TableId>) {
         let mut holders = Vec::new();
-        for (slot, local) in self.locals.iter() {
+        for (slot, local) in self.participant.locals().iter() {
             let held = local.held_tables.iter().find(|held| held.is_bound && tables.contains(&held.table));
             holders.extend(held.into_iter().flat_map(|HeldTable { table, .. }| {
                 local.partitions.iter().map(move |here| (slot, here.partition, *table))
             }));
         }
         for (slot, partition, table) in holders {
-            if self.locals.get(slot).is_some_and(|local| local.is_open(partition)) {
-                let text =
-                    format!("table `{}`, which the transaction uses, was changed", self.tables[table].name);
+            if self.participant.locals().get(slot).is_some_and(|local| local.is_open(partition)) {
+                let text = format!(
+                    "table `{}`, which the transaction uses, was changed",
+                    self.cx.tables[table].name
+                );
                 self.take_locks(slot, partition, Error::new(ErrorCode::StaleSchema, text));
             }
         }
@@ -194,13 +197,10 @@ impl Worker {
     /// Lets the holders of table locks outlive a table that `catalog` no longer has. If it was truncated, their locks pass to
     /// its replacement before any request can use that.
     fn keep_table_locks(&mut self, dropped: TableId, catalog: &Catalog) {
-        let is_replacement = |id: &TableId| catalog.first_ids.contains_key(id) && !self.tables.contains(*id);
+        let is_replacement =
+            |id: &TableId| catalog.first_ids.contains_key(id) && !self.cx.tables.contains(*id);
         let successor =
-            catalog.table(&self.tables[dropped].name).map(|table| table.id).filter(is_replacement);
-        let is_holder =
-            |slot| self.locals.get(slot).is_some_and(|local| local.timestamp == TABLE_LOCK_TIMESTAMP);
-        self.ranges.pass_on(dropped, successor, is_holder, &mut self.woken);
-        self.metadata.pass_on(dropped, successor);
-        self.wake();
+            catalog.table(&self.cx.tables[dropped].name).map(|table| table.id).filter(is_replacement);
+        self.pass_on_table_locks(dropped, successor);
     }
 }

@@ -41,12 +41,13 @@ const IN_FLIGHT_MAX: usize = 8192;
 /// Partitions that are measured per tick.
 const MEASURED_PARTITIONS: u16 = 256;
 
+/// The state of eviction. It is reset whenever the catalog has no cache table.
 #[derive(Debug, Default)]
 pub(in crate::worker) struct Eviction {
     /// The cache tables, each with the rows that this worker has evicted from it.
-    pub counts: BTreeMap<TableId, u64>,
+    counts: BTreeMap<TableId, u64>,
     /// Whether another slice should run before the next tick.
-    pub has_work: Cell<bool>,
+    has_work: Cell<bool>,
     /// The size of the largest write that is waiting for memory.
     wanted: Cell<usize>,
     /// Whether the last slice lacked memory and could free none.
@@ -63,10 +64,27 @@ pub(in crate::worker) struct Eviction {
     /// The pages of evicted Redis values, until they are swept.
     orphans: Vec<ValuePages>,
     /// The memory of the cache tables' rows at the last census.
-    pub cache_bytes: u64,
+    cache_bytes: u64,
     /// Bytes that are added to the target.
     bias: i64,
     census: Census,
+}
+
+impl Eviction {
+    #[inline]
+    pub fn has_work(&self) -> bool {
+        self.has_work.get()
+    }
+
+    #[inline]
+    pub fn cache_bytes(&self) -> u64 {
+        self.cache_bytes
+    }
+
+    #[inline]
+    pub fn counts(&self) -> &BTreeMap<TableId, u64> {
+        &self.counts
+    }
 }
 
 /// A measurement of the cache tables in progress.
@@ -82,7 +100,7 @@ struct Census {
 impl Worker {
     /// Follows a new catalog.
     pub(in crate::worker) fn find_caches(&mut self) {
-        let caches = self.tables.plans().filter(|plan| plan.is_cache).map(|plan| &plan.schema);
+        let caches = self.cx.tables.plans().filter(|plan| plan.is_cache).map(|plan| &plan.schema);
         let counts = &mut self.eviction.counts;
         *counts = caches.map(|schema| (schema.id, counts.get(&schema.id).copied().unwrap_or(0))).collect();
         let tables: Vec<TableId> = counts.keys().copied().collect();
@@ -90,13 +108,13 @@ impl Worker {
             self.eviction = Eviction::default();
         }
         let pages = tables.iter().filter_map(|&table| self.page_table(table)).collect();
-        self.store.set_caches(tables, pages);
+        self.cx.store.set_caches(tables, pages);
         (self.eviction.is_exhausted, self.eviction.progressed) = (false, self.eviction.visits);
     }
 
     #[inline]
     fn has_caches(&self) -> bool {
-        !self.eviction.counts.is_empty() && self.version >= ClusterVersion::V12
+        !self.eviction.counts.is_empty() && self.cx.version >= ClusterVersion::V12
     }
 
     /// Asks for memory for a write of this size. Returns false if eviction cannot provide it.
@@ -133,15 +151,16 @@ impl Worker {
     /// other none. A worker whose partitions have less than their share of the cache therefore raises its target.
     fn continue_census(&mut self) {
         let mut census = std::mem::take(&mut self.eviction.census);
-        let end = census.next.saturating_add(MEASURED_PARTITIONS).min(self.config.partitions);
+        let end = census.next.saturating_add(MEASURED_PARTITIONS).min(self.cx.config.partitions);
         for partition in (census.next..end).map(PartitionId).filter(|&partition| self.is_replica(partition)) {
-            let (bytes, served) = (self.store.cache_bytes(partition), u64::from(self.serves(partition)));
+            let (bytes, served) =
+                (self.cx.store.cache_bytes(partition), u64::from(self.cx.partitions.serves(partition)));
             census.partitions += 1;
             census.bytes += bytes;
             census.served_partitions += served;
             census.served_bytes += served * bytes;
         }
-        if end < self.config.partitions {
+        if end < self.cx.config.partitions {
             self.eviction.census = Census { next: end, ..census };
             return;
         }
@@ -151,8 +170,8 @@ impl Worker {
         self.eviction.bias = ((fair as i64 - census.served_bytes as i64) / 4).clamp(-most, most);
         let free = self
             .memory_share(TARGET_PERCENT)
-            .saturating_sub(self.store.live_bytes() - self.spare_cache_bytes());
-        self.store.set_cache_capacity(census.bytes + free);
+            .saturating_sub(self.cx.store.live_bytes() - self.spare_cache_bytes());
+        self.cx.store.set_cache_capacity(census.bytes + free);
     }
 
     /// Records that a housekeeping transaction will free this much memory.
@@ -166,15 +185,15 @@ impl Worker {
     /// The bytes to evict, beyond the deletions in flight.
     fn excess(&mut self) -> u64 {
         while let Some(&(slot, id, bytes)) = self.eviction.in_flight.front()
-            && self.locals.get(slot).is_none_or(|local| local.id != id)
+            && self.participant.locals().get(slot).is_none_or(|local| local.id != id)
         {
             self.eviction.in_flight.pop_front();
             self.eviction.in_flight_bytes -= bytes;
         }
         let target = self.memory_share(TARGET_PERCENT).saturating_add_signed(self.eviction.bias);
         let needed =
-            self.store.live_bytes() - self.spare_cache_bytes() + self.demand(self.eviction.wanted.get());
-        let excess = needed.saturating_sub(target).max(self.store.bytes_beyond_ids(COMPACTION_PERCENT));
+            self.cx.store.live_bytes() - self.spare_cache_bytes() + self.demand(self.eviction.wanted.get());
+        let excess = needed.saturating_sub(target).max(self.cx.store.bytes_beyond_ids(COMPACTION_PERCENT));
         let orphaned: u64 = self.eviction.orphans.iter().map(|pages| pages.bytes).sum();
         excess.saturating_sub(self.eviction.in_flight_bytes + orphaned)
     }
@@ -183,7 +202,7 @@ impl Worker {
     pub(in crate::worker) fn evict(&mut self) {
         self.eviction.has_work.set(false);
         // The memory of a dropped table is about to be free.
-        if !self.has_caches() || !self.has_lease() || !self.takes_writes() || self.store.is_freeing() {
+        if !self.has_caches() || !self.has_lease() || !self.takes_writes() || self.cx.store.is_freeing() {
             return;
         }
         let wanted = self.eviction.wanted.get();
@@ -194,7 +213,7 @@ impl Worker {
         let mut orphans = std::mem::take(&mut self.eviction.orphans);
         orphans.retain(|&pages| self.awaits_sweep(pages));
         self.eviction.orphans = orphans;
-        self.store.record_reads();
+        self.cx.store.record_reads();
         let (mut is_done, mut is_stuck) = (false, false);
         for _ in 0..if wanted > 0 { URGENT_SLICE_SAMPLES } else { SLICE_SAMPLES } {
             let excess = self.excess();
@@ -203,7 +222,8 @@ impl Worker {
             if is_done || self.evict_sample(excess) {
                 self.eviction.progressed = self.eviction.visits;
             }
-            is_stuck = self.eviction.visits - self.eviction.progressed >= u64::from(self.config.partitions);
+            is_stuck =
+                self.eviction.visits - self.eviction.progressed >= u64::from(self.cx.config.partitions);
             if is_done || is_stuck {
                 break;
             }
@@ -220,24 +240,25 @@ impl Worker {
     fn evict_sample(&mut self, mut excess: u64) -> bool {
         let sample = self.take_sample();
         let age = |&candidate: &Candidate| {
-            let (row, age) = self.store.examine(candidate);
-            let has_expired = row.expiry().0 != 0 && row.expiry() <= self.time;
+            let (row, age) = self.cx.store.examine(candidate);
+            let has_expired = row.expiry().0 != 0 && row.expiry() <= self.cx.time;
             self.is_evictable(candidate.place, row).then_some((has_expired, age, candidate))
         };
         let mut ranked: Vec<_> = sample.iter().filter_map(age).collect();
         ranked.sort_by_key(|&(has_expired, age, _)| Reverse((has_expired, age)));
         let pages =
-            |candidate: Candidate| self.pages_of(candidate.place, self.store.examine(candidate).0.body());
+            |candidate: Candidate| self.pages_of(candidate.place, self.cx.store.examine(candidate).0.body());
         let size =
-            |candidate| self.store.size_of(candidate) + pages(candidate).map_or(0, |pages| pages.bytes);
+            |candidate| self.cx.store.size_of(candidate) + pages(candidate).map_or(0, |pages| pages.bytes);
         let sampled_bytes: u64 = ranked.iter().map(|&(.., candidate)| size(candidate)).sum();
         excess = excess.min(sampled_bytes / SAMPLED_PER_VICTIM as u64);
         ranked.truncate(ranked.len().div_ceil(SAMPLED_PER_VICTIM));
         // The first deletion can invalidate the candidates.
         let mut victims = Vec::new();
         for (has_expired, _, candidate) in ranked {
-            let (Place { table, partition, tag }, bytes) = (candidate.place, self.store.size_of(candidate));
-            let key = self.store.examine(candidate).0.key().to_vec();
+            let (Place { table, partition, tag }, bytes) =
+                (candidate.place, self.cx.store.size_of(candidate));
+            let key = self.cx.store.examine(candidate).0.key().to_vec();
             victims.push((partition, Expired { table, tag, key }, bytes, pages(candidate), has_expired));
             excess = excess.saturating_sub(size(candidate));
             if excess == 0 {
@@ -250,9 +271,9 @@ impl Worker {
             self.expect_freed(slot, id, bytes);
             self.eviction.orphans.extend(pages);
             if has_expired {
-                self.counters.purged += 1;
+                self.cx.counters.purged += 1;
             } else {
-                self.counters.evicted += 1;
+                self.cx.counters.evicted += 1;
                 self.eviction.counts.entry(row.table).and_modify(|count| *count += 1);
             }
         }
@@ -261,15 +282,15 @@ impl Worker {
 
     fn take_sample(&mut self) -> Vec<Candidate> {
         let (mut sample, partitions) =
-            (Vec::with_capacity(SAMPLE_ROWS + PARTITION_ROWS), self.config.partitions);
+            (Vec::with_capacity(SAMPLE_ROWS + PARTITION_ROWS), self.cx.config.partitions);
         for _ in 0..partitions {
             self.eviction.visits += 1;
             let round = (self.eviction.visits / u64::from(partitions)) as u32;
             let partition = PartitionId((self.eviction.visits % u64::from(partitions)) as u16);
-            if self.serves(partition) {
+            if self.cx.partitions.serves(partition) {
                 // Multiples of the golden ratio cover the tags evenly.
                 let tag = round.wrapping_add(partition.0.into()).wrapping_mul(0x9e37_79b9);
-                self.store.sample(partition, tag, PARTITION_ROWS, &mut sample);
+                self.cx.store.sample(partition, tag, PARTITION_ROWS, &mut sample);
             }
             if sample.len() >= SAMPLE_ROWS {
                 break;
@@ -280,14 +301,14 @@ impl Worker {
 
     /// Whether a DELETE of the row would neither wait nor fail.
     fn is_evictable(&self, Place { table, partition, tag }: Place, row: StoredRow<'_>) -> bool {
-        let Some(schema) = self.tables.get(table).filter(|schema| !schema.is_closed()) else {
+        let Some(schema) = self.cx.tables.get(table).filter(|schema| !schema.is_closed()) else {
             return false;
         };
         let is_outside_ranges = || {
             let versions = [CurrentRow::stored(schema, row).row];
-            self.ranges.containing(schema, partition, &versions, |_, _| true).is_empty()
+            self.participant.ranges().containing(schema, partition, &versions, |_, _| true).is_empty()
         };
-        self.locks.find(&LockKey { table, partition, tag, key: row.key() }).is_none()
-            && (self.ranges.is_empty() || is_outside_ranges())
+        self.participant.locks().find(&LockKey { table, partition, tag, key: row.key() }).is_none()
+            && (self.participant.ranges().is_empty() || is_outside_ranges())
     }
 }

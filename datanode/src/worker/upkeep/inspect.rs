@@ -1,9 +1,9 @@
 //! What a worker tells people of itself (`InspectReq`). Each answer has an end, so that nobody waits for a long one.
 
-use std::{collections::BTreeSet, ops::Bound};
+use std::collections::BTreeSet;
 
 use twofold_proto::{
-    ids::{NodeId, PartitionId, TransactionId},
+    ids::{NodeId, PartitionId},
     limits::SCAN_BATCH_BYTES,
     links::LinkId,
     message::{InspectConf, InspectReq, Kind, LockReport, Report, Subject, WorkerReport},
@@ -13,7 +13,6 @@ use twofold_storage::lock::Mode;
 
 use crate::worker::{
     Worker,
-    context::Peer,
     participant::{Local, Wait, is_search},
 };
 
@@ -39,15 +38,15 @@ impl Worker {
             }
             Subject::Fragments(from) => self.report_fragments(from, &mut report),
             Subject::Locks(from) => self.report_locks(from, &mut report),
-            Subject::Transactions(from) => self.report_transactions(from, &mut report),
+            Subject::Transactions(from) => self.report_transactions(from, VISITED_MAX, &mut report),
             Subject::Evictions => {
                 let evictions: Vec<_> =
-                    self.eviction.counts.iter().map(|(&table, &rows)| (table, rows)).collect();
+                    self.eviction.counts().iter().map(|(&table, &rows)| (table, rows)).collect();
                 return self.send_control(client, Kind::EvictionsConf, &(request, evictions));
             }
             Subject::DiskTables => {
                 let answer =
-                    (request, self.disk_table_report(), Vec::from_iter(self.store.cold_rows().clone()));
+                    (request, self.disk_table_report(), Vec::from_iter(self.cx.store.cold_rows().clone()));
                 return self.send_control(client, Kind::DiskTablesConf, &answer);
             }
         };
@@ -57,57 +56,60 @@ impl Worker {
     }
 
     fn report(&self) -> WorkerReport {
-        let connected = |(&link, peer): (&LinkId, &Peer)| match peer {
-            Peer::Client(client) if client.lost.is_none() => Some(self.links.get(link)?.peer().node),
-            _ => None,
-        };
-        let clients: BTreeSet<NodeId> = self.peers.iter().filter_map(connected).collect();
+        let connected = self.cx.peers.clients().filter(|(_, client)| client.lost.is_none());
+        let clients: BTreeSet<NodeId> =
+            connected.filter_map(|(link, _)| Some(self.cx.links.get(link)?.peer().node)).collect();
         WorkerReport {
-            view: self.view.number,
-            epoch: self.epoch,
-            complete: self.complete,
-            durable: self.redo.durable,
-            rows: self.store.rows(),
-            used_bytes: self.store.resident_bytes(),
-            data_memory: self.store.data_memory(),
-            pending_bytes: self.pending_bytes as u64,
-            statement_bytes: self.statement_bytes as u64,
+            view: self.cx.membership.view().number,
+            epoch: self.cx.epoch,
+            complete: self.cx.complete,
+            durable: self.redo.durable(),
+            rows: self.cx.store.rows(),
+            used_bytes: self.cx.store.resident_bytes(),
+            data_memory: self.cx.store.data_memory(),
+            pending_bytes: self.cx.memory.pending_bytes() as u64,
+            statement_bytes: self.cx.memory.statement_bytes() as u64,
             clients: clients.into_iter().collect(),
         }
     }
 
     fn report_fragments(&self, from: PartitionId, report: &mut Report) -> Option<Subject> {
         if from == PartitionId(0) {
-            report.indexes = self.store.indexes().collect();
+            report.indexes = self.cx.store.indexes().collect();
         }
-        for partition in (from.0..self.config.partitions).map(PartitionId) {
+        for partition in (from.0..self.cx.config.partitions).map(PartitionId) {
             if report.fragments.len() >= VISITED_MAX {
                 return Some(Subject::Fragments(partition));
             }
-            report.fragments.extend(self.store.fragments(partition));
+            report.fragments.extend(self.cx.store.fragments(partition));
         }
         None
     }
 
     fn report_locks(&self, from: u32, report: &mut Report) -> Option<Subject> {
-        let transaction = |owner| self.locals.get(owner).map(|local| local.id).unwrap_or_default();
+        let transaction =
+            |owner| self.participant.locals().get(owner).map(|local| local.id).unwrap_or_default();
         if from == 0 {
-            report.locks.extend(self.ranges.iter().map(|(table, owner, partition, granted)| LockReport {
-                table,
-                partition,
-                key: None,
-                exclusive: false,
-                granted,
-                transaction: transaction(owner),
-            }));
-            report.locks.extend(self.locals.iter().filter_map(|(_, local)| self.unqueued_wait(local)));
+            report.locks.extend(self.participant.ranges().iter().map(
+                |(table, owner, partition, granted)| LockReport {
+                    table,
+                    partition,
+                    key: None,
+                    exclusive: false,
+                    granted,
+                    transaction: transaction(owner),
+                },
+            ));
+            report
+                .locks
+                .extend(self.participant.locals().iter().filter_map(|(_, local)| self.unqueued_wait(local)));
         }
         let mut bytes = 0;
-        for slot in from..self.locks.slots() {
+        for slot in from..self.participant.locks().slots() {
             if (slot - from) as usize >= VISITED_MAX || bytes >= SCAN_BATCH_BYTES {
                 return Some(Subject::Locks(slot));
             }
-            for (key, owner, mode, granted) in self.locks.claims(slot) {
+            for (key, owner, mode, granted) in self.participant.locks().claims(slot) {
                 bytes += size_of::<LockReport>() + key.key.len();
                 report.locks.push(LockReport {
                     table: key.table,
@@ -132,23 +134,11 @@ impl Worker {
         // A requested range lock is listed with the ranges.
         (!is_range || is_search(&operation)).then(|| LockReport {
             table: operation.table,
-            partition: operation.hash.partition(self.config.partitions),
+            partition: operation.hash.partition(self.cx.config.partitions),
             key: (!is_range).then(|| operation.key.to_vec()),
             exclusive: operation.lock == LockMode::Exclusive,
             granted: false,
             transaction: local.id,
         })
-    }
-
-    fn report_transactions(&self, from: TransactionId, report: &mut Report) -> Option<Subject> {
-        for (&id, coordinated) in self.coordinated.range((Bound::Included(from), Bound::Unbounded)) {
-            if report.transactions.len() >= VISITED_MAX {
-                return Some(Subject::Transactions(id));
-            }
-            // Without a client it is the worker's own.
-            let client = self.links.get(coordinated.client).map_or(self.own, |link| link.peer());
-            report.transactions.push(coordinated.report(id, client, self.now));
-        }
-        None
     }
 }

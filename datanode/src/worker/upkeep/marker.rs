@@ -43,16 +43,16 @@ impl Worker {
     /// Decisions go when something else does, at the latest now; who waits for them to have arrived is not to wait for
     /// the replica to have something to say.
     pub(super) fn ask_for_acknowledgements(&mut self) {
-        for &link in self.data_links.values() {
-            if self.waits.ask(link)
-                && let Some(link) = self.links.get_mut(link)
+        for &link in self.cx.peers.data_links().values() {
+            if self.cx.waits.ask(link)
+                && let Some(link) = self.cx.links.get_mut(link)
             {
                 link.want_acknowledgement();
             }
         }
         // Who is being copied to is not waited for, yet what it has taken in need not be kept.
         for link in self.excluded() {
-            if let Some(link) = self.links.get_mut(link).filter(|link| link.kept_bytes() > 0) {
+            if let Some(link) = self.cx.links.get_mut(link).filter(|link| link.kept_bytes() > 0) {
                 link.want_acknowledgement();
             }
         }
@@ -60,9 +60,9 @@ impl Worker {
 
     /// Looks which epochs all is decided of here, and has the replicas confirm that they know.
     pub(super) fn continue_marker(&mut self) {
-        let open = self.open_epochs.first_key_value().map(|(epoch, _)| *epoch);
-        let decided = open.map_or(self.epoch, |open| open.min(self.epoch)).previous();
-        if self.state.is_none()
+        let open = self.cx.epochs.oldest_open();
+        let decided = open.map_or(self.cx.epoch, |open| open.min(self.cx.epoch)).previous();
+        if self.cx.membership.state().is_none()
             || self.marker.pending.is_some()
             || decided <= self.marker.done
             || self.is_taking_over()
@@ -70,19 +70,19 @@ impl Worker {
             return;
         }
         self.marker.pending = Some(decided);
-        let action = Action::Marked { view: self.view.number, epoch: decided };
+        let action = Action::Marked { view: self.cx.membership.view().number, epoch: decided };
         let excluded = self.excluded();
-        let links = &self.links;
-        let replicas = self.data_links.values().filter(|link| !excluded.contains(link));
+        let links = &self.cx.links;
+        let replicas = self.cx.peers.data_links().values().filter(|link| !excluded.contains(link));
         let unconfirmed = replicas.filter_map(|&link| outstanding(links, link));
-        self.waits.add(unconfirmed, action, &mut self.tasks);
+        self.cx.waits.add(unconfirmed, action, &mut self.cx.tasks);
     }
 
     /// Links to joining nodes for which nobody waits yet: they know what they have not taken in.
     fn excluded(&self) -> BTreeSet<LinkId> {
         let mut joining: BTreeSet<LinkId> = self.joining().collect();
         if !joining.is_empty() {
-            let led = self.partitions.iter().filter(|partition| partition.primary == Some(self.own));
+            let led = self.cx.partitions.iter().filter(|partition| partition.primary == Some(self.cx.own));
             for link in led.flat_map(|partition| partition.replicas(Part::Included)) {
                 joining.remove(&link);
             }
@@ -92,11 +92,12 @@ impl Worker {
 
     /// Whether the view's takeovers are not done here yet.
     fn is_taking_over(&mut self) -> bool {
-        !self.serves_all() || self.write_sets.iter().any(|(_, write_set)| write_set.doubt().is_some())
+        !self.cx.partitions.serves_all(self.cx.own)
+            || self.write_sets.iter().any(|(_, write_set)| write_set.doubt().is_some())
     }
 
     pub(in crate::worker) fn on_marked(&mut self, view: ViewNumber, epoch: Epoch) {
-        if view == self.view.number && self.marker.pending == Some(epoch) {
+        if view == self.cx.membership.view().number && self.marker.pending == Some(epoch) {
             self.marker = Marker { pending: None, done: epoch };
             self.tell_node(Word::Done(view, epoch));
         }

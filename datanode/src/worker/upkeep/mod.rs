@@ -1,4 +1,4 @@
-//! What a worker does besides serving requests.
+//! What a worker does besides serving requests: it follows the catalog and the topology, frees memory, and reports on itself.
 
 mod catalog;
 mod eviction;
@@ -21,6 +21,6 @@ pub(super) use self::{
     reclaim::Reclaim,
     steps::Steps,
     table_metrics::TableSums,
-    tick::TICKS_MISSED,
-    usage::Measurement,
+    tick::Ticker,
+    usage::Measuring,
 };

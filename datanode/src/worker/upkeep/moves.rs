@@ -27,6 +27,7 @@ const BUSY_RATE: u64 = 2 << 20;
 /// Unused allowance accumulates for this long.
 const BURST: Duration = Duration::from_millis(100);
 
+/// This worker's share of the current batch of moves, and the pace of its copies.
 #[derive(Debug, Default)]
 pub(in crate::worker) struct Moves {
     /// `None` unless the batch involves this worker's group.
@@ -34,9 +35,9 @@ pub(in crate::worker) struct Moves {
     /// Arriving partitions that have not been requested yet.
     unrequested: VecDeque<PartitionId>,
     /// The view that last switched partitions. Snapshots of earlier views read them at the source.
-    pub switched: ViewNumber,
+    switched: ViewNumber,
     /// The bytes that may still be sent. Negative after a message that exceeded it.
-    pub allowance: i64,
+    allowance: i64,
     /// The time of the last tick, and the requests handled by then.
     sampled: (Time, u64),
     busy_until: Time,
@@ -68,12 +69,26 @@ impl Moves {
     pub fn is_source(&self) -> bool {
         self.transit.as_ref().is_some_and(|transit| !transit.leaving.is_empty())
     }
+
+    /// The view that last switched partitions.
+    pub fn switched(&self) -> ViewNumber {
+        self.switched
+    }
+
+    /// Whether no more rows may be sent until the next tick.
+    pub fn is_throttled(&self) -> bool {
+        self.allowance <= 0
+    }
+
+    pub fn note_sent(&mut self, bytes: usize) {
+        self.allowance -= bytes as i64;
+    }
 }
 
 impl Worker {
     /// Adopts the batch of a new view, after its partition map.
     pub(in crate::worker) fn adopt_batch(&mut self, before: &View) {
-        let view = self.view.clone();
+        let view = self.cx.membership.view().clone();
         if view.switches() != before.switches() {
             self.moves.switched = view.number;
         }
@@ -84,7 +99,9 @@ impl Worker {
         if view.batch() != before.batch() {
             self.moves.unrequested.clear();
         }
-        let (Some(topology), Some(batch), Some(group)) = (&view.topology, view.batch(), self.group) else {
+        let (Some(topology), Some(batch), Some(group)) =
+            (&view.topology, view.batch(), self.cx.membership.group())
+        else {
             return;
         };
         if batch.partners(group).next().is_none() {
@@ -96,9 +113,13 @@ impl Worker {
             self.moves.unrequested =
                 arriving.iter().filter(|&partition| self.is_replica(partition)).collect();
             // The leader's memory check assumes that free cells of any size can be used.
-            self.reclaim.wants_compaction |= !arriving.is_empty();
+            if !arriving.is_empty() {
+                self.reclaim.request_compaction();
+            }
         }
-        let own = batch.targets().filter(|(partition, _)| self.map.primary(*partition) == Some(self.own));
+        let own = batch
+            .targets()
+            .filter(|(partition, _)| self.cx.membership.map().primary(*partition) == Some(self.cx.own));
         self.moves.transit = Some(Box::new(Transit {
             leaving: batch.leaving(group),
             arriving,
@@ -110,7 +131,7 @@ impl Worker {
 
     /// Requests more of the arriving partitions.
     pub(in crate::worker) fn pull_arriving(&mut self) {
-        while self.copy_in.in_flight() < PULLED_AT_ONCE
+        while self.copies.pulled() < PULLED_AT_ONCE
             && self.disk_keeps_up()
             && !self.is_disk_full()
             && let Some(partition) =
@@ -125,18 +146,20 @@ impl Worker {
     pub(super) fn copy_progress(&self) -> Awaiting {
         match self.moves.unrequested.front() {
             Some(&partition) if self.is_retained(partition) => Awaiting::Snapshots,
-            None if self.copy_in.is_idle() => Awaiting::Nothing,
+            None if self.copies.pulled() == 0 => Awaiting::Nothing,
             _ => Awaiting::Rows,
         }
     }
 
     /// Whether the background work of a change should give way to requests.
     pub(in crate::worker) fn yields_to_requests(&self) -> bool {
-        self.moves.is_busy(self.now) && self.rate() != Rate::Unlimited
+        self.moves.is_busy(self.cx.now) && self.rate() != Rate::Unlimited
     }
 
     fn rate(&self) -> Rate {
-        self.view
+        self.cx
+            .membership
+            .view()
             .topology
             .as_ref()
             .and_then(|topology| topology.change.as_ref())
@@ -145,14 +168,14 @@ impl Worker {
 
     /// Renews the allowance for copying, once per tick.
     pub(super) fn pace_moves(&mut self) {
-        let counters = &self.counters;
+        let counters = &self.cx.counters;
         let requests = counters.reads + counters.writes + counters.statements + counters.scans;
-        let (then, earlier) = std::mem::replace(&mut self.moves.sampled, (self.now, requests));
-        let elapsed = self.now.since(then).min(BURST);
+        let (then, earlier) = std::mem::replace(&mut self.moves.sampled, (self.cx.now, requests));
+        let elapsed = self.cx.now.since(then).min(BURST);
         let amount =
             |rate: u64, time: Duration| (u128::from(rate) * time.as_micros()).div_ceil(1_000_000) as i64;
-        if (requests - earlier) as i64 > amount(BUSY_REQUESTS, elapsed.max(self.config.epoch())) {
-            self.moves.busy_until = self.now + BUSY_FOR;
+        if (requests - earlier) as i64 > amount(BUSY_REQUESTS, elapsed.max(self.cx.config.epoch())) {
+            self.moves.busy_until = self.cx.now + BUSY_FOR;
         }
         let Some(&Transit { share: (own, all), .. }) = self.moves.transit.as_deref() else {
             self.moves.allowance = self.moves.allowance.min(0);
@@ -160,7 +183,7 @@ impl Worker {
         };
         let rate = match self.rate() {
             Rate::BytesPerSecond(rate) => {
-                rate.saturating_mul(own * u64::from(self.config.replicas)) / all.max(1)
+                rate.saturating_mul(own * u64::from(self.cx.config.replicas)) / all.max(1)
             }
             Rate::Auto if self.yields_to_requests() => BUSY_RATE,
             Rate::Auto | Rate::Unlimited => u64::MAX,
@@ -193,9 +216,9 @@ impl Worker {
         else {
             return;
         };
-        self.epoch = self.epoch.max(self.snapshots.newest.next());
+        self.cx.epoch = self.cx.epoch.max(self.cx.epochs.newest_write().next());
         // Row versions keep only the low 32 bits, which must go on counting.
-        let number = &mut self.partition(partition).number;
-        *number = (*number).max(first_switched_number | u64::from(*number as u32));
+        let number = self.cx.partitions[partition].number as u32;
+        self.cx.partitions.raise_number(partition, first_switched_number | u64::from(number));
     }
 }

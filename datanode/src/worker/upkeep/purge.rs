@@ -5,12 +5,9 @@ use twofold_proto::{
     evaluate::CurrentRow,
     ids::{PartitionId, TableId, TransactionId},
 };
-use twofold_storage::{
-    lock::{Acquired, LockKey, Mode},
-    store::Expired,
-};
+use twofold_storage::{lock::LockKey, store::Expired};
 
-use crate::worker::{Worker, participant::Origin};
+use crate::worker::Worker;
 
 /// Rows looked at for expiry at each tick that have not expired; and those freed at most.
 const LOOKED_AT_ROWS: u32 = 512;
@@ -31,17 +28,17 @@ impl Worker {
             return;
         }
         let (mut others, mut wanted) = (LOOKED_AT_ROWS, PURGED_ROWS);
-        for _ in 0..self.partitions.len().min(64) {
+        for _ in 0..self.cx.partitions.len().min(64) {
             let partition = PartitionId(self.purge.partition);
             let (table, cursor) = (self.purge.table, self.purge.cursor);
-            let found = if self.partition(partition).serving {
+            let found = if self.cx.partitions.serves(partition) {
                 let left = (&mut others, &mut wanted);
-                self.store.find_expired(partition, table, cursor, self.time, left)
+                self.cx.store.find_expired(partition, table, cursor, self.cx.time, left)
             } else {
                 Default::default()
             };
             for expired in &found.rows {
-                self.counters.purged += u64::from(self.purge_row(partition, expired).is_some());
+                self.cx.counters.purged += u64::from(self.purge_row(partition, expired).is_some());
             }
             match found.next {
                 Some((table, cursor)) => {
@@ -49,7 +46,7 @@ impl Worker {
                     return;
                 }
                 None => {
-                    self.purge.partition = (self.purge.partition + 1) % self.config.partitions;
+                    self.purge.partition = (self.purge.partition + 1) % self.cx.config.partitions;
                     (self.purge.table, self.purge.cursor) = Default::default();
                 }
             }
@@ -62,28 +59,12 @@ impl Worker {
         partition: PartitionId,
         expired: &Expired,
     ) -> Option<(u32, TransactionId)> {
-        let plan = self.tables.plan(expired.table)?.clone();
-        let id = self.own_transaction();
-        let slot = self.begin_local(id, u64::MAX, Origin::Housekeeping);
-        self.locals.get_mut(slot).expect("just begun").count_operation(partition);
+        let plan = self.cx.tables.plan(expired.table)?.clone();
+        let (slot, id) = self.begin_housekeeping(partition);
         let key = LockKey { table: expired.table, partition, tag: expired.tag, key: &expired.key };
         self.promote_key(&key);
-        let lock = match self.locks.acquire(&key, slot, Mode::Exclusive, (u64::MAX, id)) {
-            Acquired::Granted(lock) => lock,
-            Acquired::Waits(lock) => {
-                // Somebody else is at it.
-                self.locks.cancel(lock, slot, &mut self.woken);
-                self.end_local(slot);
-                return None;
-            }
-            // Ages are the clients' word: one may be as young. It goes first.
-            Acquired::Wound(_) => {
-                self.end_local(slot);
-                return None;
-            }
-        };
-        self.locals.get_mut(slot).expect("just begun").hold(slot, lock, &mut self.locks);
-        let row = self.store.row(expired.table, partition, expired.tag, &expired.key);
+        let lock = self.lock_or_end((slot, id), &key)?;
+        let row = self.cx.store.row(expired.table, partition, expired.tag, &expired.key);
         let key_values = &row.map_or_else(Vec::new, |row| {
             self.former_key(
                 &plan,

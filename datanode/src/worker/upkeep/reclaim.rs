@@ -13,14 +13,15 @@ use crate::worker::Worker;
 /// Rows that one slice frees or relocates.
 const SLICE_ROWS: usize = 512;
 
+/// The partitions that have left and still have rows here, and the compaction of the memory that they free.
 #[derive(Debug, Default)]
 pub(in crate::worker) struct Reclaim {
     /// The partitions to free. Snapshots that were pinned before the given view read them here.
     departed: BTreeMap<PartitionId, ViewNumber>,
-    pub wants_compaction: bool,
+    wants_compaction: bool,
     compaction: Option<Compaction>,
     /// Whether the last slice left work that could be done at once.
-    pub has_work: bool,
+    has_work: bool,
 }
 
 impl Reclaim {
@@ -37,6 +38,15 @@ impl Reclaim {
     pub fn depart(&mut self, partition: PartitionId, switched: ViewNumber) {
         self.departed.entry(partition).or_insert(switched);
         self.has_work = true;
+    }
+
+    pub fn request_compaction(&mut self) {
+        self.wants_compaction = true;
+    }
+
+    /// Whether there is memory that can be freed without waiting for a snapshot.
+    pub fn is_freeing(&self) -> bool {
+        self.has_work || self.wants_compaction
     }
 }
 
@@ -55,13 +65,14 @@ impl Worker {
     pub(in crate::worker) fn reclaims_eagerly(&self) -> bool {
         self.reclaim.has_work
             && !self.yields_to_requests()
-            && (!self.moves.is_source() || self.store.used_bytes() > self.store.data_memory() / 2)
+            && (!self.moves.is_source() || self.cx.store.used_bytes() > self.cx.store.data_memory() / 2)
     }
 
     /// Runs one slice of a compaction, which it begins if `may_begin`. Returns whether there was one.
     pub(in crate::worker) fn compact_slice(&mut self, may_begin: bool) -> bool {
-        let position = self.reclaim.compaction.or_else(|| may_begin.then(|| self.store.begin_compaction()));
-        self.reclaim.compaction = position.and_then(|at| self.store.compact(at, SLICE_ROWS));
+        let position =
+            self.reclaim.compaction.or_else(|| may_begin.then(|| self.cx.store.begin_compaction()));
+        self.reclaim.compaction = position.and_then(|at| self.cx.store.compact(at, SLICE_ROWS));
         position.is_some()
     }
 
@@ -71,7 +82,7 @@ impl Worker {
             self.reclaim.has_work = false;
             return;
         }
-        let view = self.view.clone();
+        let view = self.cx.membership.view().clone();
         let change = view.topology.as_ref().and_then(|topology| topology.change.as_ref());
         if change.is_some_and(|change| matches!(change.goal, Goal::Remove { force: true, .. })) {
             let returning =
@@ -80,12 +91,12 @@ impl Worker {
         }
         let (oldest, mut budget) = (self.oldest_pin(), SLICE_ROWS);
         let Reclaim { departed, wants_compaction, compaction, has_work } = &mut self.reclaim;
-        let unused = departed
-            .iter()
-            .filter(|&(&partition, &switched)| oldest >= switched && !self.unapplied.has(partition));
+        let unused = departed.iter().filter(|&(&partition, &switched)| {
+            oldest >= switched && !self.write_sets.unapplied().has(partition)
+        });
         let freed: Vec<PartitionId> = unused
             .map(|(&partition, _)| partition)
-            .take_while(|&partition| self.store.discard(partition, &mut budget))
+            .take_while(|&partition| self.cx.store.discard(partition, &mut budget))
             .collect();
         for partition in freed {
             departed.remove(&partition);
@@ -95,13 +106,13 @@ impl Worker {
             // Rows that are about to leave are not worth relocating, unless the node needs the memory.
             let is_moving = change.is_some_and(|change| !change.is_paused && !change.pending.is_empty())
                 || view.batch().is_some();
-            let (free, used) = (self.store.reclaimable_bytes(), self.store.used_bytes());
-            if !is_moving || (used > self.store.data_memory() / 2 && free > used / 16) {
+            let (free, used) = (self.cx.store.reclaimable_bytes(), self.cx.store.used_bytes());
+            if !is_moving || (used > self.cx.store.data_memory() / 2 && free > used / 16) {
                 *wants_compaction = false;
-                *compaction = (free > used / 100).then(|| self.store.begin_compaction());
+                *compaction = (free > used / 100).then(|| self.cx.store.begin_compaction());
             }
         }
-        *compaction = compaction.and_then(|at| self.store.compact(at, budget));
+        *compaction = compaction.and_then(|at| self.cx.store.compact(at, budget));
         *has_work = budget == 0 || compaction.is_some();
         self.pull_arriving();
     }

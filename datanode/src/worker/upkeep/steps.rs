@@ -5,7 +5,6 @@ use twofold_proto::{
     ids::{Epoch, ViewNumber},
     message::Awaiting,
     partition_set::PartitionSet,
-    placement::Groups,
     time::{Duration, Time},
     topology::{CopyState, Goal, Phase, Topology},
     view::{MemberState, View},
@@ -18,15 +17,21 @@ const GRACE: Duration = Duration::from_secs(10);
 /// A group is removed once no change stream has read its redo for this long.
 const STREAM_SILENCE: Duration = Duration::from_secs(10);
 
+/// How far this worker is in the current step. The barrier starts again with each view.
 #[derive(Debug, Default)]
 pub(in crate::worker) struct Steps {
-    pub copies: CopyState,
     /// When the topology last changed.
     since: Time,
     barrier: Barrier,
     reported: Option<(ViewNumber, Awaiting)>,
     /// When a change stream last asked for redo.
-    pub stream_read: Option<Time>,
+    stream_read: Option<Time>,
+}
+
+impl Steps {
+    pub fn note_stream_read(&mut self, now: Time) {
+        self.stream_read = Some(now);
+    }
 }
 
 /// Waits until every transaction that was prepared before it is decided, known to all replicas and durable.
@@ -43,24 +48,23 @@ impl Worker {
     /// Starts the step that a new view defines. `before` is `None` in the first view with this incarnation.
     pub(in crate::worker) fn adopt_step(&mut self, before: Option<&View>) {
         self.steps.barrier = Barrier::Unstarted;
-        let view = self.view.clone();
+        let view = self.cx.membership.view().clone();
         let Some(topology) = &view.topology else { return };
         if before.is_none_or(|before| before.topology != view.topology) {
-            self.steps.since = self.now;
+            self.steps.since = self.cx.now;
         }
-        if std::mem::replace(&mut self.steps.copies, topology.copies) != topology.copies || before.is_none() {
-            self.groups = Groups::of(topology);
+        if self.cx.membership.adopt_copies(topology, before.is_none()) {
             self.find_unentered();
         }
     }
 
     pub(in crate::worker) fn report_step(&mut self) {
-        if self.view.topology.as_ref().is_none_or(|topology| topology.is_settled())
-            || self.state != Some(MemberState::Up)
+        if self.cx.membership.view().topology.as_ref().is_none_or(|topology| topology.is_settled())
+            || self.cx.membership.state() != Some(MemberState::Up)
         {
             return;
         }
-        let view = self.view.clone();
+        let view = self.cx.membership.view().clone();
         let report = view.topology.as_ref().map(|topology| (view.number, self.awaiting(topology)));
         if std::mem::replace(&mut self.steps.reported, report) != report
             && let Some((view, awaiting)) = report
@@ -70,10 +74,10 @@ impl Worker {
     }
 
     fn awaiting(&mut self, topology: &Topology) -> Awaiting {
-        if !self.redo.loaded || !self.serves_all() {
+        if !self.redo.is_loaded() || !self.cx.partitions.serves_all(self.cx.own) {
             return Awaiting::View;
         }
-        let in_grace = self.now.since(self.steps.since) < GRACE;
+        let in_grace = self.cx.now.since(self.steps.since) < GRACE;
         let work = match topology.phase() {
             Some(Phase::Copying) => return self.copy_progress(),
             Some(_) => Awaiting::Nothing,
@@ -89,8 +93,7 @@ impl Worker {
         match &topology.batch {
             Some(batch) if batch.phase == Phase::Joint && in_grace => {
                 let moving: PartitionSet = batch.targets().map(|(partition, _)| partition).collect();
-                let is_open =
-                    self.coordinated.values().any(|open| open.deserves_grace(&moving, self.steps.since));
+                let is_open = self.coordinator.deserves_grace(&moving, self.steps.since);
                 if is_open { Awaiting::Transactions } else { Awaiting::Nothing }
             }
             Some(batch) if batch.phase == Phase::Switched && self.may_serve_rebuild() => Awaiting::Rebuild,
@@ -105,14 +108,15 @@ impl Worker {
             return true;
         }
         self.steps.barrier = match self.steps.barrier {
-            Barrier::Unstarted => Barrier::Complete(self.epoch),
-            Barrier::Complete(epoch) if self.complete >= epoch => Barrier::Durable(self.epoch),
+            Barrier::Unstarted => Barrier::Complete(self.cx.epoch),
+            Barrier::Complete(epoch) if self.cx.complete >= epoch => Barrier::Durable(self.cx.epoch),
             Barrier::Complete(_) => return false,
             Barrier::Durable(epoch) => {
-                return self.redo.durable >= epoch && self.remembered >= self.view.number;
+                return self.redo.durable() >= epoch
+                    && self.write_sets.remembered() >= self.cx.membership.view().number;
             }
         };
-        self.tell_node(Word::Expedite(self.epoch));
+        self.tell_node(Word::Expedite(self.cx.epoch));
         false
     }
 
@@ -120,17 +124,13 @@ impl Worker {
     fn may_serve_rebuild(&self) -> bool {
         self.moves.is_source()
             && self.snapshots.has_hidden_tables()
-            && self.oldest_pin() < self.moves.switched
+            && self.oldest_pin() < self.moves.switched()
     }
 
     fn relayout_progress(&mut self, topology: &Topology, in_grace: bool) -> Awaiting {
         match topology.copies {
             CopyState::WriteOnly | CopyState::Unused => {
-                let older = self
-                    .coordinated
-                    .iter()
-                    .filter(|(_, open)| open.uses_copies && open.began <= self.steps.since);
-                let older: Vec<_> = older.map(|(id, _)| *id).collect();
+                let older = self.coordinator.users_of_copies(self.steps.since);
                 for &id in older.iter().filter(|_| !in_grace) {
                     let text =
                         "the copies of a fully replicated table that the transaction used are being moved";
@@ -140,15 +140,19 @@ impl Worker {
             }
             // A backfill can lack memory, which must not keep partitions from moving to a new group.
             _ if topology.relayout_is_deferred() => Awaiting::Nothing,
-            CopyState::Clearing | CopyState::Filling if self.entering.has_copies_left() => Awaiting::Copies,
+            CopyState::Clearing | CopyState::Filling if self.coordinator.entering().has_copies_left() => {
+                Awaiting::Copies
+            }
             _ => Awaiting::Nothing,
         }
     }
 
     fn cleanup_progress(&self, topology: &Topology, in_grace: bool) -> Awaiting {
         let (group, force) = match topology.goal() {
-            Some(Goal::Remove { group, force }) if Some(group) == self.group => (group, force),
-            _ if self.reclaim.has_work || self.reclaim.wants_compaction => return Awaiting::Memory,
+            Some(Goal::Remove { group, force }) if Some(group) == self.cx.membership.group() => {
+                (group, force)
+            }
+            _ if self.reclaim.is_freeing() => return Awaiting::Memory,
             _ => return Awaiting::Nothing,
         };
         let is_drained = topology.group(group).and_then(|group| group.history?.through).is_some();
@@ -156,9 +160,9 @@ impl Worker {
             Awaiting::Nothing
         } else if self.retains_partitions() {
             Awaiting::Snapshots
-        } else if in_grace && !self.coordinated.is_empty() {
+        } else if in_grace && !self.coordinator.is_empty() {
             Awaiting::Transactions
-        } else if self.steps.stream_read.is_some_and(|read| self.now.since(read) < STREAM_SILENCE) {
+        } else if self.steps.stream_read.is_some_and(|read| self.cx.now.since(read) < STREAM_SILENCE) {
             Awaiting::Streams
         } else {
             Awaiting::Nothing

@@ -43,9 +43,9 @@ pub(in crate::worker) struct TableSums {
 
 impl Worker {
     fn begin_table_sums(&self, sums: &mut TableSums) {
-        let tables = || self.tables.schemas();
+        let tables = || self.cx.tables.schemas();
         let parts_of = |table: TableId| {
-            let schema = &self.tables[table];
+            let schema = &self.cx.tables[table];
             let entries = schema.indexes.iter().filter_map(|index| index.entries);
             entries.chain(schema.copies).chain(schema.parts()).map(move |part| (part, table))
         };
@@ -57,8 +57,8 @@ impl Worker {
         let mut owners: Vec<(TableId, TableId)> =
             told.iter().flat_map(|&id| parts_of(id).chain([(id, id)])).collect();
         owners.sort_unstable();
-        let names = told.iter().map(|&id| (id, Arc::from(&*self.tables[id].name))).collect();
-        let (catalog, untold) = (self.tables.catalog_version(), untold.len());
+        let names = told.iter().map(|&id| (id, Arc::from(&*self.cx.tables[id].name))).collect();
+        let (catalog, untold) = (self.cx.tables.catalog_version(), untold.len());
         let former = std::mem::take(&mut sums.told);
         *sums = TableSums { catalog, names, owners, untold, told: former, ..TableSums::default() };
         sums.told.retain(|id, _| sums.names.contains_key(id));
@@ -66,15 +66,15 @@ impl Worker {
 
     fn go_on_with_table_sums(&self, sums: &mut TableSums) {
         // Not in the midst of it: where tables come and go all the time it would never end.
-        if sums.next == 0 && sums.catalog != self.tables.catalog_version() {
+        if sums.next == 0 && sums.catalog != self.cx.tables.catalog_version() {
             self.begin_table_sums(sums);
         }
         let mut visited = 0;
-        while let Some(partition) = self.partitions.get(usize::from(sums.next)) {
+        while let Some(partition) = self.cx.partitions.get(PartitionId(sums.next)) {
             if visited >= VISITED_MAX {
                 return;
             }
-            for fragment in self.store.unsorted_fragments(PartitionId(sums.next)) {
+            for fragment in self.cx.store.unsorted_fragments(PartitionId(sums.next)) {
                 visited += 1;
                 let place = sums.owners.binary_search_by_key(&fragment.table, |(part, _)| *part);
                 let Ok((part, table)) = place.map(|place| sums.owners[place]) else { continue };
@@ -88,7 +88,7 @@ impl Worker {
             }
             sums.next += 1;
         }
-        for index in self.store.indexes() {
+        for index in self.cx.store.indexes() {
             if let Some(sum) = sums.found.get_mut(&index.table) {
                 sum.bytes += index.bytes;
                 sum.reads += index.reads;

@@ -13,26 +13,41 @@ const VISITED_MAX: usize = 16_384;
 
 /// A measurement in progress.
 #[derive(Debug, Default)]
-pub(in crate::worker) struct Measurement {
+struct Measurement {
     next: u16,
     sizes: Vec<(PartitionId, DataSize)>,
 }
 
+/// The measurement that the node has asked for, until it is reported.
+#[derive(Debug, Default)]
+pub(in crate::worker) struct Measuring {
+    current: Option<Measurement>,
+}
+
+impl Measuring {
+    pub fn begin(&mut self) {
+        self.current = Some(Measurement::default());
+    }
+}
+
 impl Worker {
     pub(in crate::worker) fn continue_measurement(&mut self) {
-        let Some(Measurement { mut next, mut sizes }) = self.measurement.take_if(|_| self.redo.loaded) else {
+        let Some(Measurement { mut next, mut sizes }) =
+            self.measuring.current.take_if(|_| self.redo.is_loaded())
+        else {
             return;
         };
         let mut visited = 0;
-        while next < self.config.partitions {
+        while next < self.cx.config.partitions {
             if visited >= VISITED_MAX {
-                self.measurement = Some(Measurement { next, sizes });
+                self.measuring.current = Some(Measurement { next, sizes });
                 return;
             }
             let partition = PartitionId(next);
-            let mut replicas = self.map.replicas(partition).iter();
-            if replicas.any(|replica| replica.endpoint == self.own && replica.state >= MemberState::Ready) {
-                let fragments = self.store.unsorted_fragments(partition).inspect(|_| visited += 1);
+            let mut replicas = self.cx.membership.map().replicas(partition).iter();
+            if replicas.any(|replica| replica.endpoint == self.cx.own && replica.state >= MemberState::Ready)
+            {
+                let fragments = self.cx.store.unsorted_fragments(partition).inspect(|_| visited += 1);
                 sizes
                     .push((partition, fragments.map(|of| DataSize { rows: of.rows, bytes: of.bytes }).sum()));
             }
@@ -40,15 +55,15 @@ impl Worker {
         }
         // Ordered indexes span partitions, so their memory is divided by rows.
         let (index_bytes, rows) =
-            (self.store.indexes().map(|index| index.bytes).sum::<u64>(), self.store.rows());
+            (self.cx.store.indexes().map(|index| index.bytes).sum::<u64>(), self.cx.store.rows());
         // The row cache does not move with a partition.
-        let cached = self.store.cold_usage().cached_bytes;
+        let cached = self.cx.store.cold_usage().cached_bytes;
         let total = sizes.iter().map(|(_, size)| size.bytes).sum::<u64>().max(cached).max(1);
         for (_, size) in &mut sizes {
             size.bytes -= (u128::from(size.bytes) * u128::from(cached) / u128::from(total)) as u64;
             size.bytes +=
                 (u128::from(index_bytes) * u128::from(size.rows.min(rows)) / u128::from(rows.max(1))) as u64;
         }
-        self.tell_node(Word::Usage(Usage { used_bytes: self.store.resident_bytes(), partitions: sizes }));
+        self.tell_node(Word::Usage(Usage { used_bytes: self.cx.store.resident_bytes(), partitions: sizes }));
     }
 }

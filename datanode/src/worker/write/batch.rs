@@ -29,8 +29,8 @@ use super::{memory::may_grow, plan::WritePlan};
 use crate::worker::{
     Worker,
     ahead::prefetch_end,
-    context::{Action, BYTES_PER_UNIT, Peer, ROW_WORK, outstanding},
-    participant::{LOCKED_KEY_BYTES, Origin},
+    context::{Action, BYTES_PER_UNIT, ROW_WORK, outstanding},
+    participant::Origin,
     replica::Part,
     slab::Slab,
 };
@@ -57,7 +57,7 @@ struct BatchedWrite {
     start: u32,
     image_length: u32,
     result_length: u16,
-    /// Whether its image counts in [`Worker::reserved_bytes`].
+    /// Whether its image counts in [`Memory::reserved_bytes`].
     reserves: bool,
     /// Whether it has left the batch.
     is_promoted: bool,
@@ -111,6 +111,8 @@ fn hash(mark: u64) -> u64 {
 }
 
 /// The batches that are not committed yet.
+///
+/// Each write that is not promoted has exactly one mark, and its key has no lock.
 #[derive(Debug, Default)]
 pub(in crate::worker) struct Batches {
     all: Slab<Batch>,
@@ -159,7 +161,7 @@ impl Batches {
         }
     }
 
-    /// Checks the marks. Returns the writes' shares of [`Worker::pending_bytes`] and [`Worker::reserved_bytes`].
+    /// Checks the marks. Returns the writes' shares of [`Memory::pending_bytes`] and [`Memory::reserved_bytes`].
     pub fn check(&self) -> (usize, usize) {
         assert!(self.open.is_empty(), "batches are left open");
         let (mut writes, mut bytes, mut reserved) = (0, 0, 0);
@@ -189,7 +191,7 @@ impl Worker {
         plan: &WritePlan,
     ) -> bool {
         let (Place { table, partition, tag }, schema) = (place, &*plan.schema);
-        let state = &self.partitions[usize::from(partition.0)];
+        let state = &self.cx.partitions[partition];
         // Only with these replicas is a write set committed as soon as all of them have it.
         let backup = match state.replicas[..] {
             [] if state.serving => None,
@@ -198,7 +200,7 @@ impl Worker {
         };
         let key = LockKey { table, partition, tag, key: operation.key };
         if self.batches.find(place).is_some()
-            || self.locks.find(&key).is_some()
+            || self.participant.locks().find(&key).is_some()
             || self.has_range_locks(table)
             || plan.has_cold_rows && self.bars_batching(place, operation)
         {
@@ -206,7 +208,7 @@ impl Worker {
         }
         let Some(slot) = self.open_batch(client, backup) else { return false };
         let session = self.batches.all.get(slot).expect("it is open").session;
-        self.scratch.clear();
+        self.cx.scratch.clear();
         self.batches.result.clear();
         let mut commanded = None;
         if is_command(operation) {
@@ -218,7 +220,7 @@ impl Worker {
             }
             self.batches.result = result;
         }
-        let stored = self.store.row(table, partition, tag, operation.key);
+        let stored = self.cx.store.row(table, partition, tag, operation.key);
         if operation.body.len() + stored.map_or(0, |row| row.body().len()) > ROW_BYTES_MAX
             || self.disowned.contains(TransactionId { session, number: write.number })
         {
@@ -226,22 +228,22 @@ impl Worker {
         }
 
         let current = stored.map(|row| CurrentRow::stored(schema, row));
-        let (body, result) = (&mut self.scratch, &mut self.batches.result);
+        let (body, result) = (&mut self.cx.scratch, &mut self.batches.result);
         let row = match commanded
-            .map_or_else(|| evaluate(schema, operation, current.as_ref(), self.time, body, result), Ok)
+            .map_or_else(|| evaluate(schema, operation, current.as_ref(), self.cx.time, body, result), Ok)
         {
             // A replica keeps no longer result.
             _ if result.len() > LONG_RESULTS_BYTES_MAX => {
                 *result = Vec::new();
                 return false;
             }
-            Ok(Change::Put { expiry }) => Some((expiry, &self.scratch[..])),
+            Ok(Change::Put { expiry }) => Some((expiry, &self.cx.scratch[..])),
             Ok(Change::Delete) => None,
             Ok(Change::Nothing) | Err(_) => {
                 let result = std::mem::take(result);
                 self.answer_operation(client, write.request, &result);
                 self.batches.result = result;
-                self.counters.writes += 1;
+                self.cx.counters.writes += 1;
                 return true;
             }
         };
@@ -249,9 +251,9 @@ impl Worker {
         let notes = Notes { key_values: &former_key, ..Notes::default() };
         let replaced = current.map(|old| (old.row.body().len(), old.expiry));
         let reserves = row.is_some_and(|(expiry, body)| may_grow((body.len(), expiry), replaced));
-        let bytes = Image::HEADER_BYTES + operation.key.len() + self.scratch.len() + notes.bytes();
+        let bytes = Image::HEADER_BYTES + operation.key.len() + self.cx.scratch.len() + notes.bytes();
         if !self.has_ample_memory(bytes, reserves)
-            || current.is_none() && self.store.is_crowded(table, partition, tag)
+            || current.is_none() && self.cx.store.is_crowded(table, partition, tag)
         {
             return false;
         }
@@ -265,11 +267,10 @@ impl Worker {
         RowChange { image, notes }.encode(&mut batch.bytes);
         let image_length = batch.bytes.len() - start;
         batch.bytes.put(result);
-        let state = &mut self.partitions[usize::from(partition.0)];
-        state.number += 1;
+        let number = self.cx.partitions.next_number(partition);
         let batched = BatchedWrite {
             place,
-            number: state.number,
+            number,
             request: write.request,
             transaction: write.number,
             commit_number: write.commit_number,
@@ -279,7 +280,7 @@ impl Worker {
             reserves,
             is_promoted: false,
         };
-        if let Some(link) = backup.and_then(|link| self.links.get_mut(link)) {
+        if let Some(link) = backup.and_then(|link| self.cx.links.get_mut(link)) {
             link.send(Kind::CommitOrd as u8, 0, |out| {
                 let before = out.len();
                 header(batch, &batched, coordinator).encode(out);
@@ -290,15 +291,14 @@ impl Worker {
         }
         let mark = Mark { key: mark_of(place), slot, index: batch.writes.len() as u32 };
         marks.insert_unique(hash(mark.key), mark, |mark| hash(mark.key));
-        self.pending_bytes += image_length;
-        self.reserved_bytes += batched.reserved() as usize;
+        self.cx.memory.add_pending(image_length, batched.reserved() as usize);
         batch.tables.insert(table);
         batch.writes.push(batched);
         let is_full = batch.writes.len() >= BATCH_WRITES_MAX || batch.bytes.len() >= BATCH_BYTES_MAX;
         if plan.redis_database.is_some() && self.redis.has_heads(table) {
-            let (is_put, body) = (row.is_some(), std::mem::take(&mut self.scratch));
+            let (is_put, body) = (row.is_some(), std::mem::take(&mut self.cx.scratch));
             self.note_head_write(place, operation.key, is_put.then_some(&body));
-            self.scratch = body;
+            self.cx.scratch = body;
         }
         if is_full {
             self.close_batches();
@@ -315,7 +315,7 @@ impl Worker {
     }
 
     fn new_batch(&mut self, client: LinkId, backup: Option<LinkId>) -> Option<u32> {
-        let lag = backup.and_then(|link| self.links.get(link)).map_or(0, |link| link.kept_bytes());
+        let lag = backup.and_then(|link| self.cx.links.get(link)).map_or(0, |link| link.kept_bytes());
         let is_clear = self.has_lease()
             && !self.is_unheard_of()
             && lag <= LINK_BYTES_MAX
@@ -326,7 +326,7 @@ impl Worker {
         }
         let mut batch = self.batches.spare.pop().unwrap_or_default();
         (batch.client, batch.session, batch.backup) = (client, self.session(client), backup);
-        (batch.stamp, batch.tables) = (self.epoch, TableSet::EMPTY);
+        (batch.stamp, batch.tables) = (self.cx.epoch, TableSet::EMPTY);
         let slot = self.batches.all.insert(batch);
         self.batches.open.push(slot);
         Some(slot)
@@ -343,25 +343,23 @@ impl Worker {
                 self.batches.recycle(batch);
                 continue;
             }
-            if let Some(Peer::Client(peer)) = self.peers.get_mut(&client) {
-                peer.open += writes;
-            }
-            *self.open_epochs.entry(stamp).or_default() += 1;
-            self.snapshots.newest = self.snapshots.newest.max(stamp);
-            self.pacing.charge(writes as u64 * ROW_WORK + (bytes / BYTES_PER_UNIT) as u64);
-            self.counters.writes += writes as u64;
-            self.counters.write_sets += writes as u64;
-            self.counters.batched_writes += writes as u64;
+            self.cx.peers.opened(client, writes);
+            self.cx.epochs.open(stamp);
+            self.cx.epochs.note_write(stamp);
+            self.cx.pacing.charge(writes as u64 * ROW_WORK + (bytes / BYTES_PER_UNIT) as u64);
+            self.cx.counters.writes += writes as u64;
+            self.cx.counters.write_sets += writes as u64;
+            self.cx.counters.batched_writes += writes as u64;
             #[cfg(feature = "mutations")]
             let backup = backup.filter(|_| !self.mutated(crate::mutation::Mutation::CommitWithoutReplicas));
             self.request_acknowledgement(backup);
-            let position = backup.and_then(|link| outstanding(&self.links, link));
-            self.waits.add(position.into_iter(), Action::Batch(slot), &mut self.tasks);
+            let position = backup.and_then(|link| outstanding(&self.cx.links, link));
+            self.cx.waits.add(position.into_iter(), Action::Batch(slot), &mut self.cx.tasks);
         }
     }
 
     fn request_acknowledgement(&mut self, link: Option<LinkId>) {
-        if let Some(link) = link.and_then(|link| self.links.get_mut(link)) {
+        if let Some(link) = link.and_then(|link| self.cx.links.get_mut(link)) {
             link.want_acknowledgement();
         }
     }
@@ -394,17 +392,14 @@ impl Worker {
                     &body[write.image_length as usize..],
                 );
                 worker.batches.unmark(write.place);
-                worker.pending_bytes -= write.image_length as usize;
-                worker.reserved_bytes -= write.reserved() as usize;
+                worker.cx.memory.remove_pending(write.image_length as usize, write.reserved() as usize);
                 committed += 1;
             },
         );
-        if let Some(Peer::Client(peer)) = self.peers.get_mut(&batch.client) {
-            peer.open -= committed;
-        }
-        self.counters.commits += committed as u64;
-        self.pacing.charge(committed as u64 * ROW_WORK + (batch.bytes.len() / BYTES_PER_UNIT) as u64);
-        self.less_open(batch.stamp);
+        self.cx.peers.ended(batch.client, committed);
+        self.cx.counters.commits += committed as u64;
+        self.cx.pacing.charge(committed as u64 * ROW_WORK + (batch.bytes.len() / BYTES_PER_UNIT) as u64);
+        self.cx.epochs.close(batch.stamp);
         self.batches.recycle(batch);
     }
 
@@ -441,7 +436,7 @@ impl Worker {
 
     /// Promotes all batched writes.
     pub(in crate::worker) fn promote_all(&mut self) {
-        self.promote_tables(TableSet::ALL, self.epoch);
+        self.promote_tables(TableSet::ALL, self.cx.epoch);
     }
 
     /// Gives a batched write the transaction state, lock and write set of an ordinary prepared write.
@@ -451,7 +446,7 @@ impl Worker {
         if std::mem::replace(&mut write.is_promoted, true) {
             return;
         }
-        self.counters.promoted_writes += 1;
+        self.cx.counters.promoted_writes += 1;
         let batch = self.batches.all.get(slot).expect("it has a write");
         let (write, client, backup) = (&batch.writes[index], batch.client, batch.backup);
         let header = header(batch, write, self.coordinator_here());
@@ -462,32 +457,20 @@ impl Worker {
         write_set.images.extend_from_slice(batch.body(write));
         self.batches.unmark(place);
 
-        // The client's count of open requests passes from the batch to the new state. A prepared transaction's age is never used.
-        self.ended(client);
-        let owner =
-            self.begin_local(header.transaction, 0, Origin::Independent { client, request, commit_number });
-        let key = Image::parse(&mut Reader::new(&write_set.images, "image")).expect("written here").key;
-        let lock = self.locks.hold_prepared(
-            &LockKey { table, partition, tag, key },
-            owner,
-            (0, header.transaction),
-            0,
-        );
-        let local = self.locals.get_mut(owner).expect("just begun");
-        (local.prepared, local.writes) = (true, 1);
-        local.bytes += LOCKED_KEY_BYTES + image_length as usize;
-        local.result.clear();
-        local.result.extend_from_slice(&write_set.images[image_length as usize..]);
+        // The client's count of open requests passes from the batch to the new state.
+        self.cx.peers.ended(client, 1);
+        let (image, result) = write_set.images.split_at(image_length as usize);
+        let key = Image::parse(&mut Reader::new(image, "image")).expect("written here").key;
+        let origin = Origin::Independent { client, request, commit_number };
+        let key = LockKey { table, partition, tag, key };
+        let owner = self.adopt_batched(header.transaction, origin, &key, (image_length, reserved), result);
 
         (write_set.local, write_set.place, write_set.commits_at) = (Some(owner), Some(place), backup);
         write_set.tables.insert(table);
         write_set.reply_length = result_length;
         let write_set = self.open_write_set(write_set);
-        let here = self.locals.get_mut(owner).expect("just begun").partitions.entry(partition);
-        (here.operations, here.bytes, here.reserved) = (1, image_length, reserved);
-        here.write_set = Some(write_set);
-        here.locks.push(lock);
-        *self.open_epochs.entry(header.prepared).or_default() += 1;
+        self.note_write_set(owner, partition, write_set);
+        self.cx.epochs.open(header.prepared);
         self.request_acknowledgement(backup);
         self.await_confirmation(write_set);
     }

@@ -15,7 +15,7 @@ impl Worker {
         new: Option<(u32, &[u8])>,
     ) -> Vec<u8> {
         match old {
-            Some(old) if plan.has_collated_key && self.version >= ClusterVersion::V10 => {
+            Some(old) if plan.has_collated_key && self.cx.version >= ClusterVersion::V10 => {
                 lost_spelling(&old.row, new)
             }
             _ => Vec::new(),

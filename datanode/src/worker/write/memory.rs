@@ -28,15 +28,18 @@ impl Worker {
     /// Memory of the locks and pending versions of all transactions.
     #[inline]
     pub(in crate::worker) fn transaction_bytes(&self) -> usize {
-        self.pending_bytes + (self.locks.len() + self.batches.len()) * LOCKED_KEY_BYTES
+        self.cx.memory.pending_bytes()
+            + (self.participant.locks().len() + self.batches.len()) * LOCKED_KEY_BYTES
     }
 
     /// Whether a single write of so many bytes is clear of both limits, without any of their exceptions.
     #[inline]
     pub(super) fn has_ample_memory(&self, bytes: usize, grows: bool) -> bool {
-        self.transaction_bytes() + LOCKED_KEY_BYTES + bytes <= self.transaction_memory
+        self.transaction_bytes() + LOCKED_KEY_BYTES + bytes <= self.cx.memory.transaction_share()
             && (!grows
-                || self.store.has_room((self.reserved_bytes + bytes) * usize::from(self.config.replicas)))
+                || self.cx.store.has_room(
+                    (self.cx.memory.reserved_bytes() + bytes) * usize::from(self.cx.config.replicas),
+                ))
     }
 
     /// Checks that a transaction may take so many more bytes.
@@ -47,7 +50,7 @@ impl Worker {
         bytes: usize,
     ) -> Result<(), Error> {
         let (share, own, all) =
-            (self.transaction_memory, local.bytes + bytes, self.transaction_bytes() + bytes);
+            (self.cx.memory.transaction_share(), local.bytes + bytes, self.transaction_bytes() + bytes);
         if all <= share || (own <= SMALL_TRANSACTION_BYTES.min(share) && all <= share.saturating_mul(2)) {
             return Ok(());
         }
@@ -57,7 +60,7 @@ impl Worker {
         };
         let text = format!(
             "{subject} exceed transaction_memory, of which a worker of node {} has {share} bytes",
-            self.own.node
+            self.cx.own.node
         );
         Err(Error::new(code, text))
     }
@@ -75,15 +78,15 @@ impl Worker {
     ) -> Result<(), Error> {
         let fits_beside = |pending: usize| {
             // The buddies admit writes to their own partitions at the same time, and all of them are stored here.
-            let reserved = (pending + bytes) * usize::from(self.config.replicas);
-            self.store.has_room(reserved)
-                || self.store.reuses_room(key, row, reserved)
-                || (pending + bytes <= TRANSACTION_BYTES_MAX && self.store.can_replace(key, row, reserved))
+            let reserved = (pending + bytes) * usize::from(self.cx.config.replicas);
+            self.cx.store.has_room(reserved)
+                || self.cx.store.reuses_room(key, row, reserved)
+                || (pending + bytes <= TRANSACTION_BYTES_MAX && self.cx.store.can_replace(key, row, reserved))
         };
-        if fits_beside(self.reserved_bytes) {
+        if fits_beside(self.cx.memory.reserved_bytes()) {
             return Ok(());
         }
-        let node = self.own.node;
+        let node = self.cx.own.node;
         if self.request_eviction(bytes) {
             let text = format!("node {node} is evicting rows to free data_memory");
             return Err(Error::new(ErrorCode::Overloaded, text));
@@ -95,9 +98,9 @@ impl Worker {
         let reserved_by =
             |local: &Local| local.partitions.iter().map(|here| here.reserved as usize).sum::<usize>();
         if !fits_beside(reserved_by(local)) {
-            let text = match self.store.is_out_of_ids() {
+            let text = match self.cx.store.is_out_of_ids() {
                 true => format!("a worker of node {node} has run out of row IDs: run more workers"),
-                false if self.store.is_disk_table(key.table) => format!(
+                false if self.cx.store.is_disk_table(key.table) => format!(
                     "data_memory of node {node} is exhausted; the keys, indexed columns and short rows of disk tables stay in memory"
                 ),
                 false => format!("data_memory of node {node} is exhausted"),
@@ -106,7 +109,8 @@ impl Worker {
         }
         // A prepared transaction releases its reservation within a round trip. An open one may hold it for long.
         let open = self
-            .locals
+            .participant
+            .locals()
             .iter()
             .filter(|(_, local)| !local.prepared)
             .map(|(_, local)| reserved_by(local))

@@ -1,4 +1,5 @@
-//! Writes at their primary.
+//! Writes at their primary. A table's `plan` says what they need. `operation` is the path of one write, and `batch` the shortcut for
+//! single-row autocommit writes that meet no other transaction. The other modules implement single steps of that path.
 
 mod batch;
 mod constraints;

@@ -147,7 +147,7 @@ impl Worker {
         operation: &OperationRef<'_>,
         binding: Option<Binding>,
     ) -> Result<Progress, (bool, Error)> {
-        let partition = operation.hash.partition(self.config.partitions);
+        let partition = operation.hash.partition(self.cx.config.partitions);
         self.check_serving(partition).map_err(|error| (false, error))?;
         let plan = self.plan(operation.table, operation.schema_version).map_err(|error| (true, error))?;
         let schema = &*plan.schema;
@@ -163,7 +163,7 @@ impl Worker {
                 false => self.lock_range(slot, index, schema, operation, binding),
             };
         }
-        let local = self.locals.get(slot).expect("it runs");
+        let local = self.participant.locals().get(slot).expect("it runs");
         let op = RowOperation::new((slot, index), local, (operation, binding), &plan, partition);
         if op.role == Role::ReadOnly && operation.writes() {
             return Err((true, read_only(&format!("table `{}`", schema.name))));
@@ -184,7 +184,7 @@ impl Worker {
         }
 
         // 2. Evaluate.
-        let (mut body, mut skeleton) = (std::mem::take(&mut self.scratch), Vec::new());
+        let (mut body, mut skeleton) = (std::mem::take(&mut self.cx.scratch), Vec::new());
         body.clear();
         let mut results = std::mem::take(self.results_mut(op.slot));
         let frame = results.len();
@@ -204,7 +204,7 @@ impl Worker {
 
         // 4. Make way.
         let barring = self.ranges_in_the_way(op, locked, before.row.as_ref(), &change);
-        self.pacing.charge((change.replaced.map_or(0, |(bytes, _)| bytes) / BYTES_PER_UNIT) as u64);
+        self.cx.pacing.charge((change.replaced.map_or(0, |(bytes, _)| bytes) / BYTES_PER_UNIT) as u64);
         let way = self.make_way_for(op, locked, &change, &barring, &mut follow_ups);
         if way.is_err() {
             results.truncate(frame);
@@ -216,7 +216,7 @@ impl Worker {
             Ok(stamp) => self.stage(op, locked, &change, follow_ups, stamp).map(|()| Progress::Done),
             Err(progress) => Ok(progress),
         };
-        self.scratch = body;
+        self.cx.scratch = body;
         progress
     }
 
@@ -248,7 +248,10 @@ impl Worker {
                 if let Some((lock, holder)) = self.undecided(key) {
                     return Ok(Err(Progress::Waits(self.await_end(slot, vec![Blocker::Lock(lock, holder)]))));
                 }
-                self.locks.find(key).filter(|&lock| self.locks.exclusive(lock).map(|h| h.0) == Some(slot))
+                self.participant
+                    .locks()
+                    .find(key)
+                    .filter(|&lock| self.participant.locks().exclusive(lock).map(|h| h.0) == Some(slot))
             }
         };
         if let (Some(lock), Some(Mode::Shared)) = (lock, mode) {
@@ -266,19 +269,20 @@ impl Worker {
         skeleton: &'a mut Vec<u8>,
     ) -> Before<'a> {
         let (LockKey { table, partition, tag, key }, schema) = (op.key, &*op.plan.schema);
-        if let Some(pending) = locked.lock.and_then(|lock| self.locks.pending(lock)) {
-            let here = self.locals.get(op.slot).and_then(|local| local.partitions.get(partition));
+        if let Some(pending) = locked.lock.and_then(|lock| self.participant.locks().pending(lock)) {
+            let here =
+                self.participant.locals().get(op.slot).and_then(|local| local.partitions.get(partition));
             let row = here.expect("it has written there").pending_row(pending, schema, key);
             let size = row.as_ref().map(|row| (row.row.body().len(), row.expiry));
             return Before { row, is_pending: true, size };
         }
         let stored = match op.operation.kind {
-            OperationKind::Read => self.store.read(table, partition, tag, key),
-            _ => self.store.row(table, partition, tag, key),
+            OperationKind::Read => self.cx.store.read(table, partition, tag, key),
+            _ => self.cx.store.row(table, partition, tag, key),
         };
         let Some(stored) = stored else { return Before { row: None, is_pending: false, size: None } };
         // The row has been fetched, unless its skeleton suffices for this operation.
-        let row = CurrentRow::stored(schema, self.store.or_fetched(stored).indexed(skeleton));
+        let row = CurrentRow::stored(schema, self.cx.store.or_fetched(stored).indexed(skeleton));
         Before { size: Some((stored.body_length(), row.expiry)), row: Some(row), is_pending: false }
     }
 
@@ -298,7 +302,7 @@ impl Worker {
         let start = results.len();
         let action = match op.is_verbatim {
             true => evaluate_verbatim(schema, operation, before.row.is_some(), body, results),
-            false => evaluate(schema, operation, before.row.as_ref(), self.time, body, results),
+            false => evaluate(schema, operation, before.row.as_ref(), self.cx.time, body, results),
         };
         let length = (results.len() - start) as u32;
         results[start - size_of::<u32>()..start].copy_from_slice(&length.to_le_bytes());
@@ -323,7 +327,7 @@ impl Worker {
             _ => return Vec::new(),
         };
         let LockKey { table, partition, tag, key } = op.key;
-        match before.is_pending.then(|| self.store.row(table, partition, tag, key)) {
+        match before.is_pending.then(|| self.cx.store.row(table, partition, tag, key)) {
             Some(Some(row)) => self.former_key(
                 op.plan,
                 Some(&CurrentRow::stored(&op.plan.schema, row.indexed(&mut Vec::new()))),
@@ -342,7 +346,7 @@ impl Worker {
         change: &Evaluated<'_>,
     ) -> Result<Vec<u8>, Error> {
         let (plan, schema, mut follow_ups) = (op.plan, &*op.plan.schema, Vec::new());
-        let live = before.filter(|row| row.is_live(self.time));
+        let live = before.filter(|row| row.is_live(self.cx.time));
         let expiry = if let Ok(Action::Put { expiry }) = change.action { Some(expiry) } else { None };
         let after = expiry.map(|_| RowRef::new(schema, op.version, op.key.key, change.body)).transpose()?;
         let entered = live;
@@ -352,7 +356,7 @@ impl Worker {
             self.derive_copies(op, entered, after, &mut follow_ups);
             return Ok(follow_ups);
         }
-        let options = self.locals.get(op.slot).expect("it runs").options();
+        let options = self.participant.locals().get(op.slot).expect("it runs").options();
 
         if plan.has_generated_columns && after.is_some() && !options.maintains_generated {
             let text = format!(
@@ -402,7 +406,7 @@ impl Worker {
         {
             return;
         }
-        if let Some(copies) = op.plan.copies.filter(|_| self.groups.are_several()) {
+        if let Some(copies) = op.plan.copies.filter(|_| self.cx.membership.groups().are_several()) {
             let before = before.map(|row| (row.schema_version, row.row));
             copy_changes(copies, op.index, before, after.map(|row| (op.version, row)), follow_ups);
         }
@@ -411,7 +415,9 @@ impl Worker {
     /// The follow-ups that give an existing row its copies and its entries in unique indexes.
     fn derive_backfill(&self, op: &RowOperation<'_>, row: Option<&CurrentRow<'_>>) -> Result<Vec<u8>, Error> {
         let mut follow_ups = Vec::new();
-        if let Some(copies) = op.plan.copies.filter(|_| self.entering.fills_copies_of(op.key.table)) {
+        if let Some(copies) =
+            op.plan.copies.filter(|_| self.coordinator.entering().fills_copies_of(op.key.table))
+        {
             copy_changes(
                 copies,
                 op.index,
@@ -434,7 +440,7 @@ impl Worker {
         before: Option<&CurrentRow<'_>>,
         change: &Evaluated<'_>,
     ) -> Vec<RangeId> {
-        if self.ranges.is_empty() {
+        if self.participant.ranges().is_empty() {
             return Vec::new();
         }
         let (schema, before) = (&*op.plan.schema, before.map(|row| row.row));
@@ -448,7 +454,11 @@ impl Worker {
             before.into_iter().chain(after).collect()
         } else if locked.mode == Some(Mode::Exclusive) && !op.enters {
             // A row that is locked exclusively conflicts like a written one, so that its update never has to wait.
-            before.filter(|_| self.locks.is_in_arrival_order()).into_iter().flat_map(|row| [row; 2]).collect()
+            before
+                .filter(|_| self.participant.locks().is_in_arrival_order())
+                .into_iter()
+                .flat_map(|row| [row; 2])
+                .collect()
         } else {
             return Vec::new();
         };
@@ -487,7 +497,8 @@ impl Worker {
             // The operation fails once it is sent alone, when no earlier one waits and no later one has a lock.
             if (is_child || action.is_err_and(|refusal| refusal.code == ResultCode::AlreadyExists))
                 && self
-                    .locals
+                    .participant
+                    .locals()
                     .get(op.slot)
                     .and_then(|local| local.statement.as_ref())
                     .expect("it runs")
@@ -527,7 +538,7 @@ impl Worker {
             Err(refusal) => return Err(op.refusal(refusal)),
         };
         let lock = locked.lock.unwrap_or_else(|| panic!("a write without a lock: {:?}", op.operation));
-        if row.is_some() && change.replaced.is_none() && self.store.is_crowded(table, partition, tag) {
+        if row.is_some() && change.replaced.is_none() && self.cx.store.is_crowded(table, partition, tag) {
             let row = self.row_text(&op.key);
             let text = format!("{row}: limit reached: {TAG_ROWS_MAX} other keys have the same hash");
             return Err(Error::new(ErrorCode::TooMany, text));
@@ -554,8 +565,8 @@ impl Worker {
         notes: Notes<'_>,
         grows: bool,
     ) -> Result<(), Error> {
-        let key = self.locks.key(lock);
-        let local = self.locals.get(slot).expect("it runs");
+        let key = self.participant.locks().key(lock);
+        let local = self.participant.locals().get(slot).expect("it runs");
         let bytes =
             Image::HEADER_BYTES + key.key.len() + row.map_or(0, |(_, body)| body.len()) + notes.bytes();
         if local.partitions.get(key.partition).map_or(0, |here| here.images.len()) + bytes
@@ -566,15 +577,15 @@ impl Worker {
             return Err(Error::new(ErrorCode::TooLarge, text));
         }
         if let Some(row) = row {
-            let kept = |link| self.links.get(link).map_or(0, |link| link.kept_bytes());
-            let mut replicas = self.partitions[usize::from(key.partition.0)].replicas(Part::Gets);
+            let kept = |link| self.cx.links.get(link).map_or(0, |link| link.kept_bytes());
+            let mut replicas = self.cx.partitions[key.partition].replicas(Part::Gets);
             if let Some(kept) =
                 replicas.find_map(|link| Some(kept(link)).filter(|&kept| kept > LINK_BYTES_MAX))
             {
                 let text = format!("a replica of partition {} is {kept} bytes behind", key.partition);
                 return Err(Error::new(ErrorCode::Overloaded, text));
             }
-            if self.cold.space.exists() {
+            if self.cold.lacks_space() {
                 self.check_space(key.table, key.partition, grows)?;
             }
             self.check_transaction_memory(local, bytes)?;
@@ -585,7 +596,7 @@ impl Worker {
         let is_head = self.redis.has_heads(key.table);
         self.add_pending(slot, lock, (schema_version, row), notes, (bytes, grows));
         if is_head {
-            let LockKey { table, partition, tag, key } = self.locks.key(lock);
+            let LockKey { table, partition, tag, key } = self.participant.locks().key(lock);
             let key = SmallVec::<[u8; 64]>::from_slice(key);
             self.note_head_write(Place { table, partition, tag }, &key, row.map(|(_, body)| body));
         }
@@ -600,7 +611,8 @@ impl Worker {
         schema: &Schema,
         operation: &OperationRef<'_>,
     ) -> Result<(), Error> {
-        let statement = self.locals.get(slot).and_then(|local| local.statement.as_ref()).expect("it runs");
+        let statement =
+            self.participant.locals().get(slot).and_then(|local| local.statement.as_ref()).expect("it runs");
         if operation.kind == OperationKind::Read && lock_mode(operation, statement.serializable).is_none() {
             return Ok(());
         }

@@ -50,14 +50,14 @@ impl Worker {
             Ok(lock) => lock,
             Err(progress) => return Ok(Err(progress)),
         };
-        let stored = self.store.row(table, key.partition, key.tag, key.key);
+        let stored = self.cx.store.row(table, key.partition, key.tag, key.key);
         let previous =
             stored.map_or(Ok(Stamp::NONE), |row| Stamp::of(&CurrentRow::stored(&stamps, row).row))?;
-        self.set_commit_deadline(slot, ClusterTime(self.time.0.saturating_add(grace_ms / 2)));
+        self.set_commit_deadline(slot, ClusterTime(self.cx.time.0.saturating_add(grace_ms / 2)));
         #[cfg(feature = "mutations")]
         let previous =
             if self.mutated(crate::mutation::Mutation::StampByClock) { Stamp::NONE } else { previous };
-        let notes = Notes { stamp: previous.next(self.time, site), previous, key_values: &[] };
+        let notes = Notes { stamp: previous.next(self.cx.time, site), previous, key_values: &[] };
         Ok(Ok(Some(LockedStamp { lock, stamps, notes })))
     }
 

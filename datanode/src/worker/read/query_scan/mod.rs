@@ -16,14 +16,14 @@ use twofold_proto::{
     limits::{QUERY_CACHED_PROGRAM_BYTES_MIN, QUERY_EFFORT_MAX},
     links::LinkId,
     message::{Kind, QueryConf, QueryRef, QueryReq, QueryTarget, StepSource},
-    partition_set::PartitionSet,
     schema::Schema,
     time::Time,
     wire::Malformed,
 };
+use twofold_storage::store::Store;
 
 use self::cache::{Cache, Compiled};
-use super::{observers::Observer, snapshot::Moment};
+use super::snapshot::Moment;
 use crate::worker::Worker;
 
 /// Bytes of steps that wait for their turn or for a commit decision. Further steps are refused.
@@ -38,8 +38,6 @@ const BYTES_PER_UNIT: usize = 8;
 /// A worker's state for query scans. None of it is needed to continue a scan.
 #[derive(Debug, Default)]
 pub(in crate::worker) struct QueryScans {
-    /// The partitions whose `serving` flag is set.
-    pub served: PartitionSet,
     queue: VecDeque<Waiting>,
     waiting_bytes: usize,
     /// Work done in this event-loop iteration.
@@ -97,12 +95,12 @@ impl Worker {
         let step = QueryReq::parse(body)?;
         let scans = &mut self.query_scans;
         if scans.waiting_bytes > WAITING_BYTES_MAX {
-            let text = format!("too many query scans are waiting on node {}", self.own.node);
+            let text = format!("too many query scans are waiting on node {}", self.cx.own.node);
             self.refuse_query(client, &step, Refusal(step.target, Error::new(ErrorCode::Overloaded, text)));
         } else if scans.has_time() && !scans.has_queued() {
             self.start_query(client, pin, step, body, false);
         } else {
-            self.counters.scans_queued += 1;
+            self.cx.counters.scans_queued += 1;
             scans.waiting_bytes += waiting_bytes(body);
             scans.queue.push_back(Waiting { client, pin, body: body.to_vec(), has_waited: false });
         }
@@ -114,7 +112,7 @@ impl Worker {
             && let Some(Waiting { client, pin, body, has_waited }) = self.query_scans.queue.pop_front()
         {
             self.query_scans.waiting_bytes -= waiting_bytes(&body);
-            if self.links.get(client).is_some() {
+            if self.cx.links.get(client).is_some() {
                 let step = QueryReq::parse(&body).expect("it was parsed on arrival");
                 self.start_query(client, pin, step, &body, has_waited);
             }
@@ -138,8 +136,8 @@ impl Worker {
     ) {
         #[cfg(feature = "mutations")]
         let step = match self.mutated(crate::mutation::Mutation::QueryAllPartitions) {
-            true if step.partitions.first_outside(&self.query_scans.served).is_none() => {
-                QueryReq { partitions: self.query_scans.served.clone(), ..step }
+            true if step.partitions.first_outside(self.cx.partitions.served()).is_none() => {
+                QueryReq { partitions: self.cx.partitions.served().clone(), ..step }
             }
             _ => step,
         };
@@ -171,10 +169,9 @@ impl Worker {
                     return self.observe_all(client, Kind::QueryReq, pin, body, undecided);
                 }
                 let conf = self.run_query(&step, &compiled, moment);
-                let is_void = self.store.has_missed();
-                let promotes = |worker: &Worker| {
-                    !matches!(step.source, StepSource::Fragments(_)) && worker.store.is_step_short()
-                };
+                let is_void = self.cx.store.has_missed();
+                let promotes =
+                    |store: &Store| !matches!(step.source, StepSource::Fragments(_)) && store.is_step_short();
                 match self.finish_read(client, (Kind::QueryReq, pin, body), promotes) {
                     Ok(()) if is_void => return,
                     Ok(()) => conf,
@@ -200,7 +197,7 @@ impl Worker {
     ) -> Result<Option<Arc<Compiled>>, Refusal> {
         let refuse = |error| Refusal(step.target, error);
         // One partition that is not served, or else any, gives the verdict on all of them and on the lease.
-        let unserved = step.partitions.first_outside(&self.query_scans.served);
+        let unserved = step.partitions.first_outside(self.cx.partitions.served());
         let partition = unserved.or_else(|| step.partitions.iter().next()).unwrap_or(PartitionId(u16::MAX));
         let readable = match moment {
             Some(moment) => self.check_all_complete(&step.partitions, moment),
@@ -210,8 +207,8 @@ impl Worker {
         let schema = self.target_schema(step.target)?;
 
         let is_current =
-            |known: &Arc<Schema>| self.tables.get(known.id).is_some_and(|now| Arc::ptr_eq(known, now));
-        if let Some(compiled) = self.query_scans.cache.get(client, step.program_id, self.now)
+            |known: &Arc<Schema>| self.cx.tables.get(known.id).is_some_and(|now| Arc::ptr_eq(known, now));
+        if let Some(compiled) = self.query_scans.cache.get(client, step.program_id, self.cx.now)
             && compiled.schema.id == schema.id
             && compiled.schemas().all(is_current)
         {
@@ -223,7 +220,7 @@ impl Worker {
         self.query_scans.work += step.program.len() as u64;
         let compiled = Arc::new(self.compile(step, schema)?);
         if step.program.len() >= QUERY_CACHED_PROGRAM_BYTES_MIN {
-            self.query_scans.cache.insert(client, step, compiled.clone(), self.now);
+            self.query_scans.cache.insert(client, step, compiled.clone(), self.cx.now);
         }
         Ok(Some(compiled))
     }
@@ -270,17 +267,10 @@ impl Worker {
 
     pub(in crate::worker) fn check_query_scans(&self) {
         let scans = &self.query_scans;
-        assert_eq!(scans.served, self.served_partitions(), "the set of served partitions");
-        let observing = self.observers.values().filter_map(|observer| match observer {
-            Observer::Request { kind: Kind::QueryReq, body, .. } => Some(body),
-            _ => None,
-        });
-        let waiting = scans.queue.iter().map(|waiting| &waiting.body).chain(observing);
-        assert_eq!(
-            scans.waiting_bytes,
-            waiting.map(|body| waiting_bytes(body)).sum::<usize>(),
-            "bytes of waiting steps"
-        );
+
+        let observing = self.observers.bodies_of(Kind::QueryReq);
+        let waiting = scans.queue.iter().map(|waiting| &waiting.body[..]).chain(observing);
+        assert_eq!(scans.waiting_bytes, waiting.map(waiting_bytes).sum::<usize>(), "bytes of waiting steps");
     }
 }
 

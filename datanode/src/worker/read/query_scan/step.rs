@@ -117,21 +117,21 @@ impl Worker {
             bytes: QUERY_REPLY_BYTES,
             rows: if request.rows == 0 { usize::MAX } else { request.rows as usize },
         };
-        let as_of = |table| as_of(&self.store, table, moment);
-        let time = moment.map_or(self.time.max(compiled.client_time), |moment| moment.time);
+        let as_of = |table| as_of(&self.cx.store, table, moment);
+        let time = moment.map_or(self.cx.time.max(compiled.client_time), |moment| moment.time);
         let mut step = Step {
             runner: Runner::new(&compiled.prepared, limits),
             schema: &compiled.schema,
-            tables: JoinedTables::new(&self.store, compiled, (time, limits.rows), as_of)?,
+            tables: JoinedTables::new(&self.cx.store, compiled, (time, limits.rows), as_of)?,
             paused,
-            stubs_suffice: self.store.stubs_have(
+            stubs_suffice: self.cx.store.stubs_have(
                 compiled.schema.id,
                 compiled.prepared.program().columns.iter().map(|(column, _)| *column),
             ),
             examined: 0,
             pushed: Ok(Pushed::Done),
         };
-        let stop = self.store.walk(as_of(step.schema.id), step.schema, request, from, &mut step);
+        let stop = self.cx.store.walk(as_of(step.schema.id), step.schema, request, from, &mut step);
         let stop = stop.ok_or_else(|| unusable_index(step.schema, request.target))?;
 
         let Step { runner, examined, pushed, .. } = step;
@@ -151,11 +151,11 @@ impl Worker {
             Pushed::Paused(paused) => (stop.finished, cursor(&stop.position, &paused)),
             Pushed::Failed => (request.source.items(), Vec::new()),
         };
-        if self.store.has_missed() {
+        if self.cx.store.has_missed() {
             return Ok(QueryConf::default());
         }
-        self.counters.scans += 1;
-        self.counters.scanned_rows += runner.rows() as u64;
+        self.cx.counters.scans += 1;
+        self.cx.counters.scanned_rows += runner.rows() as u64;
         let mut reply = Vec::new();
         runner.finish(if request.counted { 0 } else { examined + stop.count }, &mut reply);
         Ok(QueryConf {

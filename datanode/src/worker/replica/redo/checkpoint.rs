@@ -28,7 +28,7 @@ pub(super) struct Walk {
 impl Worker {
     /// A write set has been applied, which the checkpoint may have waited for.
     pub(in crate::worker::replica) fn resume_checkpoint(&mut self) {
-        let walk = self.redo.checkpoint.as_mut().filter(|_| self.unapplied.is_empty());
+        let walk = self.redo.checkpoint.as_mut().filter(|_| self.write_sets.unapplied().is_empty());
         if let Some(budget) = walk.and_then(|walk| walk.withheld.take()) {
             self.continue_checkpoint(budget);
         }
@@ -47,17 +47,17 @@ impl Worker {
             let rows = self.next_rows(&mut walk);
             if rows.is_empty() {
                 // What it reflects was committed by now.
-                let newest = self.epoch.max(walk.newest);
+                let newest = self.cx.epoch.max(walk.newest);
                 #[cfg(feature = "mutations")]
                 let newest = match self.mutated(crate::mutation::Mutation::CheckpointTooNew) {
                     true => Epoch::default(),
                     false => newest,
                 };
                 self.hand_over(0);
-                return self.effects.push(Effect::Disk(ToDisk::End(self.own.worker, newest)));
+                return self.cx.effects.push(Effect::Disk(ToDisk::End(self.cx.own.worker, newest)));
             }
             sent += rows.len();
-            self.effects.push(Effect::Disk(ToDisk::Rows(self.own.worker, rows)));
+            self.cx.effects.push(Effect::Disk(ToDisk::Rows(self.cx.own.worker, rows)));
         }
         self.redo.checkpoint = Some(walk);
     }
@@ -65,7 +65,7 @@ impl Worker {
     /// Records of some more rows of the checkpoint; none: that was all.
     fn next_rows(&self, walk: &mut Walk) -> Vec<u8> {
         let mut out = Vec::with_capacity(ROWS_BYTES + ROWS_BYTES / 8);
-        while out.len() < ROWS_BYTES && usize::from(walk.partition) < self.partitions.len() {
+        while out.len() < ROWS_BYTES && usize::from(walk.partition) < self.cx.partitions.len() {
             let (partition, start) = (PartitionId(walk.partition), out.len());
             let mut stubs = Vec::new();
             let (next, has_rows) = put_rows(partition, &mut out, |out| {
@@ -75,7 +75,7 @@ impl Worker {
                 }
                 let before = out.len();
                 (
-                    self.store.checkpoint_out(partition, walk.cursor, ROWS_BYTES - start, out, &mut stubs),
+                    self.cx.store.checkpoint_out(partition, walk.cursor, ROWS_BYTES - start, out, &mut stubs),
                     out.len() > before,
                 )
             });

@@ -10,10 +10,7 @@ use twofold_proto::{
 };
 
 use super::Redo;
-use crate::{
-    local::Word,
-    worker::{Worker, context::Peer},
-};
+use crate::{local::Word, worker::Worker};
 
 /// How long ago what is on no disk yet may have been committed: so much is lost at most when all nodes fail at once.
 const DURABLE_WITHIN: Duration = Duration::from_secs(2);
@@ -33,7 +30,7 @@ impl Worker {
         client: LinkId,
         epoch: Epoch,
     ) -> Result<(), Malformed> {
-        if epoch > self.epoch {
+        if epoch > self.cx.epoch {
             return Err(Malformed("DurableReq: epoch is in the future"));
         }
         #[cfg(feature = "mutations")]
@@ -43,8 +40,7 @@ impl Worker {
         }
         if epoch <= self.redo.durable {
             self.tell_durable(client, self.redo.durable);
-        } else if let Some(Peer::Client(peer)) = self.peers.get_mut(&client) {
-            peer.wanted = peer.wanted.max(epoch);
+        } else if self.cx.peers.await_durable(client, epoch) {
             self.redo.asked = self.redo.asked.max(epoch);
             self.tell_node(Word::Wanted(epoch));
         }
@@ -57,36 +53,20 @@ impl Worker {
         }
     }
 
-    /// Tells the clients that wait.
-    fn tell_waiting(&mut self, durable: Epoch) {
-        let mut waiting = Vec::new();
-        for (&link, peer) in &mut self.peers {
-            if let Peer::Client(client) = peer
-                && client.wanted > Epoch::default()
-            {
-                waiting.push(link);
-                if client.wanted <= durable {
-                    client.wanted = Epoch::default();
-                }
-            }
-        }
-        for link in waiting {
-            self.tell_durable(link, durable);
-        }
-    }
-
     /// The president's word on the disks.
     pub(in crate::worker) fn written(&mut self, durable: Epoch, wanted: Epoch, congested: bool) {
         if durable > self.redo.durable && self.redo.asked > self.redo.durable {
-            self.tell_waiting(durable);
+            for client in self.cx.peers.note_durable(durable) {
+                self.tell_durable(client, durable);
+            }
         }
         let redo = &mut self.redo;
         (redo.durable, redo.wanted, redo.congested) = (durable, wanted, congested);
         while redo.begun.pop_front_if(|(epoch, _)| *epoch <= durable).is_some() {}
         if redo.begun.len() < NOTED_MAX
-            && redo.begun.back().is_none_or(|(_, at)| self.now.since(*at) >= NOTED_EVERY)
+            && redo.begun.back().is_none_or(|(_, at)| self.cx.now.since(*at) >= NOTED_EVERY)
         {
-            redo.begun.push_back((self.epoch, self.now));
+            redo.begun.push_back((self.cx.epoch, self.cx.now));
         }
     }
 
@@ -97,22 +77,22 @@ impl Worker {
 
     /// Whether some node's disk is falling behind, well before writes would be refused for that.
     pub(in crate::worker::replica) fn disks_lag(&self) -> bool {
-        let usual = self.config.flush() + self.config.epoch() * 10;
-        self.redo.congested || self.redo.begun.front().is_some_and(|(_, at)| self.now.since(*at) > usual)
+        let usual = self.cx.config.flush() + self.cx.config.epoch() * 10;
+        self.redo.congested || self.redo.begun.front().is_some_and(|(_, at)| self.cx.now.since(*at) > usual)
     }
 
     fn is_durability_late(&self) -> bool {
-        self.redo.begun.front().is_some_and(|(_, at)| self.now.since(*at) > DURABLE_WITHIN)
+        self.redo.begun.front().is_some_and(|(_, at)| self.cx.now.since(*at) > DURABLE_WITHIN)
     }
 
     /// Whether more can be committed: the outcomes be kept, and what is written be on disk before long.
     pub(in crate::worker) fn check_writes(&mut self) -> Result<(), Error> {
         let Redo { durable, congested, .. } = &self.redo;
         let text = if *congested {
-            self.counters.disk_busy += 1;
+            self.cx.counters.disk_busy += 1;
             "a data node's disk cannot keep up".into()
         } else if self.is_durability_late() {
-            self.counters.not_durable += 1;
+            self.cx.counters.not_durable += 1;
             let seconds = DURABLE_WITHIN.as_secs();
             format!("commits made after epoch {durable}, {seconds} s ago, are not on all disks yet")
         } else {

@@ -34,12 +34,12 @@ impl Worker {
     }
 
     pub(in crate::worker) fn load_blocks(&mut self) {
-        while self.pacing.loaded < LOADED_BYTES_PER_TURN && self.can_load() {
+        while self.cx.pacing.loaded_bytes() < LOADED_BYTES_PER_TURN && self.can_load() {
             let (block, horizon) = self.redo.unloaded.pop_front().expect("a block waits");
-            self.pacing.loaded += block.len();
+            self.cx.pacing.charge_loading(block.len());
             self.load(&block, &horizon)
                 .unwrap_or_else(|error| panic!("a checked frame has records: {error}"));
-            self.effects.push(Effect::Disk(ToDisk::Loaded(self.own.worker)));
+            self.cx.effects.push(Effect::Disk(ToDisk::Loaded(self.cx.own.worker)));
         }
     }
 
@@ -73,13 +73,13 @@ impl Worker {
                     for stub in stubs.rows() {
                         let stub = stub?;
                         if horizon.keeps(stub.epoch) && self.keeps(stub.table, stub.schema_version) {
-                            self.store.apply_stub(stubs.partition, &stub)?;
+                            self.cx.store.apply_stub(stubs.partition, &stub)?;
                         }
                     }
                 }
                 Record::Reset(partition) if self.is_replica(partition) => {
                     self.apply_restored(&mut group);
-                    self.store.discard(partition, &mut { usize::MAX });
+                    self.cx.store.discard(partition, &mut { usize::MAX });
                 }
                 Record::Complete(_) | Record::Time(_) | Record::Catalog(..) | Record::Reset(_) => {}
             }
@@ -106,29 +106,33 @@ impl Worker {
     fn apply_restored(&mut self, group: &mut Restored<'_>) {
         let places =
             || group.iter().map(|&(partition, _, Image { table, tag, .. })| Place { table, partition, tag });
-        self.store.prefetch_entries(places());
-        self.store.prefetch_rows(places());
+        self.cx.store.prefetch_entries(places());
+        self.cx.store.prefetch_rows(places());
         for (partition, version, image) in group.drain(..) {
-            self.store.apply(partition, version, &image);
+            self.cx.store.apply(partition, version, &image);
         }
     }
 
     /// All is loaded: from now on it takes part.
     pub(super) fn on_load_end(&mut self, restored: Epoch) {
         (self.redo.loaded, self.redo.restored) = (true, restored);
-        self.tell_row_files(ToRowFiles::Loaded(self.store.cold_usage().files.clone().into_iter().collect()));
-        self.redo.begun.push_back((self.epoch, self.now));
-        if self.state.is_none() {
+        self.tell_row_files(ToRowFiles::Loaded(
+            self.cx.store.cold_usage().files.clone().into_iter().collect(),
+        ));
+        self.redo.begun.push_back((self.cx.epoch, self.cx.now));
+        if self.cx.membership.state().is_none() {
             return;
         }
         // Until now nobody was told that what is here can be written over.
         let mut words = BTreeMap::new();
-        for number in 0..self.map.partitions() {
+        for number in 0..self.cx.membership.map().partitions() {
             let partition = PartitionId(number);
-            let Some(primary) = self.map.primary(partition).filter(|primary| *primary != self.own) else {
+            let Some(primary) =
+                self.cx.membership.map().primary(partition).filter(|primary| *primary != self.cx.own)
+            else {
                 continue;
             };
-            if self.is_replica(partition) && self.state >= Some(MemberState::Ready) {
+            if self.is_replica(partition) && self.cx.membership.state() >= Some(MemberState::Ready) {
                 let word = ReplicaState { open: vec![], decided: vec![], goes_on: false };
                 words.entry(primary).or_insert_with(Vec::new).push((partition, word));
             }

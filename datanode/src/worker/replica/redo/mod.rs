@@ -68,22 +68,44 @@ pub(in crate::worker) struct Redo {
     /// Blocks that wait for the next event-loop iteration, or for memory.
     unloaded: VecDeque<(Arc<[u8]>, Arc<Horizon>)>,
     /// Whether all that was on disk has been loaded.
-    pub loaded: bool,
+    loaded: bool,
     /// The newest complete epoch that was logged, and those whose records are not flushed yet, with where these end.
     logged: Epoch,
     unflushed: VecDeque<(u64, Epoch)>,
     /// All up to this epoch was loaded, and nothing later.
-    pub restored: Epoch,
+    restored: Epoch,
     /// Syncing: under this view all is copied, by this epoch; reported once that is flushed.
     copied: Option<(ViewNumber, Epoch)>,
     checkpoint: Option<Walk>,
     /// The newest epoch that is on the disks of all nodes, and when some later ones began, the oldest first.
-    pub durable: Epoch,
+    durable: Epoch,
     begun: VecDeque<(Epoch, Time)>,
     /// Commits up to this epoch wait for the disks; those of clients that have asked here, up to this one.
     wanted: Epoch,
     asked: Epoch,
-    pub congested: bool,
+    congested: bool,
+}
+
+impl Redo {
+    #[inline]
+    pub fn is_loaded(&self) -> bool {
+        self.loaded
+    }
+
+    #[inline]
+    pub fn restored(&self) -> Epoch {
+        self.restored
+    }
+
+    #[inline]
+    pub fn durable(&self) -> Epoch {
+        self.durable
+    }
+
+    #[cfg(feature = "mutations")]
+    pub fn is_congested(&self) -> bool {
+        self.congested
+    }
 }
 
 impl Worker {
@@ -110,7 +132,7 @@ impl Worker {
             put_mirrored(partition, version, piece, &mut self.redo.records);
             self.hand_over(HANDED_BYTES);
         }
-        if self.serves(partition) {
+        if self.cx.partitions.serves(partition) {
             self.succeed_source(partition);
         }
     }
@@ -164,32 +186,33 @@ impl Worker {
         );
         self.redo.handed += records.len() as u64;
         if self.redo.moved > 0 {
-            self.effects
-                .push(Effect::Disk(ToDisk::Moved(self.own.worker, std::mem::take(&mut self.redo.moved))));
+            self.cx
+                .effects
+                .push(Effect::Disk(ToDisk::Moved(self.cx.own.worker, std::mem::take(&mut self.redo.moved))));
         }
-        let message = ToDisk::Append { worker: self.own.worker, records, urgent };
-        self.effects.push(Effect::Disk(message));
+        let message = ToDisk::Append { worker: self.cx.own.worker, records, urgent };
+        self.cx.effects.push(Effect::Disk(message));
     }
 
     /// Whether it holds all that it has to hold.
     fn is_whole(&self) -> bool {
         self.redo.loaded
-            && (self.state >= Some(MemberState::Ready)
-                || self.redo.copied.is_some_and(|(view, _)| view == self.view.number))
+            && (self.cx.membership.state() >= Some(MemberState::Ready)
+                || self.redo.copied.is_some_and(|(view, _)| view == self.cx.membership.view().number))
     }
 
     /// An epoch has ended.
     pub(in crate::worker) fn log_epoch(&mut self) {
-        if self.is_whole() && self.complete > self.redo.logged {
-            put_complete(self.complete, &mut self.redo.records);
-            put_time(self.time, &mut self.redo.records);
+        if self.is_whole() && self.cx.complete > self.redo.logged {
+            put_complete(self.cx.complete, &mut self.redo.records);
+            put_time(self.cx.time, &mut self.redo.records);
             #[cfg(feature = "mutations")]
             if self.mutated(crate::mutation::Mutation::DurableBeforeFlush) {
-                self.tell_node(Word::Durable(self.complete));
+                self.tell_node(Word::Durable(self.cx.complete));
             }
-            self.redo.logged = self.complete;
+            self.redo.logged = self.cx.complete;
             let end = self.redo.handed + self.redo.records.len() as u64;
-            self.redo.unflushed.push_back((end, self.complete));
+            self.redo.unflushed.push_back((end, self.cx.complete));
             self.append(self.is_hurried());
         }
         self.hand_over(0);
@@ -197,8 +220,8 @@ impl Worker {
 
     /// Syncing: all is copied from the primaries of this view.
     pub(super) fn all_copied(&mut self) {
-        if self.redo.copied.is_none_or(|(view, _)| view != self.view.number) {
-            let (view, epoch) = (self.view.number, self.epoch);
+        if self.redo.copied.is_none_or(|(view, _)| view != self.cx.membership.view().number) {
+            let (view, epoch) = (self.cx.membership.view().number, self.cx.epoch);
             self.redo.copied = Some((view, epoch));
             #[cfg(feature = "mutations")]
             if self.mutated(crate::mutation::Mutation::UpBeforeDurable) {
@@ -225,11 +248,11 @@ impl Worker {
             FromDisk::Flushed(bytes) => self.on_flushed(bytes),
             FromDisk::Checkpoint => {
                 self.hand_over(0);
-                let newest = self.epoch.max(self.redo.restored);
-                let withheld = (!self.unapplied.is_empty()).then_some(0);
+                let newest = self.cx.epoch.max(self.redo.restored);
+                let withheld = (!self.write_sets.unapplied().is_empty()).then_some(0);
                 self.redo.checkpoint = Some(Walk { newest, withheld, ..Walk::default() });
-                let message = ToDisk::Begin(self.own.worker, self.store.used_bytes());
-                self.effects.push(Effect::Disk(message));
+                let message = ToDisk::Begin(self.cx.own.worker, self.cx.store.used_bytes());
+                self.cx.effects.push(Effect::Disk(message));
             }
             FromDisk::Log(client, request, result) => self.answer_stream(client, request, &result),
             FromDisk::RowFiles(message) => self.on_row_files(message),
@@ -244,7 +267,7 @@ impl Worker {
 
     fn on_flushed(&mut self, bytes: u64) {
         self.redo.flushed = bytes;
-        self.pacing.unthrottle();
+        self.cx.pacing.unthrottle();
         self.continue_copy_in();
         let mut durable = None;
         while let Some((_, epoch)) = self.redo.unflushed.pop_front_if(|(end, _)| *end <= bytes) {
@@ -252,7 +275,7 @@ impl Worker {
         }
         let Some(durable) = durable else { return };
         self.tell_node(Word::Durable(durable));
-        let view = self.view.number;
+        let view = self.cx.membership.view().number;
         if let Some((copied, epoch)) = self.redo.copied
             && copied == view
             && durable >= epoch
